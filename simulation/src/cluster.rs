@@ -75,15 +75,30 @@ use crate::{
 /// Simulated time between two checks of all disks.
 const DISKS_EVERY_MS: u64 = 2_000;
 
-/// Ends a run that would go on for ever; the time of its load is added.
+/// A run fails if it takes this much longer than its load.
 const RUN_MAX: Duration = Duration::from_secs(900);
 
 /// A node that was told to stop must end within this time. Longer than a node waits for its calls in flight.
 const STOPPING_MAX_MS: u64 = 60_000;
 
-/// How long a node that is to need a snapshot is down at least, and how long before its return the others take theirs.
+/// A run fails if the cluster isn't ready for its load within this time.
+const FOUNDING_MAX_MS: u64 = 60_000;
+
+/// A node that is to need a snapshot is down at least this long, so that the others can purge the log that it lacks.
 pub(crate) const STARVE_MIN_MS: u64 = 1_500;
-const SNAPSHOT_AHEAD_MS: u64 = 700;
+
+/// Fewer voters than this have no majority without their leader, so their leader can't be deposed.
+const DEPOSITION_VOTERS_MIN: usize = 3;
+
+/// This share of the callers makes one attempt for each call. The others let the client library retry.
+const SINGLE_ATTEMPT_PERCENT: u64 = 50;
+const RETRYING_ATTEMPTS_MAX: u32 = 6;
+
+/// This share of the callers sends bursts of calls.
+const BURSTS_PERCENT: u64 = 30;
+
+/// How many segments or waiting connections turmoil queues for a socket.
+const TCP_CAPACITY: usize = 4_096;
 
 /// The first numbers of the callers that share a client, and of those that repeat chains. Their ids derive from these.
 const SHARING_CALLERS: u32 = 6_000;
@@ -95,10 +110,12 @@ const EPHEMERAL_PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
 /// A step of the simulation. Everything happens at multiples of it.
 const TICK: Duration = Duration::from_millis(1);
 
+/// The simulated hosts of a run, and the state of its faults.
 pub struct Cluster<'a> {
     sim: turmoil::Sim<'a>,
     plan: Plan,
     recorder: Recorder,
+    /// All nodes that the run has had. A node index is a position in this list, so `n1` has the index 0.
     nodes: Vec<Node>,
     shared_hosts: BTreeMap<Site, SharedHost>,
     /// The names of the shared hosts whose links to the nodes suffer faults.
@@ -106,24 +123,31 @@ pub struct Cluster<'a> {
     /// Whether links have the latency of their distance, as they do until the final checks.
     has_distances: bool,
     links: Links,
+    /// How often each node has stopped or restarted, by node index. The count is even while the node runs.
     lives: Rc<RefCell<Vec<u64>>>,
+    /// The node ids, by node index.
     ids: Rc<RefCell<Vec<u64>>>,
+    /// The indexes of the nodes that are voters, or are about to become voters.
     members: Rc<RefCell<Vec<usize>>>,
     workload: SharedWorkload,
     active_faults: Vec<ActiveFault>,
     /// The fault that is being injected or continued, as an index of `RunData::faults`.
     current_fault: usize,
     fault_lines: FaultLines,
-    /// Since when each majority has been healthy and connected: nanoseconds, by the bits of its nodes.
-    healthy_since: BTreeMap<u32, u64>,
+    /// Since when each majority has been healthy and connected, in nanoseconds.
+    healthy_since: BTreeMap<NodeBits, u64>,
     rng: Rng,
-    load_began_ms: u64,
-    replacements: u32,
+    load_began_ms: Option<u64>,
+    /// The index in the plan of the next fault to inject.
+    next_fault: usize,
+    next_disk_check_ms: u64,
+    replacements_count: u32,
+    /// The real directory for the nodes' files, if the plan uses RocksDB.
     root: Option<tempfile::TempDir>,
     faults_injected: BTreeMap<&'static str, u64>,
-    /// Only if the plan has such faults.
+    /// The faults on messages, if the plan has any.
     message_faults: Option<MessageFaults>,
-    /// To the prober, if the plan deposes a leader.
+    /// Tells the prober about each partition that deposes a leader, if the plan has any.
     splits: Option<mpsc::UnboundedSender<Split>>,
     /// The bank's books and the responses of the voucher service, if people used it.
     pub vouchers: Rc<RefCell<Option<vouchers::Record>>>,
@@ -131,8 +155,19 @@ pub struct Cluster<'a> {
     system_clock: SystemClock,
 }
 
+/// A set of nodes. Bit i is set if the node with the index i belongs to it.
+type NodeBits = u32;
+
+fn node_bit(node_index: usize) -> NodeBits {
+    1 << node_index
+}
+
+fn has_node(set: NodeBits, node_index: usize) -> bool {
+    set & node_bit(node_index) != 0
+}
+
 /// Statistics of a run.
-pub struct Ran {
+pub struct RunStats {
     pub simulated_ms: u64,
     pub faults: BTreeMap<&'static str, u64>,
     pub syncs: u64,
@@ -141,10 +176,12 @@ pub struct Ran {
 }
 
 impl<'a> Cluster<'a> {
+    /// Creates the hosts of a plan's nodes and actors. None of them runs before [`Cluster::run`].
     pub fn new(plan: &Plan, recorder: Recorder) -> Self {
         let system_clock = SystemClock::take_over();
         jangbu_raft_store::runtime::set_thread_seed(plan.seed);
         recorder.data().network = plan.network;
+
         let sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH + Duration::from_nanos(EPOCH_NS))
             .simulation_duration(RUN_MAX * 2 + Duration::from_millis(plan.duration_ms))
@@ -153,9 +190,10 @@ impl<'a> Cluster<'a> {
             .max_message_latency(Latency::NEAR.max)
             .ephemeral_ports(EPHEMERAL_PORTS)
             .rng_seed(plan.seed)
-            .tcp_capacity(4_096)
+            .tcp_capacity(TCP_CAPACITY)
             .enable_random_order()
             .build();
+
         let root =
             (plan.engine == Engine::Rocks).then(|| tempfile::tempdir().expect("a directory for RocksDB can be made"));
         let workload = Rc::new(RefCell::new(Workload::new(&plan.tuning)));
@@ -177,8 +215,10 @@ impl<'a> Cluster<'a> {
             fault_lines: FaultLines::default(),
             healthy_since: BTreeMap::new(),
             rng: Rng::new(plan.seed, "cluster"),
-            load_began_ms: 0,
-            replacements: 0,
+            load_began_ms: None,
+            next_fault: 0,
+            next_disk_check_ms: DISKS_EVERY_MS,
+            replacements_count: 0,
             root,
             faults_injected: Default::default(),
             message_faults: plan.needs_relay().then(|| MessageFaults::new(Rng::new(plan.seed, "wiretap"))),
@@ -186,6 +226,7 @@ impl<'a> Cluster<'a> {
             vouchers: Rc::default(),
             system_clock,
         };
+
         for _ in 0..plan.nodes {
             cluster.add_node();
         }
@@ -195,88 +236,142 @@ impl<'a> Cluster<'a> {
         cluster
     }
 
+    /// Adds all actors that the plan needs. Their order decides their random draws, so it is part of each seed's run.
     fn add_actors(&mut self) {
-        let (seed, nodes) = (self.plan.seed, self.plan.nodes);
+        self.add_founder();
+        let mut rng = Rng::new(self.plan.seed, "callers");
+        self.add_plan_clients(&mut rng);
+        self.add_feature_callers(&mut rng);
+        self.add_prober();
+        self.add_customers();
+        self.add_voucher_service();
+        self.add_observers();
+    }
+
+    /// Adds the actor that initializes the cluster and creates the workload's accounts.
+    fn add_founder(&mut self) {
+        let Plan { seed, nodes, .. } = self.plan;
         let founding = self.workload.borrow_mut().set_up(&self.plan);
-        let (recorder, workload) = (self.recorder.clone(), self.workload.clone());
-        self.actor("founder", actors::founder(recorder, seed, nodes, founding, workload));
-        let mut rng = Rng::new(seed, "callers");
-        for (plan, number) in self.plan.clients.clone().into_iter().zip(0..) {
-            let config = self.caller_config(number, &mut rng);
-            let generator = Generator::new(number, plan, seed, self.workload.clone());
-            self.caller(config.host(), actors::caller(self.recorder.clone(), config, generator, self.workload.clone()));
+        let founder = actors::founder(self.recorder.clone(), seed, nodes, founding, self.workload.clone());
+        self.spawn_observer("founder", founder);
+    }
+
+    /// Adds a caller for each of the plan's clients, which sends the generated workload.
+    fn add_plan_clients(&mut self, rng: &mut Rng) {
+        for (client, number) in self.plan.clients.clone().into_iter().zip(0..) {
+            let config = self.caller_config(number, rng);
+            let generator = Generator::new(number, client, self.plan.seed, self.workload.clone());
+            self.spawn_caller(
+                config.host(),
+                actors::caller(self.recorder.clone(), config, generator, self.workload.clone()),
+            );
         }
+    }
+
+    /// Adds the callers that each exercise one feature, if the plan asks for that feature.
+    fn add_feature_callers(&mut self, rng: &mut Rng) {
         if self.plan.callers_sharing > 0 {
-            let (config, count) = (self.caller_config(SHARING_CALLERS, &mut rng), self.plan.callers_sharing);
-            let (recorder, workload) = (self.recorder.clone(), self.workload.clone());
-            self.caller(config.host(), shared_client::callers(recorder, config, count, workload));
+            let config = self.caller_config(SHARING_CALLERS, rng);
+            let host = config.host();
+            let count = self.plan.callers_sharing;
+            self.spawn_caller(
+                host,
+                shared_client::callers(self.recorder.clone(), config, count, self.workload.clone()),
+            );
         }
+
         if self.plan.repeats_chains {
             // Only a retry makes the library look a chain up.
-            let config = CallerConfig { attempts_max: 6, ..self.caller_config(CHAIN_CALLERS, &mut rng) };
-            self.caller(config.host(), repeated_chains::callers(self.recorder.clone(), config));
+            let config = CallerConfig { attempts_max: RETRYING_ATTEMPTS_MAX, ..self.caller_config(CHAIN_CALLERS, rng) };
+            self.spawn_caller(config.host(), repeated_chains::callers(self.recorder.clone(), config));
         }
+
         // A crowd's load is a multiple of the measured capacity, of which a consumer would take a varying share.
         if self.plan.crowd.is_none() && !self.plan.only_races() {
-            let mut config = self.caller_config(consumer::NUMBER, &mut rng);
+            let mut config = self.caller_config(consumer::NUMBER, rng);
             // An event stream ignores read endpoints, so the consumer has the read replicas as ordinary endpoints.
             config.nodes.extend(self.plan.read_replica_indexes());
-            self.caller(config.host(), consumer::consumer(self.recorder.clone(), config, self.plan.links_steps()));
+            self.spawn_caller(
+                config.host(),
+                consumer::consumer(self.recorder.clone(), config, self.plan.links_steps()),
+            );
         }
+
         if self.plan.reaches_quota {
-            let config = self.caller_config(quota::NUMBER, &mut rng);
-            self.caller(config.host(), quota::fill_ledger(self.recorder.clone(), config, self.lives.clone()));
+            let config = self.caller_config(quota::NUMBER, rng);
+            self.spawn_caller(config.host(), quota::fill_ledger(self.recorder.clone(), config, self.lives.clone()));
         }
+
         if let Some(quota) = self.plan.pendings_quota {
-            let config = self.caller_config(pendings_quota::NUMBER, &mut rng);
+            let config = self.caller_config(pendings_quota::NUMBER, rng);
             let host = config.host();
             let recorder = self.recorder.clone();
-            self.caller(
+            self.spawn_caller(
                 host,
                 pendings_quota::caller(recorder, config, quota, self.workload.clone(), self.lives.clone()),
             );
         }
+
         if self.plan.forges_records {
-            let config = self.caller_config(forger::NUMBER, &mut rng);
-            let log_of = |node: &Node| LogFiles { disk: node.disk.mount_for_ever(), dir: node.log_dir() };
+            let config = self.caller_config(forger::NUMBER, rng);
+            let log_of = |node: &Node| LogFiles { disk: node.disk.mount_across_crashes(), dir: node.log_dir() };
             let logs = self.nodes[..self.plan.nodes].iter().map(log_of).collect();
-            self.caller(config.host(), forger::forger(self.recorder.clone(), config, logs));
+            self.spawn_caller(config.host(), forger::forger(self.recorder.clone(), config, logs));
         }
+
         if self.plan.read_replicas > 0 {
-            let config = self.caller_config(actors::read_replicas::NUMBER, &mut rng);
-            self.caller(config.host(), actors::read_replicas::readers(self.recorder.clone(), config));
+            let config = self.caller_config(actors::read_replicas::NUMBER, rng);
+            self.spawn_caller(config.host(), actors::read_replicas::readers(self.recorder.clone(), config));
         }
+    }
+
+    /// Adds the actor that reads from a deposed leader, if the plan deposes one.
+    fn add_prober(&mut self) {
         let deposes = |fault: &Fault| matches!(fault.kind, Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. });
         if self.plan.faults.iter().any(deposes) {
             let (sender, splits) = mpsc::unbounded_channel();
             self.splits = Some(sender);
-            self.actor("prober", deposition::prober(self.recorder.clone(), seed, splits));
+            self.spawn_observer("prober", deposition::prober(self.recorder.clone(), self.plan.seed, splits));
         }
-        self.add_customers();
+    }
+
+    /// Adds the voucher service and its users, if the plan has them.
+    fn add_voucher_service(&mut self) {
         if let Some(scheme) = vouchers::scheme(&self.plan) {
             let people = vouchers::people(self.recorder.clone(), self.plan.clone(), scheme, self.vouchers.clone());
             // A crowd must be served whichever data centre is lost.
             let site = if self.plan.crowd.is_some() { Site::Outside } else { Site::In(DataCenter::Daejeon) };
             self.spawn_at(site, "the voucher service".into(), people);
         }
+    }
+
+    /// Adds the actors that operate and check the cluster. Their links suffer no faults.
+    fn add_observers(&mut self) {
+        let seed = self.plan.seed;
         if self.plan.takes_backups {
             let backup = Backup::new(self.recorder.clone(), &self.plan, self.members.clone(), self.lives.clone());
-            self.actor("backup", backup.run());
+            self.spawn_observer("backup", backup.run());
         }
+
         let watcher = actors::watcher(self.recorder.clone(), self.lives.clone());
-        self.actor("watcher", watcher);
-        self.actor("operator", actors::operator(self.recorder.clone(), seed, self.ids.clone(), self.members.clone()));
+        self.spawn_observer("watcher", watcher);
+        self.spawn_observer(
+            "operator",
+            actors::operator(self.recorder.clone(), seed, self.ids.clone(), self.members.clone()),
+        );
         if self.plan.changes_members_from_ms.is_some() {
             let recorder = self.recorder.clone();
             let voters = self.members.clone();
             let operator = actors::member_changes::operator(recorder, self.plan.clone(), self.lives.clone(), voters);
-            self.actor("members", operator);
+            self.spawn_observer("members", operator);
         }
+
         if let Some(message_faults) = self.message_faults.clone() {
-            self.actor("replayer", relay::replayer(self.recorder.clone(), message_faults));
+            self.spawn_observer("replayer", relay::replayer(self.recorder.clone(), message_faults));
         }
+
         let finisher = actors::finisher(self.recorder.clone(), seed, self.members.clone(), self.workload.clone());
-        self.actor("finisher", finisher);
+        self.spawn_observer("finisher", finisher);
     }
 
     /// Adds the customers, who pay through each node all the time.
@@ -284,7 +379,7 @@ impl<'a> Cluster<'a> {
         let Plan { seed, nodes, .. } = self.plan;
         if self.plan.only_races() {
             let customers = actors::race::customers(self.recorder.clone(), seed, nodes, self.workload.clone());
-            return self.actor("customers", customers);
+            return self.spawn_observer("customers", customers);
         }
         for node in 0..nodes {
             let name = format!("c{}", actors::customer_number(node));
@@ -293,6 +388,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Draws the settings of a caller: the order of its endpoints, whether it retries, and whether it sends bursts.
     fn caller_config(&self, number: u32, rng: &mut Rng) -> CallerConfig {
         let mut nodes: Vec<usize> = (0..self.plan.nodes).collect();
         rng.shuffle(&mut nodes);
@@ -307,107 +403,133 @@ impl<'a> Cluster<'a> {
             seed: self.plan.seed,
             nodes,
             deadline: Duration::from_millis(self.plan.tuning.deadline_ms),
-            attempts_max: if rng.percent(50) { 1 } else { 6 },
+            attempts_max: if rng.percent(SINGLE_ATTEMPT_PERCENT) { 1 } else { RETRYING_ATTEMPTS_MAX },
             read_endpoints: self.read_endpoints_of(number),
-            sends_bursts: rng.percent(30),
+            sends_bursts: rng.percent(BURSTS_PERCENT),
             message_faults: self.message_faults.clone(),
         }
     }
 
     /// Adds an actor whose links to the nodes suffer faults. An actor with a client's name, such as `c3`, runs in that
     /// client's data centre. Any other actor runs in Seoul.
-    fn caller(&mut self, name: String, acts: impl Future<Output = ()> + 'static) {
+    fn spawn_caller(&mut self, name: String, actor: impl Future<Output = ()> + 'static) {
         let number = name.strip_prefix('c').and_then(|digits| digits.parse::<usize>().ok());
         let data_center = number.map_or(DataCenter::Seoul, |number| self.plan.data_center_of_client(number));
-        self.spawn_at(Site::In(data_center), name, acts);
+        self.spawn_at(Site::In(data_center), name, actor);
     }
 
     /// Adds an actor that is near to all nodes, and whose links suffer no faults.
-    fn actor(&mut self, name: &str, acts: impl Future<Output = ()> + 'static) {
-        self.spawn_at(Site::Observers, name.to_owned(), acts);
+    fn spawn_observer(&mut self, name: &str, actor: impl Future<Output = ()> + 'static) {
+        self.spawn_at(Site::Observers, name.to_owned(), actor);
     }
 
     /// Runs the plan to its end.
-    pub fn run(&mut self) -> Ran {
-        let mut next_fault = 0;
-        let mut disks_at_ms = DISKS_EVERY_MS;
+    pub fn run(&mut self) -> RunStats {
+        let deadline = RUN_MAX + Duration::from_millis(self.plan.duration_ms);
         loop {
-            self.sim.step().expect("no host ends with an error: nodes and actors keep theirs");
-            self.system_clock.advance_to(self.sim.elapsed());
-            let now_ms = self.sim.elapsed().as_millis() as u64;
-            self.recorder.set_now(self.sim.elapsed().as_nanos() as u64);
+            let now_ms = self.step_hosts();
             match self.recorder.phase() {
-                Phase::Founding if now_ms > 60_000 => {
+                Phase::Founding if now_ms > FOUNDING_MAX_MS => {
                     self.recorder.violation("the_cluster_heals", "no cluster could be made within a minute".into());
                     break;
                 }
                 Phase::Founding => {}
-                Phase::Load => {
-                    if self.load_began_ms == 0 {
-                        self.load_began_ms = now_ms;
-                    }
-                    let load_ms = now_ms - self.load_began_ms;
-                    while let Some(fault) = self.plan.faults.get(next_fault).filter(|fault| fault.at_ms <= load_ms) {
-                        let fault = fault.clone();
-                        next_fault += 1;
-                        self.report_obstacle(&fault.kind);
-                        self.inject(&fault, now_ms);
-                    }
-                    self.depose_on_request(now_ms);
-                    if load_ms >= self.plan.duration_ms {
-                        self.report_unfinished_faults();
-                        self.heal(now_ms);
-                    }
-                }
+                Phase::Load => self.continue_load(now_ms),
                 Phase::Healing => self.drop_distances_after_recovery(),
                 Phase::Done => break,
             }
+
             self.perform_host_actions(now_ms);
             self.revert_expired_faults(now_ms);
             self.note_message_faults(now_ms);
-            self.tend(now_ms);
+            self.supervise_nodes(now_ms);
             self.trace_faults(now_ms);
             self.note_health(now_ms);
-            let wanted = self.recorder.data().wants_disks();
-            if now_ms >= disks_at_ms || wanted {
-                disks_at_ms = now_ms + DISKS_EVERY_MS;
-                self.look_at_disks();
-            }
-            if self.sim.elapsed() > RUN_MAX + Duration::from_millis(self.plan.duration_ms) {
+            self.check_disks_if_due(now_ms);
+
+            if self.sim.elapsed() > deadline {
                 self.recorder.violation("the_cluster_heals", format!("the run did not end within {RUN_MAX:?}"));
                 break;
             }
         }
-        self.look_at_disks();
-        let stats: Vec<_> = self.nodes.iter().map(|node| node.disk.stats()).collect();
-        Ran {
-            simulated_ms: self.sim.elapsed().as_millis() as u64,
-            faults: self.faults_injected.clone(),
-            syncs: stats.iter().map(|stats| stats.syncs).sum(),
-            writes_lost: stats.iter().map(|stats| stats.writes_lost).sum(),
-            disk_failures: stats.iter().map(|stats| stats.failures).sum(),
+        self.check_disks();
+        self.stats()
+    }
+
+    /// Runs all hosts for one tick, and returns the new time in milliseconds.
+    fn step_hosts(&mut self) -> u64 {
+        self.sim.step().expect("no host ends with an error: nodes and actors keep theirs");
+        let elapsed = self.sim.elapsed();
+        self.system_clock.advance_to(elapsed);
+        self.recorder.set_now(elapsed.as_nanos() as u64);
+        elapsed.as_millis() as u64
+    }
+
+    /// Injects the faults that are due, and ends all faults when the time of the load is over.
+    fn continue_load(&mut self, now_ms: u64) {
+        let began_ms = *self.load_began_ms.get_or_insert(now_ms);
+        let load_ms = now_ms - began_ms;
+
+        while let Some(fault) = self.plan.faults.get(self.next_fault)
+            && fault.at_ms <= load_ms
+        {
+            let fault = fault.clone();
+            self.next_fault += 1;
+            self.report_obstacle(&fault.kind);
+            self.inject(&fault, now_ms);
+        }
+        self.depose_on_request(now_ms);
+
+        if load_ms >= self.plan.duration_ms {
+            self.report_unfinished_faults();
+            self.heal(now_ms);
         }
     }
 
-    fn look_at_disks(&mut self) {
+    fn stats(&self) -> RunStats {
+        let disks = Vec::from_iter(self.nodes.iter().map(|node| node.disk.stats()));
+        RunStats {
+            simulated_ms: self.sim.elapsed().as_millis() as u64,
+            faults: self.faults_injected.clone(),
+            syncs: disks.iter().map(|disk| disk.syncs).sum(),
+            writes_lost: disks.iter().map(|disk| disk.writes_lost).sum(),
+            disk_failures: disks.iter().map(|disk| disk.failures).sum(),
+        }
+    }
+
+    /// Checks the disks at regular intervals, and at once after an election or a change of members.
+    fn check_disks_if_due(&mut self, now_ms: u64) {
+        let is_requested = self.recorder.data().wants_disks();
+        if is_requested || now_ms >= self.next_disk_check_ms {
+            self.next_disk_check_ms = now_ms + DISKS_EVERY_MS;
+            self.check_disks();
+        }
+    }
+
+    /// Checks the invariants on all logs, as a power failure would leave them now.
+    fn check_disks(&mut self) {
         let committed = self.recorder.data().committed;
-        let nodes: Vec<DurableNode> = self
-            .nodes
-            .iter()
-            .enumerate()
-            .map(|(place, node)| DurableNode {
-                node: place,
-                id: self.ids.borrow()[place],
-                voter: !node.replaced && !self.is_read_replica(place),
-                loss: match (node.lost, node.wiped) {
-                    (false, _) => Loss::None,
-                    (true, false) => Loss::Some,
-                    (true, true) => Loss::All,
-                },
-                log: durable_log(node),
-            })
-            .collect();
-        let told = std::mem::take(&mut self.recorder.data().acknowledged_members);
-        self.recorder.check_disks(&Disks { nodes: &nodes, committed, told: &told });
+        let nodes = Vec::from_iter((0..self.nodes.len()).map(|node_index| self.durable_node(node_index)));
+        let acknowledged = std::mem::take(&mut self.recorder.data().acknowledged_members);
+        self.recorder.check_disks(&Disks { nodes: &nodes, committed, told: &acknowledged });
+    }
+
+    /// Returns a node's durable log, and how much of its synced data the faults have destroyed.
+    fn durable_node(&self, node_index: usize) -> DurableNode {
+        let node = &self.nodes[node_index];
+        let loss = if node.wiped {
+            Loss::All
+        } else if node.lost {
+            Loss::Some
+        } else {
+            Loss::None
+        };
+        DurableNode {
+            node: node_index,
+            id: self.ids.borrow()[node_index],
+            voter: !node.replaced && !self.is_read_replica(node_index),
+            loss,
+            log: durable_log(node),
+        }
     }
 }

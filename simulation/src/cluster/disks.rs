@@ -10,6 +10,7 @@ use crate::{
     disk::DiskFaults,
     marks,
     plan::{RoomFor, Step, Survival, Target},
+    time::NS_PER_MS,
 };
 
 /// How long a node is down before it reads from a disk that returns wrong bits.
@@ -18,147 +19,172 @@ const DOWN_BEFORE_FLIPS_MS: u64 = 50;
 /// How long a node is down while its disk is restored.
 const DOWN_FOR_RESTORE_MS: u64 = 100;
 
+/// Bit rot strikes within this share of a segment's used bytes, so that later records mostly prove the damage.
+const LOG_ROT_WITHIN_PERCENT: u64 = 90;
+
+/// No run installs so many snapshots on one node, each of which moves the state to the next directory.
+const STATE_DIRS_MAX: u32 = 1_000;
+
 impl Cluster<'_> {
     pub(super) fn slow_disk(&mut self, node: Target, ms: u64) -> Revert {
-        let place = self.resolve(node);
-        Revert::Setting(Setting::SlowDisk { place, ms })
+        let node_index = self.resolve(node);
+        Revert::Setting(Setting::SlowDisk { node_index, ms })
     }
 
     pub(super) fn hang_disk(&mut self, node: Target, until_ms: u64) -> Revert {
-        let place = self.resolve(node);
-        self.nodes[place].pace.hang_disk_until(until_ms * 1_000_000);
+        let node_index = self.resolve(node);
+        self.nodes[node_index].pace.hang_disk_until(until_ms * NS_PER_MS);
         Revert::Nothing
     }
 
-    /// The others may elect a leader only when their votes are durable.
+    /// Hangs the disks of all members, and kills the leader. The others may elect a leader only when their votes are
+    /// durable.
     pub(super) fn hang_storage(&mut self, until_ms: u64) -> Revert {
         let members = self.members.borrow().clone();
-        members.iter().for_each(|place| self.nodes[*place].pace.hang_disk_until(until_ms * 1_000_000));
+        for &node_index in &members {
+            self.nodes[node_index].pace.hang_disk_until(until_ms * NS_PER_MS);
+        }
         let leader = self.resolve(Target::Leader);
         self.note_struck(&members);
         self.take_down(leader, Survival::All)
     }
 
-    pub(super) fn break_disk(&mut self, node: Target, break_it: impl FnOnce(&mut DiskFaults)) -> Revert {
-        let place = self.resolve(node);
+    /// Gives a node's disk the faults that `set_faults` chooses.
+    pub(super) fn break_disk(&mut self, node: Target, set_faults: impl FnOnce(&mut DiskFaults)) -> Revert {
+        let node_index = self.resolve(node);
         let mut faults = DiskFaults::default();
-        break_it(&mut faults);
-        self.nodes[place].disk_suffered = true;
-        Revert::Setting(Setting::BrokenDisk { place, faults })
+        set_faults(&mut faults);
+        self.nodes[node_index].had_disk_fault = true;
+        Revert::Setting(Setting::BrokenDisk { node_index, faults })
     }
 
+    /// Lets the disks of `count` members, from the target on, report little free space. Tells the auditor which
+    /// refusals that justifies.
     pub(super) fn lower_disk_space(&mut self, node: Target, count: usize, room_for: RoomFor) -> Revert {
         let first = self.resolve(node);
-        let mut places = self.members.borrow().clone();
-        let position = places.iter().position(|place| *place == first).unwrap_or(0);
-        places.rotate_left(position);
-        places.truncate(count);
-        self.note_struck(&places);
+        let mut node_indexes = self.members.borrow().clone();
+        let position = node_indexes.iter().position(|node_index| *node_index == first).unwrap_or(0);
+        node_indexes.rotate_left(position);
+        node_indexes.truncate(count);
+        self.note_struck(&node_indexes);
 
         let mut data = self.recorder.data();
         let limits = &mut data.limits;
-        limits.low_disks.extend(&places);
+        limits.low_disks.extend(&node_indexes);
         // An operator who changes the members may remove two voters, and so leave fewer disks with space.
         let removed_max = if self.plan.changes_members_from_ms.is_some() { FOUNDERS_REMOVED_MAX } else { 0 };
         limits.may_lack_space = 2 * limits.low_disks.len() >= self.plan.nodes - removed_max;
-        limits.may_refuse_splits |= room_for == RoomFor::Nothing;
-        Revert::Setting(Setting::LowDisks { places, room_for })
+        if room_for == RoomFor::Nothing {
+            limits.may_refuse_splits = true;
+        }
+        Revert::Setting(Setting::LowDisks { node_indexes, room_for })
     }
 
+    /// Lets some reads of a node return a wrong bit. With `restart`, the node also has to recover from such reads.
     pub(super) fn flip_reads(&mut self, node: Target, percent: u64, restart: bool, now_ms: u64) -> Revert {
         if restart {
-            let place = self.resolve(node);
-            let revert = self.take_down(place, Survival::Nothing);
+            let node_index = self.resolve(node);
+            let revert = self.take_down(node_index, Survival::Nothing);
             self.revert_at(now_ms + DOWN_BEFORE_FLIPS_MS, revert);
         }
         self.break_disk(node, |faults| faults.reads_flip_percent = percent)
     }
 
+    /// Lets a node lose power when its disk reaches the operation `step`.
     pub(super) fn set_trap(&mut self, node: Target, step: Step, survival: Survival) -> Revert {
-        let place = self.resolve(node);
-        self.describe_fault(&[place], format!("{} will lose power at a durability point", self.nodes[place].name));
-        self.nodes[place].disk.set_trap(step, survival);
+        let node_index = self.resolve(node);
+        let text = format!("{} will lose power at a durability point", self.nodes[node_index].name);
+        self.describe_fault(&[node_index], text);
+        self.nodes[node_index].disk.set_trap(step, survival);
         Revert::Nothing
     }
 
+    /// Powers a node off, and corrupts its log while it is down.
     pub(super) fn rot_at_rest(&mut self, node: Target) -> Revert {
-        let place = self.resolve(node);
-        let up = self.take_down(place, Survival::Nothing);
-        self.rot_log(place);
-        up
+        let node_index = self.resolve(node);
+        let revert = self.take_down(node_index, Survival::Nothing);
+        self.rot_log(node_index);
+        revert
     }
 
+    /// Corrupts the log of a running node.
     pub(super) fn rot_alive(&mut self, node: Target) -> Revert {
-        let place = self.resolve(node);
-        self.rot_log(place);
+        let node_index = self.resolve(node);
+        self.rot_log(node_index);
         Revert::Nothing
     }
 
     /// Flips a bit in the synced part of a node's log.
-    fn rot_log(&mut self, place: usize) {
-        self.look_at_disks();
-        self.mark_lost(place);
+    fn rot_log(&mut self, node_index: usize) {
+        self.check_disks();
+        self.mark_lost(node_index);
+
         // Only in the newest segment can damage be mistaken for a torn tail.
-        let part = match self.nodes[place].disk.durable_log_tail() {
+        let path_part = match self.nodes[node_index].disk.durable_log_tail() {
             Some(newest) if self.rng.percent(50) => newest.path.display().to_string(),
             _ => "/log/".to_owned(),
         };
-        let rot = self.nodes[place].disk.rot(&part, 90);
-        let text = rot.map_or("nothing to rot".into(), |(_, offset)| format!("a bit flips at byte {offset}"));
+        let offset = self.nodes[node_index].disk.rot(&path_part, LOG_ROT_WITHIN_PERCENT);
+        let text = offset.map_or("nothing to rot".into(), |offset| format!("a bit flips at byte {offset}"));
         self.recorder.line("faults", "rot", text);
-        // Before the node reads it: what it then accepts as its log must be what was written.
-        self.look_at_disks();
+
+        // Whatever recovery would still accept of the damaged log must be what was written.
+        self.check_disks();
     }
 
+    /// Flips a bit in a snapshot on the leader's disk.
     pub(super) fn rot_snapshot(&mut self) {
-        let place = self.resolve(Target::Leader);
-        self.nodes[place].disk_suffered = true;
-        let rot = self.nodes[place].disk.rot("/snapshots/", 100);
-        if rot.is_none() {
+        let node_index = self.resolve(Target::Leader);
+        self.nodes[node_index].had_disk_fault = true;
+        let offset = self.nodes[node_index].disk.rot("/snapshots/", 100);
+        if offset.is_none() {
             self.report_skipped("snapshot-damaged", "the leader had no snapshot on its simulated disk");
         }
-        let text = rot.map_or("no snapshot to rot".into(), |(_, offset)| format!("a bit flips at byte {offset}"));
+        let text = offset.map_or("no snapshot to rot".into(), |offset| format!("a bit flips at byte {offset}"));
         self.recorder.line("faults", "rot", text);
     }
 
+    /// Powers a node off, and replaces its disk by an empty one.
     pub(super) fn wipe(&mut self, node: Target) -> Revert {
-        let place = self.resolve(node);
-        let up = self.take_down(place, Survival::Nothing);
-        self.mark_lost(place);
-        let node = &mut self.nodes[place];
+        let node_index = self.resolve(node);
+        let revert = self.take_down(node_index, Survival::Nothing);
+        self.mark_lost(node_index);
+        let node = &mut self.nodes[node_index];
         node.disk.wipe();
-        // Installed snapshots moved the state from directory to directory.
-        (0..1_000).for_each(|number| node.engines.forget(&node.data_dir.join(format!("group-0/state-{number}"))));
+        for number in 0..STATE_DIRS_MAX {
+            node.engines.forget(&node.data_dir.join(format!("group-0/state-{number}")));
+        }
         if self.root.is_some() {
             let _ = std::fs::remove_dir_all(&node.data_dir);
         }
         node.wiped = true;
         self.recorder.mark(&marks::DISK_LOST);
-        up
+        revert
     }
 
     /// Takes a snapshot of a node's volume, which is restored when the fault's time is over. RocksDB's real files are
     /// left alone.
     pub(super) fn save_volume(&mut self, node: Target) -> Revert {
-        let place = self.resolve(node);
-        let node = &self.nodes[place];
+        let node_index = self.resolve(node);
+        let node = &self.nodes[node_index];
         let Some(engines) = &node.memory_engines else { return Revert::Nothing };
-        let snapshot = VolumeSnapshot { place, disk: node.disk.save(), rows: engines.save() };
+        let snapshot = VolumeSnapshot { node_index, disk: node.disk.save(), rows: engines.save() };
         Revert::Then(Box::new(FollowUp::RestoreVolume(snapshot)))
     }
 
     /// Restores a follower's volume and starts it again. Nothing can protect a cluster whose leader, or whose second
     /// node, loses entries.
-    pub(super) fn restore_volume(&mut self, VolumeSnapshot { place, disk, rows }: VolumeSnapshot, now_ms: u64) {
-        let follows_a_leader = self.recorder.leader().is_some_and(|leader| leader != place);
+    pub(super) fn restore_volume(&mut self, snapshot: VolumeSnapshot, now_ms: u64) {
+        let VolumeSnapshot { node_index, disk, rows } = snapshot;
+        let follows_a_leader = self.recorder.leader().is_some_and(|leader| leader != node_index);
         if !follows_a_leader || self.nodes.iter().any(|node| node.lost) {
             self.report_skipped("disk-restored", "its node was no follower, or a node was lost");
             return;
         }
-        let up = self.take_down(place, Survival::Nothing);
-        self.revert_at(now_ms + DOWN_FOR_RESTORE_MS, up);
-        self.mark_lost(place);
-        let node = &mut self.nodes[place];
+        let revert = self.take_down(node_index, Survival::Nothing);
+        self.revert_at(now_ms + DOWN_FOR_RESTORE_MS, revert);
+        self.mark_lost(node_index);
+        let node = &mut self.nodes[node_index];
         node.disk.restore(disk);
         node.memory_engines.as_ref().expect("its rows were saved").restore(rows);
         node.wiped = true;
@@ -166,10 +192,10 @@ impl Cluster<'_> {
     }
 
     /// Marks a node as never to be trusted again; another will replace it.
-    fn mark_lost(&mut self, place: usize) {
-        self.recorder.data().lost.insert(place);
-        self.recorder.data().observations.remove(&place);
-        self.nodes[place].disk_suffered = true;
-        self.nodes[place].lost = true;
+    fn mark_lost(&mut self, node_index: usize) {
+        self.recorder.data().lost.insert(node_index);
+        self.recorder.data().observations.remove(&node_index);
+        self.nodes[node_index].had_disk_fault = true;
+        self.nodes[node_index].lost = true;
     }
 }

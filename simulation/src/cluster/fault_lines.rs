@@ -11,6 +11,7 @@ use super::{
 use crate::{
     coverage::Lasted,
     plan::{DataCenter, KINDS},
+    time::NS_PER_MS,
 };
 
 /// These faults are single events, so the trace gives them neither a duration nor an end.
@@ -37,15 +38,15 @@ pub(super) struct FaultLines {
 
 impl Cluster<'_> {
     /// Notes that the current fault strikes these nodes. Does nothing if that fault has its text already.
-    pub(super) fn note_struck(&self, places: &[usize]) {
+    pub(super) fn note_struck(&self, node_indexes: &[usize]) {
         let mut data = self.recorder.data();
         let Some(lasted) = data.faults.get_mut(self.current_fault) else { return };
         if !lasted.text.is_empty() {
             return;
         }
-        for place in places {
-            if !lasted.nodes.contains(place) {
-                lasted.nodes.push(*place);
+        for node_index in node_indexes {
+            if !lasted.nodes.contains(node_index) {
+                lasted.nodes.push(*node_index);
             }
         }
     }
@@ -53,12 +54,13 @@ impl Cluster<'_> {
     /// Notes the nodes that a fault strikes without having them as its target.
     pub(super) fn note_struck_by(&self, revert: &Revert) {
         match revert {
-            Revert::Up(places) | Revert::Clocks(places, _) => self.note_struck(places),
+            Revert::Up(node_indexes) | Revert::JumpClocks { node_indexes, .. } => self.note_struck(node_indexes),
             Revert::Then(next) => {
-                if let FollowUp::Clog { place, .. } | FollowUp::Restart { place } | FollowUp::Install { place, .. } =
-                    **next
+                if let FollowUp::Clog { node_index, .. }
+                | FollowUp::Restart { node_index }
+                | FollowUp::Install { node_index, .. } = **next
                 {
-                    self.note_struck(&[place]);
+                    self.note_struck(&[node_index]);
                 }
             }
             _ => {}
@@ -66,10 +68,10 @@ impl Cluster<'_> {
     }
 
     /// Sets the nodes and the text of the current fault.
-    pub(super) fn describe_fault(&self, places: &[usize], text: String) {
+    pub(super) fn describe_fault(&self, node_indexes: &[usize], text: String) {
         let mut data = self.recorder.data();
         let lasted = &mut data.faults[self.current_fault];
-        lasted.nodes = places.to_vec();
+        lasted.nodes = node_indexes.to_vec();
         lasted.text = text;
     }
 
@@ -82,8 +84,8 @@ impl Cluster<'_> {
     }
 
     /// Lists these nodes and the callers in these data centres, as in "n1, n4, c0".
-    pub(super) fn list_names(&self, places: &[usize], data_centers: &[DataCenter]) -> String {
-        let mut names = Vec::from_iter(places.iter().map(|place| self.nodes[*place].name.as_str()));
+    pub(super) fn list_names(&self, node_indexes: &[usize], data_centers: &[DataCenter]) -> String {
+        let mut names = Vec::from_iter(node_indexes.iter().map(|node_index| self.nodes[*node_index].name.as_str()));
         for data_center in data_centers {
             if let Some(host) = self.shared_hosts.get(&Site::In(*data_center)) {
                 names.extend(host.actors.iter().map(String::as_str));
@@ -100,24 +102,26 @@ impl Cluster<'_> {
         }
         self.fault_lines.begun_count = faults_count;
 
-        let recorder = &self.recorder;
-        self.fault_lines.lasting.retain(|index| {
-            let is_over = recorder.data().faults[*index].to_ns <= now_ms * 1_000_000;
+        for index in std::mem::take(&mut self.fault_lines.lasting) {
+            let is_over = self.recorder.data().faults[index].to_ns <= now_ms * NS_PER_MS;
             if is_over {
-                let lasted = recorder.data().faults[*index].clone();
-                recorder.line("faults", "over", format!("{} ends ({})", lasted.fault, lasted.text));
+                let lasted = self.recorder.data().faults[index].clone();
+                self.recorder.line("faults", "over", format!("{} ends ({})", lasted.fault, lasted.text));
+            } else {
+                self.fault_lines.lasting.push(index);
             }
-            !is_over
-        });
+        }
     }
 
+    /// Writes the first line of a fault. A fault with a duration is noted, so that it gets a last line too.
     fn trace_beginning(&mut self, index: usize) {
         let mut lasted = self.recorder.data().faults[index].clone();
         if lasted.text.is_empty() {
             lasted.text = self.general_text(&lasted);
             self.recorder.data().faults[index] = lasted.clone();
         }
-        let for_ms = (lasted.to_ns - lasted.from_ns) / 1_000_000;
+
+        let for_ms = (lasted.to_ns - lasted.from_ns) / NS_PER_MS;
         if for_ms == 0 || SINGLE_EVENTS.contains(&lasted.fault) {
             self.recorder.line("faults", lasted.fault, lasted.text);
         } else {
@@ -126,13 +130,15 @@ impl Cluster<'_> {
         }
     }
 
+    /// Returns the text of a fault that has none of its own: its nodes, and the description of its kind.
     fn general_text(&self, lasted: &Lasted) -> String {
         let kind = KINDS.iter().find(|kind| kind.name == lasted.fault);
         let about = kind.map_or(lasted.fault, |kind| kind.about);
         if lasted.nodes.is_empty() {
             return about.to_owned();
         }
-        let locate = |place: &usize| format!("{} in {}", self.nodes[*place].name, DataCenter::of_node(*place));
+        let locate =
+            |node_index: &usize| format!("{} in {}", self.nodes[*node_index].name, DataCenter::of_node(*node_index));
         let nodes = Vec::from_iter(lasted.nodes.iter().map(locate));
         format!("{}: {about}", nodes.join(", "))
     }

@@ -7,65 +7,81 @@
 //!
 //! Not here: what such a majority must achieve (`invariants/payments_go_on.rs`).
 
-use super::{Cluster, hosts::NodeState, revert::Revert, settings::Setting};
-use crate::{disk::DiskFaults, invariants::payments_go_on::Healthy, recorder::Phase};
+use super::{Cluster, NodeBits, has_node, hosts::NodeState, node_bit, revert::Revert, settings::Setting};
+use crate::{disk::DiskFaults, invariants::payments_go_on::Healthy, links::Link, recorder::Phase, time::NS_PER_MS};
 
-/// Simulated time between two looks.
+/// The simulated time between two checks of the majorities.
 const EVERY_MS: u64 = 10;
 
 impl Cluster<'_> {
+    /// Begins a period for each majority that has become healthy, and records the period of each that no longer is.
     pub(super) fn note_health(&mut self, now_ms: u64) {
         if !now_ms.is_multiple_of(EVERY_MS) {
             return;
         }
-        let now_ns = now_ms * 1_000_000;
+        let now_ns = now_ms * NS_PER_MS;
         let can_pay = self.recorder.phase() == Phase::Load && !self.is_replacing() && !self.is_growth_interrupted();
         let healthy = if can_pay { self.healthy_majorities(now_ns) } else { Vec::new() };
-        let mut data = self.recorder.data();
-        self.healthy_since.retain(|majority, from_ns| {
-            let goes_on = healthy.contains(majority);
-            if !goes_on {
-                data.healthy.push(Healthy { from_ns: *from_ns, to_ns: now_ns });
+
+        for (majority, from_ns) in std::mem::take(&mut self.healthy_since) {
+            if healthy.contains(&majority) {
+                self.healthy_since.insert(majority, from_ns);
+            } else {
+                self.recorder.data().healthy.push(Healthy { from_ns, to_ns: now_ns });
             }
-            goes_on
-        });
+        }
         for majority in healthy {
             self.healthy_since.entry(majority).or_insert(now_ns);
         }
     }
 
-    /// The smallest majorities. Bit i is set: node i belongs to it.
-    pub(super) fn healthy_majorities(&self, now_ns: u64) -> Vec<u32> {
+    /// Returns each set of exactly a quorum of members that are healthy and all connected with each other.
+    pub(super) fn healthy_majorities(&self, now_ns: u64) -> Vec<NodeBits> {
         let members = self.members.borrow();
-        let quorum = members.len() as u32 / 2 + 1;
-        let healthy: Vec<usize> = members.iter().copied().filter(|place| self.is_healthy(*place, now_ns)).collect();
-        let mut reached = vec![0u32; self.nodes.len()];
-        for &a in &healthy {
-            reached[a] |= 1 << a;
-            for &b in healthy.iter().filter(|b| **b < a && self.are_connected(a, **b)) {
-                reached[a] |= 1 << b;
-                reached[b] |= 1 << a;
-            }
-        }
-        let is_whole =
-            |set: &u32| (0..reached.len()).all(|place| set >> place & 1 == 0 || reached[place] & set == *set);
+        let reachable = self.reachable_members(now_ns);
+
         // A change with an unknown outcome may have made any of the voters necessary.
         let needs_all = self.recorder.data().member_changes.voters_may_change;
-        let all_voters: u32 = members.iter().map(|place| 1u32 << *place).sum();
-        if needs_all && !is_whole(&all_voters) {
+        let all_voters: NodeBits = members.iter().copied().map(node_bit).sum();
+        if needs_all && !is_fully_connected(all_voters, &reachable) {
             return Vec::new();
         }
+
         // Each founding node has a customer in its data centre. All other callers may be cut off from a majority.
-        let has_customer = |set: &u32| (0..self.plan.nodes).any(|place| set >> place & 1 == 1);
-        (1u32..1 << reached.len())
-            .filter(|set| set.count_ones() == quorum)
-            .filter(is_whole)
-            .filter(has_customer)
-            .collect()
+        let nodes_with_customer: NodeBits = (0..self.plan.nodes).map(node_bit).sum();
+        let all_nodes: NodeBits = (0..self.nodes.len()).map(node_bit).sum();
+        let quorum = members.len() as u32 / 2 + 1;
+        let mut majorities = Vec::new();
+        for subset in 1..=all_nodes {
+            let has_customer = subset & nodes_with_customer != 0;
+            if subset.count_ones() == quorum && has_customer && is_fully_connected(subset, &reachable) {
+                majorities.push(subset);
+            }
+        }
+        majorities
     }
 
-    fn is_healthy(&self, place: usize, now_ns: u64) -> bool {
-        let node = &self.nodes[place];
+    /// Returns, by node index, the healthy members that each healthy member reaches, including itself. The set of any
+    /// other node is empty.
+    fn reachable_members(&self, now_ns: u64) -> Vec<NodeBits> {
+        let mut healthy = self.members.borrow().clone();
+        healthy.retain(|node_index| self.is_healthy(*node_index, now_ns));
+
+        let mut reachable: Vec<NodeBits> = vec![0; self.nodes.len()];
+        for (position, &member) in healthy.iter().enumerate() {
+            reachable[member] |= node_bit(member);
+            for &peer in &healthy[..position] {
+                if self.are_connected(member, peer) {
+                    reachable[member] |= node_bit(peer);
+                    reachable[peer] |= node_bit(member);
+                }
+            }
+        }
+        reachable
+    }
+
+    fn is_healthy(&self, node_index: usize, now_ns: u64) -> bool {
+        let node = &self.nodes[node_index];
         let runs = node.state == NodeState::Up && node.stop_requested_ms.is_none() && !node.lost;
         // The load of a crowd is made for its CPUs: payments must go on.
         let keeps_up = !node.cpu.is_slow() || self.plan.crowd.is_some();
@@ -75,15 +91,29 @@ impl Cluster<'_> {
             && node.clock.is_right(now_ns)
     }
 
-    fn are_connected(&self, a: usize, b: usize) -> bool {
-        let (a, b) = (&self.nodes[a].name, &self.nodes[b].name);
+    fn are_connected(&self, member: usize, peer: usize) -> bool {
+        let link = Link::new(&self.nodes[member].name, &self.nodes[peer].name);
         let is_impaired = self.active_faults.iter().any(|fault| match &fault.revert {
-            Revert::Setting(Setting::SlowLink { a: from, b: to, .. } | Setting::Loss { a: from, b: to, .. }) => {
-                [(a, b), (b, a)].contains(&(from, to))
-            }
-            Revert::Setting(Setting::LargeLost { host } | Setting::Firewall { host }) => [a, b].contains(&host),
+            Revert::Setting(setting) => impairs(setting, &link),
             _ => false,
         });
-        !is_impaired && self.links.is_open(a, b)
+        !is_impaired && self.links.is_open(&link)
+    }
+}
+
+/// Returns whether each node of `set` reaches all nodes of `set`. `reachable` has the nodes that each node reaches.
+fn is_fully_connected(set: NodeBits, reachable: &[NodeBits]) -> bool {
+    let mut node_indexes = (0..reachable.len()).filter(|node_index| has_node(set, *node_index));
+    node_indexes.all(|node_index| reachable[node_index] & set == set)
+}
+
+/// Returns whether a setting delays or loses messages of a link, in either direction.
+fn impairs(setting: &Setting, link: &Link) -> bool {
+    match setting {
+        Setting::SlowLink { link: impaired, .. } | Setting::Loss { link: impaired, .. } => {
+            impaired.undirected() == link.undirected()
+        }
+        Setting::LargeLost { host } | Setting::Firewall { host } => *host == link.from || *host == link.to,
+        _ => false,
     }
 }

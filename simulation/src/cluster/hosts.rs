@@ -25,7 +25,7 @@ use jangbu_raft_store::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Cluster, recovery::Recovery, torn_log::TornLog};
+use super::{Cluster, has_node, recovery::Recovery, torn_log::TornLog};
 use crate::{
     cpu::Cpu,
     disk::SimDisk,
@@ -36,12 +36,17 @@ use crate::{
 };
 
 /// The newest cluster version that the older binary knows in a rehearsed upgrade.
-pub(super) const OLDER: u32 = VERSION_MAX - 1;
+pub(super) const OLDER_VERSION_MAX: u32 = VERSION_MAX - 1;
 
+/// The size of RocksDB's block cache. It is small, because many simulated nodes share one machine.
+const ROCKS_CACHE_BYTES: usize = 8 << 20;
+
+/// The machine of a node, and what the simulation knows about it. All of it survives the node's crashes.
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) disk: SimDisk,
     pub(super) clock: SimClock,
+    /// What the invariants were last told about the clock.
     pub(super) clock_is_right: bool,
     pub(super) pace: Pace,
     pub(super) cpu: Cpu,
@@ -50,31 +55,33 @@ pub(super) struct Node {
     pub(super) memory_engines: Option<Arc<MemoryEngines>>,
     pub(super) data_dir: PathBuf,
     pub(super) state: NodeState,
-    /// When it is started again, if it is down: milliseconds of the run.
+    /// When the node is started again, if it is down, in milliseconds of the run.
     pub(super) up_at_ms: Option<u64>,
-    /// How many faults keep it down.
-    pub(super) down: u32,
-    /// The plan took some of what it had synced.
+    /// How many faults keep the node down.
+    pub(super) outages_count: u32,
+    /// A fault has destroyed some of the node's synced data, so the node must be replaced.
     pub(super) lost: bool,
-    /// The plan took all of it, or any amount.
+    /// The node is lost, and its whole disk was emptied or restored from an older snapshot.
     pub(super) wiped: bool,
-    /// Another node has replaced it.
+    /// The node was replaced or switched off for good, and never starts again.
     pub(super) replaced: bool,
-    /// The plan has had faults on its disk.
-    pub(super) disk_suffered: bool,
+    /// The node's disk has had a fault, so the node may exit with an error.
+    pub(super) had_disk_fault: bool,
     /// What the node found at its last start, until it has recovered its log.
     pub(super) recovery: Option<Recovery>,
     /// The fault `torn-log`, while one of its crashes is still to come.
     pub(super) torn_log: Option<TornLog>,
-    pub(super) ended: Rc<RefCell<Option<String>>>,
-    pub(super) starts_failed: u32,
+    /// Why the process has exited, until the cluster has handled that.
+    pub(super) exit_reason: Rc<RefCell<Option<String>>>,
+    /// How often the node has exited with an error.
+    pub(super) failures_count: u32,
     pub(super) config: Rc<RefCell<NodeConfig>>,
     /// Stops the running process.
     pub(super) stop: Rc<RefCell<CancellationToken>>,
-    /// When it was told to stop.
+    /// When the node was told to stop.
     pub(super) stop_requested_ms: Option<u64>,
     /// How often another state directory came into use.
-    pub(super) switched: u64,
+    pub(super) state_switches: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,66 +91,82 @@ pub(super) enum NodeState {
 }
 
 impl Node {
-    pub(super) fn log_dir(&self) -> PathBuf {
-        self.data_dir.join("group-0/log")
-    }
-
-    /// The newest cluster version that its binary knows.
-    pub(super) fn knows(&self) -> u32 {
-        self.config.borrow().limits.cluster_version_max
-    }
-
-    /// Installs another binary; the running one goes on until it stops.
-    pub(super) fn install_binary(&self, knows: u32) {
-        self.config.borrow_mut().limits.cluster_version_max = knows;
-    }
-}
-
-impl Cluster<'_> {
-    /// Adds a node, on a host of its own with an empty disk.
-    pub(super) fn add_node(&mut self) -> usize {
-        let place = self.nodes.len();
-        let (name, id) = (format!("n{}", place + 1), place as u64 + 1);
-        let seed = self.plan.seed;
-        let disk = SimDisk::new(Rng::new(seed, &format!("disk {name}")));
-        let data_dir = match &self.root {
-            Some(root) => root.path().join(&name),
+    /// Creates a machine with an empty disk. `root` is the real directory for all nodes, if the plan uses RocksDB.
+    fn new(plan: &Plan, id: u64, root: Option<&Path>) -> Self {
+        let name = format!("n{id}");
+        let disk = SimDisk::new(Rng::new(plan.seed, &format!("disk {name}")));
+        let pace = Pace::new(Rng::new(plan.seed, &format!("pace {name}")));
+        let data_dir = match root {
+            Some(root) => root.join(&name),
             None => PathBuf::from("/data"),
         };
-        let memory_engines = match self.plan.engine {
-            Engine::Memory => Some(Arc::new(MemoryEngines::new(disk.mount_for_ever()))),
+
+        let memory_engines = match plan.engine {
+            Engine::Memory => Some(Arc::new(MemoryEngines::new(disk.mount_across_crashes()))),
             Engine::Rocks => None,
         };
         let engines: Arc<dyn EngineFactory> = match &memory_engines {
             Some(engines) => engines.clone(),
-            None => Arc::new(RocksEngines::new(8 << 20).without_compaction()),
+            None => Arc::new(RocksEngines::new(ROCKS_CACHE_BYTES).without_compaction()),
         };
-        let node = Node {
-            config: Rc::new(RefCell::new(node_config(&self.plan, &name, id, &data_dir))),
-            name: name.clone(),
+
+        Self {
+            config: Rc::new(RefCell::new(node_config(plan, &name, id, &data_dir))),
+            name,
             disk,
             clock: SimClock::default(),
             clock_is_right: true,
-            pace: Pace::new(Rng::new(seed, &format!("pace {name}"))),
+            pace,
             cpu: Cpu::default(),
             engines,
             memory_engines,
             data_dir,
             state: NodeState::Up,
             up_at_ms: None,
-            down: 0,
+            outages_count: 0,
             lost: false,
             wiped: false,
             replaced: false,
-            disk_suffered: false,
+            had_disk_fault: false,
             recovery: None,
             torn_log: None,
-            ended: Rc::default(),
-            starts_failed: 0,
+            exit_reason: Rc::default(),
+            failures_count: 0,
             stop: Rc::default(),
             stop_requested_ms: None,
-            switched: 0,
-        };
+            state_switches: 0,
+        }
+    }
+
+    /// Returns whether the node is down, and nothing keeps it down.
+    pub(super) fn may_start(&self) -> bool {
+        self.state == NodeState::Down && self.outages_count == 0 && !self.replaced
+    }
+
+    pub(super) fn log_dir(&self) -> PathBuf {
+        self.data_dir.join("group-0/log")
+    }
+
+    /// Returns the newest cluster version that the node's binary knows.
+    pub(super) fn version_max(&self) -> u32 {
+        self.config.borrow().limits.cluster_version_max
+    }
+
+    /// Installs another binary; the running one goes on until it stops.
+    pub(super) fn install_binary(&self, version_max: u32) {
+        self.config.borrow_mut().limits.cluster_version_max = version_max;
+    }
+}
+
+impl Cluster<'_> {
+    /// Adds a node, on a host of its own with an empty disk, and returns its index. The node starts in the next step.
+    pub(super) fn add_node(&mut self) -> usize {
+        let node_index = self.nodes.len();
+        let id = node_index as u64 + 1;
+        let root = self.root.as_ref().map(|root| root.path());
+        let node = Node::new(&self.plan, id, root);
+        let name = node.name.clone();
+
         let relayed = self.message_faults.clone().map(|message_faults| (name.clone(), message_faults));
         let host = Host {
             config: node.config.clone(),
@@ -154,31 +177,35 @@ impl Cluster<'_> {
             pace: node.pace.clone(),
             engines: node.engines.clone(),
             real_files: self.root.is_some(),
-            is_read_replica: self.is_read_replica(place),
-            entropy: Arc::new(SimEntropy::new(Rng::new(seed, &format!("entropy {name}")))),
-            ended: node.ended.clone(),
+            is_read_replica: self.is_read_replica(node_index),
+            entropy: Arc::new(SimEntropy::new(Rng::new(self.plan.seed, &format!("entropy {name}")))),
+            exit_reason: node.exit_reason.clone(),
         };
-        let binary = Binary { at_ns: self.recorder.now_ns(), id, knows: Some(node.knows()) };
+
+        let binary = Binary { at_ns: self.recorder.now_ns(), id, knows: Some(node.version_max()) };
         self.recorder.hear(&Notice::Binary(binary));
         self.lives.borrow_mut().push(0);
         self.ids.borrow_mut().push(id);
-        self.recorder.data().ids.insert(place, id);
+        self.recorder.data().ids.insert(node_index, id);
         self.nodes.push(node);
-        self.sim.host(name.as_str(), move || host.clone().live());
-        self.set_added_delay_of(place, Duration::ZERO);
-        self.note_struck(&[place]);
-        place
+
+        self.sim.host(name.as_str(), move || host.clone().run_node());
+        self.set_added_delay_of(node_index, Duration::ZERO);
+        self.note_struck(&[node_index]);
+        node_index
     }
 }
 
-/// The log as the node would find it after a power failure now.
+/// Returns the log as the node would find it after a power failure now. Returns `None` if the node has no log yet, and
+/// an error if the log is unusable.
 pub(super) fn durable_log(node: &Node) -> Result<Option<Inspection>, String> {
     let dir = node.log_dir();
     let mount = node.disk.durable_image(&dir).mount();
-    match mount.exists(&dir) {
-        true => inspect(&*mount, &dir, 0).map(Some).map_err(|error| error.to_string()),
-        false => Ok(None),
+    if !mount.exists(&dir) {
+        return Ok(None);
     }
+    let inspection = inspect(&*mount, &dir, 0).map_err(|error| error.to_string())?;
+    Ok(Some(inspection))
 }
 
 /// Everything needed to start a node, again and again.
@@ -194,11 +221,12 @@ struct Host {
     real_files: bool,
     is_read_replica: bool,
     entropy: Arc<SimEntropy>,
-    ended: Rc<RefCell<Option<String>>>,
+    exit_reason: Rc<RefCell<Option<String>>>,
 }
 
 impl Host {
-    async fn live(self) -> turmoil::Result {
+    /// Runs one process of the node, and notes why it exited. turmoil calls this function at each start of the host.
+    async fn run_node(self) -> turmoil::Result {
         let mount = self.disk.mount();
         let stop = CancellationToken::new();
         *self.stop.borrow_mut() = stop.clone();
@@ -220,21 +248,27 @@ impl Host {
                 blocking: Arc::new(SimBlocking::new(self.pace)),
             },
         };
-        let ended = jangbu_node::run(config, environment, stop).await;
-        let why = ended.map_or_else(|error| error.to_string(), |()| "it stopped by itself".into());
-        *self.ended.borrow_mut() = Some(why);
+
+        let result = jangbu_node::run(config, environment, stop).await;
+        let why = match result {
+            Ok(()) => "it stopped by itself".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        *self.exit_reason.borrow_mut() = Some(why);
         Ok(())
     }
 }
 
+/// Returns the configuration with which a node first starts.
 fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig {
     let tuning = &plan.tuning;
-    let is_older = id <= plan.nodes as u64 && plan.older >> (id - 1) & 1 == 1;
-    let cluster_version_max = if is_older { OLDER } else { VERSION_MAX };
+    let node_index = id as usize - 1;
+    let is_older = node_index < plan.nodes && has_node(plan.older, node_index);
+    let cluster_version_max = if is_older { OLDER_VERSION_MAX } else { VERSION_MAX };
     NodeConfig {
         node_id: id,
         data_dir: data_dir.to_owned(),
-        data_center: DataCenter::of_node(id as usize - 1).to_string(),
+        data_center: DataCenter::of_node(node_index).to_string(),
         network: plan.network.setting(),
         listen: Listen {
             client: format!("{name}:{CLIENT_PORT}"),

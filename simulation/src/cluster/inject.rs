@@ -8,7 +8,7 @@
 //! Each returns how to revert the fault when its time is over (`revert.rs`).
 
 use super::{
-    Cluster,
+    Cluster, DEPOSITION_VOTERS_MIN,
     revert::{FollowUp, Revert},
     settings::Setting,
     torn_log::Crashes,
@@ -20,10 +20,11 @@ use crate::{
 };
 
 impl Cluster<'_> {
+    /// Begins one of the plan's faults, and schedules its end.
     pub(super) fn inject(&mut self, fault: &Fault, now_ms: u64) {
         *self.faults_injected.entry(fault.kind.name()).or_default() += 1;
         self.begin_fault(fault.kind.name(), now_ms, fault.for_ms);
-        let revert = self.effect(fault, now_ms);
+        let revert = self.apply_effect(fault, now_ms);
         if let Revert::Setting(setting) = &revert {
             self.apply_setting(setting, now_ms);
         }
@@ -31,7 +32,8 @@ impl Cluster<'_> {
         self.revert_at(now_ms + fault.for_ms, revert);
     }
 
-    fn effect(&mut self, fault: &Fault, now_ms: u64) -> Revert {
+    /// Applies the effect of a fault, and returns how to revert it.
+    fn apply_effect(&mut self, fault: &Fault, now_ms: u64) -> Revert {
         let for_ms = fault.for_ms;
         match fault.kind.clone() {
             Kind::Kill { node } => self.kill(node),
@@ -39,12 +41,12 @@ impl Cluster<'_> {
             Kind::PowerCut => self.power_cut(),
             Kind::EntrySkipped => self.skip_entry(now_ms),
             Kind::QuorumLost => self.lose_quorum(),
-            Kind::CrashLoop { node, times } => self.crash_again_and_again(node, times),
+            Kind::CrashLoop { node, times } => self.begin_crash_loop(node, times),
             Kind::Pause { node } => self.pause(node, now_ms + for_ms),
             Kind::SlowNode { node, ms } => self.slow_node(node, ms),
             Kind::SlowCpu { node, bytes_per_ms } => self.slow_cpu(node, bytes_per_ms),
-            Kind::ClockOffset { node, ms } => self.set_clock_off(node, ms),
-            Kind::ClocksOffset { ms } => self.set_all_clocks_off(ms),
+            Kind::ClockOffset { node, ms } => self.offset_clock(node, ms),
+            Kind::ClocksOffset { ms } => self.offset_all_clocks(ms),
             Kind::ClockJump { node, ms } => {
                 self.jump_clock(node, ms);
                 Revert::Nothing
@@ -54,19 +56,21 @@ impl Cluster<'_> {
             Kind::RollingUpgrade { back, finalize_percent } => {
                 self.upgrade_one_by_one(back, finalize_percent, for_ms, now_ms)
             }
-            Kind::Finalize => self.finalize(),
-            Kind::Replace { node } => self.replace_unless_missed(node),
+            Kind::Finalize => {
+                self.queue_command(Command::Finalize);
+                Revert::Nothing
+            }
+            Kind::Replace { node } => self.replace_if_none_is_lost(node),
             Kind::Grow => self.grow(None),
 
             Kind::DataCenterLost { of } => self.lose_data_center(of),
             Kind::Partition { first } => self.partition(first),
             Kind::OneWay { from, to } => self.cut_one_way(from, to),
-            Kind::Partial { a, b } => self.part_two(a, b),
+            Kind::Partial { a, b } => self.cut_between(a, b),
             Kind::Bridge { node } => self.leave_a_bridge(node),
             Kind::Ring => self.leave_a_ring(),
-            Kind::LeaderAlone => self.leave_leader_alone(),
-            // Fewer than three voters have no majority without their leader.
-            Kind::LeaderDeposed if self.members.borrow().len() < 3 => Revert::Nothing,
+            Kind::LeaderAlone => self.isolate_leader(),
+            Kind::LeaderDeposed if self.members.borrow().len() < DEPOSITION_VOTERS_MIN => Revert::Nothing,
             Kind::LeaderDeposed => self.depose_leader(for_ms),
             Kind::LeaderDeposedGrowing { stage } => self.grow(Some((stage, for_ms))),
             Kind::Swizzle => self.swizzle(for_ms, now_ms),
@@ -99,13 +103,17 @@ impl Cluster<'_> {
 
             Kind::Snapshot { node } => self.take_snapshot(node),
             Kind::SnapshotCut { end, after } => {
-                self.starve(for_ms, now_ms, FollowUp::Tamper(SnapshotFault::Cut { end, after }))
+                self.force_snapshot_transfer(for_ms, now_ms, FollowUp::Tamper(SnapshotFault::Cut { end, after }))
             }
-            Kind::SnapshotDamaged { on_disk: true } => self.starve(for_ms, now_ms, FollowUp::RotSnapshot),
+            Kind::SnapshotDamaged { on_disk: true } => {
+                self.force_snapshot_transfer(for_ms, now_ms, FollowUp::RotSnapshot)
+            }
             Kind::SnapshotDamaged { on_disk: false } => {
-                self.starve(for_ms, now_ms, FollowUp::Tamper(SnapshotFault::Damage))
+                self.force_snapshot_transfer(for_ms, now_ms, FollowUp::Tamper(SnapshotFault::Damage))
             }
-            Kind::SnapshotForeign => self.starve(for_ms, now_ms, FollowUp::Tamper(SnapshotFault::Foreign)),
+            Kind::SnapshotForeign => {
+                self.force_snapshot_transfer(for_ms, now_ms, FollowUp::Tamper(SnapshotFault::Foreign))
+            }
             Kind::SnapshotOlder { node } => self.replay_snapshots(node),
             Kind::NoNewConnections { node } => self.firewall(node),
             Kind::LargeMessagesLost { node } => self.lose_large_messages(node),
@@ -113,7 +121,7 @@ impl Cluster<'_> {
             Kind::Replay { node, calls } => self.replay(node, calls, for_ms),
 
             Kind::MoveLeader => {
-                self.recorder.data().commands.push_back(Command::MoveLeader);
+                self.queue_command(Command::MoveLeader);
                 Revert::Nothing
             }
             Kind::RetryStorm => Revert::Setting(Setting::Storm),
@@ -122,48 +130,58 @@ impl Cluster<'_> {
 
     /// Returns the index of the node that a target means now, and notes that the current fault strikes that node.
     pub(super) fn resolve(&mut self, target: Target) -> usize {
-        let place = self.place_of_target(target);
-        self.note_struck(&[place]);
-        place
+        let node_index = self.index_of_target(target);
+        self.note_struck(&[node_index]);
+        node_index
     }
 
-    pub(super) fn place_of_target(&self, target: Target) -> usize {
+    /// Returns the index of the node that a target means now. If there is no such node, another member stands in for
+    /// it.
+    pub(super) fn index_of_target(&self, target: Target) -> usize {
         let leader = self.recorder.leader();
         let members = self.members.borrow().clone();
         match target {
-            Target::Node(place) if self.is_read_replica(place) => place,
-            Target::Node(place) if members.contains(&place) => place,
-            Target::Node(place) => members[place % members.len()],
+            Target::Node(node_index) if self.is_read_replica(node_index) => node_index,
+            Target::Node(node_index) if members.contains(&node_index) => node_index,
+            Target::Node(node_index) => members[node_index % members.len()],
             Target::Leader => leader.filter(|leader| members.contains(leader)).unwrap_or(members[0]),
             Target::Follower(_) if members.len() == 1 => members[0],
             Target::Follower(index) => {
-                let followers: Vec<usize> = members.iter().copied().filter(|place| Some(*place) != leader).collect();
+                let followers: Vec<usize> =
+                    members.iter().copied().filter(|node_index| Some(*node_index) != leader).collect();
                 followers[index % followers.len()]
             }
         }
     }
 
-    /// The host of the node that a target means now.
+    /// Resolves a target as `resolve` does, and returns the name of its host.
     pub(super) fn host_of(&mut self, target: Target) -> String {
-        let place = self.resolve(target);
-        self.nodes[place].name.clone()
+        let node_index = self.resolve(target);
+        self.nodes[node_index].name.clone()
     }
 
-    pub(super) fn later(&mut self, at_ms: u64, next: FollowUp) {
+    /// Queues a command for the simulated operator.
+    pub(super) fn queue_command(&self, command: Command) {
+        self.recorder.data().commands.push_back(command);
+    }
+
+    /// Schedules a further step of the current fault.
+    pub(super) fn schedule(&mut self, at_ms: u64, next: FollowUp) {
         self.revert_at(at_ms, Revert::Then(Box::new(next)));
     }
 
+    /// Executes a scheduled step of the current fault.
     pub(super) fn follow_up(&mut self, next: FollowUp, now_ms: u64) {
         match next {
             FollowUp::TakeSnapshot => self.have_others_take_snapshots(),
             FollowUp::Tamper(fault) => self.message_faults().tamper(fault),
             FollowUp::RotSnapshot => self.rot_snapshot(),
             FollowUp::RestoreVolume(snapshot) => self.restore_volume(snapshot, now_ms),
-            FollowUp::Clog { place, for_ms } => self.clog(place, now_ms + for_ms),
-            FollowUp::Restart { place } => self.request_stop(place, now_ms),
-            FollowUp::Kill { place, for_ms } => self.kill_until(place, now_ms + for_ms),
-            FollowUp::Install { place, knows } => self.install(place, knows, now_ms),
-            FollowUp::Finalize => drop(self.finalize()),
+            FollowUp::Clog { node_index, for_ms } => self.clog(node_index, now_ms + for_ms),
+            FollowUp::Restart { node_index } => self.request_stop(node_index, now_ms),
+            FollowUp::Kill { node_index, for_ms } => self.kill_until(node_index, now_ms + for_ms),
+            FollowUp::Install { node_index, version_max } => self.install(node_index, version_max, now_ms),
+            FollowUp::Finalize => self.queue_command(Command::Finalize),
             FollowUp::MuteLeader(deposition) => self.mute_leader(deposition, now_ms),
             FollowUp::Depose(deposition) => self.depose(deposition, now_ms),
         }

@@ -8,6 +8,7 @@ use crate::{
     marks,
     plan::{GrowthStage, Survival},
     recorder::Command,
+    time::NS_PER_MS,
 };
 
 /// Part of the error of a binary that is too old for its cluster (`StoreError::TooNew`).
@@ -16,72 +17,119 @@ const TOO_OLD: &str = "start the newer binary again";
 /// Part of the error of a node that has learnt of its removal (`NodeError::Removed`).
 const REMOVED: &str = "was removed from the cluster";
 
+/// How long a node is down after its power has failed at a planned operation of its disk.
+const DOWN_AFTER_TRAP_MS: u64 = 300;
+
+/// The delay before a node that has exited starts again. Each further failure adds as much, up to the maximum.
+const RESTART_DELAY_MS: u64 = 200;
+const RESTART_DELAY_MS_MAX: u64 = 4_000;
+
+/// A node that was told to stop starts again within this time.
+const PLANNED_RESTART_MS_MAX: u64 = 300;
+
+/// A node that has lost data is replaced after so many failures, so that it has to refuse its disk repeatedly.
+const FAILURES_BEFORE_REPLACEMENT: u32 = 3;
+
 impl Cluster<'_> {
-    /// Notices nodes that have ended, and starts those that are due.
-    pub(super) fn tend(&mut self, now_ms: u64) {
-        for place in 0..self.nodes.len() {
-            if let Some(step) = self.nodes[place].disk.sprung() {
-                self.recorder.line("faults", "power-off", format!("{}: {step:?}", self.nodes[place].name));
-                self.recorder.mark(&marks::STEP_SPRUNG);
-                self.begin_fault("crash-at-step", now_ms, 0);
-                let revert = self.take_down(place, Survival::All);
-                self.revert_at(now_ms + 300, revert);
+    /// Handles what has happened to each node in this step, and starts the nodes that are due.
+    pub(super) fn supervise_nodes(&mut self, now_ms: u64) {
+        for node_index in 0..self.nodes.len() {
+            self.handle_sprung_trap(node_index, now_ms);
+            self.continue_torn_log(node_index, now_ms);
+            self.check_recovery(node_index);
+            self.note_installations(node_index);
+            self.note_clock(node_index, now_ms);
+            self.check_stop_deadline(node_index, now_ms);
+
+            let exit_reason = self.nodes[node_index].exit_reason.take();
+            if let Some(why) = exit_reason {
+                self.handle_exit(node_index, &why, now_ms);
             }
-            self.continue_torn_log(place, now_ms);
-            self.check_recovery(place);
-            self.note_installations(place);
-            self.note_clock(place, now_ms);
-            let told = self.nodes[place].stop_requested_ms;
-            if told.is_some_and(|told_ms| told_ms + STOPPING_MAX_MS < now_ms) {
-                self.nodes[place].stop_requested_ms = None;
-                let text =
-                    format!("{} was told to stop and still runs after {STOPPING_MAX_MS} ms", self.nodes[place].name);
-                self.recorder.violation("a_node_stops_when_it_is_told_to", text);
-            }
-            let ended = self.nodes[place].ended.borrow_mut().take();
-            if let Some(why) = ended {
-                self.ended(place, &why, now_ms);
-            }
-            let node = &self.nodes[place];
-            let due = node.up_at_ms.is_some_and(|at| at <= now_ms);
-            if node.state == NodeState::Down && node.down == 0 && due && !node.replaced {
-                self.start(place);
-            }
+            self.start_if_due(node_index, now_ms);
         }
     }
 
-    /// Notices installed snapshots: only they switch to another state directory, apart from the first.
-    pub(super) fn note_installations(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
-        let switched = node.disk.stats().switched;
-        if switched > node.switched && node.switched > 0 && !node.lost {
+    /// Takes a node down if its disk has reached the operation at which the fault `crash-at-step` cuts the power.
+    fn handle_sprung_trap(&mut self, node_index: usize, now_ms: u64) {
+        let Some(step) = self.nodes[node_index].disk.take_sprung_step() else { return };
+        self.recorder.line("faults", "power-off", format!("{}: {step:?}", self.nodes[node_index].name));
+        self.recorder.mark(&marks::STEP_SPRUNG);
+        self.begin_fault("crash-at-step", now_ms, 0);
+        // The trap has already decided what survives on the disk.
+        self.kill_until(node_index, now_ms + DOWN_AFTER_TRAP_MS);
+    }
+
+    /// Reports a violation, once, if a node still runs long after it was told to stop.
+    fn check_stop_deadline(&mut self, node_index: usize, now_ms: u64) {
+        let node = &mut self.nodes[node_index];
+        let Some(requested_ms) = node.stop_requested_ms else { return };
+        if now_ms > requested_ms + STOPPING_MAX_MS {
+            node.stop_requested_ms = None;
+            let text = format!("{} was told to stop and still runs after {STOPPING_MAX_MS} ms", node.name);
+            self.recorder.violation("a_node_stops_when_it_is_told_to", text);
+        }
+    }
+
+    fn start_if_due(&mut self, node_index: usize, now_ms: u64) {
+        let node = &self.nodes[node_index];
+        let is_due = node.up_at_ms.is_some_and(|up_at_ms| up_at_ms <= now_ms);
+        if is_due && node.may_start() {
+            self.start(node_index);
+        }
+    }
+
+    /// Notes that a node has installed a snapshot. That shows as a switch to another state directory. Only the first
+    /// switch is not an installation: it creates the empty state.
+    fn note_installations(&mut self, node_index: usize) {
+        let node = &mut self.nodes[node_index];
+        let state_switches = node.disk.stats().state_switches;
+        if state_switches > node.state_switches && node.state_switches > 0 && !node.lost {
             self.recorder.line(&node.name, "installed", "a snapshot is its state now".into());
             self.recorder.mark(&marks::SNAPSHOT_INSTALLED);
-            if self.plan.read_replica_indexes().contains(&place) {
+            if self.plan.read_replica_indexes().contains(&node_index) {
                 self.recorder.mark(&marks::READ_REPLICA_INSTALLED);
             }
-            if self.recorder.data().torn.contains(&place) {
+            if self.recorder.data().torn.contains(&node_index) {
                 self.recorder.mark(&marks::SNAPSHOT_OVER_TORN);
             }
         }
-        node.switched = switched;
+        node.state_switches = state_switches;
     }
 
-    fn note_clock(&mut self, place: usize, now_ms: u64) {
-        let node = &mut self.nodes[place];
-        let is_right = node.clock.is_right(now_ms * 1_000_000);
-        if std::mem::replace(&mut node.clock_is_right, is_right) != is_right {
-            self.recorder.hear(&Notice::Clock { id: self.ids.borrow()[place], is_right });
+    /// Tells the invariants when a node's clock has become wrong, or right again.
+    fn note_clock(&mut self, node_index: usize, now_ms: u64) {
+        let node = &mut self.nodes[node_index];
+        let is_right = node.clock.is_right(now_ms * NS_PER_MS);
+        if node.clock_is_right != is_right {
+            node.clock_is_right = is_right;
+            self.recorder.hear(&Notice::Clock { id: self.ids.borrow()[node_index], is_right });
         }
     }
 
-    pub(super) fn ended(&mut self, place: usize, why: &str, now_ms: u64) {
+    /// Handles a process that has exited with the message `why`, and decides whether and how the node starts again.
+    fn handle_exit(&mut self, node_index: usize, why: &str, now_ms: u64) {
         // RocksDB's directory has another name in each run, and the trace must not depend on it.
-        let root = self.root.as_ref().map(|root| root.path().display().to_string());
-        let why = &root.map_or(why.to_owned(), |root| why.replace(&root, ""));
-        self.check_refusal(place, why);
-        let node = &mut self.nodes[place];
-        self.recorder.line(&node.name, "ended", why.to_owned());
+        let why = match &self.root {
+            Some(root) => why.replace(&root.path().display().to_string(), ""),
+            None => why.to_owned(),
+        };
+        self.check_refusal(node_index, &why);
+        self.recorder.line(&self.nodes[node_index].name, "ended", why.clone());
+        self.mark_exit(node_index, &why);
+
+        if why.contains(REMOVED) && self.plan.changes_members_from_ms.is_some() {
+            self.end_as_removed(node_index);
+        } else if why.contains(TOO_OLD) {
+            self.restart_with_newer_binary(node_index, now_ms);
+        } else if self.nodes[node_index].stop_requested_ms.is_some() {
+            self.restart_with_new_settings(node_index, now_ms);
+        } else {
+            self.handle_failure(node_index, &why, now_ms);
+        }
+    }
+
+    /// Records the marks for the cause that a node's exit message names.
+    fn mark_exit(&self, node_index: usize, why: &str) {
         for (part, mark) in [
             ("reading failed", &marks::READ_STOPPED),
             ("syncing", &marks::SYNC_STOPPED),
@@ -93,54 +141,55 @@ impl Cluster<'_> {
                 self.recorder.mark(mark);
             }
         }
-        // "Damaged data", or an end of the log that no two reads agree on.
-        let read_wrongly = why.contains("damaged data") || why.contains("other data when it was read again");
-        if read_wrongly && node.lost {
+
+        // The second message is about an end of the log that no two reads agree on.
+        let saw_corruption = why.contains("damaged data") || why.contains("other data when it was read again");
+        let node = &self.nodes[node_index];
+        if saw_corruption && node.lost {
             self.recorder.mark(&marks::ROT_STOPPED);
-        } else if read_wrongly && node.disk.stats().flips > 0 {
+        } else if saw_corruption && node.disk.stats().flips > 0 {
             self.recorder.mark(&marks::FLIP_STOPPED);
         }
-        if why.contains(REMOVED) && self.plan.changes_members_from_ms.is_some() {
-            return self.end_as_removed(place);
-        }
-        if why.contains(TOO_OLD) {
-            return self.bring_newer_back(place, now_ms);
-        }
-        if node.stop_requested_ms.take().is_some() {
-            return self.come_back_changed(place, now_ms);
-        }
-        let reason = node.disk_suffered || node.lost || node.replaced;
-        if !reason {
+    }
+
+    /// Checks that a fault explains a node's failure, and schedules a restart with backoff. A node that has lost data
+    /// is replaced in the end.
+    fn handle_failure(&mut self, node_index: usize, why: &str, now_ms: u64) {
+        let node = &self.nodes[node_index];
+        let is_explained = node.had_disk_fault || node.lost || node.replaced;
+        if !is_explained {
             let text = format!("{} ended without a fault that must end it: {why}", node.name);
             self.recorder.violation("a_node_stops_only_for_a_reason", text);
         }
-        let node = &mut self.nodes[place];
-        node.starts_failed += 1;
-        let starts_failed = node.starts_failed;
-        self.stop(place, Survival::All);
-        let node = &mut self.nodes[place];
-        // A node that fails again and again is restarted after longer pauses, and replaced in the end.
-        node.up_at_ms = Some(now_ms + 200 * u64::from(starts_failed.min(20)));
-        if node.lost && starts_failed >= 3 {
-            self.replace(place);
+        self.stop(node_index, Survival::All);
+
+        let node = &mut self.nodes[node_index];
+        node.failures_count += 1;
+        let delay_ms = RESTART_DELAY_MS * u64::from(node.failures_count);
+        node.up_at_ms = Some(now_ms + delay_ms.min(RESTART_DELAY_MS_MAX));
+        if node.lost && node.failures_count >= FAILURES_BEFORE_REPLACEMENT {
+            self.replace(node_index);
         }
     }
 
-    /// Its binary was refused as too old: the newer one is installed, as an operator would who reads the error.
-    fn bring_newer_back(&mut self, place: usize, now_ms: u64) {
+    /// Installs the newer binary on a node whose binary was refused as too old, as an operator would after reading the
+    /// error.
+    fn restart_with_newer_binary(&mut self, node_index: usize, now_ms: u64) {
         self.recorder.mark(&marks::OLDER_REFUSED);
         self.recorder.data().older_refused = true;
-        self.stop(place, Survival::All);
-        let node = &mut self.nodes[place];
+        self.stop(node_index, Survival::All);
+        let node = &mut self.nodes[node_index];
         node.install_binary(VERSION_MAX);
-        node.up_at_ms = Some(now_ms + 200);
+        node.up_at_ms = Some(now_ms + RESTART_DELAY_MS);
     }
 
     /// Restarts a node that was told to stop, with settings that another version could have as its own.
-    pub(super) fn come_back_changed(&mut self, place: usize, now_ms: u64) {
-        self.stop(place, Survival::All);
+    fn restart_with_new_settings(&mut self, node_index: usize, now_ms: u64) {
+        self.nodes[node_index].stop_requested_ms = None;
+        self.stop(node_index, Survival::All);
+
         let flush_events_min = self.plan.flush_events_min();
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[node_index];
         {
             let storage = &mut node.config.borrow_mut().storage;
             storage.log_segment_bytes = Some(*self.rng.pick(&[32 << 10, 128 << 10, 1 << 20]));
@@ -148,34 +197,42 @@ impl Cluster<'_> {
             storage.log_entries_kept = *self.rng.pick(&[0, 10, 1_000]);
             storage.snapshot_after_log_bytes = *self.rng.pick(&[64 << 10, 512 << 10, 64 << 20]);
         }
-        node.up_at_ms = Some(now_ms + self.rng.range(1, 300));
+        node.up_at_ms = Some(now_ms + self.rng.range(1, PLANNED_RESTART_MS_MAX));
         self.recorder.mark(&marks::RESTARTED);
     }
 
-    pub(super) fn start(&mut self, place: usize) {
-        self.mark_restart(place);
-        let node = &mut self.nodes[place];
+    /// Starts a node that is down, and notes what its recovery will find on the disk.
+    pub(super) fn start(&mut self, node_index: usize) {
+        self.mark_restart(node_index);
+        let node = &mut self.nodes[node_index];
         node.recovery = Recovery::begin(&node.disk);
         node.state = NodeState::Up;
         node.up_at_ms = None;
-        self.lives.borrow_mut()[place] += 1;
-        let (name, knows) = (node.name.clone(), node.knows());
-        let older =
-            if knows < VERSION_MAX { format!("as a binary that knows versions up to {knows}") } else { String::new() };
-        self.recorder.line(&name, "start", older);
-        self.note_binary(place, Some(knows));
+        self.lives.borrow_mut()[node_index] += 1;
+
+        let name = node.name.clone();
+        let version_max = node.version_max();
+        let text = if version_max < VERSION_MAX {
+            format!("as a binary that knows versions up to {version_max}")
+        } else {
+            String::new()
+        };
+        self.recorder.line(&name, "start", text);
+        self.note_binary(node_index, Some(version_max));
         self.sim.bounce(name.as_str());
     }
 
-    fn note_binary(&self, place: usize, knows: Option<u32>) {
-        let binary = Binary { at_ns: self.recorder.now_ns(), id: self.ids.borrow()[place], knows };
+    /// Tells the invariants the newest cluster version that a node's process knows, or `None` if the node has stopped.
+    fn note_binary(&self, node_index: usize, version_max: Option<u32>) {
+        let binary = Binary { at_ns: self.recorder.now_ns(), id: self.ids.borrow()[node_index], knows: version_max };
         self.recorder.hear(&Notice::Binary(binary));
     }
 
-    /// Ends the process at once.
-    pub(super) fn stop(&mut self, place: usize, survival: Survival) {
-        let node = &mut self.nodes[place];
+    /// Ends a node's process at once. `survival` says what remains of its unsynced writes.
+    pub(super) fn stop(&mut self, node_index: usize, survival: Survival) {
+        let node = &mut self.nodes[node_index];
         if node.state == NodeState::Down {
+            // A power failure still loses what a killed process has left unsynced.
             if survival != Survival::All {
                 node.disk.crash(survival);
             }
@@ -184,51 +241,60 @@ impl Cluster<'_> {
         node.state = NodeState::Down;
         let name = node.name.clone();
         self.recorder.line(&name, "stop", format!("{survival:?}"));
+
         // First the disk, then the process: its destructors must find nothing to write to.
         let lost_before = node.disk.stats().writes_lost;
         node.disk.crash(survival);
-        let tore = node.disk.stats().writes_lost > lost_before;
+        let has_lost_writes = node.disk.stats().writes_lost > lost_before;
         node.stop_requested_ms = None;
-        self.recorder.data().stopping.remove(&place);
-        self.note_binary(place, None);
-        if tore {
+        self.recorder.data().stopping.remove(&node_index);
+        self.note_binary(node_index, None);
+        if has_lost_writes {
             self.recorder.mark(&marks::WRITES_TORN);
-            self.recorder.data().torn.insert(place);
+            self.recorder.data().torn.insert(node_index);
         } else {
-            self.recorder.data().torn.remove(&place);
+            self.recorder.data().torn.remove(&node_index);
         }
-        self.lives.borrow_mut()[place] += 1;
+
+        self.lives.borrow_mut()[node_index] += 1;
         self.sim.crash(name.as_str());
-        self.nodes[place].ended.borrow_mut().take();
-        let role = self.recorder.data().observations.get(&place).map(|observation| observation.status.role.clone());
-        if role.as_deref() == Some("Leader") {
+        self.nodes[node_index].exit_reason.take();
+
+        let was_leader = match self.recorder.data().observations.get(&node_index) {
+            Some(observation) => observation.status.role == "Leader",
+            None => false,
+        };
+        if was_leader {
             self.recorder.mark(&marks::LEADER_DIED);
         }
     }
 
-    pub(super) fn take_down(&mut self, place: usize, survival: Survival) -> Revert {
-        self.nodes[place].down += 1;
-        self.stop(place, survival);
-        Revert::Up(vec![place])
+    /// Stops a node, and keeps it down until the returned revert is executed.
+    pub(super) fn take_down(&mut self, node_index: usize, survival: Survival) -> Revert {
+        self.nodes[node_index].outages_count += 1;
+        self.stop(node_index, survival);
+        Revert::Up(vec![node_index])
     }
 
+    /// Returns whether the operator has yet to complete the replacement of a node.
     pub(super) fn is_replacing(&self) -> bool {
         let data = self.recorder.data();
         data.commands.iter().chain(&data.command_running).any(|command| matches!(command, Command::Replace { .. }))
     }
 
-    /// Whether a deposition may keep some members learners.
+    /// Returns whether the operator has yet to complete a growth during which the leader is deposed. Until then, the
+    /// new members may still be learners.
     pub(super) fn is_growth_interrupted(&self) -> bool {
         let data = self.recorder.data();
         let is_interrupted = |command: &Command| matches!(command, Command::Grow { deposition: Some(_), .. });
         data.commands.iter().chain(&data.command_running).any(is_interrupted)
     }
 
-    /// Lets two more nodes join.
+    /// Lets two more nodes join. `deposition` says at which stage the leader is cut off, and for how many milliseconds.
     pub(super) fn grow(&mut self, deposition: Option<(GrowthStage, u64)>) -> Revert {
-        let new = [(); 2].map(|()| self.add_node());
+        let new = [self.add_node(), self.add_node()];
         self.members.borrow_mut().extend(new);
-        self.recorder.data().commands.push_back(Command::Grow { new, deposition });
+        self.queue_command(Command::Grow { new, deposition });
         Revert::Nothing
     }
 
@@ -237,13 +303,13 @@ impl Cluster<'_> {
         if self.is_read_replica(old) {
             return self.retire_read_replica(old);
         }
-        self.replacements += 1;
+        self.replacements_count += 1;
         let new = self.add_node();
         self.stop(old, Survival::All);
         self.nodes[old].replaced = true;
-        self.members.borrow_mut().retain(|place| *place != old);
+        self.members.borrow_mut().retain(|node_index| *node_index != old);
         self.members.borrow_mut().push(new);
         self.recorder.data().observations.remove(&old);
-        self.recorder.data().commands.push_back(Command::Replace { old, new });
+        self.queue_command(Command::Replace { old, new });
     }
 }

@@ -1,7 +1,7 @@
 //! Message faults: duplicates, replays, and interrupted or damaged snapshot transfers.
 
 use super::{
-    Cluster, SNAPSHOT_AHEAD_MS, STARVE_MIN_MS,
+    Cluster, STARVE_MIN_MS,
     hosts::NodeState,
     revert::{FollowUp, Revert},
     settings::Setting,
@@ -13,39 +13,48 @@ use crate::{
     recorder::Command,
 };
 
+/// The other nodes take their snapshots this long before a follower returns that is to need one.
+const SNAPSHOT_AHEAD_MS: u64 = 700;
+
+/// How long a node is down after it has crashed during a snapshot transfer.
+const DOWN_AFTER_CUT_MS: u64 = 500;
+
 impl Cluster<'_> {
     pub(super) fn message_faults(&self) -> MessageFaults {
-        self.message_faults.clone().expect("a plan with such a fault is listened to")
+        self.message_faults.clone().expect("a plan with such a fault has relays")
     }
 
     pub(super) fn take_snapshot(&mut self, node: Target) -> Revert {
         let node = self.resolve(node);
-        self.recorder.data().commands.push_back(Command::Snapshot { node });
+        self.queue_command(Command::Snapshot { node });
         Revert::Nothing
     }
 
     /// Takes a follower down until the log that it needs is purged, so that it needs a snapshot when it comes back.
     /// `next` happens just before that.
-    pub(super) fn starve(&mut self, for_ms: u64, now_ms: u64, next: FollowUp) -> Revert {
-        let place = self.resolve(Target::Follower(0));
+    pub(super) fn force_snapshot_transfer(&mut self, for_ms: u64, now_ms: u64, next: FollowUp) -> Revert {
+        let node_index = self.resolve(Target::Follower(0));
         let up_at_ms = now_ms + for_ms.max(STARVE_MIN_MS);
-        let revert = self.take_down(place, Survival::Some);
+        let revert = self.take_down(node_index, Survival::Some);
         self.revert_at(up_at_ms, revert);
-        self.later(up_at_ms - SNAPSHOT_AHEAD_MS, FollowUp::TakeSnapshot);
-        self.later(up_at_ms, next);
+        self.schedule(up_at_ms - SNAPSHOT_AHEAD_MS, FollowUp::TakeSnapshot);
+        self.schedule(up_at_ms, next);
         Revert::Nothing
     }
 
-    /// A leader keeps the log that a follower lacks, so one of the others, which has purged its own, must lead.
+    /// Lets the running followers take snapshots, and then moves the leadership. A leader keeps the log that a follower
+    /// lacks, so a node that has purged its own log must take over.
     pub(super) fn have_others_take_snapshots(&mut self) {
         let leader = self.resolve(Target::Leader);
-        let up = |place: &usize| *place != leader && self.nodes[*place].state == NodeState::Up;
-        let others: Vec<usize> = self.members.borrow().iter().copied().filter(up).collect();
-        let mut data = self.recorder.data();
-        data.commands.extend(others.into_iter().map(|node| Command::Snapshot { node }));
-        data.commands.push_back(Command::MoveLeader);
+        for follower in self.members_except(leader) {
+            if self.nodes[follower].state == NodeState::Up {
+                self.queue_command(Command::Snapshot { node: follower });
+            }
+        }
+        self.queue_command(Command::MoveLeader);
     }
 
+    /// Sends a node the snapshots again that it has received earlier.
     pub(super) fn replay_snapshots(&mut self, node: Target) -> Revert {
         let host = self.host_of(node);
         let count = self.message_faults().replay_snapshots(&host);
@@ -66,11 +75,13 @@ impl Cluster<'_> {
         Revert::Setting(Setting::LargeLost { host })
     }
 
+    /// Drops new connections between a node and its peers. Open connections keep working.
     pub(super) fn firewall(&mut self, node: Target) -> Revert {
         let host = self.host_of(node);
         Revert::Setting(Setting::Firewall { host })
     }
 
+    /// Sends a node some of its earlier calls again, within the next `for_ms`.
     pub(super) fn replay(&mut self, node: Target, calls: u64, for_ms: u64) -> Revert {
         let host = self.host_of(node);
         let count = self.message_faults().replay(&host, calls, for_ms);
@@ -81,25 +92,29 @@ impl Cluster<'_> {
         Revert::Nothing
     }
 
+    /// Cuts the power of the node at one end of a snapshot transfer, which the relay has just interrupted.
+    fn crash_in_snapshot_transfer(&mut self, end: End, host: &str, now_ms: u64) {
+        self.recorder.mark(match end {
+            End::Sender => &marks::SNAPSHOT_CUT_SENDER,
+            End::Receiver => &marks::SNAPSHOT_CUT_RECEIVER,
+        });
+
+        let node_index = self.nodes.iter().position(|node| node.name == host);
+        let node_index = node_index.expect("transfers go from node to node");
+        if !self.nodes[node_index].replaced {
+            self.begin_fault("snapshot-cut", now_ms, 0);
+            let revert = self.take_down(node_index, Survival::Some);
+            self.revert_at(now_ms + DOWN_AFTER_CUT_MS, revert);
+        }
+    }
+
     /// Records the effects of message faults, and crashes the hosts that they crash.
     pub(super) fn note_message_faults(&mut self, now_ms: u64) {
         let Some(message_faults) = self.message_faults.clone() else { return };
-        for incident in message_faults.incidents() {
+        for incident in message_faults.take_incidents() {
             self.recorder.line("faults", "line", format!("{incident:?}"));
             match incident {
-                Incident::Cut { end, host } => {
-                    self.recorder.mark(match end {
-                        End::Sender => &marks::SNAPSHOT_CUT_SENDER,
-                        End::Receiver => &marks::SNAPSHOT_CUT_RECEIVER,
-                    });
-                    let place = self.nodes.iter().position(|node| node.name == host);
-                    let place = place.expect("transfers go from node to node");
-                    if !self.nodes[place].replaced {
-                        self.begin_fault("snapshot-cut", now_ms, 0);
-                        let revert = self.take_down(place, Survival::Some);
-                        self.revert_at(now_ms + 500, revert);
-                    }
-                }
+                Incident::Cut { end, host } => self.crash_in_snapshot_transfer(end, &host, now_ms),
                 Incident::Refused { fault: SnapshotFault::Damage, .. } => self.recorder.mark(&marks::DAMAGED_REFUSED),
                 Incident::Refused { fault: SnapshotFault::Foreign, .. } => self.recorder.mark(&marks::FOREIGN_REFUSED),
                 Incident::LargeLost { .. } => self.recorder.mark(&marks::LARGE_LOST),

@@ -1,17 +1,22 @@
 //! Network faults: partitions, delays and lost messages.
+//!
+//! A deposition cuts the leader and its companions off from a majority, which then elects another leader. Meanwhile the
+//! prober (`actors/deposition.rs`) reads from the old leader.
 
 use std::time::Duration;
 
 use super::{
-    Cluster,
+    Cluster, NodeBits, has_node,
     revert::{FollowUp, Revert},
     settings::Setting,
 };
 use crate::{
     actors::deposition::Split,
+    links::Link,
     marks,
     plan::{DataCenter, Target},
     recorder::Deposition,
+    time::NS_PER_MS,
 };
 
 /// The time in which the majority's last responses reach a muted leader.
@@ -19,6 +24,9 @@ const ACKNOWLEDGED_MS: u64 = 20;
 
 /// The fixed latency between a promoting leader and the majority, so that a cut can be timed between two messages.
 const HOP_MS: u64 = 10;
+
+/// The probability with which the fault `swizzle` includes each node.
+const SWIZZLED_PERCENT: u64 = 60;
 
 /// One side of a partition.
 struct Side {
@@ -36,26 +44,29 @@ impl Cluster<'_> {
         self.describe_fault(&side.nodes, format!("{lost} ({names}) is cut off"));
         let others = Vec::from_iter(DataCenter::ALL.into_iter().filter(|data_center| *data_center != lost));
         self.note_sides(&side.data_centers, &others);
+
         let inside = self.hosts_of_side(&side);
         let all_hosts = self.nodes.iter().map(|node| &node.name).chain(&self.callers);
         let outside = Vec::from_iter(all_hosts.filter(|host| !inside.contains(host)).cloned());
-        self.cut_both(&product(&inside, &outside))
+        self.cut_both_ways(&links_between(&inside, &outside))
     }
 
-    /// Splits the cluster in two. Bit i is set: node i is in the first half.
-    pub(super) fn partition(&mut self, first: u32) -> Revert {
+    /// Splits the cluster in two: the nodes in `first`, and all others.
+    pub(super) fn partition(&mut self, first: NodeBits) -> Revert {
         let members = self.members_and_read_replicas();
-        let (a, b): (Vec<usize>, Vec<usize>) = members.iter().partition(|place| first >> **place & 1 == 1);
-        let mut smaller = self.side_of(&a, &b);
-        let mut larger = self.side_of(&b, &a);
-        if has_majority(&a, &self.members.borrow()) {
+        let (first_half, second_half): (Vec<usize>, Vec<usize>) =
+            members.iter().partition(|node_index| has_node(first, **node_index));
+        let mut smaller = self.side_of(&first_half, &second_half);
+        let mut larger = self.side_of(&second_half, &first_half);
+        if has_majority(&first_half, &self.members.borrow()) {
             std::mem::swap(&mut smaller, &mut larger);
         }
+
         self.note_sides(&smaller.data_centers, &larger.data_centers);
         let cut_off = self.list_names(&smaller.nodes, &smaller.data_centers);
         let rest = self.list_names(&larger.nodes, &larger.data_centers);
         self.describe_fault(&smaller.nodes, format!("one side ({cut_off}) is cut off from the other ({rest})"));
-        self.cut_both(&product(&self.hosts_of_side(&smaller), &self.hosts_of_side(&larger)))
+        self.cut_both_ways(&links_between(&self.hosts_of_side(&smaller), &self.hosts_of_side(&larger)))
     }
 
     /// Returns the side of the members `own`. A data centre that has only such members is on that side as a whole. The
@@ -63,7 +74,7 @@ impl Cluster<'_> {
     fn side_of(&self, own: &[usize], opposite: &[usize]) -> Side {
         let mut side = Side { nodes: own.to_vec(), data_centers: Vec::new() };
         for data_center in DataCenter::ALL {
-            let is_here = |place: &usize| DataCenter::of_node(*place) == data_center;
+            let is_here = |node_index: &usize| DataCenter::of_node(*node_index) == data_center;
             if own.iter().any(is_here) && !opposite.iter().any(is_here) {
                 side.data_centers.push(data_center);
                 side.nodes.extend(self.nodes_in(data_center));
@@ -75,8 +86,8 @@ impl Cluster<'_> {
     }
 
     fn nodes_in(&self, data_center: DataCenter) -> Vec<usize> {
-        let in_use = (0..self.nodes.len()).filter(|place| !self.nodes[*place].replaced);
-        in_use.filter(|place| DataCenter::of_node(*place) == data_center).collect()
+        let in_use = (0..self.nodes.len()).filter(|node_index| !self.nodes[*node_index].replaced);
+        in_use.filter(|node_index| DataCenter::of_node(*node_index) == data_center).collect()
     }
 
     fn hosts_of_side(&self, side: &Side) -> Vec<String> {
@@ -88,22 +99,23 @@ impl Cluster<'_> {
         let sender = self.host_of(from);
         let receiver = self.host_of(to);
         self.describe_fault(&ends, format!("messages from {sender} to {receiver} are lost"));
-        self.cut_links(vec![(sender, receiver)])
+        self.cut_links(vec![Link { from: sender, to: receiver }])
     }
 
-    pub(super) fn part_two(&mut self, a: Target, b: Target) -> Revert {
-        let pair = (self.host_of(a), self.host_of(b));
-        self.cut_both(&[pair])
+    /// Cuts the link between two nodes. Both still reach all others.
+    pub(super) fn cut_between(&mut self, a: Target, b: Target) -> Revert {
+        let Some(link) = self.resolve_link(a, b) else { return Revert::Nothing };
+        self.cut_both_ways(&[link])
     }
 
     /// Leaves two halves that only this node connects.
     pub(super) fn leave_a_bridge(&mut self, node: Target) -> Revert {
         let bridge = self.resolve(node);
-        let others = self.others(bridge);
-        let (a, b) = others.split_at(others.len() / 2);
-        let text = format!("only {} connects {} with {}", self.nodes[bridge].name, a.join(", "), b.join(", "));
+        let others = self.hosts(&self.members_except(bridge));
+        let (left, right) = others.split_at(others.len() / 2);
+        let text = format!("only {} connects {} with {}", self.nodes[bridge].name, left.join(", "), right.join(", "));
         self.describe_fault(&[bridge], text);
-        self.cut_both(&product(a, b))
+        self.cut_both_ways(&links_between(left, right))
     }
 
     /// Leaves each node connected to its two neighbours only.
@@ -111,30 +123,35 @@ impl Cluster<'_> {
         let members = self.members.borrow().clone();
         self.note_struck(&members);
         let hosts = self.hosts(&members);
-        let mut pairs = Vec::new();
-        for a in 0..hosts.len() {
-            for b in 0..a {
-                if a - b != 1 && a - b != hosts.len() - 1 {
-                    pairs.push((hosts[a].clone(), hosts[b].clone()));
+
+        let mut links = Vec::new();
+        for (position, host) in hosts.iter().enumerate() {
+            for (earlier_position, earlier_host) in hosts[..position].iter().enumerate() {
+                let distance = position - earlier_position;
+                let are_neighbours = distance == 1 || distance == hosts.len() - 1;
+                if !are_neighbours {
+                    links.push(Link::new(host, earlier_host));
                 }
             }
         }
-        self.cut_both(&pairs)
+        self.cut_both_ways(&links)
     }
 
-    pub(super) fn leave_leader_alone(&mut self) -> Revert {
+    /// Cuts the leader off from all other members. Its callers still reach it.
+    pub(super) fn isolate_leader(&mut self) -> Revert {
         let leader = self.resolve(Target::Leader);
         self.recorder.mark(&marks::LEADER_ALONE);
-        self.cut_both(&product(&self.hosts(&[leader]), &self.others(leader)))
+        let followers = self.hosts(&self.members_except(leader));
+        self.cut_both_ways(&links_between(&self.hosts(&[leader]), &followers))
     }
 
     /// Cuts the leader off with as many followers as leave a majority on the other side.
     pub(super) fn depose_leader(&mut self, for_ms: u64) -> Revert {
         let leader = self.resolve(Target::Leader);
-        let mut companions: Vec<usize> =
-            self.members.borrow().iter().copied().filter(|place| *place != leader).collect();
+        let mut companions = self.members_except(leader);
         self.rng.shuffle(&mut companions);
         companions.truncate(companions.len() / 2 - 1);
+
         let mark = if companions.is_empty() { &marks::DEPOSED_ALONE } else { &marks::DEPOSED_WITH_VOTER };
         let deposition = Deposition { leader, companions, stall_ms: 0, for_ms, mark };
         self.describe_deposition(&deposition);
@@ -142,7 +159,7 @@ impl Cluster<'_> {
     }
 
     fn describe_deposition(&self, deposition: &Deposition) {
-        let minority = [&[deposition.leader], &deposition.companions[..]].concat();
+        let minority = minority_of(deposition);
         let cut_off = self.list_names(&minority, &[]);
         let rest = self.list_names(&self.majority_of(deposition), &[]);
         self.describe_fault(&minority, format!("the leader's side ({cut_off}) is cut off from its peers ({rest})"));
@@ -154,38 +171,54 @@ impl Cluster<'_> {
         self.begin_fault("leader-deposed-growing", now_ms, deposition.for_ms);
         self.describe_deposition(&deposition);
         if deposition.stall_ms == 0 {
-            return self.later(now_ms, FollowUp::Depose(deposition));
+            self.schedule(now_ms, FollowUp::Depose(deposition));
+        } else {
+            self.depose_before_joint_configuration(deposition, now_ms);
         }
+    }
+
+    /// Times a deposition so that the joint configuration of a promotion reaches only the leader's companions. Stalled
+    /// disks and fixed latencies make the moment of that message predictable.
+    fn depose_before_joint_configuration(&mut self, deposition: Deposition, now_ms: u64) {
         let synced_ms = now_ms + deposition.stall_ms;
-        for place in self.majority_of(&deposition) {
-            self.nodes[place].pace.hang_disk_until(synced_ms * 1_000_000);
+        for node_index in self.majority_of(&deposition) {
+            self.nodes[node_index].pace.hang_disk_until(synced_ms * NS_PER_MS);
             let leader = self.nodes[deposition.leader].name.as_str();
-            self.sim.set_link_latency(leader, self.nodes[place].name.as_str(), Duration::from_millis(HOP_MS));
+            self.sim.set_link_latency(leader, self.nodes[node_index].name.as_str(), Duration::from_millis(HOP_MS));
         }
+
         // The distance to the joining nodes must not shift the hops that are counted below.
         for companion in self.hosts(&deposition.companions) {
             let leader = self.nodes[deposition.leader].name.as_str();
             self.sim.set_link_latency(leader, companion.as_str(), Duration::ZERO);
         }
+
         // Four hops follow the sync: its acknowledgement, the heartbeat that asks which voters answer, their response,
         // and the joint configuration. The last one must not arrive.
-        self.later(synced_ms + 4 * HOP_MS - 1, FollowUp::MuteLeader(deposition));
+        self.schedule(synced_ms + 4 * HOP_MS - 1, FollowUp::MuteLeader(deposition));
     }
 
-    /// Cuts the links from the leader to the majority, and soon after those back.
+    /// Cuts the links from the leader to the majority. The opposite direction follows when the last responses have
+    /// arrived.
     pub(super) fn mute_leader(&mut self, deposition: Deposition, now_ms: u64) {
+        // The fixed latencies that timed this cut are no longer needed.
         self.set_added_delay_of(deposition.leader, Duration::ZERO);
         self.apply_active_settings(now_ms);
+
         let majority = self.hosts(&self.majority_of(&deposition));
-        let revert = self.cut_links(product(&self.hosts(&[deposition.leader]), &majority));
+        let revert = self.cut_links(links_between(&self.hosts(&[deposition.leader]), &majority));
         self.revert_at(now_ms + deposition.for_ms, revert);
-        self.later(now_ms + ACKNOWLEDGED_MS, FollowUp::Depose(deposition));
+        self.schedule(now_ms + ACKNOWLEDGED_MS, FollowUp::Depose(deposition));
     }
 
-    fn majority_of(&self, Deposition { leader, companions, .. }: &Deposition) -> Vec<usize> {
-        self.members.borrow().iter().copied().filter(|place| place != leader && !companions.contains(place)).collect()
+    /// Returns the members that a deposition separates from the leader.
+    fn majority_of(&self, deposition: &Deposition) -> Vec<usize> {
+        let mut majority = self.members_except(deposition.leader);
+        majority.retain(|node_index| !deposition.companions.contains(node_index));
+        majority
     }
 
+    /// Makes the cut of a scheduled deposition, and schedules its repair.
     pub(super) fn depose(&mut self, deposition: Deposition, now_ms: u64) {
         let until_ms = now_ms + deposition.for_ms;
         let revert = self.split(deposition);
@@ -196,100 +229,131 @@ impl Cluster<'_> {
     fn split(&mut self, mut deposition: Deposition) -> Revert {
         // The read replicas stay with the deposed leader, which must not take them for a quorum.
         deposition.companions.extend(self.plan.read_replica_indexes());
-        let minority = [&[deposition.leader], &deposition.companions[..]].concat();
+        let minority = minority_of(&deposition);
         let majority = self.majority_of(&deposition);
-        let (cut_off, rest) = (self.hosts(&minority), self.hosts(&majority));
+        let cut_off = self.hosts(&minority);
+        let rest = self.hosts(&majority);
         self.recorder.line("faults", "split", format!("{} from {}", cut_off.join(", "), rest.join(", ")));
+
         let term = self.recorder.data().observations.get(&deposition.leader).map_or(0, |seen| seen.status.term);
         let split = Split { deposition, majority, began_ns: self.recorder.now_ns(), term };
         let splits = self.splits.as_ref().expect("a plan with a deposition has a prober");
-        assert!(splits.send(split).is_ok(), "the prober runs as long as the cluster");
-        self.cut_both(&product(&cut_off, &rest))
+        let sent = splits.send(split);
+        assert!(sent.is_ok(), "the prober runs as long as the cluster");
+
+        self.cut_both_ways(&links_between(&cut_off, &rest))
     }
 
-    /// Delays all links of one node after the other, in random order and for random times.
+    /// Holds back the messages of some random nodes. The nodes begin a quarter of `for_ms` apart, in random order, and
+    /// each is clogged for between half and twice `for_ms`.
     pub(super) fn swizzle(&mut self, for_ms: u64, now_ms: u64) -> Revert {
-        let members = self.members_and_read_replicas();
-        let mut clogged: Vec<usize> = members.into_iter().filter(|_| self.rng.percent(60)).collect();
+        let mut clogged = Vec::new();
+        for node_index in self.members_and_read_replicas() {
+            if self.rng.percent(SWIZZLED_PERCENT) {
+                clogged.push(node_index);
+            }
+        }
         if clogged.is_empty() {
             self.report_skipped("swizzle", "no node was drawn");
         }
+
         self.rng.shuffle(&mut clogged);
-        for (place, turn) in clogged.into_iter().zip(0..) {
+        for (node_index, turn) in clogged.into_iter().zip(0..) {
             let clogged_ms = self.rng.range(for_ms / 2, for_ms * 2 + 1);
-            self.later(now_ms + turn * for_ms / 4, FollowUp::Clog { place, for_ms: clogged_ms });
+            self.schedule(now_ms + turn * for_ms / 4, FollowUp::Clog { node_index, for_ms: clogged_ms });
         }
         Revert::Nothing
     }
 
-    pub(super) fn clog(&mut self, place: usize, until_ms: u64) {
-        let revert = self.hold_links(self.all_links_of(place));
+    /// Holds back all messages to and from a node until `until_ms`.
+    pub(super) fn clog(&mut self, node_index: usize, until_ms: u64) {
+        let revert = self.hold_links(self.all_links_of(node_index));
         self.revert_at(until_ms, revert);
     }
 
+    /// Holds back the messages between two nodes, which arrive when the fault ends.
     pub(super) fn hold(&mut self, a: Target, b: Target) -> Revert {
-        match self.link(a, b) {
-            Some(link) => self.hold_links(vec![link]),
-            None => Revert::Nothing,
-        }
+        let Some(link) = self.resolve_link(a, b) else { return Revert::Nothing };
+        self.hold_links(vec![link])
     }
 
     pub(super) fn slow_link(&mut self, a: Target, b: Target, ms: u64) -> Revert {
-        let Some((a, b)) = self.link(a, b) else { return Revert::Nothing };
-        Revert::Setting(Setting::SlowLink { a, b, ms })
+        let Some(link) = self.resolve_link(a, b) else { return Revert::Nothing };
+        Revert::Setting(Setting::SlowLink { link, ms })
     }
 
     pub(super) fn lose_messages(&mut self, a: Target, b: Target, permille: u64) -> Revert {
-        let Some((a, b)) = self.link(a, b) else { return Revert::Nothing };
-        Revert::Setting(Setting::Loss { a, b, permille })
+        let Some(link) = self.resolve_link(a, b) else { return Revert::Nothing };
+        Revert::Setting(Setting::Loss { link, permille })
     }
 
-    /// The link between two, if they are two.
-    fn link(&mut self, a: Target, b: Target) -> Option<(String, String)> {
-        let (a, b) = (self.host_of(a), self.host_of(b));
-        (a != b).then_some((a, b))
+    /// Returns the link between two targets, or `None` if both mean the same node.
+    fn resolve_link(&mut self, a: Target, b: Target) -> Option<Link> {
+        let from = self.host_of(a);
+        let to = self.host_of(b);
+        if from == to { None } else { Some(Link { from, to }) }
     }
 
-    fn hosts(&self, places: &[usize]) -> Vec<String> {
-        places.iter().map(|place| self.nodes[*place].name.clone()).collect()
+    fn hosts(&self, node_indexes: &[usize]) -> Vec<String> {
+        node_indexes.iter().map(|node_index| self.nodes[*node_index].name.clone()).collect()
     }
 
-    /// The hosts of all members but one.
-    fn others(&self, place: usize) -> Vec<String> {
-        let others: Vec<usize> = self.members.borrow().iter().copied().filter(|other| *other != place).collect();
-        self.hosts(&others)
+    /// Returns the indexes of all members but one.
+    pub(super) fn members_except(&self, node_index: usize) -> Vec<usize> {
+        self.members.borrow().iter().copied().filter(|member| *member != node_index).collect()
     }
 
-    /// All links of a node, to its peers and to its callers.
-    pub(super) fn all_links_of(&self, place: usize) -> Vec<(String, String)> {
-        let own = &self.nodes[place].name;
+    /// Returns the links from a node to its peers and to its callers.
+    pub(super) fn all_links_of(&self, node_index: usize) -> Vec<Link> {
+        let own = &self.nodes[node_index].name;
         let peers = self.nodes.iter().map(|node| &node.name).filter(|name| *name != own);
-        peers.chain(&self.callers).map(|other| (own.clone(), other.clone())).collect()
+        peers.chain(&self.callers).map(|other| Link::new(own, other)).collect()
     }
 
-    fn cut_both(&mut self, pairs: &[(String, String)]) -> Revert {
-        self.cut_links(pairs.iter().flat_map(|(a, b)| [(a.clone(), b.clone()), (b.clone(), a.clone())]).collect())
+    pub(super) fn cut_both_ways(&mut self, links: &[Link]) -> Revert {
+        let mut both_ways = links.to_vec();
+        both_ways.extend(links.iter().map(Link::reversed));
+        self.cut_links(both_ways)
     }
 
-    fn cut_links(&mut self, links: Vec<(String, String)>) -> Revert {
-        let links: Vec<_> = links.into_iter().filter(|(from, to)| from != to).collect();
-        links.iter().for_each(|(from, to)| self.links.cut(from, to));
-        Revert::Links(links)
+    /// Cuts each link in its own direction only. Ignores a link from a host to itself.
+    fn cut_links(&mut self, mut links: Vec<Link>) -> Revert {
+        links.retain(|link| link.from != link.to);
+        for link in &links {
+            self.links.cut(link);
+        }
+        Revert::RepairLinks(links)
     }
 
-    pub(super) fn hold_links(&mut self, links: Vec<(String, String)>) -> Revert {
-        links.iter().for_each(|(a, b)| self.links.hold(a, b));
-        Revert::Held(links)
+    pub(super) fn hold_links(&mut self, links: Vec<Link>) -> Revert {
+        for link in &links {
+            self.links.hold(link);
+        }
+        Revert::ReleaseLinks(links)
     }
 }
 
 fn has_majority(side: &[usize], voters: &[usize]) -> bool {
-    let voters_count = side.iter().filter(|place| voters.contains(place)).count();
+    let voters_count = side.iter().filter(|node_index| voters.contains(node_index)).count();
     voters_count * 2 > voters.len()
 }
 
-fn product(a: &[String], b: &[String]) -> Vec<(String, String)> {
-    a.iter().flat_map(|a| b.iter().map(move |b| (a.clone(), b.clone()))).collect()
+/// Returns the leader of a deposition, and its companions.
+fn minority_of(deposition: &Deposition) -> Vec<usize> {
+    let mut minority = vec![deposition.leader];
+    minority.extend(&deposition.companions);
+    minority
+}
+
+/// Returns the links from each of the senders to each of the receivers.
+fn links_between(senders: &[String], receivers: &[String]) -> Vec<Link> {
+    let mut links = Vec::new();
+    for from in senders {
+        for to in receivers {
+            links.push(Link::new(from, to));
+        }
+    }
+    links
 }
 
 #[cfg(test)]

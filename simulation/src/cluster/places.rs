@@ -11,7 +11,10 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::mpsc;
 
 use super::Cluster;
-use crate::plan::{DataCenter, Latency};
+use crate::{
+    links::Link,
+    plan::{DataCenter, Latency},
+};
 
 /// Where an actor runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,29 +46,31 @@ pub(super) struct SharedHost {
 
 impl Cluster<'_> {
     /// Starts an actor in the next step.
-    pub(super) fn spawn_at(&mut self, site: Site, name: String, acts: impl Future<Output = ()> + 'static) {
+    pub(super) fn spawn_at(&mut self, site: Site, name: String, actor: impl Future<Output = ()> + 'static) {
         if !self.shared_hosts.contains_key(&site) {
             self.add_shared_host(site);
         }
         let host = self.shared_hosts.get_mut(&site).expect("the site has a host");
         host.actors.push(name);
-        let sent = host.spawner.send(Box::pin(acts));
+        let sent = host.spawner.send(Box::pin(actor));
         assert!(sent.is_ok(), "a shared host runs as long as the cluster");
     }
 
+    /// Adds the host of a site. The host spawns each actor that it receives as a task.
     fn add_shared_host(&mut self, site: Site) {
         let (spawner, mut spawned) = mpsc::unbounded_channel::<LocalBoxFuture<'static, ()>>();
         let host = site.host();
         self.sim.client(host.as_str(), async move {
-            while let Some(acts) = spawned.recv().await {
+            while let Some(actor) = spawned.recv().await {
                 // The task needn't be joined: under turmoil, a panic of any task fails the step.
-                tokio::task::spawn_local(acts);
+                tokio::task::spawn_local(actor);
             }
             Ok(())
         });
         self.shared_hosts.insert(site, SharedHost { actors: Vec::new(), spawner });
+
         for node in &self.nodes {
-            self.set_added_delay(&node.name, &host, Duration::ZERO);
+            self.set_added_delay(&Link::new(&node.name, &host), Duration::ZERO);
         }
         if site != Site::Observers {
             self.callers.push(host);
@@ -73,20 +78,22 @@ impl Cluster<'_> {
     }
 
     /// Gives a link the latency of its distance, plus a random delay of up to `added_max`.
-    pub(super) fn set_added_delay(&self, a: &str, b: &str, added_max: Duration) {
-        let latency = match (self.data_center_of_host(a), self.data_center_of_host(b)) {
+    pub(super) fn set_added_delay(&self, link: &Link, added_max: Duration) {
+        let from = link.from.as_str();
+        let to = link.to.as_str();
+        let latency = match (self.data_center_of_host(from), self.data_center_of_host(to)) {
             (Some(here), Some(there)) if self.has_distances => self.plan.network.latency(here, there),
             _ => Latency::NEAR,
         };
         // The first call sets the minimum and the maximum. turmoil has no call for the minimum alone.
-        self.sim.set_link_latency(a, b, latency.min);
-        self.sim.set_link_max_message_latency(a, b, latency.max + added_max);
+        self.sim.set_link_latency(from, to, latency.min);
+        self.sim.set_link_max_message_latency(from, to, latency.max + added_max);
     }
 
     /// Gives each link of a node the latency of its distance, plus a random delay of up to `added_max`.
-    pub(super) fn set_added_delay_of(&self, place: usize, added_max: Duration) {
-        for (own, other) in self.all_links_of(place) {
-            self.set_added_delay(&own, &other, added_max);
+    pub(super) fn set_added_delay_of(&self, node_index: usize, added_max: Duration) {
+        for link in self.all_links_of(node_index) {
+            self.set_added_delay(&link, added_max);
         }
     }
 
@@ -96,7 +103,7 @@ impl Cluster<'_> {
         let has_recovered = self.recorder.data().has_recovered;
         if has_recovered && self.has_distances {
             self.has_distances = false;
-            self.usual_latencies();
+            self.reset_delays_and_losses();
         }
     }
 
@@ -106,9 +113,10 @@ impl Cluster<'_> {
         sites.filter(|site| self.shared_hosts.contains_key(site)).map(Site::host).collect()
     }
 
+    /// Returns the data centre of a node's or a shared host, or `None` for a host that is near to all nodes.
     fn data_center_of_host(&self, host: &str) -> Option<DataCenter> {
         match self.nodes.iter().position(|node| node.name == host) {
-            Some(place) => Some(DataCenter::of_node(place)),
+            Some(node_index) => Some(DataCenter::of_node(node_index)),
             None => DataCenter::ALL.into_iter().find(|data_center| Site::In(*data_center).host() == host),
         }
     }

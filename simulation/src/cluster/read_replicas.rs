@@ -10,23 +10,23 @@ const CLIENTS_WITH_READ_ENDPOINT: u32 = 2;
 
 impl Cluster<'_> {
     pub(super) fn add_read_replicas(&mut self) {
-        for place in self.plan.read_replica_indexes() {
-            self.recorder.data().read_replicas.push(place);
+        for node_index in self.plan.read_replica_indexes() {
+            self.recorder.data().read_replicas.push(node_index);
             let added = self.add_node();
-            assert_eq!(added, place, "the read replicas directly follow the first voters");
-            let id = self.ids.borrow()[place];
+            assert_eq!(added, node_index, "the read replicas directly follow the first voters");
+            let id = self.ids.borrow()[node_index];
             self.recorder.hear(&Notice::ReadReplica { id });
         }
     }
 
-    pub(super) fn is_read_replica(&self, place: usize) -> bool {
-        self.plan.read_replica_indexes().contains(&place)
+    pub(super) fn is_read_replica(&self, node_index: usize) -> bool {
+        self.plan.read_replica_indexes().contains(&node_index)
     }
 
     pub(super) fn members_and_read_replicas(&self) -> Vec<usize> {
-        let mut places = self.members.borrow().clone();
-        places.extend(self.plan.read_replica_indexes());
-        places
+        let mut node_indexes = self.members.borrow().clone();
+        node_indexes.extend(self.plan.read_replica_indexes());
+        node_indexes
     }
 
     /// Returns the read replicas that the caller with this number uses as its read endpoints.
@@ -39,9 +39,9 @@ impl Cluster<'_> {
     }
 
     /// Stops a read replica for good. The cluster must do without it, so no node takes its place.
-    pub(super) fn retire_read_replica(&mut self, place: usize) {
-        self.stop(place, Survival::All);
-        self.nodes[place].replaced = true;
-        self.recorder.data().lost.insert(place);
+    pub(super) fn retire_read_replica(&mut self, node_index: usize) {
+        self.stop(node_index, Survival::All);
+        self.nodes[node_index].replaced = true;
+        self.recorder.data().lost.insert(node_index);
     }
 }

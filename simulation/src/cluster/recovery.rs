@@ -25,7 +25,7 @@ pub(super) struct Recovery {
 }
 
 impl Recovery {
-    /// Returns `None` if the disk has no log.
+    /// Notes what is on the disk of a node that is about to start. Returns `None` if the disk has no log.
     pub(super) fn begin(disk: &SimDisk) -> Option<Self> {
         let found = disk.visible_log_tail()?;
         let durable = disk.durable_log_tail().filter(|durable| durable.path == found.path);
@@ -62,14 +62,19 @@ impl Recovery {
 
 impl Cluster<'_> {
     /// Checks a node's recovery, if it has just ended.
-    pub(super) fn check_recovery(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
+    pub(super) fn check_recovery(&mut self, node_index: usize) {
+        let node = &mut self.nodes[node_index];
         if node.state == NodeState::Down {
             return;
         }
         let disk = &node.disk;
-        let is_over = |recovery: &mut Recovery| disk.stats().segments_opened > recovery.stats.segments_opened;
-        let Some(recovery) = node.recovery.take_if(is_over) else { return };
+        let Some(recovery) = &node.recovery else { return };
+        let is_over = disk.stats().segments_opened > recovery.stats.segments_opened;
+        if !is_over {
+            return;
+        }
+
+        let recovery = node.recovery.take().expect("the node was recovering");
         if recovery.was_disturbed(disk) {
             return;
         }
@@ -87,14 +92,15 @@ impl Cluster<'_> {
     }
 
     /// Checks that a node which has ended didn't refuse a sound log. Faults of its disk that are over excuse nothing.
-    pub(super) fn check_refusal(&self, place: usize, why: &str) {
-        let node = &self.nodes[place];
+    pub(super) fn check_refusal(&self, node_index: usize, why: &str) {
+        let node = &self.nodes[node_index];
         let Some(recovery) = &node.recovery else { return };
         if why.contains("group-0/log") && !node.lost && !recovery.was_disturbed(&node.disk) {
             self.recorder.violation(INVARIANT, format!("{} refused a log that no fault has damaged: {why}", node.name));
         }
     }
 
+    /// Records a mark for each shape of torn tail that a recovery has met.
     fn mark_recovery(&self, recovery: &Recovery) {
         let found = &recovery.found;
         if found.stale.iter().any(|record| !record.is_intact) {

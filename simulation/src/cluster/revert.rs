@@ -8,11 +8,19 @@ use super::{Cluster, hosts::NodeState, settings::Setting};
 use crate::{
     coverage::Lasted,
     disk::{DiskFaults, SavedDisk},
+    links::Link,
     marks,
     message_faults::SnapshotFault,
     plan::Survival,
     recorder::{Deposition, Phase},
+    time::NS_PER_MS,
 };
+
+/// How long a node runs in a crash loop. The times reach from the start of its recovery to well after the end.
+const CRASH_LOOP_UP_MS: &[u64] = &[1, 5, 30, 200, 900];
+
+/// How long a node is down in a crash loop.
+const CRASH_LOOP_DOWN_MS: &[u64] = &[1, 50, 400];
 
 /// A part of a fault that lasts, and how to revert it.
 pub(super) struct ActiveFault {
@@ -24,25 +32,37 @@ pub(super) struct ActiveFault {
 
 /// A snapshot of a node's volume.
 pub(super) struct VolumeSnapshot {
-    pub(super) place: usize,
+    pub(super) node_index: usize,
     pub(super) disk: SavedDisk,
     pub(super) rows: SavedRows,
 }
 
+/// What to do when the time of a fault, or of one of its parts, is over.
 pub(super) enum Revert {
     Nothing,
-    /// Directed links to repair.
-    Links(Vec<(String, String)>),
-    Held(Vec<(String, String)>),
+    /// Repairs links that were cut.
+    RepairLinks(Vec<Link>),
+    /// Releases links that were held.
+    ReleaseLinks(Vec<Link>),
+    /// Lets the nodes with these indexes start again, unless another fault keeps them down.
     Up(Vec<usize>),
-    /// Starts a node in a crash loop: (node, crashes left).
-    Loop(usize, u64),
-    /// Crashes a node in a crash loop.
-    Die(usize, u64),
+    /// Starts a node in a crash loop.
+    CrashLoopStart {
+        node_index: usize,
+        crashes_left: u64,
+    },
+    /// Crashes a node in a crash loop. `crashes_left` doesn't count this crash.
+    CrashLoopCrash {
+        node_index: usize,
+        crashes_left: u64,
+    },
     /// Ends a setting, which `inject` applies.
     Setting(Setting),
-    /// Sets the clocks of these nodes by so many nanoseconds.
-    Clocks(Vec<usize>, i64),
+    /// Moves the wall clocks of these nodes.
+    JumpClocks {
+        node_indexes: Vec<usize>,
+        ns: i64,
+    },
     /// Continues with the next step of the same fault.
     Then(Box<FollowUp>),
 }
@@ -53,19 +73,21 @@ pub(super) enum FollowUp {
     Tamper(SnapshotFault),
     RotSnapshot,
     RestoreVolume(VolumeSnapshot),
-    Clog { place: usize, for_ms: u64 },
-    Restart { place: usize },
-    Kill { place: usize, for_ms: u64 },
-    Install { place: usize, knows: u32 },
+    Clog { node_index: usize, for_ms: u64 },
+    Restart { node_index: usize },
+    Kill { node_index: usize, for_ms: u64 },
+    Install { node_index: usize, version_max: u32 },
     Finalize,
     MuteLeader(Deposition),
     Depose(Deposition),
 }
 
 impl Cluster<'_> {
-    /// Records that a fault is active. What is reverted from now on belongs to it.
+    /// Records that a fault begins, and makes it the current fault. Reverts that are scheduled from now on belong to
+    /// it.
     pub(super) fn begin_fault(&mut self, fault: &'static str, now_ms: u64, for_ms: u64) {
-        let (from_ns, to_ns) = (now_ms * 1_000_000, (now_ms + for_ms) * 1_000_000);
+        let from_ns = now_ms * NS_PER_MS;
+        let to_ns = (now_ms + for_ms) * NS_PER_MS;
         let mut data = self.recorder.data();
         self.current_fault = data.faults.len();
         data.faults.push(Lasted { fault, from_ns, to_ns, ..Lasted::default() });
@@ -76,97 +98,132 @@ impl Cluster<'_> {
         self.note_struck_by(&revert);
         let mut data = self.recorder.data();
         let lasted = &mut data.faults[self.current_fault];
-        lasted.to_ns = lasted.to_ns.max(until_ms * 1_000_000);
+        lasted.to_ns = lasted.to_ns.max(until_ms * NS_PER_MS);
         self.active_faults.push(ActiveFault { until_ms, revert, fault: self.current_fault });
     }
 
+    /// Executes the reverts that are due, in the order in which they were scheduled.
     pub(super) fn revert_expired_faults(&mut self, now_ms: u64) {
-        let (over, still): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.active_faults).into_iter().partition(|fault| fault.until_ms <= now_ms);
-        self.active_faults = still;
-        if over.is_empty() {
+        let expired = Vec::from_iter(self.active_faults.extract_if(.., |active| active.until_ms <= now_ms));
+        if expired.is_empty() {
             return;
         }
-        for ActiveFault { revert, fault, .. } in over {
+
+        for ActiveFault { revert, fault, .. } in expired {
             self.current_fault = fault;
-            match revert {
-                Revert::Nothing => {}
-                Revert::Links(links) => links.iter().for_each(|(from, to)| self.links.repair(from, to)),
-                Revert::Held(links) => links.iter().for_each(|(a, b)| self.links.release(a, b)),
-                Revert::Up(places) => {
-                    for place in places {
-                        let node = &mut self.nodes[place];
-                        node.down = node.down.saturating_sub(1);
-                        node.up_at_ms = Some(now_ms);
-                    }
-                }
-                Revert::Loop(place, times) => {
-                    let node = &mut self.nodes[place];
-                    node.down = node.down.saturating_sub(1);
-                    if node.down == 0 && !node.replaced && node.state == NodeState::Down {
-                        self.start(place);
-                    }
-                    if times > 0 {
-                        // Long enough to get somewhere in its recovery, or through it.
-                        let life_ms = *self.rng.pick(&[1, 5, 30, 200, 900]);
-                        self.revert_at(now_ms + life_ms, Revert::Die(place, times - 1));
-                    }
-                }
-                Revert::Die(place, times) => {
-                    let survival = *self.rng.pick(&[Survival::All, Survival::Nothing, Survival::Some]);
-                    self.take_down(place, survival);
-                    self.recorder.mark(&marks::DIED_RECOVERING);
-                    let gap_ms = *self.rng.pick(&[1, 50, 400]);
-                    self.revert_at(now_ms + gap_ms, Revert::Loop(place, times));
-                }
-                Revert::Setting(setting) => self.end_setting(setting, now_ms),
-                Revert::Clocks(places, ns) => places.iter().for_each(|place| self.nodes[*place].clock.jump(ns)),
-                Revert::Then(next) => self.follow_up(*next, now_ms),
-            }
+            self.execute_revert(revert, now_ms);
         }
         self.links.apply(&self.sim);
+    }
+
+    fn execute_revert(&mut self, revert: Revert, now_ms: u64) {
+        match revert {
+            Revert::Nothing => {}
+            Revert::RepairLinks(links) => {
+                for link in &links {
+                    self.links.repair(link);
+                }
+            }
+            Revert::ReleaseLinks(links) => {
+                for link in &links {
+                    self.links.release(link);
+                }
+            }
+            Revert::Up(node_indexes) => {
+                for node_index in node_indexes {
+                    let node = &mut self.nodes[node_index];
+                    node.outages_count = node.outages_count.saturating_sub(1);
+                    node.up_at_ms = Some(now_ms);
+                }
+            }
+            Revert::CrashLoopStart { node_index, crashes_left } => {
+                self.start_in_crash_loop(node_index, crashes_left, now_ms)
+            }
+            Revert::CrashLoopCrash { node_index, crashes_left } => {
+                self.crash_in_crash_loop(node_index, crashes_left, now_ms)
+            }
+            Revert::Setting(setting) => self.end_setting(setting, now_ms),
+            Revert::JumpClocks { node_indexes, ns } => {
+                for node_index in node_indexes {
+                    self.nodes[node_index].clock.jump(ns);
+                }
+            }
+            Revert::Then(next) => self.follow_up(*next, now_ms),
+        }
+    }
+
+    /// Starts a node unless another fault keeps it down, and schedules its next crash if any is left.
+    fn start_in_crash_loop(&mut self, node_index: usize, crashes_left: u64, now_ms: u64) {
+        let node = &mut self.nodes[node_index];
+        node.outages_count = node.outages_count.saturating_sub(1);
+        if node.may_start() {
+            self.start(node_index);
+        }
+
+        if crashes_left > 0 {
+            let up_ms = *self.rng.pick(CRASH_LOOP_UP_MS);
+            self.revert_at(now_ms + up_ms, Revert::CrashLoopCrash { node_index, crashes_left: crashes_left - 1 });
+        }
+    }
+
+    /// Kills a node or cuts its power, and schedules its next start.
+    fn crash_in_crash_loop(&mut self, node_index: usize, crashes_left: u64, now_ms: u64) {
+        let survival = *self.rng.pick(&[Survival::All, Survival::Nothing, Survival::Some]);
+        self.take_down(node_index, survival);
+        self.recorder.mark(&marks::DIED_RECOVERING);
+
+        let down_ms = *self.rng.pick(CRASH_LOOP_DOWN_MS);
+        self.revert_at(now_ms + down_ms, Revert::CrashLoopStart { node_index, crashes_left });
     }
 
     /// Ends all faults, and replaces the nodes that are lost for good.
     pub(super) fn heal(&mut self, now_ms: u64) {
         self.recorder.line("faults", "heal", "all faults are lifted".into());
         self.active_faults.clear();
-        let now_ns = now_ms * 1_000_000;
-        self.recorder.data().faults.iter_mut().for_each(|fault| fault.to_ns = fault.to_ns.min(now_ns));
+        let now_ns = now_ms * NS_PER_MS;
+        for fault in &mut self.recorder.data().faults {
+            fault.to_ns = fault.to_ns.min(now_ns);
+        }
+
         if let Some(message_faults) = &self.message_faults {
             message_faults.clear();
         }
         self.links.repair_all();
         self.links.apply(&self.sim);
         self.workload.borrow_mut().storm = false;
-        for place in 0..self.nodes.len() {
-            let node = &mut self.nodes[place];
+        self.repair_machines(now_ms);
+        self.reset_delays_and_losses();
+
+        for node_index in 0..self.nodes.len() {
+            if self.nodes[node_index].lost && !self.nodes[node_index].replaced {
+                self.replace(node_index);
+            }
+        }
+        self.recorder.enter(Phase::Healing);
+    }
+
+    /// Ends the faults of all disks, CPUs and clocks, and lets the nodes that are down start again.
+    fn repair_machines(&mut self, now_ms: u64) {
+        for node in &mut self.nodes {
             node.disk.set_faults(DiskFaults::default());
             node.disk.set_low_space(None);
             node.disk.remove_trap();
             node.pace.repair();
             node.cpu.set_speed(None);
             node.clock.repair();
-            node.down = 0;
+            node.outages_count = 0;
             if node.state == NodeState::Down {
                 node.up_at_ms = Some(now_ms);
             }
         }
-        self.usual_latencies();
-        for place in 0..self.nodes.len() {
-            if self.nodes[place].lost && !self.nodes[place].replaced {
-                self.replace(place);
-            }
-        }
-        self.recorder.enter(Phase::Healing);
     }
 
     /// Ends the added delays and the losses of all links.
-    pub(super) fn usual_latencies(&mut self) {
-        for place in 0..self.nodes.len() {
-            for (own, other) in self.all_links_of(place) {
-                self.set_added_delay(&own, &other, Duration::ZERO);
-                self.sim.set_link_fail_rate(own.as_str(), other.as_str(), 0.0);
+    pub(super) fn reset_delays_and_losses(&mut self) {
+        for node_index in 0..self.nodes.len() {
+            for link in self.all_links_of(node_index) {
+                self.set_added_delay(&link, Duration::ZERO);
+                self.set_loss(&link, 0);
             }
         }
     }

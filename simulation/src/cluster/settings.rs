@@ -8,18 +8,18 @@
 use std::time::Duration;
 
 use super::{Cluster, hosts::NodeState, revert::Revert};
-use crate::{disk::DiskFaults, plan::RoomFor};
+use crate::{disk::DiskFaults, links::Link, plan::RoomFor, time::NS_PER_MS};
 
 /// A setting, with the value that one fault gives it.
 pub(super) enum Setting {
-    SlowDisk { place: usize, ms: u64 },
-    SlowNode { place: usize, ms: u64 },
-    SlowCpu { place: usize, bytes_per_ms: u64 },
-    BrokenDisk { place: usize, faults: DiskFaults },
-    LowDisks { places: Vec<usize>, room_for: RoomFor },
-    Drift { place: usize, ppm: i64 },
-    SlowLink { a: String, b: String, ms: u64 },
-    Loss { a: String, b: String, permille: u64 },
+    SlowDisk { node_index: usize, ms: u64 },
+    SlowNode { node_index: usize, ms: u64 },
+    SlowCpu { node_index: usize, bytes_per_ms: u64 },
+    BrokenDisk { node_index: usize, faults: DiskFaults },
+    LowDisks { node_indexes: Vec<usize>, room_for: RoomFor },
+    Drift { node_index: usize, ppm: i64 },
+    SlowLink { link: Link, ms: u64 },
+    Loss { link: Link, permille: u64 },
     Duplicate { host: String, percent: u64 },
     LargeLost { host: String },
     Firewall { host: String },
@@ -40,26 +40,24 @@ impl Cluster<'_> {
 
     pub(super) fn apply_setting(&mut self, setting: &Setting, now_ms: u64) {
         match setting {
-            Setting::SlowDisk { place, ms } => self.nodes[*place].pace.slow_down(*ms),
-            Setting::SlowNode { place, ms } => {
-                self.nodes[*place].pace.slow_down(*ms);
-                self.set_added_delay_of(*place, Duration::from_millis(*ms));
+            Setting::SlowDisk { node_index, ms } => self.nodes[*node_index].pace.slow_down(*ms),
+            Setting::SlowNode { node_index, ms } => {
+                self.nodes[*node_index].pace.slow_down(*ms);
+                self.set_added_delay_of(*node_index, Duration::from_millis(*ms));
             }
-            Setting::SlowCpu { place, bytes_per_ms } => self.nodes[*place].cpu.set_speed(Some(*bytes_per_ms)),
-            Setting::BrokenDisk { place, faults } => {
-                let disk = &self.nodes[*place].disk;
+            Setting::SlowCpu { node_index, bytes_per_ms } => self.nodes[*node_index].cpu.set_speed(Some(*bytes_per_ms)),
+            Setting::BrokenDisk { node_index, faults } => {
+                let disk = &self.nodes[*node_index].disk;
                 disk.set_faults(combine(disk.faults(), *faults));
             }
-            Setting::LowDisks { places, room_for } => {
-                for place in places {
-                    self.nodes[*place].disk.set_low_space(Some(*room_for));
+            Setting::LowDisks { node_indexes, room_for } => {
+                for node_index in node_indexes {
+                    self.nodes[*node_index].disk.set_low_space(Some(*room_for));
                 }
             }
-            Setting::Drift { place, ppm } => self.nodes[*place].clock.drift(*ppm, now_ms * 1_000_000),
-            Setting::SlowLink { a, b, ms } => self.set_added_delay(a, b, Duration::from_millis(*ms)),
-            Setting::Loss { a, b, permille } => {
-                self.sim.set_link_fail_rate(a.as_str(), b.as_str(), *permille as f64 / 1_000.0);
-            }
+            Setting::Drift { node_index, ppm } => self.nodes[*node_index].clock.drift(*ppm, now_ms * NS_PER_MS),
+            Setting::SlowLink { link, ms } => self.set_added_delay(link, Duration::from_millis(*ms)),
+            Setting::Loss { link, permille } => self.set_loss(link, *permille),
             Setting::Duplicate { host, percent } => self.message_faults().duplicate(host, *percent),
             Setting::LargeLost { host } => self.message_faults().lose_large(host, true),
             Setting::Firewall { host } => self.message_faults().firewall(host, true),
@@ -67,30 +65,35 @@ impl Cluster<'_> {
         }
     }
 
+    /// Sets the share of its messages that a link loses.
+    pub(super) fn set_loss(&mut self, link: &Link, permille: u64) {
+        self.sim.set_link_fail_rate(link.from.as_str(), link.to.as_str(), permille as f64 / 1_000.0);
+    }
+
     /// Ends the setting of a fault that is no longer active, and keeps those of the other faults.
     pub(super) fn end_setting(&mut self, setting: Setting, now_ms: u64) {
         match setting {
-            Setting::SlowDisk { place, .. } => self.nodes[place].pace.slow_down(0),
-            Setting::SlowNode { place, .. } => {
-                self.nodes[place].pace.slow_down(0);
-                self.set_added_delay_of(place, Duration::ZERO);
+            Setting::SlowDisk { node_index, .. } => self.nodes[node_index].pace.slow_down(0),
+            Setting::SlowNode { node_index, .. } => {
+                self.nodes[node_index].pace.slow_down(0);
+                self.set_added_delay_of(node_index, Duration::ZERO);
             }
-            Setting::SlowCpu { place, .. } => self.nodes[place].cpu.set_speed(None),
-            Setting::BrokenDisk { place, .. } => {
-                let node = &mut self.nodes[place];
+            Setting::SlowCpu { node_index, .. } => self.nodes[node_index].cpu.set_speed(None),
+            Setting::BrokenDisk { node_index, .. } => {
+                let node = &mut self.nodes[node_index];
                 node.disk.set_faults(DiskFaults::default());
                 if node.state == NodeState::Down {
                     node.up_at_ms = Some(now_ms);
                 }
             }
-            Setting::LowDisks { places, .. } => {
-                for place in places {
-                    self.nodes[place].disk.set_low_space(None);
+            Setting::LowDisks { node_indexes, .. } => {
+                for node_index in node_indexes {
+                    self.nodes[node_index].disk.set_low_space(None);
                 }
             }
-            Setting::Drift { place, .. } => self.nodes[place].clock.drift(0, now_ms * 1_000_000),
-            Setting::SlowLink { a, b, .. } => self.set_added_delay(&a, &b, Duration::ZERO),
-            Setting::Loss { a, b, .. } => self.sim.set_link_fail_rate(a.as_str(), b.as_str(), 0.0),
+            Setting::Drift { node_index, .. } => self.nodes[node_index].clock.drift(0, now_ms * NS_PER_MS),
+            Setting::SlowLink { link, .. } => self.set_added_delay(&link, Duration::ZERO),
+            Setting::Loss { link, .. } => self.set_loss(&link, 0),
             Setting::Duplicate { host, .. } => self.message_faults().duplicate(&host, 0),
             Setting::LargeLost { host } => self.message_faults().lose_large(&host, false),
             Setting::Firewall { host } => self.message_faults().firewall(&host, false),
@@ -100,6 +103,7 @@ impl Cluster<'_> {
     }
 }
 
+/// Returns the faults of a disk that has both sets. Where both have a percentage, the newer one applies.
 fn combine(older: DiskFaults, newer: DiskFaults) -> DiskFaults {
     let newest = |older_percent: u64, newer_percent: u64| if newer_percent > 0 { newer_percent } else { older_percent };
     DiskFaults {

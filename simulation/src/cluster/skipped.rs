@@ -2,7 +2,7 @@
 //!
 //! Not here: faults that can never happen, which are refused before the run (`plan/validate.rs`).
 
-use super::{Cluster, revert::Revert};
+use super::{Cluster, DEPOSITION_VOTERS_MIN, NodeBits, has_node, revert::Revert};
 use crate::{
     marks,
     plan::{Kind, Target, file},
@@ -16,18 +16,21 @@ impl Cluster<'_> {
 
     /// Reports a fault that is about to be injected, if it will miss its target.
     pub(super) fn report_obstacle(&self, kind: &Kind) {
-        let is_loop =
-            kind.link_ends().is_some_and(|[first, second]| self.place_of_target(first) == self.place_of_target(second));
-        let has_lost_node = self.replacements > 0 || self.nodes.iter().any(|node| node.lost);
+        let has_equal_ends =
+            kind.link_ends().is_some_and(|[first, second]| self.index_of_target(first) == self.index_of_target(second));
+        let has_lost_node = self.replacements_count > 0 || self.nodes.iter().any(|node| node.lost);
         let names_absent_node = self.names_absent_node(kind);
+
         let reason = match kind {
             Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } if self.is_replacing() => {
                 "a node was being replaced"
             }
             Kind::Replace { .. } if has_lost_node => "a node was lost or replaced already",
-            Kind::LeaderDeposed if self.members.borrow().len() < 3 => "the cluster had fewer than three voters",
+            Kind::LeaderDeposed if self.members.borrow().len() < DEPOSITION_VOTERS_MIN => {
+                "the cluster had fewer than three voters"
+            }
             Kind::Partition { first } if !self.are_members(*first) => "a node in `first` was no member",
-            _ if is_loop => "both ends were the same node",
+            _ if has_equal_ends => "both ends were the same node",
             _ if names_absent_node => "its node was no member, so another was struck",
             _ => return,
         };
@@ -35,14 +38,17 @@ impl Cluster<'_> {
     }
 
     /// Returns whether each node whose bit is set is a voter or a read replica.
-    fn are_members(&self, node_bits: u32) -> bool {
+    fn are_members(&self, set: NodeBits) -> bool {
         let members = self.members_and_read_replicas();
-        (0..u32::BITS as usize).all(|place| node_bits >> place & 1 == 0 || members.contains(&place))
+        let mut node_indexes = (0..NodeBits::BITS as usize).filter(|node_index| has_node(set, *node_index));
+        node_indexes.all(|node_index| members.contains(&node_index))
     }
 
+    /// Returns whether a fault names a node that is not a member now. The targets are looked for among the fault's
+    /// serialized fields, so that each kind of fault is covered.
     fn names_absent_node(&self, kind: &Kind) -> bool {
         file::kind_fields(kind).into_values().any(|value| match serde_json::from_value::<Target>(value) {
-            Ok(Target::Node(index)) => self.place_of_target(Target::Node(index)) != index,
+            Ok(Target::Node(index)) => self.index_of_target(Target::Node(index)) != index,
             _ => false,
         })
     }
@@ -54,12 +60,14 @@ impl Cluster<'_> {
         for _ in sprung_count..traps_count {
             self.report_skipped("crash-at-step", "the node didn't reach the step");
         }
+
         // A plan has at most one such fault. Its growth and its cut are recorded separately.
         let growth = "leader-deposed-growing";
         let parts_count = self.recorder.data().faults.iter().filter(|lasted| lasted.fault == growth).count();
         if parts_count == 1 {
             self.report_skipped(growth, "the growth didn't reach its stage during the load");
         }
+
         for active in self.active_faults.iter().filter(|active| matches!(active.revert, Revert::Then(_))) {
             let fault = self.recorder.data().faults[active.fault].fault;
             self.report_skipped(fault, "the load ended before one of its steps");

@@ -60,8 +60,8 @@ fn faults_that_do_not_happen_are_reported() {
 
     inject(&mut cluster, 100, Kind::draw("torn-log", 3, &mut rng));
     let count_before = skipped_count(&cluster);
-    for place in 0..cluster.nodes.len() {
-        cluster.continue_torn_log(place, 1);
+    for node_index in 0..cluster.nodes.len() {
+        cluster.continue_torn_log(node_index, 1);
     }
     assert!(skipped_count(&cluster) > count_before, "no log is torn outside of the load");
 }
