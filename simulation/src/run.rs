@@ -10,11 +10,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    auditor::{self, records::*},
+    auditor::{self, Books, Verdict, records::*},
     call_text,
-    cluster::Cluster,
+    cluster::{Cluster, RunStats},
     coverage::{self, Coverage, Lasted},
-    invariants::{each_event_arrives_once, payments_go_on},
+    invariants::{
+        each_event_arrives_once,
+        payments_go_on::{self, Pause},
+    },
     marks,
     plan::Plan,
     printer::Verbosity,
@@ -55,7 +58,9 @@ pub struct Outcome {
     #[serde(default)]
     pub race_story: Vec<String>,
     pub unknown_resolved: u64,
+    /// How many requests were applied without a response to the client.
     pub silent: u64,
+    /// How many ids an unacknowledged attempt must have used up.
     pub assumed_burnt: u64,
     pub change_events: u64,
     pub syncs: u64,
@@ -87,133 +92,226 @@ pub struct Story {
     pub faults: Vec<Lasted>,
 }
 
-/// Runs a plan.
+/// Runs a plan, and then makes the checks that need the whole history.
 pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     let recorder = Recorder::new(verbosity, plan.needs_relay());
     let mut cluster = Cluster::new(plan, recorder.clone());
-    let ran = cluster.run();
-    let vouchers = cluster.vouchers.take();
-    let (history, books, consumed) = {
+    let stats = cluster.run();
+
+    let finished = FinishedRun::take_from(&recorder, plan);
+    finished.report_verdict();
+    if let Some(books) = &finished.books {
+        if let Some(vouchers) = cluster.vouchers.take() {
+            vouchers.check(books, &recorder);
+        }
+        finished.check_consumed_events(books);
+    }
+    finished.check_pauses();
+    finished.check_leaders_count();
+    finished.count_marks();
+    finished.check_required_marks();
+
+    let outcome = finished.outcome(&stats);
+    let lines = std::mem::take(&mut recorder.data().story);
+    let faults = std::mem::take(&mut recorder.data().faults);
+    Story { plan: plan.clone(), outcome, lines, history: finished.history, faults }
+}
+
+/// The history of a run that has ended, and what follows from it. The checks report violations to the recorder.
+struct FinishedRun<'a> {
+    plan: &'a Plan,
+    recorder: &'a Recorder,
+    history: Vec<Call>,
+    /// The final state of the ledger, unless it could not be read.
+    books: Option<Books>,
+    verdict: Verdict,
+    /// For each fault, the longest time without an acknowledged payment while a majority was healthy.
+    pauses: BTreeMap<&'static str, Pause>,
+    race: RaceStory,
+}
+
+impl<'a> FinishedRun<'a> {
+    /// Takes the history and the books out of the recorder, and audits them.
+    fn take_from(recorder: &'a Recorder, plan: &'a Plan) -> Self {
         let mut data = recorder.data();
-        (std::mem::take(&mut data.history), data.books.take(), data.consumed.take())
-    };
-    let limits = std::mem::take(&mut recorder.data().limits);
-    let verdict = auditor::judge_at_limits(
-        &history,
-        books.as_ref().unwrap_or(&auditor::Books::default()),
-        plan.tuning.page_text_bytes_max,
-        &limits,
-    );
-    if books.is_some() {
-        for (index, violation) in verdict.violations.iter().enumerate() {
-            let call = violation.call.map_or(String::new(), |index| describe_call(&history[index], index));
-            let log_time = verdict.log_times.get(&index).copied();
-            let at_ns = first_visible_ns(&history, violation.call, log_time).unwrap_or(recorder.now_ns());
-            recorder.violation_at(violation.invariant, format!("{}{call}", violation.text), at_ns, violation.call);
+        let history = std::mem::take(&mut data.history);
+        let books = data.books.take();
+
+        let verdict = auditor::judge_at_limits(
+            &history,
+            books.as_ref().unwrap_or(&Books::default()),
+            plan.tuning.page_text_bytes_max,
+            &data.limits,
+        );
+        let pauses = payments_go_on::longest(&history, &data.healthy, &data.faults);
+        let race = match &books {
+            Some(books) => race_story::tell(plan, &history, &data.faults, books),
+            None => RaceStory::default(),
+        };
+        Self { plan, recorder, history, books, verdict, pauses, race }
+    }
+
+    /// Reports the auditor's violations. Without the books they mean nothing, so the run then fails for that reason,
+    /// unless it has failed already.
+    fn report_verdict(&self) {
+        let recorder = self.recorder;
+        if self.books.is_none() {
+            if recorder.data().violations.is_empty() {
+                recorder.violation("the_cluster_heals", "the books could not be read in the end".into());
+            }
+            return;
         }
-    } else if recorder.data().violations.is_empty() {
-        recorder.violation("the_cluster_heals", "the books could not be read in the end".into());
-    }
-    if let (Some(books), Some(vouchers)) = (&books, vouchers) {
-        vouchers.check(books, &recorder);
-    }
-    if let (Some(books), Some(consumed)) = (&books, consumed)
-        && let Some(text) = each_event_arrives_once::check(consumed.ledger, &consumed.events, &books.events)
-    {
-        recorder.violation(each_event_arrives_once::NAME, text);
-    }
-    let pauses = {
-        let data = recorder.data();
-        payments_go_on::longest(&history, &data.healthy, &data.faults)
-    };
-    // The operator who changes the members adds faults, so the bound for one kind of fault ends when they begin.
-    let early_pauses = {
-        let data = recorder.data();
-        let healthy = payments_go_on::before(&data.healthy, data.member_changes.began_ns.unwrap_or(u64::MAX));
-        payments_go_on::longest(&history, &healthy, &data.faults)
-    };
-    let early_pause_ms_max = plan.network.scale_ms(payments_go_on::bound_ms(plan.needs_only_an_election()));
-    let pause_ms_max = plan.network.scale_ms(payments_go_on::PAUSE_MAX_MS);
-    let early_violation = payments_go_on::check(&early_pauses, early_pause_ms_max);
-    if let Some((text, at_ns)) = early_violation.or_else(|| payments_go_on::check(&pauses, pause_ms_max)) {
-        recorder.violation_at("payments_go_on", text, at_ns, None);
-    }
-    let leaders = recorder.data().leaders.len();
-    if plan.leaders_max.is_some_and(|max| leaders > max) {
-        recorder.violation("leaders_stay", format!("{leaders} leaders were elected"));
-    }
-    let (trace, trace_lines) = recorder.trace();
-    let mut data = recorder.data();
-    let mut shown = marks::look_back(&history, books.as_ref().unwrap_or(&auditor::Books::default()), &data.leaders);
-    let reads_count = marks::places::reads_in_lost_data_center(plan, &history, &data.faults);
-    shown.push((&marks::READ_IN_LOST_DATA_CENTER, reads_count));
-    shown.extend(marks::limits::reached(&history).into_iter().map(|mark| (mark, 1)));
-    let race = match &books {
-        Some(books) => race_story::tell(plan, &history, &data.faults, books),
-        None => RaceStory::default(),
-    };
-    if race.races_count >= race_story::RACES_MIN {
-        shown.push((&marks::RACED_OFTEN, race.races_count as u64));
-    }
-    shown.push((&marks::SILENT, verdict.silent as u64));
-    shown.push((&marks::CHAIN_FOUND, verdict.chain_events_found as u64));
-    shown.push((&marks::CHAIN_CHANGED, verdict.chain_events_changed as u64));
-    for (mark, count) in shown.into_iter().filter(|(_, count)| *count > 0) {
-        *data.marks.entry(mark.name).or_default() += count;
-    }
-    for mark in &plan.must_reach {
-        if !data.marks.contains_key(mark.as_str()) {
-            let (invariant, text) = (SCENARIO_HAPPENS.into(), format!("never reached: {mark}"));
-            data.violations.push(Violation { invariant, text, at_ns: recorder.now_ns(), call: None });
+
+        for (index, violation) in self.verdict.violations.iter().enumerate() {
+            let mut text = violation.text.clone();
+            if let Some(call_index) = violation.call {
+                text.push_str(&describe_call(&self.history[call_index], call_index));
+            }
+            let log_time = self.verdict.log_times.get(&index).copied();
+            let at_ns = first_visible_ns(&self.history, violation.call, log_time).unwrap_or(recorder.now_ns());
+            recorder.violation_at(violation.invariant, text, at_ns, violation.call);
         }
     }
-    let name = |status: &u32| auditor::codes::transfer::name(*status).to_lowercase();
-    let outcome = Outcome {
-        seed: plan.seed,
-        violations: earliest_first(data.violations.clone()),
-        simulated_ms: ran.simulated_ms,
-        trace: format!("{trace:016x}"),
-        trace_lines,
-        calls: history.len() as u64,
-        transfers: verdict.statuses.values().sum(),
-        coverage: coverage::of(&history, &data.faults),
-        pauses_ms: pauses.iter().map(|(fault, pause)| ((*fault).to_owned(), pause.ms())).collect(),
-        statuses: verdict.statuses.iter().map(|(status, count)| (name(status), *count)).collect(),
-        faults: ran.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect(),
-        faults_skipped: count_skipped(&data.story),
-        marks: data.marks.iter().map(|(mark, count)| ((*mark).to_owned(), *count)).collect(),
-        race_story: race.lines,
-        unknown_resolved: data.unknown_resolved as u64,
-        silent: verdict.silent as u64,
-        assumed_burnt: verdict.assumed_burnt as u64,
-        change_events: books.map_or(0, |books| books.events.len() as u64),
-        syncs: ran.syncs,
-        writes_lost: ran.writes_lost,
-        disk_failures: ran.disk_failures,
-        real_ms: 0,
-        cpu_us: 0,
-    };
-    let (lines, faults) = (std::mem::take(&mut data.story), std::mem::take(&mut data.faults));
-    Story { plan: plan.clone(), outcome, lines, history, faults }
+
+    /// Checks that the consumer, if the run has one, has stored each change event once.
+    fn check_consumed_events(&self, books: &Books) {
+        let Some(consumed) = self.recorder.data().consumed.take() else { return };
+        if let Some(text) = each_event_arrives_once::check(consumed.ledger, &consumed.events, &books.events) {
+            self.recorder.violation(each_event_arrives_once::NAME, text);
+        }
+    }
+
+    /// Checks that payments never paused for longer than the plan's faults justify.
+    ///
+    /// The operator who changes the members adds faults of its own. So the plan's bound applies until those changes
+    /// begin, and the general bound applies to the whole run.
+    fn check_pauses(&self) {
+        let network = self.plan.network;
+        let plan_bound_ms = network.scale_ms(payments_go_on::bound_ms(self.plan.needs_only_an_election()));
+        let general_bound_ms = network.scale_ms(payments_go_on::PAUSE_MAX_MS);
+
+        let changes_began_ns = self.recorder.data().member_changes.began_ns;
+        let violation = match changes_began_ns {
+            Some(began_ns) => payments_go_on::check(&self.pauses_before(began_ns), plan_bound_ms),
+            None => payments_go_on::check(&self.pauses, plan_bound_ms),
+        };
+        let violation = violation.or_else(|| payments_go_on::check(&self.pauses, general_bound_ms));
+        if let Some((text, at_ns)) = violation {
+            self.recorder.violation_at("payments_go_on", text, at_ns, None);
+        }
+    }
+
+    /// Returns the longest pause of each fault, as if the run had ended at `end_ns`.
+    fn pauses_before(&self, end_ns: u64) -> BTreeMap<&'static str, Pause> {
+        let data = self.recorder.data();
+        let healthy = payments_go_on::before(&data.healthy, end_ns);
+        payments_go_on::longest(&self.history, &healthy, &data.faults)
+    }
+
+    fn check_leaders_count(&self) {
+        let leaders_count = self.recorder.data().leaders.len();
+        if self.plan.leaders_max.is_some_and(|max| leaders_count > max) {
+            self.recorder.violation("leaders_stay", format!("{leaders_count} leaders were elected"));
+        }
+    }
+
+    /// Counts the marks, which are rare situations that the run has reached, that only the whole history shows.
+    fn count_marks(&self) {
+        let mut data = self.recorder.data();
+        let history = &self.history;
+        let mut counts = marks::look_back(history, self.books.as_ref().unwrap_or(&Books::default()), &data.leaders);
+        let reads_count = marks::places::reads_in_lost_data_center(self.plan, history, &data.faults);
+        counts.push((&marks::READ_IN_LOST_DATA_CENTER, reads_count));
+        for mark in marks::limits::reached(history) {
+            counts.push((mark, 1));
+        }
+        if self.race.races_count >= race_story::RACES_MIN {
+            counts.push((&marks::RACED_OFTEN, self.race.races_count as u64));
+        }
+        counts.push((&marks::SILENT, self.verdict.silent as u64));
+        counts.push((&marks::CHAIN_FOUND, self.verdict.chain_events_found as u64));
+        counts.push((&marks::CHAIN_CHANGED, self.verdict.chain_events_changed as u64));
+
+        for (mark, count) in counts {
+            if count > 0 {
+                *data.marks.entry(mark.name).or_default() += count;
+            }
+        }
+    }
+
+    /// Checks that the run has reached each mark that its plan requires. Such a violation adds no line to the trace.
+    fn check_required_marks(&self) {
+        let mut data = self.recorder.data();
+        for mark in &self.plan.must_reach {
+            if !data.marks.contains_key(mark.as_str()) {
+                data.violations.push(Violation {
+                    invariant: SCENARIO_HAPPENS.into(),
+                    text: format!("never reached: {mark}"),
+                    at_ns: self.recorder.now_ns(),
+                    call: None,
+                });
+            }
+        }
+    }
+
+    /// Sums the run up, after all checks. Real time and CPU time are left for the runner to fill in.
+    fn outcome(&self, stats: &RunStats) -> Outcome {
+        let (trace, trace_lines) = self.recorder.trace();
+        let data = self.recorder.data();
+        let status_name = |status: &u32| auditor::codes::transfer::name(*status).to_lowercase();
+        Outcome {
+            seed: self.plan.seed,
+            violations: earliest_first(data.violations.clone()),
+            simulated_ms: stats.simulated_ms,
+            trace: format!("{trace:016x}"),
+            trace_lines,
+            calls: self.history.len() as u64,
+            transfers: self.verdict.statuses.values().sum(),
+            coverage: coverage::of(&self.history, &data.faults),
+            pauses_ms: self.pauses.iter().map(|(fault, pause)| ((*fault).to_owned(), pause.ms())).collect(),
+            statuses: self.verdict.statuses.iter().map(|(status, count)| (status_name(status), *count)).collect(),
+            faults: stats.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect(),
+            faults_skipped: count_skipped(&data.story),
+            marks: data.marks.iter().map(|(mark, count)| ((*mark).to_owned(), *count)).collect(),
+            race_story: self.race.lines.clone(),
+            unknown_resolved: data.unknown_resolved as u64,
+            silent: self.verdict.silent as u64,
+            assumed_burnt: self.verdict.assumed_burnt as u64,
+            change_events: self.books.as_ref().map_or(0, |books| books.events.len() as u64),
+            syncs: stats.syncs,
+            writes_lost: stats.writes_lost,
+            disk_failures: stats.disk_failures,
+            real_ms: 0,
+            cpu_us: 0,
+        }
+    }
 }
 
 /// Returns when a client could first see a violation that the auditor found. Returns `None` if only the final state
 /// shows it.
 ///
 /// Log time follows clocks that may be wrong, so it is converted by the first response that includes it.
-fn first_visible_ns(history: &[Call], call: Option<usize>, log_time: Option<u64>) -> Option<u64> {
-    let own_call = call.map(|index| &history[index]);
-    let includes_it = |other: &&Call| match other.answer {
-        Answer::Written { timestamp, .. } | Answer::Read { timestamp, .. } => {
-            log_time.is_some_and(|time| time <= timestamp)
-        }
-        _ => false,
-    };
-    let first_ns = history.iter().filter(includes_it).chain(own_call).map(|call| call.answered_ns).min()?;
-    Some(first_ns.max(own_call.map_or(0, |call| call.invoked_ns)))
+fn first_visible_ns(history: &[Call], call_index: Option<usize>, log_time: Option<u64>) -> Option<u64> {
+    let first_response_ns = log_time.and_then(|log_time| first_response_including(history, log_time));
+    let Some(call_index) = call_index else { return first_response_ns };
+
+    // The violation of a call became visible during that call.
+    let call = &history[call_index];
+    let visible_ns = first_response_ns.unwrap_or(call.answered_ns).min(call.answered_ns);
+    Some(visible_ns.max(call.invoked_ns))
 }
 
-/// Sorts violations by time. A run that has found a violation needs no further proof that it tested something.
+/// Returns the simulated time of the first response whose timestamp is at least `log_time`.
+fn first_response_including(history: &[Call], log_time: u64) -> Option<u64> {
+    let including = history.iter().filter(|call| match call.answer {
+        Answer::Written { timestamp, .. } | Answer::Read { timestamp, .. } => log_time <= timestamp,
+        _ => false,
+    });
+    including.map(|call| call.answered_ns).min()
+}
+
+/// Sorts violations by time. Drops those about unreached marks if there is any other, because a run that has found a
+/// violation needs no further proof that it tested something.
 fn earliest_first(mut violations: Vec<Violation>) -> Vec<Violation> {
     if violations.iter().any(|violation| violation.invariant != SCENARIO_HAPPENS) {
         violations.retain(|violation| violation.invariant != SCENARIO_HAPPENS);
@@ -222,6 +320,7 @@ fn earliest_first(mut violations: Vec<Violation>) -> Vec<Violation> {
     violations
 }
 
+/// Counts the faults that didn't happen as planned, by fault and reason.
 fn count_skipped(lines: &[Line]) -> BTreeMap<String, u64> {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for line in lines.iter().filter(|line| line.lane == "faults" && line.kind == SKIPPED) {
@@ -230,6 +329,7 @@ fn count_skipped(lines: &[Line]) -> BTreeMap<String, u64> {
     counts
 }
 
+/// Describes a call in indented lines, which follow the text of its violation.
 fn describe_call(call: &Call, index: usize) -> String {
     format!(
         "\n    call {index} of c{}, called at {:.3} s, answered at {:.3} s{}:\n    {}",
