@@ -17,23 +17,30 @@ pub fn full(call: &Call) -> String {
     describe(call, usize::MAX)
 }
 
+/// Returns whether the short description of a call leaves a part of its request out.
 pub fn is_abbreviated(call: &Call) -> bool {
     parts_count(&call.op) > PARTS_MAX
 }
 
+/// Describes a call: its operation, the first `parts_max` parts of its request with their results, and how it ended.
 fn describe(call: &Call, parts_max: usize) -> String {
     let mut words = vec![call.op.name().to_owned()];
     if call.level != Level::Linearizable {
         words.push(format!("{:?}", call.level));
     }
+
     let count = parts_count(&call.op);
-    words.extend((0..count.min(parts_max)).map(|index| match result(call, index) {
-        Some(result) => format!("[{}: {result}]", part(&call.op, index)),
-        None => format!("[{}]", part(&call.op, index)),
-    }));
+    for index in 0..count.min(parts_max) {
+        let part = part(&call.op, index);
+        match result(call, index) {
+            Some(result) => words.push(format!("[{part}: {result}]")),
+            None => words.push(format!("[{part}]")),
+        }
+    }
     if count > parts_max {
         words.push(format!("and {} more", count - parts_max));
     }
+
     words.push(match &call.answer {
         Answer::Written { log_index, timestamp, .. } => format!("at log index {log_index}, log time {timestamp}"),
         answer => format!("-> {}", auditor::describe(answer)),
@@ -41,6 +48,7 @@ fn describe(call: &Call, parts_max: usize) -> String {
     words.join(" ")
 }
 
+/// Returns how many events, steps or ids a request has. Any other read counts as one part.
 fn parts_count(op: &Op) -> usize {
     match op {
         Op::CreateAccounts(_) | Op::CreateTransfers(_) => op.events_count(),
@@ -67,6 +75,7 @@ pub fn part(op: &Op, index: usize) -> String {
     }
 }
 
+/// Describes a transfer, as in "id 9, 5 from 100 to 1000, flags 0x4, of id 8".
 pub fn describe_transfer(transfer: &Transfer) -> String {
     let Transfer { id, amount, debit_account_id, credit_account_id, .. } = transfer;
     let mut text = format!("id {id}, {amount} from {debit_account_id} to {credit_account_id}");
@@ -83,6 +92,7 @@ pub fn describe_steps(steps: &[Step]) -> String {
     Vec::from_iter(steps.iter().map(|step| format!("[{}]", describe_step(step)))).join(" ")
 }
 
+/// Describes a step, as in "id 3, pay 5 from 50002 to 50004, attempt 2, linked".
 pub fn describe_step(step: &Step) -> String {
     let mut text = format!("id {}, {:?}", step.transaction.name, step.kind()).to_lowercase();
     if let Action::Pay(items) | Action::Hold { items, .. } | Action::Capture(items) = &step.body.action {
@@ -98,6 +108,7 @@ pub fn describe_step(step: &Step) -> String {
     text
 }
 
+/// Describes an item without its splits, as in "5 from 50001+50002 to 50004".
 fn describe_item(item: &Item) -> String {
     let mut text = match item.amount {
         ItemAmount::Exactly(amount) => amount.to_string(),
@@ -117,10 +128,12 @@ fn describe_item(item: &Item) -> String {
 fn result(call: &Call, index: usize) -> Option<String> {
     match (&call.op, &call.answer) {
         (Op::CreateSteps(_), Answer::Written { steps, .. }) => {
-            Some(codes::step_status_name(steps.get(index)?.status).to_lowercase())
+            let status = steps.get(index)?.status;
+            Some(codes::step_status_name(status).to_lowercase())
         }
         (op, Answer::Written { results, .. }) => {
-            Some(auditor::status_name(op, results.get(index)?.status).to_lowercase())
+            let status = results.get(index)?.status;
+            Some(auditor::status_name(op, status).to_lowercase())
         }
         (Op::LookupAccounts(ids), Answer::Read { rows: Rows::Accounts(accounts), .. }) => {
             let account = accounts.iter().find(|account| account.id == ids[index])?;

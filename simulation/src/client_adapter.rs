@@ -3,12 +3,16 @@
 //! Between the two stand the client's own types, so that the bytes on the network are exactly those of a real
 //! application.
 //!
+//! A function whose name ends in `_out` converts from the auditor's type to the client's, and `_in` converts back.
+//! Accounts and transfers are converted through their 128-byte records, whose layout is the contract of both sides.
+//!
 //! Not here: which requests are sent (`workload.rs`), and how answers are checked (`auditor.rs`).
 
 mod transactions;
 
 use std::time::Duration;
 
+use bytes::{Buf as _, BufMut as _};
 use jangbu_client::{
     AppliedAt, ChangeEvents, Client, ClientError, Consistency, Page, PostedBalance, Read, TransferDetails,
 };
@@ -33,60 +37,80 @@ pub async fn call(client: &Client, op: &Op, level: Level) -> Answer {
 
 /// Makes a call, and returns the library's error as it is.
 pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, ClientError> {
-    let client = client.with_consistency(match level {
-        Level::Linearizable => Consistency::Linearizable,
-        Level::Bounded { max_ms } => Consistency::BoundedStaleness(Duration::from_millis(max_ms.into())),
-        Level::Local => Consistency::Local,
-    });
-    match op {
+    let client = client.with_consistency(consistency_out(level));
+    let answer = match op {
         Op::CreateAccounts(events) => {
             let events: Vec<_> = events.iter().map(account_out).collect();
-            client.create_accounts(&events).await.map(|created| written(created.at, &created.results))
+            let created = client.create_accounts(&events).await?;
+            write_answer(created.at, &created.results)
         }
         Op::CreateTransfers(events) => {
             let events: Vec<_> = events.iter().map(transfer_out).collect();
-            client.create_transfers(&events).await.map(|created| written(created.at, &created.results))
+            let created = client.create_transfers(&events).await?;
+            write_answer(created.at, &created.results)
         }
         Op::CreateSteps(steps) => {
             let steps: Vec<_> = steps.iter().map(step_out).collect();
             let (at, results) = client.create_steps_with_position(&steps).await?;
             let AppliedAt { log_index, term, timestamp } = at;
             let steps = results.iter().map(step_result_in).collect();
-            Ok(Answer::Written { log_index, term, timestamp, results: Vec::new(), steps })
+            Answer::Written { log_index, term, timestamp, results: Vec::new(), steps }
         }
         Op::GetTransaction(id) => {
-            let Read { at, value } = client.get_transaction(id.ledger, &name_out(id.name), None).await?;
-            Ok(read(Read { at, value: vec![value] }, |found| Rows::Transaction(lookup_in(&found[0]))))
+            let read = client.get_transaction(id.ledger, &name_out(id.name), None).await?;
+            read_answer(&read, Rows::Transaction(lookup_in(&read.value)))
         }
         Op::LookupAccounts(ids) => {
             let ids: Vec<_> = ids.iter().map(|&id| product::AccountId(id)).collect();
-            client.lookup_accounts(&ids).await.map(|answer| read(answer, accounts))
+            let read = client.lookup_accounts(&ids).await?;
+            read_answer(&read, accounts_in(&read.value))
         }
         Op::LookupTransfers(ids) => {
             let ids: Vec<_> = ids.iter().map(|&id| product::TransferId(id)).collect();
-            client.lookup_transfers(&ids).await.map(|answer| read(answer, transfers))
+            let read = client.lookup_transfers(&ids).await?;
+            read_answer(&read, transfers_in(&read.value))
         }
-        Op::GetTransfer(id) => client.get_transfer(product::TransferId(*id)).await.map(|answer| one(answer, details)),
+        Op::GetTransfer(id) => {
+            let read = client.get_transfer(product::TransferId(*id)).await?;
+            read_answer(&read, details_in(read.value.as_slice()))
+        }
         Op::BalanceAt { account_id, at } => {
-            client.get_balance_at(product::AccountId(*account_id), *at).await.map(|answer| one(answer, posted))
+            let read = client.get_balance_at(product::AccountId(*account_id), *at).await?;
+            read_answer(&read, posted_balances_in(read.value.as_slice()))
         }
         Op::AccountTransfers(filter) => {
-            client.get_account_transfers(&account_filter(filter)).await.map(|answer| page(answer, transfers))
+            let read = client.get_account_transfers(&account_filter_out(filter)).await?;
+            page_answer(&read, transfers_in(&read.value.items))
         }
         Op::AccountBalances(filter) => {
-            client.get_account_balances(&account_filter(filter)).await.map(|answer| page(answer, balances))
+            let read = client.get_account_balances(&account_filter_out(filter)).await?;
+            page_answer(&read, balances_in(&read.value.items))
         }
         Op::QueryAccounts(filter) => {
-            client.query_accounts(&query_filter(filter)).await.map(|answer| read(answer, accounts))
+            let read = client.query_accounts(&query_filter_out(filter)).await?;
+            read_answer(&read, accounts_in(&read.value))
         }
         Op::QueryTransfers(filter) => {
-            client.query_transfers(&query_filter(filter)).await.map(|answer| page(answer, transfers))
+            let read = client.query_transfers(&query_filter_out(filter)).await?;
+            page_answer(&read, transfers_in(&read.value.items))
         }
-        Op::ChangeEvents(filter) => client.get_change_events(&events_filter(filter)).await.map(events),
+        Op::ChangeEvents(filter) => {
+            let read = client.get_change_events(&events_filter_out(filter)).await?;
+            read_answer(&read, events_in(&read.value))
+        }
+    };
+    Ok(answer)
+}
+
+fn consistency_out(level: Level) -> Consistency {
+    match level {
+        Level::Linearizable => Consistency::Linearizable,
+        Level::Bounded { max_ms } => Consistency::BoundedStaleness(Duration::from_millis(max_ms.into())),
+        Level::Local => Consistency::Local,
     }
 }
 
-/// The response that an error stands for.
+/// Returns the response that an error stands for: malformed, nothing was done, or outcome unknown.
 pub fn failed(error: ClientError) -> Answer {
     match error {
         ClientError::InvalidRequest(malformed) => Answer::Malformed(malformed.to_string()),
@@ -95,76 +119,77 @@ pub fn failed(error: ClientError) -> Answer {
     }
 }
 
-fn written<S: CreateStatus>(at: AppliedAt, results: &[CreateResult<S>]) -> Answer {
-    let results = results.iter().map(|result| Outcome { status: result.status.code(), timestamp: result.timestamp });
-    Answer::Written {
-        log_index: at.log_index,
-        term: at.term,
-        timestamp: at.timestamp,
-        results: results.collect(),
-        steps: Vec::new(),
-    }
+/// Returns the response to a write of accounts or transfers.
+fn write_answer<S: CreateStatus>(at: AppliedAt, results: &[CreateResult<S>]) -> Answer {
+    let AppliedAt { log_index, term, timestamp } = at;
+    Answer::Written { log_index, term, timestamp, results: outcomes_in(results), steps: Vec::new() }
 }
 
-fn one<T>(Read { at, value }: Read<Option<T>>, rows: impl Fn(&[T]) -> Rows) -> Answer {
-    read(Read { at, value: Vec::from_iter(value) }, rows)
+pub fn outcomes_in<S: CreateStatus>(results: &[CreateResult<S>]) -> Vec<Outcome> {
+    results.iter().map(|result| Outcome { status: result.status.code(), timestamp: result.timestamp }).collect()
 }
 
-fn read<T>(Read { at, value }: Read<Vec<T>>, rows: impl Fn(&[T]) -> Rows) -> Answer {
-    page(Read { at, value: Page { items: value, scanned_to: 0 } }, rows)
-}
-
-fn page<T>(answer: Read<Page<T>>, rows: impl Fn(&[T]) -> Rows) -> Answer {
+/// Returns the response to a read, whose value has been converted to `rows`.
+fn read_answer<T>(read: &Read<T>, rows: Rows) -> Answer {
+    let at = &read.at;
     Answer::Read {
-        log_index: answer.at.log_index,
-        timestamp: answer.at.timestamp,
-        staleness_ns: answer.at.staleness_ns,
-        rows: rows(&answer.value.items),
-        scanned_to: answer.value.scanned_to,
+        log_index: at.log_index,
+        timestamp: at.timestamp,
+        staleness_ns: at.staleness_ns,
+        rows,
+        scanned_to: 0,
     }
 }
 
-fn accounts(rows: &[product::Account]) -> Rows {
+/// Returns the response to the read of a page, which also says how far the node has scanned.
+fn page_answer<T>(read: &Read<Page<T>>, rows: Rows) -> Answer {
+    let at = &read.at;
+    let scanned_to = read.value.scanned_to;
+    Answer::Read { log_index: at.log_index, timestamp: at.timestamp, staleness_ns: at.staleness_ns, rows, scanned_to }
+}
+
+fn accounts_in(rows: &[product::Account]) -> Rows {
     Rows::Accounts(rows.iter().map(account_in).collect())
 }
 
-fn transfers(rows: &[product::Transfer]) -> Rows {
+fn transfers_in(rows: &[product::Transfer]) -> Rows {
     Rows::Transfers(rows.iter().map(transfer_in).collect())
 }
 
-fn details(rows: &[TransferDetails]) -> Rows {
-    let row = |row: &TransferDetails| Details {
+fn details_in(rows: &[TransferDetails]) -> Rows {
+    let row_in = |row: &TransferDetails| Details {
         transfer: transfer_in(&row.transfer),
         refunded: row.refunded.0,
         refunds: row.refunds.iter().map(transfer_in).collect(),
     };
-    Rows::Details(rows.iter().map(row).collect())
+    Rows::Details(rows.iter().map(row_in).collect())
 }
 
-fn posted(rows: &[PostedBalance]) -> Rows {
-    let row = |row: &PostedBalance| Balance {
+fn posted_balances_in(rows: &[PostedBalance]) -> Rows {
+    let row_in = |row: &PostedBalance| Balance {
         debits_posted: row.debits_posted.0,
         credits_posted: row.credits_posted.0,
         ..Balance::default()
     };
-    Rows::Balances(rows.iter().map(row).collect())
+    Rows::Balances(rows.iter().map(row_in).collect())
 }
 
-fn balances(rows: &[product::AccountBalance]) -> Rows {
-    let row = |row: &product::AccountBalance| Balance {
+fn balances_in(rows: &[product::AccountBalance]) -> Rows {
+    let row_in = |row: &product::AccountBalance| Balance {
         debits_pending: row.balances.debits_pending.0,
         debits_posted: row.balances.debits_posted.0,
         credits_pending: row.balances.credits_pending.0,
         credits_posted: row.balances.credits_posted.0,
         timestamp: row.timestamp,
     };
-    Rows::Balances(rows.iter().map(row).collect())
+    Rows::Balances(rows.iter().map(row_in).collect())
 }
 
-fn events(Read { at, value }: Read<ChangeEvents>) -> Answer {
-    let (cursor, has_more) = ((value.cursor.number, value.cursor.timestamp), value.has_more);
-    read(Read { at, value: value.events }, |rows| {
-        Rows::Events(EventsPage { events: rows.iter().map(event_in).collect(), cursor, has_more })
+fn events_in(page: &ChangeEvents) -> Rows {
+    Rows::Events(EventsPage {
+        events: page.events.iter().map(event_in).collect(),
+        cursor: (page.cursor.number, page.cursor.timestamp),
+        has_more: page.has_more,
     })
 }
 
@@ -180,27 +205,23 @@ pub fn event_in(event: &jangbu_client::ChangeEvent) -> ChangeEvent {
     }
 }
 
-/// Both sides agree on the 128-byte record by contract, so conversions go through it.
 pub fn account_out(account: &Account) -> product::Account {
-    let mut bytes = [0; 128];
-    let mut out = Out(&mut bytes, 0);
-    for number in [
-        account.id,
-        account.debits_pending,
-        account.debits_posted,
-        account.credits_pending,
-        account.credits_posted,
-        account.user_data_128,
-    ] {
-        out.put(&number.to_le_bytes());
-    }
-    out.put(&account.user_data_64.to_le_bytes());
-    out.put(&account.user_data_32.to_le_bytes());
-    out.put(&account.reserved.to_le_bytes());
-    out.put(&account.ledger.to_le_bytes());
-    out.put(&account.code.to_le_bytes());
-    out.put(&account.flags.to_le_bytes());
-    out.put(&account.timestamp.to_le_bytes());
+    let mut bytes = [0u8; product::Account::BYTES];
+    let mut writer = bytes.as_mut_slice();
+    writer.put_u128_le(account.id);
+    writer.put_u128_le(account.debits_pending);
+    writer.put_u128_le(account.debits_posted);
+    writer.put_u128_le(account.credits_pending);
+    writer.put_u128_le(account.credits_posted);
+    writer.put_u128_le(account.user_data_128);
+    writer.put_u64_le(account.user_data_64);
+    writer.put_u32_le(account.user_data_32);
+    writer.put_u32_le(account.reserved);
+    writer.put_u32_le(account.ledger);
+    writer.put_u16_le(account.code);
+    writer.put_u16_le(account.flags);
+    writer.put_u64_le(account.timestamp);
+
     product::Account {
         limit: product::Amount(account.limit),
         text: text_out(account.text),
@@ -209,80 +230,81 @@ pub fn account_out(account: &Account) -> product::Account {
 }
 
 pub fn account_in(account: &product::Account) -> Account {
-    let mut bytes = [0; 128];
+    let mut bytes = [0u8; product::Account::BYTES];
     account.encode(&mut bytes);
-    let mut from = In(&bytes, 0);
+
+    let mut reader = bytes.as_slice();
     Account {
-        id: u128::from_le_bytes(from.take()),
-        debits_pending: u128::from_le_bytes(from.take()),
-        debits_posted: u128::from_le_bytes(from.take()),
-        credits_pending: u128::from_le_bytes(from.take()),
-        credits_posted: u128::from_le_bytes(from.take()),
-        user_data_128: u128::from_le_bytes(from.take()),
-        user_data_64: u64::from_le_bytes(from.take()),
-        user_data_32: u32::from_le_bytes(from.take()),
-        reserved: u32::from_le_bytes(from.take()),
-        ledger: u32::from_le_bytes(from.take()),
-        code: u16::from_le_bytes(from.take()),
-        flags: u16::from_le_bytes(from.take()),
-        timestamp: u64::from_le_bytes(from.take()),
+        id: reader.get_u128_le(),
+        debits_pending: reader.get_u128_le(),
+        debits_posted: reader.get_u128_le(),
+        credits_pending: reader.get_u128_le(),
+        credits_posted: reader.get_u128_le(),
+        user_data_128: reader.get_u128_le(),
+        user_data_64: reader.get_u64_le(),
+        user_data_32: reader.get_u32_le(),
+        reserved: reader.get_u32_le(),
+        ledger: reader.get_u32_le(),
+        code: reader.get_u16_le(),
+        flags: reader.get_u16_le(),
+        timestamp: reader.get_u64_le(),
         limit: account.limit.0,
         text: text_in(&account.text),
     }
 }
 
 pub fn transfer_out(transfer: &Transfer) -> product::Transfer {
-    let mut bytes = [0; 128];
-    let mut out = Out(&mut bytes, 0);
-    for number in [
-        transfer.id,
-        transfer.debit_account_id,
-        transfer.credit_account_id,
-        transfer.amount,
-        transfer.pending_id,
-        transfer.user_data_128,
-    ] {
-        out.put(&number.to_le_bytes());
-    }
-    out.put(&transfer.user_data_64.to_le_bytes());
-    out.put(&transfer.user_data_32.to_le_bytes());
-    out.put(&transfer.timeout.to_le_bytes());
-    out.put(&transfer.ledger.to_le_bytes());
-    out.put(&transfer.code.to_le_bytes());
-    out.put(&transfer.flags.to_le_bytes());
-    out.put(&transfer.timestamp.to_le_bytes());
+    let mut bytes = [0u8; product::Transfer::BYTES];
+    let mut writer = bytes.as_mut_slice();
+    writer.put_u128_le(transfer.id);
+    writer.put_u128_le(transfer.debit_account_id);
+    writer.put_u128_le(transfer.credit_account_id);
+    writer.put_u128_le(transfer.amount);
+    writer.put_u128_le(transfer.pending_id);
+    writer.put_u128_le(transfer.user_data_128);
+    writer.put_u64_le(transfer.user_data_64);
+    writer.put_u32_le(transfer.user_data_32);
+    writer.put_u32_le(transfer.timeout);
+    writer.put_u32_le(transfer.ledger);
+    writer.put_u16_le(transfer.code);
+    writer.put_u16_le(transfer.flags);
+    writer.put_u64_le(transfer.timestamp);
+
     product::Transfer { text: text_out(transfer.text), ..product::Transfer::decode(&bytes) }
 }
 
 pub fn transfer_in(transfer: &product::Transfer) -> Transfer {
-    let mut bytes = [0; 128];
+    let mut bytes = [0u8; product::Transfer::BYTES];
     transfer.encode(&mut bytes);
-    let mut from = In(&bytes, 0);
+
+    let mut reader = bytes.as_slice();
     Transfer {
-        id: u128::from_le_bytes(from.take()),
-        debit_account_id: u128::from_le_bytes(from.take()),
-        credit_account_id: u128::from_le_bytes(from.take()),
-        amount: u128::from_le_bytes(from.take()),
-        pending_id: u128::from_le_bytes(from.take()),
-        user_data_128: u128::from_le_bytes(from.take()),
-        user_data_64: u64::from_le_bytes(from.take()),
-        user_data_32: u32::from_le_bytes(from.take()),
-        timeout: u32::from_le_bytes(from.take()),
-        ledger: u32::from_le_bytes(from.take()),
-        code: u16::from_le_bytes(from.take()),
-        flags: u16::from_le_bytes(from.take()),
-        timestamp: u64::from_le_bytes(from.take()),
+        id: reader.get_u128_le(),
+        debit_account_id: reader.get_u128_le(),
+        credit_account_id: reader.get_u128_le(),
+        amount: reader.get_u128_le(),
+        pending_id: reader.get_u128_le(),
+        user_data_128: reader.get_u128_le(),
+        user_data_64: reader.get_u64_le(),
+        user_data_32: reader.get_u32_le(),
+        timeout: reader.get_u32_le(),
+        ledger: reader.get_u32_le(),
+        code: reader.get_u16_le(),
+        flags: reader.get_u16_le(),
+        timestamp: reader.get_u64_le(),
         text: text_in(&transfer.text),
         leg: transfer.text.leg().map(|leg| leg_in(transfer.ledger, leg)),
     }
 }
 
+/// Spells a reference and a memo, which the auditor knows only by their numbers.
 fn text_out(text: Text) -> product::Text {
-    let (reference, memo) = (spell(text.reference, REFERENCE_BYTES_MAX), spell(text.memo, MEMO_BYTES_MAX));
+    let reference = spell(text.reference, REFERENCE_BYTES_MAX);
+    let memo = spell(text.memo, MEMO_BYTES_MAX);
     product::Text::new(&reference, &memo).expect("the text is valid")
 }
 
-/// Text that no client has sent gets a number that none uses.
+/// Finds the numbers of a reference and a memo. Text that no client has sent gets a number that no client uses.
 fn text_in(text: &product::Text) -> Text {
     let number = |spelt: &str, bytes_max: usize| {
         (0..=Text::LONGEST).find(|number| spell(*number, bytes_max) == spelt).unwrap_or(u8::MAX)
@@ -290,26 +312,12 @@ fn text_in(text: &product::Text) -> Text {
     Text { reference: number(text.reference(), REFERENCE_BYTES_MAX), memo: number(text.memo(), MEMO_BYTES_MAX) }
 }
 
-struct Out<'a>(&'a mut [u8; 128], usize);
-
-impl Out<'_> {
-    fn put(&mut self, bytes: &[u8]) {
-        self.0[self.1..self.1 + bytes.len()].copy_from_slice(bytes);
-        self.1 += bytes.len();
-    }
-}
-
-struct In<'a>(&'a [u8; 128], usize);
-
-impl In<'_> {
-    fn take<const N: usize>(&mut self) -> [u8; N] {
-        self.1 += N;
-        self.0[self.1 - N..self.1].try_into().expect("a slice of N bytes")
-    }
-}
-
-fn account_filter(filter: &AccountFilter) -> product::AccountFilter {
-    let bit = |on: bool, bit: u32| if on { 1 << bit } else { 0 };
+fn account_filter_out(filter: &AccountFilter) -> product::AccountFilter {
+    let flag_if = |is_set: bool, flag: product::AccountFilterFlags| if is_set { flag.0 } else { 0 };
+    let flags = flag_if(filter.debits, product::AccountFilterFlags::DEBITS)
+        | flag_if(filter.credits, product::AccountFilterFlags::CREDITS)
+        | flag_if(filter.reversed, product::AccountFilterFlags::REVERSED)
+        | flag_if(filter.control, product::AccountFilterFlags::CONTROL);
     product::AccountFilter {
         account_id: product::AccountId(filter.account_id),
         user_data_128: filter.user_data_128,
@@ -319,9 +327,7 @@ fn account_filter(filter: &AccountFilter) -> product::AccountFilter {
         timestamp_min: filter.timestamp_min,
         timestamp_max: filter.timestamp_max,
         limit: filter.limit,
-        flags: product::AccountFilterFlags(
-            bit(filter.debits, 0) | bit(filter.credits, 1) | bit(filter.reversed, 2) | bit(filter.control, 3),
-        ),
+        flags: product::AccountFilterFlags(flags),
     }
 }
 
@@ -343,7 +349,7 @@ pub fn account_filter_in(filter: &product::AccountFilter) -> AccountFilter {
     }
 }
 
-fn query_filter(filter: &QueryFilter) -> product::QueryFilter {
+fn query_filter_out(filter: &QueryFilter) -> product::QueryFilter {
     product::QueryFilter {
         reference: spell(filter.reference, REFERENCE_BYTES_MAX),
         user_data_128: filter.user_data_128,
@@ -354,11 +360,11 @@ fn query_filter(filter: &QueryFilter) -> product::QueryFilter {
         timestamp_min: filter.timestamp_min,
         timestamp_max: filter.timestamp_max,
         limit: filter.limit,
-        flags: product::QueryFilterFlags(u32::from(filter.reversed)),
+        flags: if filter.reversed { product::QueryFilterFlags::REVERSED } else { product::QueryFilterFlags(0) },
     }
 }
 
-fn events_filter(filter: &EventsFilter) -> product::ChangeEventsFilter {
+fn events_filter_out(filter: &EventsFilter) -> product::ChangeEventsFilter {
     product::ChangeEventsFilter {
         start: product::EventsStart::Number(filter.number_min),
         timestamp_min: filter.timestamp_min,

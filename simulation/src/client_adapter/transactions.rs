@@ -1,4 +1,6 @@
 //! Converts steps, legs and the answers about transactions between the auditor's types and the client's.
+//!
+//! A function whose name ends in `_out` converts to the client's type, and `_in` converts to the auditor's.
 
 use jangbu_ledger as product;
 
@@ -21,6 +23,7 @@ pub fn linked_steps(members: &[Step]) -> Vec<Step> {
     for step in &mut steps[..members.len() - 1] {
         step.linked = true;
     }
+
     let sent = Vec::from_iter(steps.iter().map(step_out));
     let group = product::StepGroup::all_of(&sent).next().expect("the steps are one group");
     let fingerprint = fingerprint_in(group.fingerprint());
@@ -93,15 +96,17 @@ fn split_out(split: &Split) -> product::Split {
     product::Split { account_id: product::AccountId(split.account_id), code: split.code, portion }
 }
 
+/// Spells a name, which the auditor knows only by its number.
 pub(super) fn name_out(name: Name) -> product::Name {
     product::Name::new(&spell_name(name)).expect("digits are a valid name")
 }
 
-/// A name that no client has sent gets a number that no client uses.
+/// Returns the number of a name. A name that no client has sent gets a number that no client uses.
 fn name_in(name: &product::Name) -> Name {
     if name.is_empty() { 0 } else { name.as_str().parse().unwrap_or(Name::MAX) }
 }
 
+/// Returns the first bytes of a fingerprint, which are enough for the auditor to tell steps apart.
 fn fingerprint_in(fingerprint: product::Fingerprint) -> Fingerprint {
     Fingerprint::from_be_bytes(*fingerprint.0.first_chunk().expect("a fingerprint has 16 bytes"))
 }
@@ -174,6 +179,7 @@ pub(super) fn lookup_in(lookup: &product::TransactionLookup) -> TransactionLooku
         product::TransactionLookup::Absent => return TransactionLookup::Absent,
     };
     assert!(transaction.next.is_none(), "no simulated transaction has enough legs for a second page");
+
     let total_in = |item: &product::ItemTotal| ItemTotal {
         name: name_in(&item.name),
         amount: item.amount.0,
