@@ -2,6 +2,9 @@
 //!
 //! Transactions have two ledgers of their own, so that they take no money from the other habits. Both ledgers have the
 //! same few accounts, whose balances are small.
+//!
+//! An item takes its amount from its sources in their order, and credits it to the account `to`. Its splits then pass
+//! parts of the amount on to other accounts.
 
 use crate::{
     auditor::records::{account_flags as af, *},
@@ -9,6 +12,15 @@ use crate::{
 };
 
 pub(crate) const LEDGERS: [u32; 2] = [5, 6];
+
+/// The code of a split that pays a tax or a fee.
+const CHARGE_CODE: u16 = 5;
+
+/// The code of any other split.
+const PAYOUT_CODE: u16 = 4;
+
+/// Only the items of the large parties reach this amount.
+const LARGE_AMOUNT_MIN: u128 = 1_000;
 
 /// An account by its purpose. Each of the two ledgers has one account for each purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,11 +49,13 @@ const UNLIMITED: [Party; 6] =
     [Party::Bank, Party::Tax, Party::Fees, Party::LargePayer, Party::LargeClearing, Party::LargePayee];
 
 impl Party {
+    /// Returns the id of this party's account in a ledger. For example, 50,002 is the wallet of ledger 5.
     pub(super) fn id(self, ledger: u32) -> u128 {
         u128::from(ledger) * 10_000 + self as u128
     }
 }
 
+/// Returns the accounts of both ledgers.
 pub(super) fn accounts() -> Vec<Account> {
     let mut accounts = Vec::new();
     for ledger in LEDGERS {
@@ -64,6 +78,7 @@ pub(super) struct Items<'a> {
 }
 
 impl Items<'_> {
+    /// Draws up to three ordinary items with distinct names. A few payments have the most legs, or a huge amount.
     pub(super) fn of_payment(&mut self) -> Vec<Item> {
         match self.rng.below(40) {
             0 => vec![self.paid_by_bank(LEGS_MAX)],
@@ -77,6 +92,7 @@ impl Items<'_> {
         }
     }
 
+    /// Draws items as for a payment, but without splits, which a hold can't have.
     pub(super) fn of_hold(&mut self) -> Vec<Item> {
         self.of_payment().into_iter().map(|item| Item { splits: Vec::new(), ..item }).collect()
     }
@@ -84,9 +100,11 @@ impl Items<'_> {
     /// Draws a capture below, at or above the held amounts, perhaps with a tip. A few captures don't fit their hold.
     pub(super) fn of_capture(&mut self, held: &[BookedItem]) -> Vec<Item> {
         const TIP: Name = 9;
+        const WRONG_CODE: u16 = 99;
+
         let mut items = Vec::from_iter(held.iter().map(|held| self.captured(held)));
         match self.rng.below(30) {
-            0 => items[0].code = Some(99),
+            0 => items[0].code = Some(WRONG_CODE),
             1 => items[0] = self.ordinary(TIP),
             2 => items.push(Item::held(TIP, ItemAmount::Exactly(1))),
             3..12 => items.push(self.ordinary(TIP)),
@@ -108,6 +126,7 @@ impl Items<'_> {
             };
             items.push((item.name, amount));
         }
+
         self.rng.shuffle(&mut items);
         items.truncate(self.rng.range(1, 3) as usize);
         if self.rng.percent(3) {
@@ -116,6 +135,7 @@ impl Items<'_> {
         items
     }
 
+    /// Draws the capture of one held item. Its sources pay what the capture takes beyond the held amount.
     fn captured(&mut self, held: &BookedItem) -> Item {
         let amount = match self.rng.below(8) {
             0 => ItemAmount::Exactly(0),
@@ -126,7 +146,7 @@ impl Items<'_> {
         };
         let mut item = Item::held(held.name, amount);
         // A split of a large amount would make the balances of the ordinary accounts large.
-        if held.amount() < 1_000 {
+        if held.amount() < LARGE_AMOUNT_MIN {
             item.splits = self.splits();
         }
         if self.rng.percent(70) {
@@ -135,6 +155,7 @@ impl Items<'_> {
         item
     }
 
+    /// Draws an item with a small amount.
     fn ordinary(&mut self, name: Name) -> Item {
         let amount = match self.rng.below(20) {
             0 => ItemAmount::Exactly(0),
@@ -142,12 +163,15 @@ impl Items<'_> {
             _ => ItemAmount::Exactly(self.rng.range(1, 24).into()),
         };
         let to = self.account(&[Party::Clearing, Party::Clearing, Party::Clearing, Party::Seller, Party::Wallet]);
+
+        // Neither a source nor a split may name the item's own account.
         let mut sources = self.sources(amount);
         for source in sources.iter_mut().filter(|source| source.account_id == to) {
             source.account_id = Party::Bank.id(self.ledger);
         }
         let mut splits = self.splits();
         splits.retain(|split| split.account_id != to);
+
         Item { name, amount, code: Some(self.rng.range(1, 3) as u16), to: Some(to), sources, splits }
     }
 
@@ -158,20 +182,23 @@ impl Items<'_> {
         Item { code: Some(1), to, sources: vec![source; sources_count], ..Item::held(0, ItemAmount::All) }
     }
 
+    /// Draws an item with a huge amount, and with two shares whose computation overflows 128 bits.
     fn large(&mut self) -> Item {
         let divisor = *self.rng.pick(&[1, 3, 7, 1_000, 1_001, 1 << 30]);
-        let mut split = || {
-            let portion = Portion::Share { numerator: self.rng.next_u64() / 2, denominator: u64::MAX };
-            Split { account_id: Party::LargePayee.id(self.ledger), code: 4, portion }
-        };
         Item {
             name: 0,
             amount: ItemAmount::Exactly(AMOUNT_MAX / divisor),
             code: Some(1),
             to: Some(Party::LargeClearing.id(self.ledger)),
             sources: vec![Source { account_id: Party::LargePayer.id(self.ledger), max: None, up_to_balance: false }],
-            splits: vec![split(), split()],
+            splits: vec![self.large_split(), self.large_split()],
         }
+    }
+
+    /// Draws a share of less than a half, with a huge numerator and denominator.
+    fn large_split(&mut self) -> Split {
+        let portion = Portion::Share { numerator: self.rng.next_u64() / 2, denominator: u64::MAX };
+        Split { account_id: Party::LargePayee.id(self.ledger), code: PAYOUT_CODE, portion }
     }
 
     /// Draws bounded sources, and mostly a last one without a bound. An account may come twice.
@@ -180,9 +207,11 @@ impl Items<'_> {
         for _ in 0..self.rng.range(1, 2) {
             let account_id =
                 self.account(&[Party::Promo, Party::Promo, Party::Wallet, Party::SecondWallet, Party::Seller]);
-            let max = self.rng.percent(50).then(|| self.rng.below(8).into());
-            sources.push(Source { account_id, max, up_to_balance: max.is_none() || self.rng.percent(85) });
+            let max = if self.rng.percent(50) { Some(u128::from(self.rng.below(8))) } else { None };
+            let up_to_balance = max.is_none() || self.rng.percent(85);
+            sources.push(Source { account_id, max, up_to_balance });
         }
+
         if amount != ItemAmount::All && self.rng.percent(90) {
             let account_id = self.account(&[Party::Wallet, Party::Bank, Party::Bank, Party::Bank]);
             sources.push(Source { account_id, max: None, up_to_balance: false });
@@ -190,22 +219,22 @@ impl Items<'_> {
         sources
     }
 
+    /// Draws up to two taxes or fees, and often a last split that takes the rest.
     fn splits(&mut self) -> Vec<Split> {
         let mut splits = Vec::new();
         for _ in 0..self.rng.below(3) {
             let portion = match self.rng.below(4) {
                 0 => Portion::Amount(self.rng.below(4).into()),
+                // This is a tax of 19 % that is included in the amount.
                 1 => Portion::Share { numerator: 19, denominator: 119 },
                 _ => Portion::Share { numerator: 1, denominator: self.rng.range(2, 4) },
             };
-            splits.push(Split { account_id: self.account(&[Party::Tax, Party::Fees]), code: 5, portion });
+            splits.push(Split { account_id: self.account(&[Party::Tax, Party::Fees]), code: CHARGE_CODE, portion });
         }
+
         if self.rng.percent(50) {
-            splits.push(Split {
-                account_id: self.account(&[Party::Seller, Party::Fees]),
-                code: 4,
-                portion: Portion::Rest,
-            });
+            let account_id = self.account(&[Party::Seller, Party::Fees]);
+            splits.push(Split { account_id, code: PAYOUT_CODE, portion: Portion::Rest });
         }
         splits
     }

@@ -10,10 +10,10 @@
 //!
 //! Not here: the customers and the final calls of a race (`actors/race.rs`), and its summary (`race_story.rs`).
 
-use super::Generator;
+use super::{Generator, MAIN_LEDGER, initial_account, single_leg_payment};
 use crate::{
     auditor::records::{account_flags::DEBITS_MUST_NOT_EXCEED_CREDITS, *},
-    client_adapter::labelled_step,
+    random::Rng,
 };
 
 /// The race has a ledger of its own, so that no other habit fills or freezes its wallets.
@@ -88,6 +88,21 @@ struct Wallet {
     unanswered: Vec<Op>,
 }
 
+impl Wallet {
+    /// Draws an earlier write to send again, or returns `None` if a new write should follow. The write may be that of
+    /// another client, which may be on the other side of a partition.
+    fn write_to_repeat(&self, rng: &mut Rng) -> Option<Op> {
+        if self.unanswered.len() >= UNANSWERED_MAX {
+            return Some(self.unanswered[0].clone());
+        }
+        if !self.drawn.is_empty() && rng.percent(20) {
+            let first = if rng.percent(70) { self.drawn.len().saturating_sub(RECENT_COUNT) } else { 0 };
+            return Some(rng.pick(&self.drawn[first..]).clone());
+        }
+        None
+    }
+}
+
 impl Race {
     pub fn new(wallets_count: u64, is_exclusive: bool) -> Race {
         let ids = FIRST_WALLET..FIRST_WALLET + u128::from(wallets_count);
@@ -97,16 +112,16 @@ impl Race {
 
     /// Returns the requests that create the accounts and fill the wallets.
     pub fn initial_requests(&mut self) -> Vec<Op> {
-        let account = |id, ledger, flags| Account { id, ledger, code: 10, flags, ..Account::default() };
-        let mut accounts = vec![account(BANK, LEDGER, 0), account(SHOP, LEDGER, 0)];
+        let mut accounts = vec![initial_account(BANK, LEDGER, 0), initial_account(SHOP, LEDGER, 0)];
         if self.is_exclusive {
             // The finisher pays this merchant. With a limit, it is one more wallet for the checker.
-            accounts.push(account(super::BANK, 1, 0));
-            accounts.push(account(super::MERCHANTS[0], 1, DEBITS_MUST_NOT_EXCEED_CREDITS));
+            accounts.push(initial_account(super::BANK, MAIN_LEDGER, 0));
+            accounts.push(initial_account(super::MERCHANTS[0], MAIN_LEDGER, DEBITS_MUST_NOT_EXCEED_CREDITS));
         }
+
         let mut funds = Vec::new();
         for wallet in self.wallet_ids() {
-            accounts.push(account(wallet, LEDGER, DEBITS_MUST_NOT_EXCEED_CREDITS));
+            accounts.push(initial_account(wallet, LEDGER, DEBITS_MUST_NOT_EXCEED_CREDITS));
             funds.push(self.transfer(BANK, wallet, OPENING_BALANCE));
         }
         vec![Op::CreateAccounts(accounts), Op::CreateTransfers(funds)]
@@ -122,17 +137,40 @@ impl Race {
         Transfer { id, debit_account_id, credit_account_id, amount, ledger: LEDGER, code: 1, ..Transfer::default() }
     }
 
+    /// Creates a step that pays the shop, with a new transaction id.
     fn payment(&mut self, wallet: u128, amount: u128) -> Step {
-        let item = Item {
-            name: 0,
-            amount: ItemAmount::Exactly(amount),
-            code: Some(1),
-            to: Some(SHOP),
-            sources: vec![Source { account_id: wallet, max: None, up_to_balance: false }],
-            splits: Vec::new(),
+        let id = TransactionId { ledger: LEDGER, name: self.next_id() };
+        single_leg_payment(id, wallet, SHOP, amount)
+    }
+
+    /// Draws a read of a few wallets.
+    fn draw_read(&self, rng: &mut Rng) -> Op {
+        let mut ids = self.wallet_ids();
+        rng.shuffle(&mut ids);
+        ids.truncate(READ_WALLETS_MAX);
+        ids.sort_unstable();
+        Op::LookupAccounts(ids)
+    }
+
+    /// Draws a write to a random wallet: a repetition, a top-up, or a purchase by a transfer or by a step.
+    fn draw_write(&mut self, rng: &mut Rng) -> Op {
+        let index = rng.below(self.wallets.len() as u64) as usize;
+        let wallet = &self.wallets[index];
+        if let Some(op) = wallet.write_to_repeat(rng) {
+            return op;
+        }
+
+        // Top-ups bring half as much as the clients try to spend, so a wallet stays almost empty.
+        let wallet_id = wallet.id;
+        let price = u128::from(rng.range(1, 9));
+        let op = match rng.below(5) {
+            0 => Op::CreateTransfers(vec![self.transfer(BANK, wallet_id, price + 5)]),
+            1 | 2 => Op::CreateTransfers(vec![self.transfer(wallet_id, SHOP, price)]),
+            _ => Op::CreateSteps(vec![self.payment(wallet_id, price)]),
         };
-        let body = Body { action: Action::Pay(vec![item]), effective_at: None, text: Text::default() };
-        labelled_step(TransactionId { ledger: LEDGER, name: self.next_id() }, 1, body)
+        self.wallets[index].drawn.push(op.clone());
+        self.wallets[index].unanswered.push(op.clone());
+        op
     }
 
     fn next_id(&mut self) -> Name {
@@ -141,6 +179,7 @@ impl Race {
         id
     }
 
+    /// Notes that a response has shown a write as booked or refused.
     pub(super) fn note_answered(&mut self, op: &Op) {
         for wallet in &mut self.wallets {
             wallet.unanswered.retain(|unanswered| unanswered != op);
@@ -157,39 +196,13 @@ pub(super) fn owns(op: &Op) -> bool {
 }
 
 impl Generator {
+    /// Draws a request of the habit `Race`.
     pub(super) fn racing_request(&mut self) -> Op {
-        let rng = &mut self.rng;
         let mut workload = self.workload.borrow_mut();
-        let race = &mut workload.race;
-        if rng.percent(20) {
-            let mut ids = race.wallet_ids();
-            rng.shuffle(&mut ids);
-            ids.truncate(READ_WALLETS_MAX);
-            ids.sort_unstable();
-            return Op::LookupAccounts(ids);
+        if self.rng.percent(20) {
+            workload.race.draw_read(&mut self.rng)
+        } else {
+            workload.race.draw_write(&mut self.rng)
         }
-
-        // A client also repeats the writes of other clients, which may be on the other side of a partition.
-        let index = rng.below(race.wallets.len() as u64) as usize;
-        let wallet = &race.wallets[index];
-        if wallet.unanswered.len() >= UNANSWERED_MAX {
-            return wallet.unanswered[0].clone();
-        }
-        if !wallet.drawn.is_empty() && rng.percent(20) {
-            let first = if rng.percent(70) { wallet.drawn.len().saturating_sub(RECENT_COUNT) } else { 0 };
-            return rng.pick(&wallet.drawn[first..]).clone();
-        }
-
-        // Top-ups bring half as much as the clients try to spend, so a wallet stays almost empty.
-        let wallet_id = wallet.id;
-        let price = u128::from(rng.range(1, 9));
-        let op = match rng.below(5) {
-            0 => Op::CreateTransfers(vec![race.transfer(BANK, wallet_id, price + 5)]),
-            1 | 2 => Op::CreateTransfers(vec![race.transfer(wallet_id, SHOP, price)]),
-            _ => Op::CreateSteps(vec![race.payment(wallet_id, price)]),
-        };
-        race.wallets[index].drawn.push(op.clone());
-        race.wallets[index].unanswered.push(op.clone());
-        op
     }
 }

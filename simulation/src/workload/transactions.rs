@@ -9,9 +9,8 @@ mod at_quota;
 mod groups;
 
 use super::{
-    Generator,
+    Generator, Request, SECOND_NS, draw_text,
     items::{self, Items, LEDGERS, LIMITED, Party},
-    text,
 };
 use crate::{
     auditor::records::{transfer_flags as tf, *},
@@ -19,7 +18,8 @@ use crate::{
     random::Rng,
 };
 
-const SECOND_NS: u64 = 1_000_000_000;
+/// How many of a list's last elements count as recent. With few, the clients' steps often meet in one transaction.
+const RECENT_COUNT: usize = 4;
 
 /// A transaction has at most this many refunds. So their ids collide, and all its legs fit on one page.
 const REFUNDS_MAX: u64 = 12;
@@ -31,6 +31,7 @@ pub(super) struct Transactions {
     names_count: Name,
     /// The steps that were drawn, whatever became of them.
     drawn: Vec<Step>,
+    /// The lone steps that were refused, or that a void has overtaken. Clients send them again.
     refused: Vec<Step>,
     /// The members of each new group that was drawn, whatever became of it.
     drawn_groups: Vec<Vec<Step>>,
@@ -46,13 +47,17 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
+    /// Learns the transactions' states from the results of a request, and which steps and groups were refused.
     pub(super) fn learn_steps(&mut self, steps: &[Step], results: &[StepResult]) {
         for (step, result) in steps.iter().zip(results) {
             self.learn_state(step, result);
         }
+
+        // The result of a group's first member shows whether the group was refused.
         let mut first = 0;
         for members in groups_of(steps) {
-            if results.get(first).is_some_and(|result| result.refusal.is_some()) {
+            let is_refused = results.get(first).is_some_and(|result| result.refusal.is_some());
+            if is_refused {
                 match members {
                     [step] => self.refused.push(step.clone()),
                     _ => self.refused_groups.push(members.iter().map(Step::alone).collect()),
@@ -62,6 +67,7 @@ impl Transactions {
         }
     }
 
+    /// Forgets a hold that has ended, and remembers the legs that later steps can capture, void or refund.
     fn learn_state(&mut self, step: &Step, result: &StepResult) {
         if result.state.is_some_and(|state| state != TransactionState::Held) {
             self.held.retain(|legs| transaction_of(legs) != step.transaction);
@@ -79,47 +85,52 @@ fn transaction_of(legs: &[Transfer]) -> TransactionId {
 }
 
 impl Generator {
-    pub(super) fn around_transactions(&mut self) -> (Op, Level) {
-        let (has_accounts, told) = {
-            let workload = self.workload.borrow();
-            (workload.transactions.has_accounts, workload.told)
-        };
+    /// Draws a request of the habit `Transact`.
+    pub(super) fn transaction_request(&mut self) -> Request {
+        let has_accounts = self.workload.borrow().transactions.has_accounts;
         // A few steps arrive before their accounts exist.
         if !has_accounts && self.rng.percent(70) {
-            return (Op::CreateAccounts(items::accounts()), Level::Linearizable);
+            return Request::linearizable(Op::CreateAccounts(items::accounts()));
         }
 
         let op = match self.rng.below(20) {
             0..3 => {
-                let drawn = self.recall(|known| &known.drawn);
-                let id = drawn.map_or_else(|| self.new_transaction(), |step| step.transaction);
-                return (Op::GetTransaction(id), *self.rng.pick(&[Level::Linearizable, Level::Local]));
+                let op = Op::GetTransaction(self.earlier_transaction());
+                let level = *self.rng.pick(&[Level::Linearizable, Level::Local]);
+                return Request { op, level };
             }
-            3 => {
-                let timestamp_min = told - self.rng.below(2 * SECOND_NS);
-                let limit = self.rng.range(1, 12) as u32;
-                Op::ChangeEvents(EventsFilter { timestamp_min, limit, ..EventsFilter::default() })
-            }
+            3 => self.recent_events_query(),
             4 => {
                 // The second transfer is often refused, which undoes the first.
                 let mut first = self.interference();
                 first.flags |= tf::LINKED;
                 Op::CreateTransfers(vec![first, self.interference()])
             }
-            5..7 => self.many(Self::interference),
-            7 => Op::CreateTransfers(vec![self.aimed_at_leg().unwrap_or_else(|| self.interference())]),
+            5..7 => self.transfers(Self::interference),
+            7 => {
+                let transfer = self.transfer_targeting_leg().unwrap_or_else(|| self.interference());
+                Op::CreateTransfers(vec![transfer])
+            }
             _ => {
                 let count = self.rng.range(1, self.plan.events_max);
                 Op::CreateSteps((0..count).map(|_| self.step()).collect())
             }
         };
-        (op, Level::Linearizable)
+        Request::linearizable(op)
+    }
+
+    /// Draws a read of recent change events. Its page is small, so that it often ends between the legs of a step.
+    fn recent_events_query(&mut self) -> Op {
+        let log_time = self.workload.borrow().log_time;
+        let timestamp_min = log_time - self.rng.below(2 * SECOND_NS);
+        let limit = self.rng.range(1, 12) as u32;
+        Op::ChangeEvents(EventsFilter { timestamp_min, limit, ..EventsFilter::default() })
     }
 
     /// Returns the request that creates the accounts of transactions, until a response has shown that they exist.
     pub fn missing_accounts(&self) -> Option<Op> {
         let has_accounts = self.workload.borrow().transactions.has_accounts;
-        (!has_accounts).then(|| Op::CreateAccounts(items::accounts()))
+        if has_accounts { None } else { Some(Op::CreateAccounts(items::accounts())) }
     }
 
     /// Draws two lone steps that are sent at the same moment. Often both belong to the same transaction.
@@ -138,24 +149,48 @@ impl Generator {
     fn recall<T: Clone>(&mut self, list: fn(&Transactions) -> &Vec<T>) -> Option<T> {
         let workload = self.workload.borrow();
         let list = list(&workload.transactions);
-        let first = if self.rng.percent(60) { list.len().saturating_sub(4) } else { 0 };
-        (!list.is_empty()).then(|| self.rng.pick(&list[first..]).clone())
+        let first = if self.rng.percent(60) { list.len().saturating_sub(RECENT_COUNT) } else { 0 };
+        if list.is_empty() {
+            return None;
+        }
+        Some(self.rng.pick(&list[first..]).clone())
     }
 
+    /// Draws a lone step of any kind, and remembers it for later requests.
     fn step(&mut self) -> Step {
-        let step = match self.rng.below(40) {
-            0..6 => self.recall(|known| &known.held).map(|legs| self.capture_or_void(&legs)),
-            6..15 => self.recall(|known| &known.posted).map(|legs| self.refund_step(&legs)),
-            15..18 => self.recall(|known| &known.drawn),
-            18..20 => self.recall(|known| &known.drawn).map(|step| self.with_other_body(step)),
-            20..25 => self.recall(|known| &known.refused).map(|step| self.with_nearby_attempt(step)),
-            25..28 => self.recall(|known| &known.drawn).map(|step| self.step_in_any_state(step.transaction)),
-            28 => Some(self.overtaking_void()),
-            _ => None,
-        };
-        let step = step.unwrap_or_else(|| self.new_payment_or_hold());
+        let step = self.follow_up_step().unwrap_or_else(|| self.new_payment_or_hold());
         self.workload.borrow_mut().transactions.drawn.push(step.clone());
         step
+    }
+
+    /// Draws a step that continues, repeats or overtakes another step. Returns `None` if a new payment or hold is drawn
+    /// instead, or if no suitable earlier step is known.
+    fn follow_up_step(&mut self) -> Option<Step> {
+        match self.rng.below(40) {
+            0..6 => {
+                let legs = self.recall(|known| &known.held)?;
+                Some(self.capture_or_void(&legs))
+            }
+            6..15 => {
+                let legs = self.recall(|known| &known.posted)?;
+                Some(self.refund_step(&legs))
+            }
+            15..18 => self.recall(|known| &known.drawn),
+            18..20 => {
+                let earlier = self.recall(|known| &known.drawn)?;
+                Some(self.with_other_body(earlier))
+            }
+            20..25 => {
+                let refused = self.recall(|known| &known.refused)?;
+                Some(self.with_nearby_attempt(refused))
+            }
+            25..28 => {
+                let earlier = self.recall(|known| &known.drawn)?;
+                Some(self.step_in_any_state(earlier.transaction))
+            }
+            28 => Some(self.overtaking_void()),
+            _ => None,
+        }
     }
 
     pub fn new_payment_or_hold(&mut self) -> Step {
@@ -163,12 +198,22 @@ impl Generator {
         self.payment_or_hold(id)
     }
 
+    /// Draws the transaction of an earlier step, or a new transaction if no step was drawn yet.
+    fn earlier_transaction(&mut self) -> TransactionId {
+        match self.recall(|known| &known.drawn) {
+            Some(step) => step.transaction,
+            None => self.new_transaction(),
+        }
+    }
+
+    /// Returns an id that no client has used, in a random ledger.
     fn new_transaction(&mut self) -> TransactionId {
         let known = &mut self.workload.borrow_mut().transactions;
         known.names_count += 1;
-        TransactionId { ledger: ledger(&mut self.rng), name: known.names_count }
+        TransactionId { ledger: draw_ledger(&mut self.rng), name: known.names_count }
     }
 
+    /// Returns a generator of items for the transaction's ledger.
     fn items(&mut self, id: TransactionId) -> Items<'_> {
         Items { rng: &mut self.rng, ledger: id.ledger }
     }
@@ -182,11 +227,14 @@ impl Generator {
         self.first_attempt(id, action)
     }
 
+    /// Draws a hold. Most holds expire within two seconds, and a hold with the timeout 0 never does.
     fn hold_step(&mut self, id: TransactionId) -> Step {
-        let action = Action::Hold { items: self.items(id).of_hold(), timeout: *self.rng.pick(&[0, 1, 1, 2, 30]) };
-        self.first_attempt(id, action)
+        let items = self.items(id).of_hold();
+        let timeout = *self.rng.pick(&[0, 1, 1, 2, 30]);
+        self.first_attempt(id, Action::Hold { items, timeout })
     }
 
+    /// Draws a step that ends the hold with these legs.
     fn capture_or_void(&mut self, held: &[Transfer]) -> Step {
         let id = transaction_of(held);
         let action = match self.rng.below(6) {
@@ -197,6 +245,7 @@ impl Generator {
         self.first_attempt(id, action)
     }
 
+    /// Draws a refund of the payment or capture with these legs. The refund's id may have been used before.
     fn refund_step(&mut self, paid: &[Transfer]) -> Step {
         let transaction = transaction_of(paid);
         let id = self.rng.range(1, REFUNDS_MAX) as Name;
@@ -227,6 +276,7 @@ impl Generator {
         self.first_attempt(id, Action::Void)
     }
 
+    /// Returns the step with an attempt number that is one lower, the same, or up to two higher.
     fn with_nearby_attempt(&mut self, step: Step) -> Step {
         let attempt = step.attempt.saturating_add_signed(*self.rng.pick(&[-1, 0, 1, 1, 2]));
         Step { attempt: attempt.max(1), ..step }
@@ -242,37 +292,42 @@ impl Generator {
             (Action::Pay(items) | Action::Hold { items, .. }, 1) => items[0].sources[0].max = Some(0),
             (Action::Pay(items) | Action::Capture(items), 2) => items[0].splits.clear(),
             (Action::Hold { timeout, .. }, 2) => *timeout += 1,
-            (Action::Refund { items, .. }, 0..3) => items[0].1 = ItemAmount::Exactly(5),
+            (Action::Refund { items, .. }, 0..3) => {
+                let (_name, amount) = &mut items[0];
+                *amount = ItemAmount::Exactly(5);
+            }
             _ => body.text.memo = (body.text.memo + 1) % Text::LONGEST,
         }
         labelled_step(step.transaction, step.attempt, body)
     }
 
+    /// Makes a step of an action, with a random text. Some of the steps that post money get a reporting time.
     fn first_attempt(&mut self, id: TransactionId, action: Action) -> Step {
         let posts_money = !matches!(action, Action::Hold { .. } | Action::Void);
-        let effective_at = (posts_money && self.rng.percent(20)).then(|| self.reporting_time());
-        labelled_step(id, 1, Body { action, effective_at, text: text(&mut self.rng) })
+        let effective_at = if posts_money && self.rng.percent(20) { Some(self.reporting_time()) } else { None };
+        labelled_step(id, 1, Body { action, effective_at, text: draw_text(&mut self.rng) })
     }
 
     /// Draws a time of the last seconds, at the border of the closed period, or in the future.
     fn reporting_time(&mut self) -> u64 {
         let workload = self.workload.borrow();
         match (self.rng.below(10), workload.transactions.closed_until) {
-            (0, _) => workload.told + SECOND_NS,
+            (0, _) => workload.log_time + SECOND_NS,
             (1..4, Some(closed_until)) => closed_until + self.rng.below(2),
-            _ => workload.told - self.rng.below(3 * SECOND_NS),
+            _ => workload.log_time - self.rng.below(3 * SECOND_NS),
         }
     }
 
     /// Draws a top-up, a freeze, an overdraft limit, or the closing of a period or of an account.
     fn interference(&mut self) -> Transfer {
-        let ledger = ledger(&mut self.rng);
+        let ledger = draw_ledger(&mut self.rng);
         let bank = Party::Bank.id(ledger);
         let account = self.rng.pick(&LIMITED).id(ledger);
-        let base = Transfer { id: self.id(), ledger, code: 1, ..Transfer::default() };
+        let base = Transfer { id: self.new_id(), ledger, code: 1, ..Transfer::default() };
         let control = |flags| Transfer { debit_account_id: account, credit_account_id: bank, flags, ..base };
         // Only one account is ever frozen or closed, so that most steps succeed.
         let blocking = |flags| Transfer { debit_account_id: Party::SecondWallet.id(ledger), ..control(flags) };
+
         match self.rng.below(30) {
             0 | 1 => blocking(tf::FREEZING),
             2..6 => blocking(tf::UNFREEZING),
@@ -291,21 +346,24 @@ impl Generator {
     }
 
     /// Draws a transfer that takes an id of a leg, or that posts, voids or refunds one leg alone.
-    fn aimed_at_leg(&mut self) -> Option<Transfer> {
+    fn transfer_targeting_leg(&mut self) -> Option<Transfer> {
         let flags = *self.rng.pick(&[tf::POST, tf::VOID, tf::REFUND, tf::REFUND]);
         let legs = match flags {
             tf::REFUND => self.recall(|known| &known.posted)?,
             _ => self.recall(|known| &known.held)?,
         };
         let leg = *self.rng.pick(&legs);
+
         if self.rng.percent(30) {
+            // A leg's id contains its timestamp, so this is either the leg's id or that of a possible later leg.
             let later_ns = *self.rng.pick(&[0, SECOND_NS]);
             return Some(Transfer { id: leg.id + u128::from(later_ns), ..self.interference() });
         }
-        Some(Transfer { id: self.id(), pending_id: leg.id, amount: leg.amount, flags, ..Transfer::default() })
+        Some(Transfer { id: self.new_id(), pending_id: leg.id, amount: leg.amount, flags, ..Transfer::default() })
     }
 }
 
-fn ledger(rng: &mut Rng) -> u32 {
+/// Draws one of the two ledgers, and mostly the first.
+fn draw_ledger(rng: &mut Rng) -> u32 {
     if rng.percent(85) { LEDGERS[0] } else { LEDGERS[1] }
 }

@@ -17,10 +17,12 @@ use crate::{
 const MEMBERS_MAX: usize = 5;
 
 impl Generator {
+    /// Draws a request with up to three groups, or the request that creates the accounts while they are missing.
     pub(in crate::workload) fn request_with_groups(&mut self) -> Op {
-        if !self.workload.borrow().transactions.has_accounts {
-            return Op::CreateAccounts(items::accounts());
+        if let Some(op) = self.missing_accounts() {
+            return op;
         }
+
         let mut steps = Vec::new();
         let groups_count = *self.rng.pick(&[1, 1, 2, 3]);
         for _ in 0..groups_count {
@@ -61,13 +63,16 @@ impl Generator {
             9 | 10 => Some(self.random_members()),
             _ => None,
         };
-        let members = well_formed(members.unwrap_or_else(|| vec![self.new_hold(), self.new_hold()]));
+        let members = members.unwrap_or_else(|| vec![self.new_hold(), self.new_hold()]);
+        let members = well_formed(members);
+
         let known = &mut self.workload.borrow_mut().transactions;
         known.drawn.extend_from_slice(&members);
         known.drawn_groups.push(members.clone());
         members
     }
 
+    /// Draws the group with which an application raises a hold: the void of an open hold, and a new hold.
     fn raise(&mut self) -> Option<Vec<Step>> {
         let held = self.recall(|known| &known.held)?;
         Some(vec![self.first_attempt(transaction_of(&held), Action::Void), self.new_hold()])
@@ -75,11 +80,11 @@ impl Generator {
 
     /// Draws a raise whose void comes last, and seldom finds an open hold.
     fn raise_in_any_state(&mut self) -> Vec<Step> {
-        let drawn = self.recall(|known| &known.drawn);
-        let id = drawn.map_or_else(|| self.new_transaction(), |step| step.transaction);
+        let id = self.earlier_transaction();
         vec![self.new_hold(), self.first_attempt(id, Action::Void)]
     }
 
+    /// Draws the capture of half of an open hold, and a new hold that stands for the remainder.
     fn partial_capture(&mut self) -> Option<Vec<Step>> {
         let held = self.recall(|known| &known.held)?;
         let half_of = |item: &BookedItem| Item::held(item.name, ItemAmount::Exactly(item.amount() / 2));
@@ -87,18 +92,21 @@ impl Generator {
         Some(vec![self.first_attempt(transaction_of(&held), capture), self.new_hold()])
     }
 
+    /// Draws two payments with the same id, one in each ledger.
     fn purchase_in_two_ledgers(&mut self) -> Vec<Step> {
         let id = self.new_transaction();
         self.workload.borrow_mut().transactions.in_two_ledgers.push(id);
         vec![self.payment_step(id), self.payment_step(in_other_ledger(id))]
     }
 
+    /// Draws the full refunds of both payments of an earlier purchase in two ledgers.
     fn refund_in_two_ledgers(&mut self) -> Option<Vec<Step>> {
         let id = self.recall(|known| &known.in_two_ledgers)?;
         let refund = Action::RefundAll { id: 1 };
         Some(vec![self.first_attempt(in_other_ledger(id), refund.clone()), self.first_attempt(id, refund)])
     }
 
+    /// Draws a new payment that stands for the cover of a chargeback, and the refund of an earlier payment.
     fn chargeback(&mut self) -> Option<Vec<Step>> {
         let paid = self.recall(|known| &known.posted)?;
         let cover = self.new_transaction();
@@ -138,12 +146,18 @@ impl Generator {
 }
 
 /// Keeps the first step of each transaction, and gives all members the attempt of the first member.
-fn well_formed(mut members: Vec<Step>) -> Vec<Step> {
-    let mut transactions = BTreeSet::new();
-    members.retain(|member| transactions.insert(member.transaction));
-    members.truncate(MEMBERS_MAX);
+fn well_formed(members: Vec<Step>) -> Vec<Step> {
     let attempt = members[0].attempt;
-    members.into_iter().map(|member| Step { attempt, ..member }).collect()
+    let mut transactions = BTreeSet::new();
+    let mut kept = Vec::new();
+    for member in members {
+        let is_first_of_transaction = transactions.insert(member.transaction);
+        if is_first_of_transaction {
+            kept.push(Step { attempt, ..member });
+        }
+    }
+    kept.truncate(MEMBERS_MAX);
+    kept
 }
 
 fn in_other_ledger(id: TransactionId) -> TransactionId {
