@@ -3,6 +3,7 @@
 //! It visits one member after the other, also those that are cut off from their peers. Mostly it continues after its
 //! last entry, and reads another snapshot if the next entry was purged. Sometimes it reads older entries again.
 //! It stays with a node that lags, to read at the moments when that node is stale and when it begins to catch up.
+//! A mark is a node's report of its state at one entry: the digest, the log time, and the hash of the audit trail.
 //!
 //! Invariants
 //! * Entries arrive without a gap or a repetition, and a mark belongs to the last entry before it.
@@ -14,21 +15,24 @@
 
 mod snapshot;
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use jangbu_proto::{
     PEER_MESSAGE_BYTES_MAX,
-    cluster::v1::{AuditRequest, EntryId, ReadLogReply, ReadLogRequest, StateMark, StatusReply, StatusRequest},
+    cluster::v1::{
+        AuditRecord, AuditRequest, EntryId, ReadLogReply, ReadLogRequest, StateMark, StatusReply, StatusRequest,
+    },
     reason,
 };
 use jangbu_raft_store::{LogId, log_id, manifest::hex, type_config::decode_entry};
-use jangbu_transport::channel;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Status, Streaming};
 
-use super::{HEALING_MAX, PAGE, Stub, client_address};
+use super::{
+    HEALING_MAX, PAGE_ROWS, RETRY_PAUSE,
+    operator_api::{Stub, stub_of},
+};
 use crate::{
-    environment::{SimTransport, http2},
     invariants::{
         Notice,
         backups_are_true::{self, State},
@@ -55,6 +59,15 @@ const STATUS_MAX: Duration = Duration::from_millis(600);
 /// The staleness above which a node must not serve its log, and a few steps of the simulated clock.
 const STALENESS_MAX: Duration = Duration::from_millis(5_010);
 
+/// How long a call reads the log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadMode {
+    /// The node ends the call after its last applied entry.
+    ToEnd,
+    /// The node sends new entries until the backup cancels the call.
+    Follow,
+}
+
 /// Why a visit has ended early.
 enum Failure {
     /// The call failed, as any call may under faults.
@@ -73,7 +86,7 @@ impl From<Status> for Failure {
 struct Source {
     node: usize,
     stub: Stub,
-    /// The node's life when the visit began.
+    /// How often the node had stopped or started when the visit began.
     life: u64,
     /// The node's applied index before the current call.
     applied_index: u64,
@@ -88,6 +101,7 @@ struct Position {
     awaits_mark: bool,
 }
 
+/// The actor, and what it has archived so far.
 pub struct Backup {
     recorder: Recorder,
     rng: Rng,
@@ -134,29 +148,36 @@ impl Backup {
         while self.recorder.phase() <= Phase::Load {
             sleep(Duration::from_millis(self.rng.range(20, 200))).await;
             if self.recorder.is_under_load() && !self.is_done {
-                self.visit_a_member().await;
+                self.visit_next_member().await;
             }
         }
+        self.catch_up().await;
+        self.recorder.data().callers_running -= 1;
+    }
 
+    /// Visits members until the backup has every entry that is now known as committed.
+    async fn catch_up(&mut self) {
         let final_index = self.recorder.data().committed;
         self.final_index = Some(final_index);
+
         // The backup gives up before the finisher does, so that the violation names the backup.
         let deadline = Instant::now() + self.recorder.network().scale(HEALING_MAX) - 3 * VISIT_MAX;
         while !self.is_done && Instant::now() < deadline {
-            sleep(Duration::from_millis(100)).await;
-            self.visit_a_member().await;
+            sleep(RETRY_PAUSE).await;
+            self.visit_next_member().await;
         }
         if !self.is_done {
             self.recorder.violation("the_cluster_heals", format!("the backup did not reach entry {final_index}"));
         }
-        self.recorder.data().callers_running -= 1;
     }
 
-    async fn visit_a_member(&mut self) {
+    /// Visits the member whose turn it is, and records how the visit ended.
+    async fn visit_next_member(&mut self) {
         let members = self.members.borrow().clone();
         let node = members[self.visits_count % members.len()];
         self.visits_count += 1;
         let visited = self.visit(node).await;
+
         let name = format!("n{}", node + 1);
         match visited {
             Ok(()) => self.recorder.line("backup", "answered", format!("{name}: up to {}", self.last_index())),
@@ -172,9 +193,12 @@ impl Backup {
         }
     }
 
+    /// Watches a node that lags under load, and reads from any other node. Skips a node that has applied nothing, or
+    /// after the load a node that lacks the final index.
     async fn visit(&mut self, node: usize) -> Result<(), Failure> {
         let mut source = self.connect(node).await?;
-        if source.applied_index < self.final_index.unwrap_or(1) {
+        let applied_index_min = self.final_index.unwrap_or(1);
+        if source.applied_index < applied_index_min {
             return Ok(());
         }
         if self.final_index.is_none() && !self.archived.is_empty() && self.lags(&source) {
@@ -193,13 +217,15 @@ impl Backup {
             let status = within(STATUS_MAX, self.status_in_same_life(source)).await?;
             if status.applied_index > source.applied_index {
                 source.applied_index = status.applied_index;
-                let follow = self.rng.percent(25);
-                return within(VISIT_MAX, self.read_log(source, after, follow)).await;
+                let mode = if self.rng.percent(25) { ReadMode::Follow } else { ReadMode::ToEnd };
+                return within(VISIT_MAX, self.read_log(source, after, mode)).await;
             }
-            // The margin covers the way of the replies, which `check_end` counts in the node's favour.
-            if !was_stale && Duration::from_nanos(status.staleness_ns) > STALENESS_MAX + STATUS_MAX / 2 {
+
+            // The margin covers the latency of the replies, which `check_end` counts in the node's favour.
+            let is_stale = Duration::from_nanos(status.staleness_ns) > STALENESS_MAX + STATUS_MAX / 2;
+            if is_stale && !was_stale {
                 was_stale = true;
-                let read = within(VISIT_MAX, self.read_log(source, after, false)).await;
+                let read = within(VISIT_MAX, self.read_log(source, after, ReadMode::ToEnd)).await;
                 if matches!(read, Err(Failure::Violation(_))) {
                     return read;
                 }
@@ -209,14 +235,14 @@ impl Backup {
         Ok(())
     }
 
-    /// Makes a random call under load, and catches up afterwards.
+    /// Under load, makes one random call. After the load, reads the rest of the log and makes the final checks.
     async fn read(&mut self, mut source: Source) -> Result<(), Failure> {
         if self.needs_snapshot {
             self.read_snapshot(&mut source).await?;
         }
         let last = self.archived_up_to(u64::MAX);
         if self.final_index.is_some() {
-            self.read_log(&mut source, last, false).await?;
+            self.read_log(&mut source, last, ReadMode::ToEnd).await?;
             self.check_audit_hashes(&mut source).await?;
             self.is_done = true;
             return self.read_purged(&mut source).await;
@@ -230,20 +256,21 @@ impl Backup {
             0 => self.read_snapshot(&mut source).await,
             1 | 2 => self.claim_other_history(&mut source, earlier).await,
             3 | 4 => self.read_purged(&mut source).await,
-            5 | 6 => self.read_log(&mut source, earlier, false).await,
-            7..=10 => self.read_log(&mut source, applied, false).await,
-            11 | 12 => self.read_log(&mut source, applied, true).await,
-            _ => self.read_log(&mut source, last, true).await,
+            5 | 6 => self.read_log(&mut source, earlier, ReadMode::ToEnd).await,
+            7..=10 => self.read_log(&mut source, applied, ReadMode::ToEnd).await,
+            11 | 12 => self.read_log(&mut source, applied, ReadMode::Follow).await,
+            _ => self.read_log(&mut source, last, ReadMode::Follow).await,
         }
     }
 
+    /// Opens a new connection to a node, and reads the status with which the visit begins.
     async fn connect(&self, node: usize) -> Result<Source, Failure> {
-        let transport = Arc::new(SimTransport::default());
-        let channel = channel(transport, &client_address(node), &http2()).expect("the address is valid");
-        let mut stub = Stub::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let mut stub = stub_of(node).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let life = self.lives.borrow()[node];
-        let reply = timeout(STATUS_MAX, stub.status(StatusRequest {})).await;
-        let status = reply.map_err(|_| Status::deadline_exceeded("no status in time"))??.into_inner();
+        let Ok(reply) = timeout(STATUS_MAX, stub.status(StatusRequest {})).await else {
+            return Err(Status::deadline_exceeded("no status in time").into());
+        };
+        let status = reply?.into_inner();
         Ok(Source { node, stub, life, applied_index: status.applied_index, purged_index: status.purged_index })
     }
 
@@ -251,6 +278,7 @@ impl Backup {
         source.applied_index + LAG_ENTRIES < self.recorder.data().committed
     }
 
+    /// Returns the highest archived index, or 0 if nothing is archived.
     fn last_index(&self) -> u64 {
         self.archived.keys().next_back().copied().unwrap_or(0)
     }
@@ -269,29 +297,37 @@ impl Backup {
         if after.index >= source.purged_index {
             return Ok(());
         }
-        self.read_log(source, after, false).await
+        self.read_log(source, after, ReadMode::ToEnd).await
     }
 
-    /// Reads the log to its end, or follows it for a while.
-    async fn read_log(&mut self, source: &mut Source, after: LogId, follow: bool) -> Result<(), Failure> {
+    /// Reads the log to its end, or follows it for a while. Then checks how the call has ended.
+    async fn read_log(&mut self, source: &mut Source, after: LogId, mode: ReadMode) -> Result<(), Failure> {
         let began = Instant::now();
-        let mut replies = source.open_log(after, follow).await?;
+        let mut replies = source.open_log(after, mode).await?;
         let mut position = Position { last_index: after.index, awaits_mark: false };
-        let patience = if follow { Duration::from_millis(self.rng.range(200, 1_500)) } else { VISIT_MAX };
-        let received = timeout(patience, self.receive(&mut replies, &mut position)).await;
-        match received {
-            Ok(Ok(())) if follow => Err(Failure::Violation("ended a log that it was asked to follow".into())),
-            Ok(Ok(())) => self.check_end(source, &position, began).await,
-            Ok(Err(Failure::Call(status))) => {
-                self.check_refusal(source, &status, position.last_index).await?;
-                Err(Failure::Call(status))
-            }
-            Ok(Err(violation)) => Err(violation),
-            Err(_) if follow => Ok(()),
-            Err(_) => Err(Status::deadline_exceeded("the log did not end in time").into()),
+        let limit = match mode {
+            ReadMode::ToEnd => VISIT_MAX,
+            ReadMode::Follow => Duration::from_millis(self.rng.range(200, 1_500)),
+        };
+
+        let Ok(received) = timeout(limit, self.receive(&mut replies, &mut position)).await else {
+            return match mode {
+                ReadMode::ToEnd => Err(Status::deadline_exceeded("the log did not end in time").into()),
+                ReadMode::Follow => Ok(()),
+            };
+        };
+        if let Err(Failure::Call(status)) = &received {
+            self.check_refusal(source, status, position.last_index).await?;
+        }
+        received?;
+
+        match mode {
+            ReadMode::ToEnd => self.check_end(source, &position, began).await,
+            ReadMode::Follow => Err(Failure::Violation("ended a log that it was asked to follow".into())),
         }
     }
 
+    /// Archives the replies of a call until the call ends.
     async fn receive(&mut self, replies: &mut Streaming<ReadLogReply>, position: &mut Position) -> Result<(), Failure> {
         while let Some(reply) = replies.message().await? {
             self.archive(reply, position).map_err(Failure::Violation)?;
@@ -300,6 +336,7 @@ impl Backup {
         Ok(())
     }
 
+    /// Checks that a reply's entries and mark continue at `position`, and passes them to the invariants.
     fn archive(&mut self, reply: ReadLogReply, position: &mut Position) -> Result<(), String> {
         for bytes in reply.entries {
             let entry = decode_entry(bytes).map_err(|error| format!("sent a malformed entry: {error}"))?;
@@ -353,12 +390,15 @@ impl Backup {
         if cause != reason::GONE_BY {
             return Ok(());
         }
+
         self.recorder.mark(&marks::BACKUP_MET_PURGE);
         self.needs_snapshot = last_index == self.last_index();
+
         let status = self.status_in_same_life(source).await?;
         // While a snapshot is installed, the state may be ahead of what the status says about the log.
         let is_installing = status.applied_index > status.committed_index.min(status.last_log_index);
-        if !is_installing && status.snapshot_index.max(status.purged_index) <= last_index {
+        let has_next_entry = status.snapshot_index.max(status.purged_index) <= last_index;
+        if has_next_entry && !is_installing {
             return Err(Failure::Violation(format!("says that entry {} was purged, and has it", last_index + 1)));
         }
         Ok(())
@@ -373,7 +413,8 @@ impl Backup {
         Ok(status)
     }
 
-    /// Asks for the log after an entry that has the index of `real`, and a leader that never was.
+    /// Asks for the log after an entry that has the index of `real`, but another term or leader. The node must not
+    /// send anything.
     async fn claim_other_history(&mut self, source: &mut Source, real: LogId) -> Result<(), Failure> {
         let leader = real.leader_id;
         let forged = match self.rng.below(3) {
@@ -381,7 +422,8 @@ impl Backup {
             1 => log_id(leader.term + 1_000, leader.node_id, real.index),
             _ => log_id(leader.term, leader.node_id + 1_000, real.index),
         };
-        let mut replies = source.open_log(forged, false).await?;
+
+        let mut replies = source.open_log(forged, ReadMode::ToEnd).await?;
         match replies.message().await {
             Ok(Some(_)) => Err(Failure::Violation(format!("continued after entry {forged}, which is {real}"))),
             Ok(None) => Ok(()),
@@ -396,16 +438,10 @@ impl Backup {
 
     /// Compares the marks with the audit trail of a node that has applied all archived entries.
     async fn check_audit_hashes(&self, source: &mut Source) -> Result<(), Failure> {
-        let mut records = Vec::new();
-        loop {
-            let request = AuditRequest { from_number: records.len() as u64 + 1, limit: PAGE };
-            let page = source.stub.audit(request).await?.into_inner();
-            records.extend(page.records);
-            if records.len() as u64 >= page.records_count {
-                break;
-            }
-        }
+        let records = source.read_audit_trail().await?;
+        // A node that has restarted may not have applied all archived entries again.
         self.status_in_same_life(source).await?;
+
         for mark in &self.state_marks {
             let is_right = match records.iter().rfind(|record| record.log_index <= mark.log_index) {
                 Some(record) => mark.audit_hash == record.hash,
@@ -426,8 +462,23 @@ async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Failure
 }
 
 impl Source {
-    async fn open_log(&mut self, after: LogId, follow: bool) -> Result<Streaming<ReadLogReply>, Status> {
+    /// Reads all audit records, page by page.
+    async fn read_audit_trail(&mut self) -> Result<Vec<AuditRecord>, Status> {
+        let mut records = Vec::new();
+        loop {
+            let request = AuditRequest { from_number: records.len() as u64 + 1, limit: PAGE_ROWS };
+            let page = self.stub.audit(request).await?.into_inner();
+            records.extend(page.records);
+            if records.len() as u64 >= page.records_count {
+                return Ok(records);
+            }
+        }
+    }
+
+    /// Starts a `ReadLog` call for the entries that follow `after`.
+    async fn open_log(&mut self, after: LogId, mode: ReadMode) -> Result<Streaming<ReadLogReply>, Status> {
         let after = EntryId { term: after.leader_id.term, node_id: after.leader_id.node_id, index: after.index };
+        let follow = mode == ReadMode::Follow;
         let response = self.stub.read_log(ReadLogRequest { after: Some(after), follow }).await?;
         Ok(response.into_inner())
     }

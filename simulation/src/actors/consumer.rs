@@ -11,19 +11,22 @@ use std::time::Duration;
 use jangbu_client::{ChangeEvents, ChangeEventsFilter, Client, ClientError, Consistency, EventStream};
 use tokio::time::{sleep, timeout};
 
-use super::{CallerConfig, HEALING_MAX, PAGE};
+use super::{CallerConfig, HEALING_MAX, PAGE_ROWS, wait_for_load};
 use crate::{
     client_adapter,
     invariants::each_event_arrives_once,
     random::Rng,
     recorder::{Consumed, Phase, Recorder},
-    workload::TRANSACTION_LEDGERS,
+    workload::{FOREIGN_LEDGER, MAIN_LEDGER, TRANSACTION_LEDGERS},
 };
 
 /// The consumer's number among the clients.
 pub const NUMBER: u32 = 8_500;
 
-/// Between two pages, at most. Without a pause it would make more calls than any other client.
+/// In a filter, this ledger selects the events of all ledgers.
+const ALL_LEDGERS: u32 = 0;
+
+/// The longest pause between two pages. Without a pause, the consumer would make more calls than any other client.
 const PAUSE_MS_MAX: u64 = 100;
 
 const CONSISTENCIES: [Consistency; 3] =
@@ -32,41 +35,55 @@ const CONSISTENCIES: [Consistency; 3] =
 /// Follows the change events until the load ends. `has_groups` says whether clients link steps in this run.
 pub async fn consumer(recorder: Recorder, mut config: CallerConfig, has_groups: bool) {
     let mut rng = Rng::new(config.seed, "consumer");
-    // Ledger 2 has few events, so its long polls last.
-    let mut ledger = *rng.pick(&[0, 0, 1, 2]);
-    if has_groups && rng.percent(50) {
-        // A consumer of one ledger sees only its part of a group, and `continues` must end with that part.
-        ledger = *rng.pick(&TRANSACTION_LEDGERS);
-    }
+    let ledger = draw_ledger(&mut rng, has_groups);
     recorder.data().consumed = Some(Consumed { ledger, ..Consumed::default() });
-    while recorder.phase() == Phase::Founding {
-        sleep(Duration::from_millis(20)).await;
-    }
+    wait_for_load(&recorder).await;
+
     while recorder.phase() == Phase::Load {
         rng.shuffle(&mut config.nodes);
-        let client = config.connect(config.client_config()).with_consistency(*rng.pick(&CONSISTENCIES));
-        let Some(mut stream) = resume(&recorder, &client, *rng.pick(&[2, 20, 100])) else { return };
-        for _ in 0..rng.range(1, 30) {
+        let client = config.client().with_consistency(*rng.pick(&CONSISTENCIES));
+        let page_size = *rng.pick(&[2, 20, 100]);
+        let Some(mut stream) = resume(&recorder, &client, page_size) else { return };
+
+        let pages_count = rng.range(1, 30);
+        for _ in 0..pages_count {
             sleep(Duration::from_millis(rng.range(1, PAUSE_MS_MAX))).await;
             if !recorder.is_under_load() {
                 continue;
             }
             let page = stream.next_page().await;
             // After the load, the cursor belongs to `catch_up`.
-            if recorder.phase() != Phase::Load || !store(&recorder, &page) {
+            if recorder.phase() != Phase::Load {
+                return;
+            }
+            let can_continue = store(&recorder, &page);
+            if !can_continue {
                 return;
             }
         }
     }
 }
 
+/// Draws the ledger whose events the consumer follows.
+fn draw_ledger(rng: &mut Rng, has_groups: bool) -> u32 {
+    // The foreign ledger has few events, so its long polls have to wait.
+    let ledger = *rng.pick(&[ALL_LEDGERS, ALL_LEDGERS, MAIN_LEDGER, FOREIGN_LEDGER]);
+    if has_groups && rng.percent(50) {
+        // A consumer of one ledger sees only its part of a group, and `continues` must end with that part.
+        return *rng.pick(&TRANSACTION_LEDGERS);
+    }
+    ledger
+}
+
 /// Reads from the stored cursor to the end, if the run has a consumer.
 pub(super) async fn catch_up(recorder: &Recorder, client: &Client) -> Result<(), String> {
-    let Some(mut stream) = resume(recorder, client, PAGE) else { return Ok(()) };
+    let Some(mut stream) = resume(recorder, client, PAGE_ROWS) else { return Ok(()) };
     let caught_up = timeout(HEALING_MAX, async {
         loop {
             let page = stream.next_page().await;
-            if !store(recorder, &page) || page.is_ok_and(|page| !page.has_more) {
+            let can_continue = store(recorder, &page);
+            let is_last_page = page.is_ok_and(|page| !page.has_more);
+            if !can_continue || is_last_page {
                 return;
             }
         }
@@ -74,9 +91,12 @@ pub(super) async fn catch_up(recorder: &Recorder, client: &Client) -> Result<(),
     caught_up.await.map_err(|_| format!("the consumer did not catch up within {HEALING_MAX:?}"))
 }
 
+/// Opens a stream after the stored cursor, with pages of `limit` events. Returns `None` if the run has no consumer.
 fn resume(recorder: &Recorder, client: &Client, limit: u32) -> Option<EventStream> {
-    let (ledger, cursor) = recorder.data().consumed.as_ref().map(|consumed| (consumed.ledger, consumed.cursor))?;
-    Some(client.follow(ChangeEventsFilter { ledger, limit, ..ChangeEventsFilter::after(cursor) }))
+    let data = recorder.data();
+    let consumed = data.consumed.as_ref()?;
+    let filter = ChangeEventsFilter { ledger: consumed.ledger, limit, ..ChangeEventsFilter::after(consumed.cursor) };
+    Some(client.follow(filter))
 }
 
 /// Stores a page, or records its error. Returns whether the consumer can continue.
@@ -84,11 +104,9 @@ fn store(recorder: &Recorder, page: &Result<ChangeEvents, ClientError>) -> bool 
     let lane = format!("c{NUMBER}");
     match page {
         Ok(page) => {
-            recorder.line(
-                &lane,
-                "answered",
-                format!("next_page -> {} events up to {}", page.events.len(), page.cursor),
-            );
+            let text = format!("next_page -> {} events up to {}", page.events.len(), page.cursor);
+            recorder.line(&lane, "answered", text);
+
             let mut data = recorder.data();
             let consumed = data.consumed.as_mut().expect("the run has a consumer");
             consumed.events.extend(page.events.iter().map(client_adapter::event_in));

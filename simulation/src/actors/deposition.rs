@@ -12,14 +12,19 @@
 //!
 //! Not here: the cut (`cluster/network.rs`), and the check of the reads (`auditor/real_time.rs`).
 
-use std::time::Duration;
+use std::{ops::RangeFrom, time::Duration};
 
 use futures_util::future::{join, join_all};
 use jangbu_client::Client;
-use jangbu_proto::cluster::v1::{AddMemberRequest, PromoteMemberRequest, StatusRequest};
-use tokio::{sync::mpsc, time::sleep};
+use jangbu_proto::cluster::v1::{AddMemberRequest, PromoteMemberRequest, StatusReply, StatusRequest};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 
-use super::{MERCHANT, Nodes, Stub, ask, client_address, client_config, peer_address, small_payment};
+use super::{
+    Nodes, Retries, Stub, balance_inquiry, client_config, connect, first_id, next_payment, peer_address, recorded_call,
+};
 use crate::{
     auditor::records::*,
     invariants::without_read_replicas,
@@ -27,7 +32,7 @@ use crate::{
     plan::GrowthStage,
     random::Rng,
     recorder::{Deposition, Phase, Recorder},
-    time::now_ns,
+    time::{NS_PER_MS, now_ns},
 };
 
 /// A deposition that has begun.
@@ -35,7 +40,7 @@ pub struct Split {
     pub deposition: Deposition,
     pub majority: Vec<usize>,
     pub began_ns: u64,
-    /// The old leader's.
+    /// The term of the old leader.
     pub term: u64,
 }
 
@@ -45,127 +50,164 @@ const LEASE_LEFT_MS: u64 = 400;
 /// The deadline on `metro` is short, so that several calls fit into the lease.
 const DEADLINE: Duration = Duration::from_millis(100);
 
-/// Enough for a call to reach the leader, and for its entry to reach the followers.
+/// How long the majority's syncs stall. It is enough for a call to reach the leader, and its entry the followers.
 const STALL_MS: u64 = 40;
 
-const CLIENT: u32 = 8_000;
+/// The prober's number among the clients.
+const NUMBER: u32 = 8_000;
 
 /// Tests the reads of each split's minority.
 pub async fn prober(recorder: Recorder, seed: u64, mut splits: mpsc::UnboundedReceiver<Split>) {
-    let mut ids = u128::from(CLIENT) << 64..;
-    let mut payment = || Op::CreateTransfers(vec![small_payment(ids.next().expect("the range has no end"))]);
+    let mut ids = first_id(NUMBER)..;
     while let Some(split) = splits.recv().await {
         recorder.data().callers_running += 1;
-        probe(&recorder, seed, &split, &mut payment).await;
+        probe(&recorder, seed, &split, &mut ids).await;
         recorder.data().callers_running -= 1;
     }
 }
 
-async fn probe(recorder: &Recorder, seed: u64, split: &Split, payment: &mut impl FnMut() -> Op) {
-    let Split { deposition: Deposition { leader, companions, for_ms, mark, .. }, majority, began_ns, term } = split;
+/// Makes the majority elect at once. Then pays through the majority while the split lasts, and reads from the minority
+/// after each acknowledged payment.
+async fn probe(recorder: &Recorder, seed: u64, split: &Split, ids: &mut RangeFrom<u128>) {
+    let deposition = &split.deposition;
+    let split_ends_ns = split.began_ns + deposition.for_ms * NS_PER_MS;
+    let lease_ends_ns = split.began_ns + recorder.network().scale_ms(LEASE_LEFT_MS) * NS_PER_MS;
+
     let deadline = recorder.network().scale(DEADLINE);
-    let lease_left_ns = recorder.network().scale_ms(LEASE_LEFT_MS) * 1_000_000;
-    let connect = |node: &usize| {
-        let config = client_config(seed, &format!("prober {node}"), deadline, 1);
-        Client::connect([client_address(*node)], config).expect("the address is valid")
-    };
-    let minority: Vec<Client> = [leader].into_iter().chain(companions).map(connect).collect();
-    // Its first write is forwarded to the old leader, and lost.
-    let writer = connect(&majority[0]).with_deadline(deadline / 3);
-    let read = |client, level| ask(recorder, client, CLIENT, Op::LookupAccounts(vec![MERCHANT]), level, false);
-    let write = |client, op| ask(recorder, client, CLIENT, op, Level::Linearizable, false);
-    // turmoil refuses new connections over a cut link and resets no open one, so another connection ends in their
-    // place.
-    let resets =
-        majority.iter().map(|node| async { drop(turmoil::net::TcpStream::connect(peer_address(*node)).await) });
-    // Only local reads before the election: a round that fails dismisses the leader's read confirmer.
-    let local_reads = || join_all(minority.iter().map(|client| read(client, Level::Local)));
-    let _ = tokio::time::timeout(deadline, join_all(resets)).await;
-    local_reads().await;
-    while recorder.phase() == Phase::Load && now_ns() < began_ns + for_ms * 1_000_000 {
-        if let Answer::Written { term: new_term, .. } = write(&writer, payment()).await {
-            if new_term > *term && now_ns() < began_ns + lease_left_ns {
-                recorder.mark(mark);
+    let client_of = |node: usize| connect([node], client_config(seed, &format!("prober {node}"), deadline, 1));
+    let mut minority = vec![client_of(deposition.leader)];
+    minority.extend(deposition.companions.iter().copied().map(client_of));
+    let old_leader = &minority[0];
+    // This client gives up sooner, because its first write is forwarded to the old leader, and lost.
+    let writer = client_of(split.majority[0]).with_deadline(deadline / 3);
+
+    let resets = split.majority.iter().copied().map(imitate_connection_reset);
+    let _ = timeout(deadline, join_all(resets)).await;
+    // Reads before the election must be local, because a failed confirmation ends the leader's read confirmer.
+    read_from_all(recorder, &minority, Level::Local).await;
+
+    while recorder.phase() == Phase::Load && now_ns() < split_ends_ns {
+        let answer = pay(recorder, &writer, next_payment(ids)).await;
+        if let Answer::Written { term, .. } = answer {
+            if term > split.term && now_ns() < lease_ends_ns {
+                recorder.mark(deposition.mark);
             }
-            // Real time orders only what begins after the response.
+            // Linearizability demands the payment only of reads that begin after its response.
             sleep(Duration::from_millis(1)).await;
-            // The entry of a write has the companions acknowledge the old leader while the reads wait.
-            let reads = join_all(minority.iter().map(|client| read(client, Level::Linearizable)));
-            join(reads, write(&minority[0], payment())).await;
-            local_reads().await;
+
+            // A write makes the companions send acknowledgements to the old leader while the reads wait.
+            let reads = read_from_all(recorder, &minority, Level::Linearizable);
+            join(reads, pay(recorder, old_leader, next_payment(ids))).await;
+            read_from_all(recorder, &minority, Level::Local).await;
         }
         sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// Adds two nodes as learners, and has the leader deposed at a stage of their promotion. Leaves the rest of it to the
-/// caller.
+/// Opens and closes a connection to a node's peer port. This stands in for a reset of the old leader's connection,
+/// because turmoil resets no open connection when it cuts a link.
+async fn imitate_connection_reset(node: usize) {
+    drop(turmoil::net::TcpStream::connect(peer_address(node)).await);
+}
+
+async fn pay(recorder: &Recorder, client: &Client, payment: Op) -> Answer {
+    recorded_call(recorder, client, NUMBER, payment, Level::Linearizable, Retries::Off).await
+}
+
+/// Reads the merchant's balance through all these clients at once.
+async fn read_from_all(recorder: &Recorder, clients: &[Client], level: Level) {
+    let reads =
+        clients.iter().map(|client| recorded_call(recorder, client, NUMBER, balance_inquiry(), level, Retries::Off));
+    join_all(reads).await;
+}
+
+/// Adds two nodes as learners, and has the leader cut off for `for_ms` at a stage of their promotion. The caller
+/// completes the promotion.
 pub(super) async fn interrupt_growth(
     recorder: &Recorder,
     seed: u64,
-    everyone: &Nodes,
+    cluster: &Nodes,
     members: &[usize],
     new: [usize; 2],
-    (stage, for_ms): (GrowthStage, u64),
+    stage: GrowthStage,
+    for_ms: u64,
 ) {
-    let Some(leader) = add_learners(recorder, everyone, members.len(), new).await else { return };
-    let lasts = Duration::from_millis(for_ms);
-    let at_leader = Nodes::new([leader], lasts, 1);
-    // Connects, so that the promotion arrives at once.
+    let Some(leader) = add_learners(recorder, cluster, members.len(), new).await else { return };
+    let cut_duration = Duration::from_millis(for_ms);
+    let at_leader = Nodes::new([leader], cut_duration, 1);
+    // This call opens the connection, so that the promotion arrives without delay.
     let _ = at_leader.call(Stub::status, StatusRequest {}).await;
-    let promotion = PromoteMemberRequest { node_ids: new.map(|place| recorder.data().ids[&place]).into() };
-    let depose = |companions, stall_ms, mark| {
-        recorder.data().deposition = Some(Deposition { leader, companions, stall_ms, for_ms, mark });
-    };
+
+    let promotion = PromoteMemberRequest { node_ids: new.map(|node| recorder.data().ids[&node]).into() };
+    let without_stall = |companions, mark| Deposition { leader, companions, stall_ms: 0, for_ms, mark };
+    let with_learners = without_stall(new.to_vec(), &marks::DEPOSED_WITH_JOINING);
     match stage {
-        GrowthStage::Learners => depose(new.into(), 0, &marks::DEPOSED_WITH_JOINING),
+        GrowthStage::Learners => {
+            request_cut(recorder, with_learners);
+            sleep(cut_duration).await;
+        }
         GrowthStage::Joint => {
             // A promotion begins with its audit record. The old voters must commit that and answer a heartbeat, and
             // not receive the entry after it.
-            depose(new.into(), STALL_MS, &marks::DEPOSED_WITH_JOINING);
+            request_cut(recorder, Deposition { stall_ms: STALL_MS, ..with_learners });
             sleep(Duration::from_millis(1)).await;
-            let status = async {
-                sleep(Duration::from_millis(3 * STALL_MS)).await;
-                at_leader.call(Stub::status, StatusRequest {}).await
-            };
-            let (promoted, status) = join(at_leader.call(Stub::promote_member, promotion), status).await;
-            if promoted.is_err()
-                && status.is_ok_and(|status| {
-                    status.role == "Leader" && without_read_replicas(&status).all(|member| member.voter)
-                })
-            {
-                recorder.mark(&marks::DEPOSED_JOINT);
-            }
-            return;
+            promote_during_stall(recorder, &at_leader, promotion).await;
         }
         GrowthStage::Promoting { after_ms } => {
-            let old: Vec<usize> =
-                members.iter().copied().filter(|place| *place != leader && !new.contains(place)).collect();
+            let mut old_followers = members.to_vec();
+            old_followers.retain(|node| *node != leader && !new.contains(node));
             let cut = async {
                 sleep(Duration::from_millis(after_ms)).await;
-                depose(vec![*Rng::new(seed, "companion").pick(&old)], 0, &marks::DEPOSED_PROMOTING);
+                let companion = *Rng::new(seed, "companion").pick(&old_followers);
+                request_cut(recorder, without_stall(vec![companion], &marks::DEPOSED_PROMOTING));
             };
             let _ = join(at_leader.call(Stub::promote_member, promotion), cut).await;
+            sleep(cut_duration).await;
         }
     }
-    sleep(lasts).await;
 }
 
-/// Returns the leader once all other members have caught up with it; `None` if the load ends before.
-async fn add_learners(recorder: &Recorder, everyone: &Nodes, members_count: usize, new: [usize; 2]) -> Option<usize> {
-    let everyone = everyone.with_deadline(Duration::from_secs(1));
+/// Asks the cluster to begin a deposition at its next step.
+fn request_cut(recorder: &Recorder, deposition: Deposition) {
+    recorder.data().deposition = Some(deposition);
+}
+
+/// Sends the promotion, and marks the run if the cut has left the leader in a joint configuration that it can't commit.
+async fn promote_during_stall(recorder: &Recorder, at_leader: &Nodes, promotion: PromoteMemberRequest) {
+    let status_after_cut = async {
+        sleep(Duration::from_millis(3 * STALL_MS)).await;
+        at_leader.call(Stub::status, StatusRequest {}).await
+    };
+    let (promoted, status) = join(at_leader.call(Stub::promote_member, promotion), status_after_cut).await;
+    if promoted.is_err() && status.as_ref().is_ok_and(leads_without_learners) {
+        recorder.mark(&marks::DEPOSED_JOINT);
+    }
+}
+
+fn leads_without_learners(status: &StatusReply) -> bool {
+    status.role == "Leader" && without_read_replicas(status).all(|member| member.voter)
+}
+
+/// Adds the `new` nodes as learners, and returns the leader once all members have caught up with it. Returns `None` if
+/// the load ends first.
+async fn add_learners(recorder: &Recorder, cluster: &Nodes, members_count: usize, new: [usize; 2]) -> Option<usize> {
+    let cluster = cluster.with_deadline(Duration::from_secs(1));
     while recorder.phase() == Phase::Load {
         let request = AddMemberRequest { peer_addresses: new.map(peer_address).into() };
-        let is_added = everyone.call(Stub::add_member, request).await.is_ok();
+        let is_added = cluster.call(Stub::add_member, request).await.is_ok();
         sleep(Duration::from_millis(250)).await;
-        let is_followed = |leader: &usize| {
-            let data = recorder.data();
-            let members = without_read_replicas(&data.observations[leader].status);
-            members.filter(|member| member.lag_entries.is_some_and(|lag| lag <= 1)).count() >= members_count
-        };
-        if let Some(leader) = recorder.leader().filter(|leader| is_added && is_followed(leader)) {
+
+        let Some(leader) = recorder.leader() else { continue };
+        if is_added && caught_up_count(recorder, leader) >= members_count {
             return Some(leader);
         }
     }
     None
+}
+
+/// Returns how many voters and learners lag by at most one entry, according to the leader's latest status.
+fn caught_up_count(recorder: &Recorder, leader: usize) -> usize {
+    let data = recorder.data();
+    let members = without_read_replicas(&data.observations[&leader].status);
+    members.filter(|member| member.lag_entries.is_some_and(|lag| lag <= 1)).count()
 }

@@ -12,11 +12,7 @@
 //! Not here: forged headers behind the end of a segment that has its own header
 //! (`raft-store/log/src/testing/hostile_bodies.rs`).
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use jangbu_raft_store::{
     ChecksumKey,
@@ -26,7 +22,7 @@ use jangbu_raft_store::{
 };
 use tokio::time::sleep;
 
-use super::{CallerConfig, ask};
+use super::{CallerConfig, recorded_call};
 use crate::{
     auditor::records::{Level, Op, Transfer},
     client_adapter::transfer_in,
@@ -46,15 +42,28 @@ const PAUSE: Duration = Duration::from_millis(80);
 /// Where a forged header begins in its transfer. In the log, the author's name `-` precedes the transfers by one byte.
 const HEADER_OFFSET: usize = ALIGNMENT as usize - 1;
 
+/// The position that a forged header claims. Without a segment's own header, recovery doesn't know which to expect.
+const FORGED_POSITION: u64 = 1 << 61;
+
+/// A forged header claims that the log was durable up to this position, which no real log reaches.
+const FORGED_DURABLE: u64 = 1 << 62;
+
 /// The directory of a node's log, and the disk that it is on.
 pub struct LogFiles {
     pub disk: Arc<dyn Vfs>,
     pub dir: PathBuf,
 }
 
-/// Sends forged headers until the load ends. `logs`: those of the nodes that found the cluster.
+/// A segment of a log. Segments are ordered by their numbers.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Segment {
+    number: u64,
+    path: PathBuf,
+}
+
+/// Sends forged headers until the load ends. `logs` has the logs of the founding nodes.
 pub async fn forger(recorder: Recorder, config: CallerConfig, logs: Vec<LogFiles>) {
-    let client = config.connect(config.client_config());
+    let client = config.client();
     let mut rng = Rng::new(config.seed, "forger");
     recorder.data().callers_running += 1;
     while recorder.phase() <= Phase::Load {
@@ -62,10 +71,11 @@ pub async fn forger(recorder: Recorder, config: CallerConfig, logs: Vec<LogFiles
         if !recorder.is_under_load() {
             continue;
         }
-        let Some((newest, _)) = rng.pick(&logs).newest_segment() else { continue };
-        let transfers = (newest + 1..=newest + SEGMENTS_AHEAD).map(forged_transfer).collect();
-        let retried = config.attempts_max > 1;
-        ask(&recorder, &client, NUMBER, Op::CreateTransfers(transfers), Level::Linearizable, retried).await;
+
+        let Some(newest) = rng.pick(&logs).newest_segment() else { continue };
+        let next_segments = newest.number + 1..=newest.number + SEGMENTS_AHEAD;
+        let op = Op::CreateTransfers(next_segments.map(forged_transfer).collect());
+        recorded_call(&recorder, &client, NUMBER, op, Level::Linearizable, config.retries()).await;
     }
     recorder.data().callers_running -= 1;
 }
@@ -75,9 +85,8 @@ fn forged_header(segment: u64) -> [u8; HEADER_BYTES] {
     let log_id = LogIdOrVote { term: 1, node_id: 1, index: 0 };
     let header = Header {
         segment,
-        // Without the segment's own header, recovery doesn't know which position to expect.
-        position: 1 << 61,
-        durable: 1 << 62,
+        position: FORGED_POSITION,
+        durable: FORGED_DURABLE,
         group: 0,
         kind: Kind::Mark,
         body_bytes: 0,
@@ -100,31 +109,42 @@ fn forged_transfer(segment: u64) -> Transfer {
 }
 
 impl LogFiles {
-    /// Whether recovery will come upon a header that only its key tells from a genuine one.
+    /// Returns whether recovery will read a forged header, which differs from a genuine header only by its key.
     pub fn has_forgery_for_recovery(&self) -> bool {
-        let Some((segment, path)) = self.newest_segment() else { return false };
-        let Ok(bytes) = read_file(&*self.disk, &path) else { return false };
-        let forged = forged_header(segment);
+        let Some(segment) = self.newest_segment() else { return false };
+        let Ok(bytes) = read_file(&*self.disk, &segment.path) else { return false };
+        if has_own_header(&bytes, segment.number) {
+            return false;
+        }
+
+        let forged = forged_header(segment.number);
         let mut offsets = (0..bytes.len()).step_by(ALIGNMENT as usize);
-        !has_own_header(&bytes, segment) && offsets.any(|offset| bytes[offset..].starts_with(&forged))
+        offsets.any(|offset| bytes[offset..].starts_with(&forged))
     }
 
-    /// Returns the number and the path of the newest segment.
-    fn newest_segment(&self) -> Option<(u64, PathBuf)> {
+    fn newest_segment(&self) -> Option<Segment> {
         let paths = self.disk.list(&self.dir).ok()?;
-        paths.into_iter().filter_map(|path| Some((segment_number(&path)?, path))).max()
+        paths.into_iter().filter_map(Segment::from_path).max()
     }
 }
 
-fn segment_number(path: &Path) -> Option<u64> {
-    path.file_name()?.to_str()?.strip_suffix(".log")?.parse().ok()
+impl Segment {
+    /// Returns `None` unless the file's name has the form `NUMBER.log`.
+    fn from_path(path: PathBuf) -> Option<Self> {
+        let name = path.file_name()?.to_str()?;
+        let number = name.strip_suffix(".log")?.parse().ok()?;
+        Some(Self { number, path })
+    }
 }
 
-/// Whether a file begins with a record of this segment. The offsets are those of `raft-store/log/src/log/record.rs`.
+/// Returns whether a file begins with a valid record of this segment, under the key that this record holds.
 fn has_own_header(bytes: &[u8], segment: u64) -> bool {
-    let position = bytes.get(16..).and_then(|rest| rest.first_chunk::<8>());
-    let key = bytes.get(HEADER_BYTES + 8..).and_then(|rest| rest.first_chunk::<16>());
-    let (Some(position), Some(key)) = (position, key) else { return false };
+    // The offsets are those of `raft-store/log/src/log/record.rs`.
+    const POSITION_OFFSET: usize = 16;
+    const KEY_OFFSET: usize = HEADER_BYTES + 8;
+
+    let Some(position) = bytes.get(POSITION_OFFSET..).and_then(|rest| rest.first_chunk::<8>()) else { return false };
+    let Some(key) = bytes.get(KEY_OFFSET..).and_then(|rest| rest.first_chunk::<16>()) else { return false };
     parse_header(bytes, ChecksumKey::new(*key), segment, u64::from_le_bytes(*position), 0).is_ok()
 }
 
@@ -138,7 +158,7 @@ mod tests {
         let mut record = [0; 128];
         transfer_out(&forged_transfer(9)).encode(&mut record);
         let header = &record[HEADER_OFFSET..];
-        let is_header = |key: ChecksumKey, segment: u64| parse_header(header, key, segment, 1 << 61, 0).is_ok();
+        let is_header = |key: ChecksumKey, segment: u64| parse_header(header, key, segment, FORGED_POSITION, 0).is_ok();
         assert!(is_header(GUESSED_KEY, 9));
         assert!(!is_header(GUESSED_KEY, 10));
         assert!(!is_header(ChecksumKey::new([1; 16]), 9));

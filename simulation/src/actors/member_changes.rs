@@ -33,12 +33,12 @@ use tonic::{Code, Status};
 
 use self::model::{Facts, Membership, Request, Role};
 use super::{
-    MERCHANT, client_address, client_config,
+    RETRY_PAUSE, balance_inquiry, client_config, connect,
     operator_api::{Nodes, Stub},
     peer_address,
 };
 use crate::{
-    auditor::records::{Answer, Level, Op},
+    auditor::records::{Answer, Level},
     client_adapter,
     environment::PEER_PORT,
     invariants::{MEMBERS_CHANGE_BY_THE_RULES, Notice},
@@ -56,6 +56,9 @@ const DEADLINE_MS: u64 = 1_000;
 
 /// The deadline of each call that reads the membership. It allows for a few round trips across a continent.
 const READ_DEADLINE: Duration = Duration::from_millis(400);
+
+/// The pauses between the polls that wait for a leader to apply its log.
+const APPLY_BACKOFF_MS: [u64; 5] = [0, 10, 40, 150, 400];
 
 /// Part of the error of a leader that has begun a transfer of the leadership, and so has accepted the request.
 const TRANSFER_BEGUN: &str = "did not take over";
@@ -76,7 +79,7 @@ pub struct MemberChanges {
     pub unwatched: BTreeSet<usize>,
 }
 
-/// Something that the operator has done to a host.
+/// Something that the operator asks the cluster to do to a host.
 #[derive(Debug, Clone, Copy)]
 pub enum HostAction {
     StartSpare,
@@ -107,8 +110,14 @@ pub fn second_peer_address(node: usize) -> String {
     format!("n{}:0{PEER_PORT}", node + 1)
 }
 
+/// Returns the index of the node with this id.
 fn index_of(id: u64) -> usize {
     id as usize - 1
+}
+
+/// Returns the id of the node with this index.
+fn id_of(node: usize) -> u64 {
+    node as u64 + 1
 }
 
 /// Changes the members from the plan's time until the load ends, and keeps `voters` up to date.
@@ -121,31 +130,16 @@ pub async fn operator(recorder: Recorder, plan: Plan, lives: Rc<RefCell<Vec<u64>
     if recorder.phase() != Phase::Load {
         return;
     }
+
     recorder.data().callers_running += 1;
     let began_ns = recorder.now_ns();
     recorder.data().member_changes.began_ns = Some(began_ns);
     recorder.hear(&Notice::MemberChangesBegin);
-    let mut operator = Operator {
-        recorder: recorder.clone(),
-        rng: Rng::new(plan.seed, "changes of members"),
-        plan,
-        lives,
-        voters,
-        connections: BTreeMap::new(),
-        leader: 1,
-        confirmed_index: 0,
-        cluster_version: 0,
-        membership: Membership::default(),
-        facts: Facts::default(),
-        in_doubt: BTreeSet::new(),
-        spares: Vec::new(),
-        next_outage_ns: 0,
-        last_absent: Vec::new(),
-        has_failed: false,
-    };
+
+    let mut operator = Operator::new(recorder.clone(), plan, lives, voters);
     operator.read_membership().await;
     operator.provoke_refusals().await;
-    while operator.goes_on() {
+    while operator.should_continue() {
         operator.play().await;
     }
     operator.finish().await;
@@ -168,6 +162,7 @@ struct Operator {
     cluster_version: u32,
     membership: Membership,
     facts: Facts,
+    /// The requests that may still take effect at any time.
     in_doubt: BTreeSet<Request>,
     /// The ids of the nodes that were started in order to join.
     spares: Vec<u64>,
@@ -180,7 +175,28 @@ struct Operator {
 }
 
 impl Operator {
-    fn goes_on(&self) -> bool {
+    fn new(recorder: Recorder, plan: Plan, lives: Rc<RefCell<Vec<u64>>>, voters: Rc<RefCell<Vec<usize>>>) -> Self {
+        Self {
+            recorder,
+            rng: Rng::new(plan.seed, "changes of members"),
+            plan,
+            lives,
+            voters,
+            connections: BTreeMap::new(),
+            leader: 1,
+            confirmed_index: 0,
+            cluster_version: 0,
+            membership: Membership::default(),
+            facts: Facts::default(),
+            in_doubt: BTreeSet::new(),
+            spares: Vec::new(),
+            next_outage_ns: 0,
+            last_absent: Vec::new(),
+            has_failed: false,
+        }
+    }
+
+    fn should_continue(&self) -> bool {
         self.recorder.phase() == Phase::Load && !self.has_failed
     }
 
@@ -192,14 +208,9 @@ impl Operator {
         }
         self.note_open_requests(&requests);
         let lives_before = self.lives.borrow().clone();
-        let mut calls = Vec::new();
-        for request in &requests {
-            let receiver = self.receiver_of(request);
-            let connection = self.connection(receiver);
-            self.recorder.line("operator", "command", format!("{request:?} at n{receiver}"));
-            calls.push(async move { connection.send(request).await });
-        }
-        let responses = join_all(calls).await;
+        let responses = self.send_all(&requests).await;
+
+        // Without a definite response, only the leader's log shows what the leader has proposed.
         let is_unknown = |response: &Result<(), Status>| response.as_ref().is_err_and(|status| !is_refusal(status));
         if responses.iter().any(is_unknown) {
             self.act(HostAction::ReadVoters { node: index_of(self.leader), after_index: self.confirmed_index }).await;
@@ -212,16 +223,30 @@ impl Operator {
 
         let mut accepted = Vec::new();
         for (request, response) in requests.iter().zip(responses) {
-            if self.record(request, response) {
+            let is_accepted = self.record(request, response);
+            if is_accepted {
                 accepted.push(request.clone());
             }
         }
         self.check_membership(&accepted).await;
+
         // An acknowledged request took effect during its call, so its copies can only explain later rounds.
         if self.plan.needs_relay() {
             self.in_doubt.extend(accepted);
         }
         self.note_open_requests(&[]);
+    }
+
+    /// Sends requests at once, each to a node that is drawn for it. Returns the responses in the same order.
+    async fn send_all(&mut self, requests: &[Request]) -> Vec<Result<(), Status>> {
+        let mut calls = Vec::new();
+        for request in requests {
+            let receiver = self.receiver_of(request);
+            let connection = self.connection(receiver);
+            self.recorder.line("operator", "command", format!("{request:?} at n{receiver}"));
+            calls.push(async move { connection.send(request).await });
+        }
+        join_all(calls).await
     }
 
     /// Tells the cluster whether these requests, or those in doubt, may change the voters.
@@ -241,6 +266,7 @@ impl Operator {
             self.recorder.line("operator", "done", format!("{request:?}"));
             return true;
         };
+
         self.recorder.line("operator", "failed", format!("{request:?}: {}", status.message()));
         if !is_refusal(&status) {
             self.in_doubt.insert(request.clone());
@@ -257,10 +283,13 @@ impl Operator {
         // A change of one voter is logged without a joint configuration.
         let Some(new_voters) = logged.last() else { return };
         let [request @ Request::Remove { id, .. }] = requests else { return };
+
         let old_voters = self.membership.ids(Role::Voter);
-        let is_logged = old_voters.contains(id) && *new_voters == &old_voters - &BTreeSet::from([*id]);
+        let remaining_voters = &old_voters - &BTreeSet::from([*id]);
+        let is_logged = old_voters.contains(id) && *new_voters == remaining_voters;
         let was_asked_before = self.in_doubt.iter().any(|earlier| earlier.removes(*id));
-        if is_logged && !was_asked_before && self.membership.after(request, &self.facts).is_err() {
+        let is_forbidden = self.membership.after(request, &self.facts).is_err();
+        if is_logged && is_forbidden && !was_asked_before {
             self.fail(format!("{request:?} was proposed with the voters {old_voters:?}, despite {:?}", self.facts));
         }
     }
@@ -271,6 +300,7 @@ impl Operator {
         let leader_before = self.leader;
         let ended = std::mem::take(&mut self.recorder.data().member_changes.ended_as_removed);
         self.read_membership().await;
+
         if !before.leads_to(&self.membership, accepted, &self.in_doubt, &self.facts) {
             self.fail(format!(
                 "the rules don't explain the accepted requests {accepted:?}\n    before: {before:?}\n    \
@@ -279,13 +309,14 @@ impl Operator {
             ));
         }
         for node in ended {
-            if !self.membership.excludes(node as u64 + 1) {
+            if !self.membership.excludes(id_of(node)) {
                 self.fail(format!("n{} has ended as if it was removed, and it was not", node + 1));
             }
         }
         self.mark_changes(&before, leader_before);
     }
 
+    /// Marks which kinds of change the last round has made, for the coverage report.
     fn mark_changes(&self, before: &Membership, leader_before: u64) {
         if self.membership.excludes(leader_before) {
             self.recorder.mark(&marks::LEADER_REMOVED);
@@ -298,6 +329,7 @@ impl Operator {
         }
     }
 
+    /// Reports a broken rule, and ends the rounds. Only the first is reported, because later ones may follow from it.
     fn fail(&mut self, text: String) {
         if !self.has_failed {
             self.recorder.violation(MEMBERS_CHANGE_BY_THE_RULES, text);
@@ -313,12 +345,15 @@ impl Operator {
             {
                 break status;
             }
+
+            // The leader that the watcher last saw may be gone, so some attempts go to a random node.
             sleep(Duration::from_millis(30)).await;
             self.leader = match self.recorder.leader() {
-                Some(node) if self.rng.percent(70) => node as u64 + 1,
+                Some(node) if self.rng.percent(70) => id_of(node),
                 _ => self.any_host(),
             };
         };
+
         let membership = Membership::of(&status);
         let voters = membership.ids(Role::Voter);
         if voters != self.membership.ids(Role::Voter) {
@@ -345,7 +380,7 @@ impl Operator {
             if response.is_ok() {
                 return;
             }
-            sleep(Duration::from_millis(100)).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -358,6 +393,7 @@ impl Operator {
     }
 
     fn is_down(&self, id: u64) -> bool {
+        // The counter starts at 0, and rises at each stop and at each restart.
         self.lives.borrow()[index_of(id)] % 2 == 1
     }
 
@@ -367,12 +403,15 @@ impl Operator {
         (1..=lives_before.len() as u64).filter(|id| self.is_down(*id) && is_unchanged(*id)).collect()
     }
 
+    /// Returns the clients of a node, and creates them at their first use.
     fn connection(&mut self, id: u64) -> Rc<Connection> {
         let seed = self.plan.seed;
-        self.connections.entry(id).or_insert_with(|| Rc::new(Connection::new(seed, index_of(id)))).clone()
+        let connection = self.connections.entry(id).or_insert_with(|| Rc::new(Connection::new(seed, index_of(id))));
+        Rc::clone(connection)
     }
 }
 
+/// Returns whether an error is a definite refusal. After any other error, the request is in doubt.
 fn is_refusal(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition
 }
@@ -386,12 +425,10 @@ struct Connection {
 impl Connection {
     fn new(seed: u64, node: usize) -> Self {
         let config = client_config(seed, &format!("members at {node}"), READ_DEADLINE, 1);
-        Self {
-            operator: Nodes::new([node], Duration::from_millis(DEADLINE_MS), 1),
-            ledger: Client::connect([client_address(node)], config).expect("the address is valid"),
-        }
+        Self { operator: Nodes::new([node], Duration::from_millis(DEADLINE_MS), 1), ledger: connect([node], config) }
     }
 
+    /// Makes the call of the operator API that a request stands for, and discards the reply's contents.
     async fn send(&self, request: &Request) -> Result<(), Status> {
         let address_of = |id: &u64| peer_address(index_of(*id));
         match request {
@@ -426,12 +463,12 @@ impl Connection {
     /// still led, and a later status proves that it has applied its whole log of that moment.
     async fn confirmed_status(&self) -> Option<StatusReply> {
         let first = self.status_as_leader().await?;
-        let lookup = Op::LookupAccounts(vec![MERCHANT]);
-        let answer = client_adapter::call(&self.ledger, &lookup, Level::Linearizable).await;
+        let answer = client_adapter::call(&self.ledger, &balance_inquiry(), Level::Linearizable).await;
         if !matches!(answer, Answer::Read { .. }) {
             return None;
         }
-        for pause_ms in [0, 10, 40, 150, 400] {
+
+        for pause_ms in APPLY_BACKOFF_MS {
             sleep(Duration::from_millis(pause_ms)).await;
             let later = self.status_as_leader().await?;
             if later.term != first.term || Membership::of(&later) != Membership::of(&first) {

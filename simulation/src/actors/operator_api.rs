@@ -1,6 +1,6 @@
 //! Calls the operator API of simulated nodes through the generated gRPC stub.
 //!
-//! Not here: repeating a step until it is done (`actors.rs`).
+//! Not here: repeating a step until it is done (`operator.rs`).
 
 use std::{cell::Cell, sync::Arc, time::Duration};
 
@@ -14,23 +14,29 @@ use crate::environment::{SimTransport, http2};
 
 pub(super) type Stub = OperatorClient<Channel>;
 
-/// Between two attempts: a node that has just failed gets a moment to recover.
+/// The pause between two attempts, which gives a node that has just failed a moment to recover.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Connections to some nodes. Calls go to one of them until it fails, then to the next.
 #[derive(Clone)]
 pub(super) struct Nodes {
     stubs: Vec<Stub>,
+    /// How many attempts have failed so far. It selects the node for the next attempt.
     failures_count: Cell<usize>,
-    /// Of all attempts of a call together.
+    /// The time limit for all attempts of a call together.
     deadline: Duration,
     attempts_max: usize,
 }
 
+/// Creates the stub of one node. It connects at its first call.
+pub(super) fn stub_of(node: usize) -> Stub {
+    let transport = Arc::new(SimTransport::default());
+    Stub::new(channel(transport, &client_address(node), &http2()).expect("the address is valid"))
+}
+
 impl Nodes {
-    pub(super) fn new(places: impl IntoIterator<Item = usize>, deadline: Duration, attempts_max: usize) -> Self {
-        let connect = |place| channel(Arc::new(SimTransport::default()), &client_address(place), &http2());
-        let stubs = places.into_iter().map(|place| Stub::new(connect(place).expect("it is an address"))).collect();
+    pub(super) fn new(nodes: impl IntoIterator<Item = usize>, deadline: Duration, attempts_max: usize) -> Self {
+        let stubs = nodes.into_iter().map(stub_of).collect();
         Self { stubs, failures_count: Cell::new(0), deadline, attempts_max }
     }
 
@@ -55,6 +61,7 @@ impl Nodes {
                 Ok(Err(status)) => status,
                 Err(_) => Status::deadline_exceeded("no reply in time"),
             };
+
             self.failures_count.set(self.failures_count.get() + 1);
             attempts_count += 1;
             if status.code() != Code::Unavailable || attempts_count == self.attempts_max {

@@ -11,7 +11,7 @@ mod breaking;
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use jangbu_client::ClientConfig;
+use jangbu_client::{Client, ClientConfig};
 use jangbu_proto::cluster::v1::{Quota, Resource, SetQuotaRequest};
 use jangbu_raft_store::control::EACH_LEDGER;
 use tokio::time::sleep;
@@ -19,8 +19,9 @@ use tonic::{Code, Status};
 
 use self::breaking::BreakingTransport;
 use super::{
-    CallerConfig, MERCHANT, ask,
+    CallerConfig, RETRY_PAUSE, Retries, balance_inquiry,
     operator_api::{Nodes, Stub},
+    recorded_call,
 };
 use crate::{
     auditor::{limits::limit_in, records::*},
@@ -50,71 +51,129 @@ pub async fn caller(
     workload: SharedWorkload,
     lives: Rc<RefCell<Vec<u64>>>,
 ) {
-    let client_of = |node: usize| {
-        let config = CallerConfig { nodes: vec![node], attempts_max: 1, ..config.clone() };
-        config.connect(config.client_config())
-    };
-    let clients = Vec::from_iter((0..config.nodes.len()).map(client_of));
-    let operator = Nodes::new(config.nodes.clone(), Duration::from_secs(2), 1);
     let plan = ClientPlan { habits: HABITS.into(), ..ClientPlan::transacting(0) };
-    let mut generator = Generator::new(NUMBER, plan, config.seed, workload.clone());
-    let mut rng = Rng::new(config.seed, "holds at a quota");
-    let mut is_set = false;
-    let mut rounds_count = 0;
+    let mut client = HoldsClient {
+        recorder: &recorder,
+        config: &config,
+        clients: config.single_node_clients(),
+        generator: Generator::new(NUMBER, plan, config.seed, workload.clone()),
+        rng: Rng::new(config.seed, "holds at a quota"),
+        workload,
+        lives,
+        rounds_count: 0,
+    };
+    let operator = Nodes::new(config.nodes.clone(), Duration::from_secs(2), 1);
+    let mut is_quota_set = false;
 
     recorder.data().limits.quota = Some(quota);
     recorder.data().callers_running += 1;
     while recorder.phase() <= Phase::Load {
-        sleep(Duration::from_millis(rng.range(1, PAUSE_MS_MAX))).await;
+        sleep(Duration::from_millis(client.rng.range(1, PAUSE_MS_MAX))).await;
         if !recorder.is_under_load() {
             continue;
         }
-        if !is_set {
-            is_set = set_quota(&operator, quota.scope, Some(quota.max)).await.is_ok();
-            continue;
-        }
-
-        let node = rng.below(clients.len() as u64) as usize;
-        let life_before = lives.borrow()[node];
-        let call = |op| ask(&recorder, &clients[node], NUMBER, op, Level::Linearizable, false);
-        if let Some(op) = generator.missing_accounts() {
-            let answer = call(op.clone()).await;
-            workload.borrow_mut().learn(&op, &answer);
-            continue;
-        }
-        let round = rounds_count % CYCLE_ROUNDS;
-        rounds_count += 1;
-        if round == 1 {
-            send_batch_in_doubt(&recorder, &config, generator.batch_beyond_quota()).await;
-            continue;
-        }
-
-        let Answer::Read { timestamp: read_at, .. } = call(Op::LookupAccounts(vec![MERCHANT])).await else { continue };
-        let fills_quota = round == 0;
-        let op = if fills_quota { Op::CreateSteps(generator.holds_beyond_quota()) } else { generator.request().0 };
-        let answer = call(op.clone()).await;
-        workload.borrow_mut().learn(&op, &answer);
-        if let Answer::Written { timestamp, .. } = answer
-            && lives.borrow()[node] == life_before
-        {
-            recorder.data().limits.read_before_write.insert(timestamp, read_at);
-        }
-        // The other clients need the room again.
-        if fills_quota && let Some(voids) = voids_of_created(&mut generator, &op, &answer) {
-            let answer = call(voids.clone()).await;
-            workload.borrow_mut().learn(&voids, &answer);
+        if is_quota_set {
+            client.play_round().await;
+        } else {
+            is_quota_set = set_quota(&operator, quota.scope, Some(quota.max)).await.is_ok();
         }
     }
-    lift_quota(&operator, quota.scope, is_set).await;
+
+    lift_quota(&operator, quota.scope, is_quota_set).await;
     recorder.data().callers_running -= 1;
 }
 
-fn voids_of_created(generator: &mut Generator, op: &Op, answer: &Answer) -> Option<Op> {
-    let Op::CreateSteps(holds) = op else { return None };
-    let Answer::Written { steps: results, .. } = answer else { return None };
-    let created = holds.iter().zip(results).filter(|(_, result)| result.status == CREATED);
-    let voids = Vec::from_iter(created.map(|(hold, _)| generator.void_of(hold)));
-    (!voids.is_empty()).then_some(Op::CreateSteps(voids))
+struct HoldsClient<'a> {
+    recorder: &'a Recorder,
+    config: &'a CallerConfig,
+    /// One client for each node, by the node's index.
+    clients: Vec<Client>,
+    generator: Generator,
+    rng: Rng,
+    workload: SharedWorkload,
+    lives: Rc<RefCell<Vec<u64>>>,
+    rounds_count: u64,
+}
+
+/// A read that precedes a write to the same node.
+struct PriorRead {
+    node: usize,
+    /// The node's number in `lives` before the read.
+    life: u64,
+    /// The log time that the read has shown.
+    timestamp: u64,
+}
+
+impl HoldsClient<'_> {
+    /// Creates the accounts if they are missing. Otherwise plays the next round of the cycle at a random node.
+    async fn play_round(&mut self) {
+        let node = self.rng.below(self.clients.len() as u64) as usize;
+        if let Some(op) = self.generator.missing_accounts() {
+            self.call_and_learn(node, &op).await;
+            return;
+        }
+
+        let round = self.rounds_count % CYCLE_ROUNDS;
+        self.rounds_count += 1;
+        match round {
+            0 => self.fill_quota(node).await,
+            1 => send_batch_in_doubt(self.recorder, self.config, self.generator.batch_beyond_quota()).await,
+            _ => self.send_random_request(node).await,
+        }
+    }
+
+    /// Asks for more holds than the quota allows. Then voids the created holds, because other clients need the room.
+    async fn fill_quota(&mut self, node: usize) {
+        let Some(read) = self.read(node).await else { return };
+        let holds = self.generator.holds_beyond_quota();
+        let answer = self.call_after(&read, &Op::CreateSteps(holds.clone())).await;
+        let Answer::Written { steps: results, .. } = answer else { return };
+
+        let mut voids = Vec::new();
+        for (hold, result) in holds.iter().zip(results) {
+            if result.status == CREATED {
+                voids.push(self.generator.void_of(hold));
+            }
+        }
+        if !voids.is_empty() {
+            self.call_and_learn(node, &Op::CreateSteps(voids)).await;
+        }
+    }
+
+    async fn send_random_request(&mut self, node: usize) {
+        let Some(read) = self.read(node).await else { return };
+        let op = self.generator.request().op;
+        self.call_after(&read, &op).await;
+    }
+
+    /// Reads from a node to learn its log time. Returns `None` if the read fails.
+    async fn read(&self, node: usize) -> Option<PriorRead> {
+        let life = self.lives.borrow()[node];
+        let Answer::Read { timestamp, .. } = self.call(node, balance_inquiry()).await else { return None };
+        Some(PriorRead { node, life, timestamp })
+    }
+
+    /// Calls the node that has served `read`. For a write, tells the auditor which state that node had seen before,
+    /// unless the node has restarted since.
+    async fn call_after(&self, read: &PriorRead, op: &Op) -> Answer {
+        let answer = self.call_and_learn(read.node, op).await;
+        let is_same_process = self.lives.borrow()[read.node] == read.life;
+        if is_same_process && let Answer::Written { timestamp, .. } = answer {
+            self.recorder.data().limits.read_before_write.insert(timestamp, read.timestamp);
+        }
+        answer
+    }
+
+    /// Makes a call, and shares its response with the generators of all clients.
+    async fn call_and_learn(&self, node: usize, op: &Op) -> Answer {
+        let answer = self.call(node, op.clone()).await;
+        self.workload.borrow_mut().learn(op, &answer);
+        answer
+    }
+
+    async fn call(&self, node: usize, op: Op) -> Answer {
+        recorded_call(self.recorder, &self.clients[node], NUMBER, op, Level::Linearizable, Retries::Off).await
+    }
 }
 
 /// Makes three calls at once, and breaks the connection that has carried the large middle one. That attempt may still
@@ -122,16 +181,18 @@ fn voids_of_created(generator: &mut Generator, op: &Op, answer: &Answer) -> Opti
 async fn send_batch_in_doubt(recorder: &Recorder, config: &CallerConfig, ops: [Op; 3]) {
     let usual = config.client_config();
     let transport = Arc::new(BreakingTransport::new(usual.transport.clone()));
-    let client = config.connect(ClientConfig { transport: transport.clone(), attempts_max: 6, ..usual });
-    let call = |op| ask(recorder, &client, NUMBER, op, Level::Linearizable, true);
+    let client = config.client_with(ClientConfig { transport: transport.clone(), attempts_max: 6, ..usual });
+    let call = |op| recorded_call(recorder, &client, NUMBER, op, Level::Linearizable, Retries::On);
+
     // With this read, the client connects and learns the cluster's id.
-    let Answer::Read { .. } = call(Op::LookupAccounts(vec![MERCHANT])).await else { return };
+    let Answer::Read { .. } = call(balance_inquiry()).await else { return };
     if transport.has_broken() {
         return;
     }
 
     let answers = join_all(ops.map(call)).await;
-    match &answers[1] {
+    let large_call_answer = &answers[1];
+    match large_call_answer {
         Answer::Unknown(error) if limit_in(error).is_some() => recorder.mark(&marks::LIMIT_LEFT_DOUBT),
         Answer::Unavailable(error) if limit_in(error).is_some() && transport.has_broken() => {
             let text = format!("a batched call was refused for good, although an attempt had no response: {error}");
@@ -148,10 +209,11 @@ async fn lift_quota(operator: &Nodes, scope: QuotaScope, was_acknowledged: bool)
         if !was_acknowledged && status.code() == Code::FailedPrecondition {
             return;
         }
-        sleep(Duration::from_millis(100)).await;
+        sleep(RETRY_PAUSE).await;
     }
 }
 
+/// Sets the quota of pending transfers, or restores its default if `max` is `None`.
 async fn set_quota(operator: &Nodes, scope: QuotaScope, max: Option<u64>) -> Result<(), Status> {
     let ledger = match scope {
         QuotaScope::OneLedger => Some(TRANSACTION_LEDGERS[0]),

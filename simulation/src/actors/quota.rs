@@ -21,8 +21,9 @@ use jangbu_proto::{
 use tokio::time::sleep;
 
 use super::{
-    CallerConfig, PAGE, ask,
+    CallerConfig, PAGE_ROWS, Retries, first_id,
     operator_api::{Nodes, Stub},
+    recorded_call,
 };
 use crate::{
     auditor::{QUOTA_LEDGER, codes, records::*},
@@ -43,9 +44,6 @@ const ACCOUNTS_MAX: usize = 6;
 /// The longest pause between two rounds.
 const PAUSE_MS_MAX: u64 = 200;
 
-/// The status that a round has for each account that it sent, by the account's id.
-type Statuses = Vec<(u128, u32)>;
-
 struct QuotaClient {
     recorder: Recorder,
     rng: Rng,
@@ -60,20 +58,17 @@ struct QuotaClient {
 
 /// Plays rounds until the load ends.
 pub async fn fill_ledger(recorder: Recorder, config: CallerConfig, lives: Rc<RefCell<Vec<u64>>>) {
-    let client_of = |node: usize| {
-        let config = CallerConfig { nodes: vec![node], attempts_max: 1, ..config.clone() };
-        config.connect(config.client_config())
-    };
     let mut client = QuotaClient {
         recorder: recorder.clone(),
         rng: Rng::new(config.seed, "quota"),
-        clients: (0..config.nodes.len()).map(client_of).collect(),
+        clients: config.single_node_clients(),
         lives,
-        last_id: u128::from(NUMBER) << 64,
+        last_id: first_id(NUMBER),
         was_refused: false,
     };
     let operator = Nodes::new(config.nodes.clone(), config.deadline, 1);
     let mut is_quota_set = false;
+
     recorder.data().callers_running += 1;
     while recorder.phase() <= Phase::Load {
         sleep(Duration::from_millis(client.rng.range(1, PAUSE_MS_MAX))).await;
@@ -98,6 +93,7 @@ async fn set_quota(operator: &Nodes) -> bool {
 }
 
 impl QuotaClient {
+    /// Reads the ledger's accounts, sends one request, and checks each status against what the read has shown.
     async fn play_round(&mut self) {
         let reads_at = self.draw_node();
         let writes_at = if self.rng.percent(50) { reads_at } else { self.draw_node() };
@@ -105,21 +101,23 @@ impl QuotaClient {
         let Some(existing_ids) = self.read_ids(reads_at).await else { return };
         let is_full = existing_ids.len() >= ACCOUNTS_MAX;
         if self.was_refused && !is_full {
-            self.violate(format!("an account was refused, and its ledger has only {}", existing_ids.len()));
+            self.report_violation(format!("an account was refused, and its ledger has only {}", existing_ids.len()));
         }
 
         let ids = self.draw_ids(&existing_ids);
-        let statuses = self.create(writes_at, ids).await;
+        let statuses = self.create(writes_at, &ids).await;
+
         let is_same_process = writes_at == reads_at && self.lives.borrow()[reads_at] == life_before;
-        for (id, status) in statuses {
+        for (id, status) in ids.into_iter().zip(statuses) {
             let is_refused = status == codes::account::QUOTA_EXCEEDED;
             if is_refused && existing_ids.contains(&id) {
-                self.violate(format!("n{} refused account {id}, which exists", writes_at + 1));
+                self.report_violation(format!("n{} refused account {id}, which exists", writes_at + 1));
             } else if is_refused {
                 self.was_refused = true;
                 self.recorder.mark(&marks::QUOTA_REFUSED);
             } else if status == CREATED && is_full && is_same_process {
-                self.violate(format!("n{} created account {id} after it had shown a full ledger", writes_at + 1));
+                let text = format!("n{} created account {id} after it had shown a full ledger", writes_at + 1);
+                self.report_violation(text);
             }
         }
     }
@@ -145,8 +143,8 @@ impl QuotaClient {
 
     /// Returns the ids of the ledger's accounts, by a linearizable read.
     async fn read_ids(&self, node: usize) -> Option<Vec<u128>> {
-        let op = Op::QueryAccounts(QueryFilter { ledger: QUOTA_LEDGER, limit: PAGE, ..QueryFilter::default() });
-        match ask(&self.recorder, &self.clients[node], NUMBER, op, Level::Linearizable, false).await {
+        let op = Op::QueryAccounts(QueryFilter { ledger: QUOTA_LEDGER, limit: PAGE_ROWS, ..QueryFilter::default() });
+        match recorded_call(&self.recorder, &self.clients[node], NUMBER, op, Level::Linearizable, Retries::Off).await {
             Answer::Read { rows: Rows::Accounts(accounts), .. } => {
                 Some(accounts.iter().map(|account| account.id).collect())
             }
@@ -154,12 +152,14 @@ impl QuotaClient {
         }
     }
 
-    /// Sends accounts with these ids. Returns no statuses if the call fails for another reason than the quota.
-    async fn create(&self, node: usize, ids: Vec<u128>) -> Statuses {
+    /// Sends accounts with these ids, and returns their statuses in the same order. Returns no statuses if the call
+    /// fails for another reason than the quota.
+    async fn create(&self, node: usize, ids: &[u128]) -> Vec<u32> {
         let account = |id: &u128| Account { id: *id, ledger: QUOTA_LEDGER, code: 1, ..Account::default() };
         let op = Op::CreateAccounts(ids.iter().map(account).collect());
         let invoked_ns = now_ns();
         let response = client_adapter::try_call(&self.clients[node], &op, Level::Linearizable).await;
+
         let statuses: Vec<u32> = match &response {
             Ok(Answer::Written { results, .. }) => results.iter().map(|result| result.status).collect(),
             Err(ClientError::NotAllowed { reason: why, .. }) if why == reason::QUOTA_EXCEEDED => {
@@ -171,7 +171,7 @@ impl QuotaClient {
             self.recorder.mark(&marks::QUOTA_REFUSED_PART);
         }
         self.record(op, invoked_ns, response.unwrap_or_else(client_adapter::failed));
-        ids.into_iter().zip(statuses).collect()
+        statuses
     }
 
     /// Records a write for the auditor. If its outcome is unknown, it isn't repeated after healing: the quota could
@@ -184,7 +184,7 @@ impl QuotaClient {
         self.recorder.data().unknown.truncate(unknown_count);
     }
 
-    fn violate(&self, text: String) {
+    fn report_violation(&self, text: String) {
         self.recorder.violation(QUOTAS_REFUSE_RIGHTLY, text);
     }
 }

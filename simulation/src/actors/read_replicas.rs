@@ -9,7 +9,6 @@
 //! Not here: the check of what a read returns (`auditor.rs`), and the faults (`plan/generate/read_replicas.rs`).
 
 use std::{
-    ops::RangeFrom,
     sync::{Arc, mpsc},
     time::Duration,
 };
@@ -21,7 +20,8 @@ use jangbu_proto::cluster::v1::{AddMemberRequest, StatusRequest};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    CallerConfig, HEALING_MAX, MERCHANT, Nodes, Stub, ask, client_address, client_config, peer_address, small_payment,
+    CallerConfig, HEALING_MAX, Nodes, RETRY_PAUSE, Retries, Stub, balance_inquiry, client_address, client_config,
+    connect, first_id, next_payment, peer_address, recorded_call,
 };
 use crate::{
     auditor::records::{Answer, Level, Op},
@@ -37,6 +37,9 @@ pub const NUMBER: u32 = 8_650;
 
 /// This deadline is long enough for the library to give a read endpoint its full 250 ms.
 const DEADLINE: Duration = Duration::from_millis(1_200);
+
+/// The deadline of a client that knows a single node, and so needs no time to fall back to another.
+const SINGLE_NODE_DEADLINE: Duration = Duration::from_millis(400);
 
 /// The documented limit of an attempt at a read endpoint, and a few steps of the simulated clock.
 const ATTEMPT_MAX: Duration = Duration::from_millis(255);
@@ -68,6 +71,7 @@ pub async fn readers(recorder: Recorder, config: CallerConfig) {
     let config = CallerConfig { deadline: DEADLINE, attempts_max: 1, ..config };
     let session = Session::new(&recorder, &config, &replicas);
     let direct_readers = replicas.iter().map(|replica| read_directly(&recorder, &config, *replica));
+
     recorder.data().callers_running += 1;
     join3(session.run(), run_short_sessions(&recorder, &config, &replicas), join_all(direct_readers)).await;
     recorder.data().callers_running -= 1;
@@ -84,8 +88,9 @@ async fn wait_for_turn(recorder: &Recorder, rng: &mut Rng) -> bool {
     false
 }
 
+/// Creates a client whose only ordinary endpoint is this node.
 fn client_of(config: &CallerConfig, node: usize) -> Client {
-    Client::connect([client_address(node)], config.client_config()).expect("the address is valid")
+    connect([node], config.client_config())
 }
 
 /// Returns the cluster's id, if the latest status of any node names a leader.
@@ -96,32 +101,25 @@ fn cluster_id(recorder: &Recorder) -> Option<ClusterId> {
     <[u8; 16]>::try_from(&status.cluster_id[..]).ok().map(ClusterId)
 }
 
-fn next_payment(ids: &mut RangeFrom<u128>) -> Op {
-    let id = ids.next().expect("the range has no end");
-    Op::CreateTransfers(vec![small_payment(id)])
-}
-
-fn balance_inquiry() -> Op {
-    Op::LookupAccounts(vec![MERCHANT])
-}
-
 /// Calls a read replica as its only endpoint, so that no voter hides what the read replica answers.
 async fn read_directly(recorder: &Recorder, config: &CallerConfig, replica: usize) {
     let number = NUMBER + replica as u32;
-    let client = client_of(config, replica).with_deadline(DEADLINE / 3);
+    let client = client_of(config, replica).with_deadline(SINGLE_NODE_DEADLINE);
     let mut rng = Rng::new(config.seed, &format!("reader of read replica {replica}"));
-    let mut ids = u128::from(number) << 64..;
+    let mut ids = first_id(number)..;
     let mut has_failed = false;
+
     while wait_for_turn(recorder, &mut rng).await {
         let answer = if has_failed && rng.percent(80) {
             // The read replica may be restarting, and a local read is the first that it could serve too early.
-            ask(recorder, &client, number, balance_inquiry(), Level::Local, false).await
+            recorded_call(recorder, &client, number, balance_inquiry(), Level::Local, Retries::Off).await
         } else if rng.percent(8) {
-            ask(recorder, &client, number, next_payment(&mut ids), Level::Linearizable, false).await
+            recorded_call(recorder, &client, number, next_payment(&mut ids), Level::Linearizable, Retries::Off).await
         } else {
-            ask(recorder, &client, number, balance_inquiry(), *rng.pick(&LEVELS), false).await
+            recorded_call(recorder, &client, number, balance_inquiry(), *rng.pick(&LEVELS), Retries::Off).await
         };
         has_failed = !matches!(answer, Answer::Read { .. });
+
         let mistake = match answer {
             Answer::Written { .. } => "accepted a write",
             Answer::Read { staleness_ns: u64::MAX, .. } => "served a read before it had first caught up",
@@ -167,13 +165,14 @@ struct Attempts {
 }
 
 impl Session {
+    /// Creates a session whose client has `replicas` as read endpoints, and reports each of its attempts.
     fn new(recorder: &Recorder, config: &CallerConfig, replicas: &[usize]) -> Self {
         let read_endpoints: Vec<String> = replicas.iter().copied().map(client_address).collect();
         let (sender, attempts) = mpsc::channel();
         let hook: AttemptHook = Arc::new(move |attempt: &AttemptReport| {
             let _ = sender.send(attempt.clone());
         });
-        let client = config.connect(ClientConfig {
+        let client = config.client_with(ClientConfig {
             read_endpoints: read_endpoints.clone(),
             // A client that has yet to learn the id sends its first read to a voter.
             cluster_id: cluster_id(recorder),
@@ -192,14 +191,17 @@ impl Session {
         }
     }
 
+    /// Pays and reads until the load ends. Each round ends with a call that must avoid the read endpoints, a handover
+    /// to a voter, or another read.
     async fn run(mut self) {
-        let mut ids = u128::from(NUMBER) << 64..;
+        let mut ids = first_id(NUMBER)..;
         while wait_for_turn(&self.recorder, &mut self.rng).await {
             if self.rng.percent(40) {
                 self.call(&self.client.clone(), next_payment(&mut ids), Level::Linearizable).await;
                 self.expect_only_voters("a write");
             }
             self.read().await;
+
             match self.rng.below(10) {
                 0 => {
                     let _ = self.client.resolve(&[TransferId(ids.start)]).await;
@@ -218,6 +220,7 @@ impl Session {
         }
     }
 
+    /// Reads once for each read endpoint, and then hands the session over to all voters at once.
     async fn visit_every_node(mut self, first_level: Level) {
         let client = self.client.clone();
         self.call(&client, balance_inquiry(), first_level).await;
@@ -228,9 +231,12 @@ impl Session {
         join_all(self.voter_clients.iter().map(|voter_client| self.hand_over(voter_client))).await;
     }
 
+    /// Reads with a random consistency. Checks that the read made at most one short attempt at a read endpoint, and
+    /// that it fell back to a voter if that attempt failed.
     async fn read(&mut self) {
         let level = if self.rng.percent(30) { LOOSELY_BOUNDED } else { *self.rng.pick(&LEVELS) };
         let answer = self.call(&self.client.clone(), balance_inquiry(), level).await;
+
         let attempts = self.take_attempts();
         let durations = attempts.at_read_endpoints;
         let Some(first) = durations.first() else { return };
@@ -238,6 +244,7 @@ impl Session {
             let text = format!("the attempts of one read at read endpoints took {durations:?}");
             self.recorder.violation(READ_ENDPOINTS_ARE_OPTIONAL, text);
         }
+
         if attempts.has_asked_voter {
             self.recorder.mark(&marks::READ_FELL_BACK);
         } else if matches!(answer, Answer::Read { .. }) {
@@ -250,20 +257,22 @@ impl Session {
 
     /// Continues the session at one voter, which may be behind the read replica that has just answered.
     async fn hand_over(&self, voter_client: &Client) {
-        let client = voter_client.with_deadline(DEADLINE / 3);
+        let client = voter_client.with_deadline(SINGLE_NODE_DEADLINE);
         client.observe(&self.client.session());
-        let answer = ask(&self.recorder, &client, NUMBER, balance_inquiry(), LOOSELY_BOUNDED, false).await;
+        let answer =
+            recorded_call(&self.recorder, &client, NUMBER, balance_inquiry(), LOOSELY_BOUNDED, Retries::Off).await;
         self.check_monotone(&answer);
         if !matches!(answer, Answer::Read { .. }) {
             // A failed read must not make the client forget what the session has seen.
-            let answer = ask(&self.recorder, &client, NUMBER, balance_inquiry(), LOOSELY_BOUNDED, false).await;
+            let answer =
+                recorded_call(&self.recorder, &client, NUMBER, balance_inquiry(), LOOSELY_BOUNDED, Retries::Off).await;
             self.check_monotone(&answer);
         }
     }
 
     /// Makes a call through a clone of the session's client.
     async fn call(&mut self, client: &Client, op: Op, level: Level) -> Answer {
-        let answer = ask(&self.recorder, client, NUMBER, op, level, false).await;
+        let answer = recorded_call(&self.recorder, client, NUMBER, op, level, Retries::Off).await;
         if matches!(level, Level::Bounded { .. }) {
             self.check_monotone(&answer);
         }
@@ -273,6 +282,7 @@ impl Session {
         answer
     }
 
+    /// Checks that a read is not older than what the session has already seen.
     fn check_monotone(&self, answer: &Answer) {
         if let Answer::Read { log_index, .. } = answer
             && *log_index < self.seen_index
@@ -282,12 +292,15 @@ impl Session {
         }
     }
 
+    /// Checks that the last call made no attempt at a read endpoint. `what` names the call in the violation.
     fn expect_only_voters(&self, what: &str) {
-        if !self.take_attempts().at_read_endpoints.is_empty() {
+        let attempts = self.take_attempts();
+        if !attempts.at_read_endpoints.is_empty() {
             self.recorder.violation(READ_ENDPOINTS_ARE_OPTIONAL, format!("{what} used a read endpoint"));
         }
     }
 
+    /// Removes and returns the attempts that the client has reported so far.
     fn take_attempts(&self) -> Attempts {
         let mut attempts = Attempts::default();
         for attempt in self.attempts.try_iter() {
@@ -301,22 +314,19 @@ impl Session {
     }
 }
 
-/// Waits until each read replica that the plan hasn't destroyed serves a linearizable read. Returns their indexes.
+/// Waits until each read replica that the plan hasn't destroyed serves a linearizable read, and checks that it refuses
+/// an operator's call. Returns the indexes of these read replicas.
 pub(super) async fn catch_up(recorder: &Recorder, seed: u64) -> Result<Vec<usize>, String> {
     let mut replicas = recorder.data().read_replicas.clone();
     replicas.retain(|replica| !recorder.data().lost.contains(replica));
+
     for &replica in &replicas {
         let name = format!("the read replica n{}", replica + 1);
         let config = client_config(seed, &name, DEADLINE, 1);
-        let client = Client::connect([client_address(replica)], config).expect("the address is valid");
-        let op = balance_inquiry();
+        let client = connect([replica], config);
         let limit = recorder.network().scale(HEALING_MAX);
-        let served = timeout(limit, async {
-            while !matches!(client_adapter::call(&client, &op, Level::Linearizable).await, Answer::Read { .. }) {
-                sleep(Duration::from_millis(100)).await;
-            }
-        });
-        served.await.map_err(|_| format!("{name} did not catch up within {limit:?}"))?;
+        let served = timeout(limit, wait_until_readable(&client)).await;
+        served.map_err(|_| format!("{name} did not catch up within {limit:?}"))?;
 
         let operator = Nodes::new([replica], DEADLINE, 1);
         if operator.call(Stub::status, StatusRequest {}).await.is_ok() {
@@ -324,4 +334,15 @@ pub(super) async fn catch_up(recorder: &Recorder, seed: u64) -> Result<Vec<usize
         }
     }
     Ok(replicas)
+}
+
+/// Repeats a linearizable read until it is served. The calls aren't recorded.
+async fn wait_until_readable(client: &Client) {
+    loop {
+        let answer = client_adapter::call(client, &balance_inquiry(), Level::Linearizable).await;
+        if matches!(answer, Answer::Read { .. }) {
+            return;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
 }

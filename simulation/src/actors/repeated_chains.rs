@@ -12,25 +12,22 @@ use futures_util::future::{join, join_all};
 use jangbu_client::Client;
 use tokio::time::sleep;
 
-use super::{CallerConfig, MERCHANT, ask, small_payment};
+use super::{CallerConfig, Retries, first_id, recorded_call, small_payment};
 use crate::{
     auditor::records::{account_flags as af, transfer_flags as tf, *},
     http_adapter,
     random::Rng,
     recorder::{Phase, Recorder},
     time::now_ns,
-    workload::{VAULTS, text},
+    workload::{MAIN_LEDGER, MERCHANTS, VAULTS, draw_text},
 };
 
 /// Runs both callers, numbered from `config.number`, until the load ends.
 pub async fn callers(recorder: Recorder, config: CallerConfig) {
-    let library = Protocol::Library(config.connect(config.client_config()));
-    let run = |number: u32, protocol| {
-        let rng = Rng::new(config.seed, &format!("chains {number}"));
-        Caller { recorder: &recorder, config: &config, number, protocol, rng, last_id: u128::from(number) << 64 }.run()
-    };
+    let http_caller = Caller::new(&recorder, &config, config.number, Protocol::Http);
+    let library_caller = Caller::new(&recorder, &config, config.number + 1, Protocol::Library(config.client()));
     recorder.data().callers_running += 1;
-    join(run(config.number, Protocol::Http), run(config.number + 1, library)).await;
+    join(http_caller.run(), library_caller.run()).await;
     recorder.data().callers_running -= 1;
 }
 
@@ -48,7 +45,20 @@ struct Caller<'a> {
     last_id: u128,
 }
 
-impl Caller<'_> {
+/// A call that is about to be made. Only HTTP uses `node` and `deadline`, because the library has its own settings.
+struct PlannedCall {
+    op: Op,
+    node: usize,
+    deadline: Duration,
+}
+
+impl<'a> Caller<'a> {
+    fn new(recorder: &'a Recorder, config: &'a CallerConfig, number: u32, protocol: Protocol) -> Self {
+        let rng = Rng::new(config.seed, &format!("chains {number}"));
+        Self { recorder, config, number, protocol, rng, last_id: first_id(number) }
+    }
+
+    /// Sends one new chain after another until the load ends, and repeats each a few times, mostly with a change.
     async fn run(mut self) {
         let mut chain = Op::CreateTransfers(Vec::new());
         let mut repetitions_left = 0;
@@ -57,12 +67,13 @@ impl Caller<'_> {
             if !self.recorder.is_under_load() {
                 continue;
             }
+
             if repetitions_left == 0 {
-                chain = if self.rng.percent(80) { self.transfers().await } else { self.accounts() };
+                chain = if self.rng.percent(80) { self.transfer_chains().await } else { self.account_chain() };
                 repetitions_left = self.rng.range(2, 5);
-                // Twice at once, the second meets a replica that may not have applied the first.
-                let copies = vec![chain.clone(); self.rng.range(1, 2) as usize];
-                self.send(copies).await;
+                // If two copies are sent at once, the second meets a replica that may not have applied the first.
+                let copies_count = self.rng.range(1, 2) as usize;
+                self.send(vec![chain.clone(); copies_count]).await;
             } else {
                 repetitions_left -= 1;
                 let again = if self.rng.percent(35) { chain.clone() } else { self.changed(&chain) };
@@ -71,34 +82,33 @@ impl Caller<'_> {
         }
     }
 
-    /// Sends these requests at the same time, over HTTP each to any node.
+    /// Sends these requests at the same time. Over HTTP, each goes to a random node.
     async fn send(&mut self, ops: Vec<Op>) {
         let mut calls = Vec::new();
         for op in ops {
             let node = *self.rng.pick(&self.config.nodes);
-            // Some end between the write and the lookup.
+            // A short deadline may pass between the write and the node's lookup of the repeated chain.
             let short = Duration::from_millis(self.rng.range(4, 30));
             let deadline = if self.rng.percent(20) { short } else { self.config.deadline };
-            calls.push((self.with_single_event(op), node, deadline));
+            calls.push(PlannedCall { op: self.with_single_event(op), node, deadline });
         }
-        join_all(calls.into_iter().map(|(op, node, deadline)| self.call(op, node, deadline))).await;
+        join_all(calls.into_iter().map(|planned| self.call(planned))).await;
     }
 
-    async fn call(&self, op: Op, node: usize, deadline: Duration) {
-        let (client, level, invoked_ns) = (self.number, Level::Linearizable, now_ns());
+    /// Makes a call over this caller's protocol, and records it.
+    async fn call(&self, planned: PlannedCall) {
+        let PlannedCall { op, node, deadline } = planned;
+        let level = Level::Linearizable;
         match &self.protocol {
-            Protocol::Library(library) => drop(ask(self.recorder, library, client, op, level, true).await),
+            Protocol::Library(client) => {
+                recorded_call(self.recorder, client, self.number, op, level, Retries::On).await;
+            }
             Protocol::Http => {
+                let invoked_ns = now_ns();
                 let answer = http_adapter::create(node, &op, deadline).await;
-                self.recorder.call(Call {
-                    client,
-                    op,
-                    level,
-                    invoked_ns,
-                    answered_ns: now_ns(),
-                    answer,
-                    retried: false,
-                });
+                let answered_ns = now_ns();
+                let call = Call { client: self.number, op, level, invoked_ns, answered_ns, answer, retried: false };
+                self.recorder.call(call);
             }
         }
     }
@@ -114,7 +124,7 @@ impl Caller<'_> {
         op
     }
 
-    fn id(&mut self) -> u128 {
+    fn new_id(&mut self) -> u128 {
         self.last_id += 1;
         self.last_id
     }
@@ -125,72 +135,100 @@ impl Caller<'_> {
             user_data_128: self.rng.below(3).into(),
             user_data_64: self.rng.below(3),
             user_data_32: self.rng.below(3) as u32,
-            text: text(&mut self.rng),
-            ..small_payment(self.id())
+            text: draw_text(&mut self.rng),
+            ..small_payment(self.new_id())
         }
     }
 
+    /// Draws a transfer that freezes or unfreezes a vault, or sets its limit.
     fn control(&mut self) -> Transfer {
         let flags = *self.rng.pick(&[tf::FREEZING, tf::UNFREEZING, tf::SETTING_LIMIT]);
         Transfer { flags, debit_account_id: VAULTS[1], amount: 0, ..self.payment() }
     }
 
+    /// Draws a refund of one unit, or of all that remains of the original.
     fn refund(&mut self, original: &Transfer) -> Transfer {
-        let (amount, text) = (*self.rng.pick(&[1, AMOUNT_MAX]), text(&mut self.rng));
-        Transfer { id: self.id(), pending_id: original.id, flags: tf::REFUND, amount, text, ..Transfer::default() }
+        let amount = *self.rng.pick(&[1, AMOUNT_MAX]);
+        let text = draw_text(&mut self.rng);
+        Transfer { id: self.new_id(), pending_id: original.id, flags: tf::REFUND, amount, text, ..Transfer::default() }
     }
 
     fn account(&mut self) -> Account {
-        let (user_data_64, text) = (self.rng.below(3), text(&mut self.rng));
-        Account { id: self.id(), ledger: 1, code: 12, user_data_64, text, ..Account::default() }
+        let user_data_64 = self.rng.below(3);
+        let text = draw_text(&mut self.rng);
+        Account { id: self.new_id(), ledger: MAIN_LEDGER, code: 12, user_data_64, text, ..Account::default() }
     }
 
-    fn accounts(&mut self) -> Op {
-        let mut events: Vec<Account> = (0..self.rng.range(2, 4)).map(|_| self.account()).collect();
-        events.iter_mut().rev().skip(1).for_each(|event| event.flags |= af::LINKED);
+    /// Draws a chain of new accounts.
+    fn account_chain(&mut self) -> Op {
+        let length = self.rng.range(2, 4) as usize;
+        let mut events: Vec<Account> = (0..length).map(|_| self.account()).collect();
+        for event in &mut events[..length - 1] {
+            event.flags |= af::LINKED;
+        }
         Op::CreateAccounts(events)
     }
 
-    /// One chain or two. They may post or void a pending transfer of their own, or one that is sent here first, and
-    /// refund a transfer of their own.
-    async fn transfers(&mut self) -> Op {
+    /// Draws a request with one or two chains of transfers. Sometimes it first sends a pending transfer, which the
+    /// chains may then post or void.
+    async fn transfer_chains(&mut self) -> Op {
         let mut pending = None;
         if self.rng.percent(40) {
-            let earlier = *pending.insert(Transfer { flags: tf::PENDING, ..self.payment() });
+            let earlier = Transfer { flags: tf::PENDING, ..self.payment() };
             self.send(vec![Op::CreateTransfers(vec![earlier])]).await;
+            pending = Some(earlier);
         }
+
         let mut events: Vec<Transfer> = Vec::new();
-        for _ in 0..*self.rng.pick(&[1, 1, 2]) {
-            for behind in (0..self.rng.range(2, 4)).rev() {
-                let event = match (self.rng.below(6), pending) {
-                    (0..3, Some(held)) => {
-                        pending = None;
-                        self.resolution(&held)
-                    }
-                    (0 | 1, None) => *pending.insert(Transfer { flags: tf::PENDING, timeout: 60, ..self.payment() }),
-                    (3, _) => Transfer { flags: tf::BALANCING_DEBIT, ..self.payment() },
-                    (4, _) if self.rng.percent(25) => self.control(),
-                    (4 | 5, _) if self.rng.percent(50) => {
-                        match events.iter().rfind(|earlier| earlier.is_refundable()) {
-                            Some(original) => self.refund(original),
-                            None => self.payment(),
-                        }
-                    }
-                    _ => self.payment(),
-                };
-                events.push(Transfer { flags: event.flags | if behind > 0 { tf::LINKED } else { 0 }, ..event });
+        let chains_count = *self.rng.pick(&[1, 1, 2]);
+        for _ in 0..chains_count {
+            let length = self.rng.range(2, 4);
+            for position in 1..=length {
+                let mut event = self.chain_member(&events, &mut pending);
+                if position < length {
+                    event.flags |= tf::LINKED;
+                }
+                events.push(event);
             }
         }
         Op::CreateTransfers(events)
     }
 
-    fn resolution(&mut self, held: &Transfer) -> Transfer {
-        let (flags, amount) = *self.rng.pick(&[(tf::POST, AMOUNT_MAX), (tf::POST, 1), (tf::VOID, 0)]);
-        let user_data_64 = *self.rng.pick(&[0, 7]);
-        Transfer { id: self.id(), pending_id: held.id, flags, amount, user_data_64, ..Transfer::default() }
+    /// Draws the next transfer of a chain. It may refund one of the request's `earlier` transfers. It may also resolve
+    /// the open transfer in `pending`, or become that transfer.
+    fn chain_member(&mut self, earlier: &[Transfer], pending: &mut Option<Transfer>) -> Transfer {
+        match (self.rng.below(6), *pending) {
+            (0..3, Some(held)) => {
+                *pending = None;
+                self.post_or_void(&held)
+            }
+            (0 | 1, None) => {
+                let held = Transfer { flags: tf::PENDING, timeout: 60, ..self.payment() };
+                *pending = Some(held);
+                held
+            }
+            (3, _) => Transfer { flags: tf::BALANCING_DEBIT, ..self.payment() },
+            (4, _) if self.rng.percent(25) => self.control(),
+            (4 | 5, _) if self.rng.percent(50) => match earlier.iter().rfind(|transfer| transfer.is_refundable()) {
+                Some(original) => self.refund(original),
+                None => self.payment(),
+            },
+            _ => self.payment(),
+        }
     }
 
-    /// The chain with one field of one event changed, or with an event less.
+    /// Draws a full post, a partial post or a void of a pending transfer.
+    fn post_or_void(&mut self, held: &Transfer) -> Transfer {
+        let base = Transfer { id: self.new_id(), pending_id: held.id, ..Transfer::default() };
+        let resolution = match self.rng.below(3) {
+            0 => Transfer { flags: tf::POST, amount: AMOUNT_MAX, ..base },
+            1 => Transfer { flags: tf::POST, amount: 1, ..base },
+            _ => Transfer { flags: tf::VOID, ..base },
+        };
+        Transfer { user_data_64: *self.rng.pick(&[0, 7]), ..resolution }
+    }
+
+    /// Returns the chain with one field of one event changed, or without one of its events.
     fn changed(&mut self, chain: &Op) -> Op {
         let mut op = chain.clone();
         let index = self.rng.below(op.events_count() as u64) as usize;
@@ -206,11 +244,12 @@ impl Caller<'_> {
         op
     }
 
+    /// Changes one random field of a transfer.
     fn change_transfer(&mut self, event: &mut Transfer) {
         match self.rng.below(16) {
-            0 => event.id = self.id(),
-            1 => event.debit_account_id = MERCHANT + 1,
-            2 => event.credit_account_id = MERCHANT + 2,
+            0 => event.id = self.new_id(),
+            1 => event.debit_account_id = MERCHANTS[1],
+            2 => event.credit_account_id = MERCHANTS[2],
             3 => event.amount = event.amount.wrapping_add(1),
             4 => event.amount = event.amount.wrapping_sub(1),
             // For a post, void or refund these two mean "that of the transfer that it names".
@@ -222,20 +261,21 @@ impl Caller<'_> {
             10 => event.timeout += 1,
             11 => event.ledger += 1,
             12 => event.code += 1,
-            13 | 14 => event.text = text(&mut self.rng),
+            13 | 14 => event.text = draw_text(&mut self.rng),
             _ => event.flags ^= tf::PENDING,
         }
     }
 
+    /// Changes one random field of an account.
     fn change_account(&mut self, event: &mut Account) {
         match self.rng.below(9) {
-            0 => event.id = self.id(),
+            0 => event.id = self.new_id(),
             1 => event.user_data_128 += 1,
             2 => event.user_data_64 += 1,
             3 => event.user_data_32 += 1,
             4 => event.ledger += 1,
             5 => event.code += 1,
-            6 | 7 => event.text = text(&mut self.rng),
+            6 | 7 => event.text = draw_text(&mut self.rng),
             _ => event.flags ^= af::HISTORY,
         }
     }

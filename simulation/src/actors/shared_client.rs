@@ -19,22 +19,25 @@ use futures_util::{
 use jangbu_client::{Client, ClientError};
 use tokio::time::{sleep, timeout};
 
-use super::{CallerConfig, burst, small_payment};
+use super::{CallerConfig, Retries, burst, small_payment};
 use crate::{
     auditor::records::*,
     client_adapter, marks,
     plan::{ClientPlan, Habit},
     random::Rng,
     recorder::{Phase, Recorder},
-    time::now_ns,
-    workload::{Generator, SharedWorkload},
+    time::{NS_PER_MS, now_ns},
+    workload::{Generator, Request, SharedWorkload},
 };
 
-/// All callers begin their calls within a few milliseconds after each multiple of this.
+/// The length of a beat. All callers begin their calls within a few milliseconds after the start of each beat.
 const BEAT_MS: u64 = 300;
 
 /// The callers send steps in every fifth beat and in the beat after it. So some of these beats have short deadlines.
 const STEPS_EVERY_BEATS: u64 = 5;
+
+/// In one of this many beats, deadlines are about as long as a response takes, and similar enough to share a batch.
+const SHORT_DEADLINES_EVERY_BEATS: u64 = 6;
 
 /// Timers and the simulated clock have steps of a millisecond.
 const SLACK: Duration = Duration::from_millis(2);
@@ -59,44 +62,59 @@ struct Callers {
     workload: SharedWorkload,
     client: Client,
     /// The highest log index in a response so far.
-    seen: Cell<u64>,
-    /// When the last write was answered, and its log index.
-    last_written: Cell<(u64, u64)>,
+    seen_index: Cell<u64>,
+    last_acknowledgement: Cell<Option<Acknowledgement>>,
+}
+
+/// When a write was answered, and at which log index. Two writes that agree in both count as batched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Acknowledgement {
+    answered_ns: u64,
+    log_index: u64,
 }
 
 /// Runs `count` callers, numbered from `config.number`, until the load ends.
 pub async fn callers(recorder: Recorder, config: CallerConfig, count: u32, workload: SharedWorkload) {
-    let client = config.connect(config.client_config());
+    let client = config.client();
     let numbers = config.number..config.number + count;
-    let (seen, last_written) = Default::default();
-    let callers = Callers { recorder, config, workload, client, seen, last_written };
+    let callers =
+        Callers { recorder, config, workload, client, seen_index: Cell::new(0), last_acknowledgement: Cell::new(None) };
+
     callers.recorder.data().callers_running += 1;
     join_all(numbers.map(|number| callers.run(number))).await;
     callers.recorder.data().callers_running -= 1;
 }
 
 impl Callers {
+    /// Runs one caller, which sends either steps or other small requests in each beat.
     async fn run(&self, number: u32) {
         let plan = ClientPlan { habits: HABITS.into(), think_ms: 0, events_max: 3, data_center: None };
         let mut generator = Generator::new(number, plan, self.config.seed, self.workload.clone());
         let mut rng = Rng::new(self.config.seed, &format!("sharing {number}"));
+
         while self.recorder.phase() <= Phase::Load {
             let late_ms = *rng.pick(&[0, 0, 1, 4]);
-            sleep(Duration::from_millis(BEAT_MS - now_ns() / 1_000_000 % BEAT_MS + late_ms)).await;
-            let beat = now_ns() / 1_000_000 / BEAT_MS;
-            if beat % STEPS_EVERY_BEATS < 2 && self.recorder.is_under_load() {
+            sleep(Duration::from_millis(until_next_beat_ms() + late_ms)).await;
+
+            let is_beat_for_steps = current_beat() % STEPS_EVERY_BEATS < 2;
+            if is_beat_for_steps && self.recorder.is_under_load() {
                 self.send_steps(number, &mut generator, &mut rng).await;
-                continue;
+            } else {
+                self.send_small_requests(number, &mut generator, &mut rng).await;
             }
-            for _ in 0..rng.range(1, 2) {
-                if !self.recorder.is_under_load() {
-                    break;
-                }
-                match rng.below(50) {
-                    0 => burst(&self.recorder, &self.client, &self.config, &mut generator, &self.workload).await,
-                    1 => self.cancel_at_once(number, Op::CreateTransfers(vec![small_payment(generator.id())])),
-                    _ => self.call(number, generator.small_request(), &mut rng).await,
-                }
+        }
+    }
+
+    /// Makes one or two calls in sequence. A few are replaced by a burst, or by a payment that is cancelled at once.
+    async fn send_small_requests(&self, number: u32, generator: &mut Generator, rng: &mut Rng) {
+        for _ in 0..rng.range(1, 2) {
+            if !self.recorder.is_under_load() {
+                break;
+            }
+            match rng.below(50) {
+                0 => burst(&self.recorder, &self.client, &self.config, generator, &self.workload).await,
+                1 => self.cancel_at_once(number, Op::CreateTransfers(vec![small_payment(generator.new_id())])),
+                _ => self.call(number, generator.small_request(), rng).await,
             }
         }
     }
@@ -105,14 +123,17 @@ impl Callers {
     /// calls to form a batch than with transfers.
     async fn send_steps(&self, number: u32, generator: &mut Generator, rng: &mut Rng) {
         if let Some(op) = generator.missing_accounts() {
-            return self.call(number, (op, Level::Linearizable), rng).await;
+            return self.call(number, Request::linearizable(op), rng).await;
         }
+
         let mut calls = Vec::new();
         for step in generator.concurrent_steps() {
             calls.push(self.send_step(number, step, Rng::new(rng.next_u64(), "step")));
         }
+
         // In a batch, this step would be linked to the step of another caller.
-        let open_link = rng.percent(25).then(|| Step { linked: true, ..generator.new_payment_or_hold() });
+        let open_link =
+            if rng.percent(25) { Some(Step { linked: true, ..generator.new_payment_or_hold() }) } else { None };
         let send_open_link = async {
             if let Some(step) = open_link {
                 self.send_malformed(step).await;
@@ -121,11 +142,15 @@ impl Callers {
         join(send_open_link, join_all(calls)).await;
     }
 
+    /// Sends one step. A few steps are cancelled at once, or made malformed by an empty transaction id.
     async fn send_step(&self, number: u32, step: Step, mut rng: Rng) {
         match rng.below(30) {
             0 => self.cancel_at_once(number, Op::CreateSteps(vec![step])),
-            1 => self.send_malformed(Step { transaction: TransactionId { name: 0, ..step.transaction }, ..step }).await,
-            _ => self.call(number, (Op::CreateSteps(vec![step]), Level::Linearizable), &mut rng).await,
+            1 => {
+                let unnamed = TransactionId { name: 0, ..step.transaction };
+                self.send_malformed(Step { transaction: unnamed, ..step }).await;
+            }
+            _ => self.call(number, Request::linearizable(Op::CreateSteps(vec![step])), &mut rng).await,
         }
     }
 
@@ -139,7 +164,8 @@ impl Callers {
         }
     }
 
-    /// A call that is dropped while it is queued must never be sent.
+    /// Polls a call once, which queues it, and drops it. Such a call must never be sent, so it is recorded as "nothing
+    /// was done", which the auditor checks.
     fn cancel_at_once(&self, number: u32, op: Op) {
         let level = Level::Linearizable;
         let answer = client_adapter::call(&self.client, &op, level).now_or_never();
@@ -147,19 +173,17 @@ impl Callers {
         self.record(number, op, level, now_ns(), answer);
     }
 
-    async fn call(&self, number: u32, (op, level): (Op, Level), rng: &mut Rng) {
-        // In one beat of six, deadlines are about as long as a response takes, and similar enough to share a batch.
-        let is_hurried = (now_ns() / 1_000_000 / BEAT_MS).is_multiple_of(6);
-        let deadline = match rng.percent(75) {
-            true if is_hurried => Duration::from_millis(rng.range(4, 16)),
-            true => self.config.deadline,
-            false => Duration::from_millis(*rng.pick(&[20, 60, 300, 3_000])),
-        };
+    /// Makes a call with a random deadline, checks how it ends, and records it. A few calls are cancelled on the way.
+    async fn call(&self, number: u32, request: Request, rng: &mut Rng) {
+        let Request { op, level } = request;
+        let deadline = self.draw_deadline(rng);
         let is_cancelled = rng.percent(4);
-        let patience = if is_cancelled { Duration::from_millis(rng.range(1, 10)) } else { deadline + SLACK };
-        let (invoked_ns, seen) = (now_ns(), self.seen.get());
+        let wait_max = if is_cancelled { Duration::from_millis(rng.range(1, 10)) } else { deadline + SLACK };
+
+        let invoked_ns = now_ns();
+        let seen_index = self.seen_index.get();
         let client = self.client.with_deadline(deadline);
-        let answer = match timeout(patience, client_adapter::try_call(&client, &op, level)).await {
+        let answer = match timeout(wait_max, client_adapter::try_call(&client, &op, level)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => {
                 self.check_error(&op, &error, Duration::from_nanos(now_ns() - invoked_ns), deadline);
@@ -175,21 +199,43 @@ impl Callers {
                 Answer::Unknown("abandoned".into())
             }
         };
-        if let (Level::Bounded { .. }, Answer::Read { log_index, .. }) = (level, &answer)
-            && *log_index < seen
-        {
-            let text = format!("{} read at log index {log_index}; its client had seen {seen}", op.name());
-            self.recorder.violation("a_session_is_monotone", text);
+
+        if matches!(level, Level::Bounded { .. }) {
+            self.check_monotone(&op, &answer, seen_index);
         }
         self.record(number, op, level, invoked_ns, answer);
     }
 
+    /// Draws mostly the deadline that suits the current beat, and otherwise a much shorter or longer deadline.
+    fn draw_deadline(&self, rng: &mut Rng) -> Duration {
+        let follows_beat = rng.percent(75);
+        if !follows_beat {
+            Duration::from_millis(*rng.pick(&[20, 60, 300, 3_000]))
+        } else if current_beat().is_multiple_of(SHORT_DEADLINES_EVERY_BEATS) {
+            Duration::from_millis(rng.range(4, 16))
+        } else {
+            self.config.deadline
+        }
+    }
+
+    /// Checks that a read is not older than `seen_index`, which the client had seen before the call.
+    fn check_monotone(&self, op: &Op, answer: &Answer, seen_index: u64) {
+        if let Answer::Read { log_index, .. } = answer
+            && *log_index < seen_index
+        {
+            let text = format!("{} read at log index {log_index}; its client had seen {seen_index}", op.name());
+            self.recorder.violation("a_session_is_monotone", text);
+        }
+    }
+
+    /// Checks that an error belongs to this call, and not to another call of the same batch.
     fn check_error(&self, op: &Op, error: &ClientError, took: Duration, deadline: Duration) {
         // A batch ends at the earliest deadline of its calls, which have between half and twice the time of the newest.
         if error.to_string().contains("no reply in time") && took + SLACK < deadline / 4 {
             let text = format!("{} timed out after {took:?} of {deadline:?}", op.name());
             self.recorder.violation("a_call_has_its_own_deadline", text);
         }
+
         let own_ids: Vec<u128> = (0..op.events_count()).map(|index| op.event_id(index)).collect();
         match error {
             ClientError::OutcomeUnknown { ids, .. } if op.is_write() && *ids != own_ids => {
@@ -205,22 +251,41 @@ impl Callers {
         }
     }
 
+    /// Records a call that has just ended, and shares its response with the generators.
     fn record(&self, number: u32, op: Op, level: Level, invoked_ns: u64, answer: Answer) {
         let answered_ns = now_ns();
         if let Answer::Written { log_index, .. } | Answer::Read { log_index, .. } = answer {
-            self.seen.set(self.seen.get().max(log_index));
-            if op.is_write() && self.last_written.replace((answered_ns, log_index)) == (answered_ns, log_index) {
-                match op {
-                    Op::CreateSteps(_) => self.recorder.mark(&marks::STEPS_BATCHED),
-                    _ => self.recorder.mark(&marks::CALLS_BATCHED),
-                }
+            self.seen_index.set(self.seen_index.get().max(log_index));
+            if op.is_write() {
+                self.mark_if_batched(&op, Acknowledgement { answered_ns, log_index });
             }
         }
         self.workload.borrow_mut().learn(&op, &answer);
-        let retried = self.config.attempts_max > 1;
+
+        let retried = self.config.retries() == Retries::On;
         let call = Call { client: number, op, level, invoked_ns, answered_ns, answer, retried };
         self.recorder.call(call);
     }
+
+    /// Marks the run if a write was acknowledged together with the write before it.
+    fn mark_if_batched(&self, op: &Op, acknowledgement: Acknowledgement) {
+        let previous = self.last_acknowledgement.replace(Some(acknowledgement));
+        if previous == Some(acknowledgement) {
+            match op {
+                Op::CreateSteps(_) => self.recorder.mark(&marks::STEPS_BATCHED),
+                _ => self.recorder.mark(&marks::CALLS_BATCHED),
+            }
+        }
+    }
+}
+
+fn current_beat() -> u64 {
+    now_ns() / NS_PER_MS / BEAT_MS
+}
+
+fn until_next_beat_ms() -> u64 {
+    let now_ms = now_ns() / NS_PER_MS;
+    BEAT_MS - now_ms % BEAT_MS
 }
 
 fn has_only_valid_steps(op: &Op) -> bool {

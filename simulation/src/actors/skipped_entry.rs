@@ -5,7 +5,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use jangbu_client::Client;
 use jangbu_proto::{
     batch::{self, BatchBuilder},
     request::PackedRequest,
@@ -16,17 +15,17 @@ use openraft::{
     entry::RaftEntry as _,
     storage::{IOFlushed, RaftLogStorage as _},
 };
-use tokio::time::sleep;
 
-use super::{ask, client_address, client_config, small_payment};
+use super::{call_until_served, client_config, connect, small_payment};
 use crate::{
     auditor::{codes, records::*},
-    client_adapter::{labelled_step, linked_steps, step_out},
+    client_adapter::{linked_steps, step_out},
     environment::{Pace, SimBlocking},
     marks,
     random::Rng,
     recorder::Recorder,
     time::{EPOCH_NS, now_ns},
+    workload::single_leg_payment,
 };
 
 /// This actor's number among the clients.
@@ -44,27 +43,19 @@ pub struct StoppedLog {
 pub async fn skip_and_retry(recorder: Recorder, seed: u64, logs: Vec<StoppedLog>, last: LogId) {
     recorder.data().callers_running += 1;
     let config = client_config(seed, "retry of a skipped step", Duration::from_secs(5), 100);
-    let client =
-        Client::connect(logs.iter().map(|log| client_address(log.node)), config).expect("the addresses are valid");
+    let client = connect(logs.iter().map(|log| log.node), config);
 
+    // The three names derive from the log index, so that they are new each time that this fault occurs.
     let first_name = 3 * last.index as Name;
     let mut sent = vec![payment(first_name)];
     sent.extend(linked_steps(&[payment(first_name + 1), payment(first_name + 2)]));
     let entry = skipped_entry(LogId { index: last.index + 1, ..last }, &sent);
-    for StoppedLog { setup, disk, .. } in logs {
-        let blocking = Arc::new(SimBlocking::new(Pace::new(Rng::new(seed, "skipping"))));
-        let mut log = LogStore::open(setup, disk, blocking, Fatal::default()).await.expect("the log is intact");
-        log.append([entry.clone()], IOFlushed::noop()).await.expect("the entry follows the log's last");
-        log.synced().await.expect("the disk works");
+    for log in logs {
+        append_durably(seed, log, entry.clone()).await;
     }
 
-    let results = loop {
-        let op = Op::CreateSteps(sent.clone());
-        if let Answer::Written { steps, .. } = ask(&recorder, &client, NUMBER, op, Level::Linearizable, true).await {
-            break steps;
-        }
-        sleep(Duration::from_millis(100)).await;
-    };
+    let answer = call_until_served(&recorder, &client, NUMBER, &Op::CreateSteps(sent)).await;
+    let Answer::Written { steps: results, .. } = answer else { unreachable!("the request is a write") };
     recorder.mark(&marks::SKIPPED_RETRIED);
     if let Some(result) = results.iter().find(|result| result.status != codes::step::SKIPPED) {
         let text = format!("the retry of a skipped step got {}", codes::step_status_name(result.status));
@@ -73,21 +64,22 @@ pub async fn skip_and_retry(recorder: Recorder, seed: u64, logs: Vec<StoppedLog>
     recorder.data().callers_running -= 1;
 }
 
-/// Returns a payment that the rules would accept.
-fn payment(name: Name) -> Step {
-    let Transfer { debit_account_id, credit_account_id, amount, ledger, code, .. } = small_payment(0);
-    let item = Item {
-        name: 0,
-        amount: ItemAmount::Exactly(amount),
-        code: Some(code),
-        to: Some(credit_account_id),
-        sources: vec![Source { account_id: debit_account_id, max: None, up_to_balance: false }],
-        splits: Vec::new(),
-    };
-    let body = Body { action: Action::Pay(vec![item]), effective_at: None, text: Text::default() };
-    labelled_step(TransactionId { ledger, name }, 1, body)
+/// Opens the log of a stopped node, appends an entry, and waits until the entry is synced.
+async fn append_durably(seed: u64, stopped: StoppedLog, entry: Entry) {
+    let StoppedLog { setup, disk, .. } = stopped;
+    let blocking = Arc::new(SimBlocking::new(Pace::new(Rng::new(seed, "skipping"))));
+    let mut log = LogStore::open(setup, disk, blocking, Fatal::default()).await.expect("the log is intact");
+    log.append([entry], IOFlushed::noop()).await.expect("the entry follows the log's last");
+    log.synced().await.expect("the disk works");
 }
 
+/// Returns a payment that the rules would accept.
+fn payment(name: Name) -> Step {
+    let Transfer { debit_account_id, credit_account_id, amount, ledger, .. } = small_payment(0);
+    single_leg_payment(TransactionId { ledger, name }, debit_account_id, credit_account_id, amount)
+}
+
+/// Returns a log entry that has these steps as its only request, and is marked as skipped.
 fn skipped_entry(log_id: LogId, steps: &[Step]) -> Entry {
     let steps = Vec::from_iter(steps.iter().map(step_out));
     let request = PackedRequest::of_steps(&steps).expect("the steps are valid");

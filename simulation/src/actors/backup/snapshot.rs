@@ -22,15 +22,29 @@ impl Backup {
         let first = call.next_reply().await?;
         let manifest = Manifest::parse(&first.manifest)
             .map_err(|error| Failure::Violation(format!("sent a malformed manifest: {error}")))?;
+
+        self.archive_snapshot(&manifest, first.timestamp)?;
+        self.check_random_file(&mut call, &manifest).await?;
+        self.recorder.mark(&marks::BACKUP_READ_SNAPSHOT);
+        Ok(())
+    }
+
+    /// Checks that a snapshot ends at an entry of the backup's history, and passes its state to the invariants.
+    fn archive_snapshot(&mut self, manifest: &Manifest, timestamp: u64) -> Result<(), Failure> {
         let last = manifest.last_log_id().ok_or_else(|| Status::unavailable("the snapshot is empty"))?;
         let known = *self.archived.entry(last.index).or_insert(last);
         if known != last {
             return Err(Failure::Violation(format!("has a snapshot at entry {last}, which is {known} in the backup")));
         }
-        let state = State { log_index: last.index, digest: manifest.digest.clone(), timestamp: first.timestamp };
+
+        let state = State { log_index: last.index, digest: manifest.digest.clone(), timestamp };
         self.recorder.hear(&Notice::StateArchived(state));
         self.needs_snapshot = false;
+        Ok(())
+    }
 
+    /// Reads one file whole, and again from an offset as a resumed download would. Checks that both reads agree.
+    async fn check_random_file(&mut self, call: &mut SnapshotCall, manifest: &Manifest) -> Result<(), Failure> {
         let file = self.rng.pick(&manifest.files);
         let offset = self.rng.range(0, file.bytes);
         let whole = call.read_file(file, 0).await?;
@@ -38,7 +52,6 @@ impl Backup {
         if !self.may_files_change && !whole.ends_with(&rest) {
             return Err(Failure::Violation(format!("sent other bytes of {} from offset {offset}", file.name)));
         }
-        self.recorder.mark(&marks::BACKUP_READ_SNAPSHOT);
         Ok(())
     }
 }
@@ -75,6 +88,7 @@ impl SnapshotCall {
                 break;
             }
         }
+
         let end = offset + bytes.len() as u64;
         if end != file.bytes {
             return Err(Failure::Violation(format!("ended {} at byte {end} of {}", file.name, file.bytes)));

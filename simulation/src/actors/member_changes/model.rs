@@ -30,6 +30,7 @@ impl Request {
     }
 }
 
+/// A member's role. The order matters: no request moves a member to an earlier role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
     ReadReplica,
@@ -64,12 +65,14 @@ fn require(condition: bool, rule: Rule) -> Result<(), Rule> {
     if condition { Ok(()) } else { Err(rule) }
 }
 
+/// Requires that more than half of these voters aren't known to be silent.
 fn require_majority(voters: &BTreeSet<u64>, facts: &Facts) -> Result<(), Rule> {
     let answering_count = voters.difference(&facts.silent).count();
     require(answering_count * 2 > voters.len(), &marks::REFUSED_NO_QUORUM)
 }
 
 impl Membership {
+    /// Returns the membership that a node's status reports.
     pub(super) fn of(status: &StatusReply) -> Self {
         let mut membership = Membership { highest_id: status.highest_node_id, ..Membership::default() };
         for member in &status.members {
@@ -119,6 +122,7 @@ impl Membership {
         Ok(next)
     }
 
+    /// Adds nodes as learners. Each must be fit, not excluded, and named only once. Members keep their roles.
     fn add(&mut self, ids: &[u64], facts: &Facts) -> Result<(), Rule> {
         for (position, id) in ids.iter().enumerate() {
             require(!facts.unfit.contains(id), &marks::REFUSED_UNFIT)?;
@@ -132,6 +136,7 @@ impl Membership {
         Ok(())
     }
 
+    /// Makes learners voters. Each of them must answer, and so must a majority of the old voters.
     fn promote(&mut self, ids: &[u64], facts: &Facts) -> Result<(), Rule> {
         let old_voters = self.ids(Role::Voter);
         for &id in ids.iter().filter(|id| !old_voters.contains(*id)) {
@@ -144,6 +149,8 @@ impl Membership {
         Ok(())
     }
 
+    /// Removes a node. The removal of a voter needs a majority of the old and of the new voters, and `force` if a
+    /// single voter remains.
     fn remove(&mut self, id: u64, force: bool, facts: &Facts) -> Result<(), Rule> {
         require(id <= self.highest_id, &marks::REFUSED_UNKNOWN)?;
         let old_voters = self.ids(Role::Voter);
@@ -152,12 +159,14 @@ impl Membership {
         if !old_voters.contains(&id) {
             return Ok(());
         }
+
         let new_voters = self.ids(Role::Voter);
         require_majority(&old_voters, facts)?;
         require_majority(&new_voters, facts)?;
         require(force || new_voters.len() > 1, &marks::REFUSED_SINGLE_VOTER)
     }
 
+    /// Records the address that a member now advertises.
     fn update(&mut self, id: u64, facts: &Facts) -> Result<(), Rule> {
         require(!facts.unfit.contains(&id), &marks::REFUSED_UNFIT)?;
         require(self.role(id).is_some(), &marks::REFUSED_UNKNOWN)?;
@@ -177,15 +186,19 @@ impl Membership {
     ) -> bool {
         // A request in doubt may have arrived at any time, so no node is known to have been silent then.
         let lasting_facts = Facts { silent: BTreeSet::new(), ..facts.clone() };
+
+        // This is a depth-first search, in which each step applies one request.
         let mut visited = BTreeSet::new();
         let mut stack = vec![SearchState { membership: self.clone(), remaining: accepted.to_vec() }];
         while let Some(state) = stack.pop() {
             if state.membership == *goal && state.remaining.is_empty() {
                 return true;
             }
-            if state.membership.is_past(goal) || !visited.insert(state.clone()) {
+            if state.membership.is_past(goal) || visited.contains(&state) {
                 continue;
             }
+            visited.insert(state.clone());
+
             for request in in_doubt {
                 if let Ok(membership) = state.membership.after(request, &lasting_facts) {
                     stack.push(SearchState { membership, remaining: state.remaining.clone() });
@@ -220,6 +233,7 @@ struct SearchState {
 mod tests {
     use super::*;
 
+    /// Returns a cluster that began with three nodes, and in which these remain as voters.
     fn voters(ids: &[u64]) -> Membership {
         let roles = ids.iter().map(|id| (*id, Role::Voter)).collect();
         Membership { roles, moved: BTreeSet::new(), highest_id: 3 }

@@ -10,23 +10,33 @@ use tokio::time::sleep;
 use super::{
     HostAction, Operator, index_of,
     model::{Request, Role},
-    rounds::{HUGE_ID, SPARES_MAX},
+    rounds::{HUGE_ID, SPARES_MAX, split_off_largest_minority},
 };
 use crate::time::now_ns;
 
 /// The time that a new learner gets to answer the leader. Until then, its promotion is refused because of its lag.
 const CATCHING_UP: Duration = Duration::from_millis(150);
 
+/// A reason for which the cluster must refuse a request.
 #[derive(Clone, Copy)]
 enum Refusal {
+    /// The learner that is to be promoted doesn't answer.
     SilentLearner,
+    /// The voter that is to become the leader doesn't answer.
     SilentSuccessor,
+    /// After the removal of a voter, no majority would answer.
     NoQuorumLeft,
+    /// A read replica is to vote or lead, or a learner is to lead.
     WrongRole,
+    /// The request names an unknown node, names a node twice, or initializes the cluster again.
     WrongArguments,
+    /// A new node has the id of a member.
     MemberId,
+    /// A new node has the id of a removed member.
     RemovedId,
+    /// A new node's id is too far above those of all members.
     HugeId,
+    /// A new node's binary doesn't know the cluster's version.
     OlderBinary,
 }
 
@@ -44,7 +54,9 @@ impl Operator {
         ];
         self.rng.shuffle(&mut with_outage);
         self.rng.shuffle(&mut without_outage);
-        while self.goes_on() {
+
+        // Outages must not overlap, so the other refusals fill the time between them.
+        while self.should_continue() {
             let are_all_back = now_ns() >= self.next_outage_ns;
             if are_all_back && let Some(refusal) = with_outage.pop() {
                 self.provoke(refusal).await;
@@ -58,6 +70,7 @@ impl Operator {
         }
     }
 
+    /// Sends the requests that the cluster must refuse for this reason, if the cluster has suitable members.
     async fn provoke(&mut self, refusal: Refusal) {
         match refusal {
             Refusal::SilentLearner => {
@@ -66,13 +79,14 @@ impl Operator {
             }
             Refusal::SilentSuccessor => {
                 let followers = self.shuffled_followers();
+                // A second follower must remain, so that the leader keeps its quorum.
                 let [successor, _, ..] = followers[..] else { return };
                 self.ask_without(vec![successor], Request::MoveLeader(successor)).await;
             }
             Refusal::NoQuorumLeft => {
                 let mut followers = self.shuffled_followers();
                 let [id, _, ..] = followers[..] else { return };
-                let absent = followers.split_off(followers.len().div_ceil(2));
+                let absent = split_off_largest_minority(&mut followers);
                 // Without force, the rule against a single voter would refuse this too.
                 self.ask_without(absent, Request::Remove { id, force: true }).await;
             }
@@ -132,15 +146,16 @@ impl Operator {
 
     /// Returns the learner with the highest id, unless none exists and none could be added.
     async fn find_or_add_learner(&mut self) -> Option<u64> {
-        if self.goes_on() && self.membership.ids(Role::Learner).is_empty() && self.spares.len() < SPARES_MAX {
+        if self.should_continue() && self.membership.ids(Role::Learner).is_empty() && self.spares.len() < SPARES_MAX {
             self.add_spares().await;
             sleep(CATCHING_UP).await;
         }
         self.membership.ids(Role::Learner).pop_last()
     }
 
+    /// Plays a round with this one request, unless the load has ended or a rule was broken.
     async fn ask(&mut self, request: Request) {
-        if self.goes_on() {
+        if self.should_continue() {
             self.round(vec![request], &[]).await;
         }
     }

@@ -8,13 +8,16 @@ use super::{
     DEADLINE_MS, FOUNDERS_REMOVED_MAX, HostAction, Operator, index_of,
     model::{Request, Role},
 };
-use crate::time::now_ns;
+use crate::time::{NS_PER_MS, now_ns};
 
 /// The most spare nodes of a run. Each host costs CPU time.
 pub(super) const SPARES_MAX: usize = 5;
 
 /// An outage lasts longer than a request, so that its nodes are certainly silent.
 const OUTAGE_MS: u64 = DEADLINE_MS + 100;
+
+/// The time that the nodes get to rejoin after an outage, before the next outage may begin.
+const REJOINING_MS: u64 = 400;
 
 /// The time that a new process gets to open its ports.
 const STARTING: Duration = Duration::from_millis(60);
@@ -29,6 +32,8 @@ impl Operator {
         let voters_count = self.membership.ids(Role::Voter).len();
         let may_disturb = now_ns() >= self.next_outage_ns && voters_count > 2;
         let has_learner = !self.membership.ids(Role::Learner).is_empty();
+
+        // If the condition of an arm doesn't hold, the draw falls through to a later arm.
         match self.rng.below(20) {
             0..4 if may_disturb => self.ask_during_outage().await,
             4..8 if may_disturb => self.interrupt_change().await,
@@ -54,6 +59,7 @@ impl Operator {
         }
     }
 
+    /// Draws a request of any kind, without regard to whether the rules allow it.
     fn any_request(&mut self) -> Request {
         match self.rng.below(16) {
             0..2 => Request::Add(vec![self.any_running()]),
@@ -80,16 +86,18 @@ impl Operator {
     /// Returns a request to remove a node. An unknown id stands in for a read replica, which other actors need.
     fn removal(&mut self, id: u64) -> Request {
         let is_replica = self.membership.role(id) == Some(Role::ReadReplica);
-        Request::Remove { id: if is_replica { HUGE_ID } else { id }, force: self.rng.percent(40) }
+        let id = if is_replica { HUGE_ID } else { id };
+        Request::Remove { id, force: self.rng.percent(40) }
     }
 
     /// Takes the learners and the largest minority of the voters away, and asks for a change that may need them.
     async fn ask_during_outage(&mut self) {
         let mut followers = self.shuffled_followers();
-        let mut absent = followers.split_off(followers.len().div_ceil(2));
+        let mut absent = split_off_largest_minority(&mut followers);
         let absent_voter = absent[0];
         let learners = Vec::from_iter(self.membership.ids(Role::Learner));
         absent.extend(&learners);
+
         let request = match self.rng.below(10) {
             0..4 if !learners.is_empty() => Request::Promote(learners),
             4..6 => Request::MoveLeader(absent_voter),
@@ -110,11 +118,12 @@ impl Operator {
     /// Kills or cuts off the `absent` nodes, and sends a request while they are away.
     pub(super) async fn ask_without(&mut self, absent: Vec<u64>, request: Request) {
         let requests = vec![request];
-        if !self.goes_on() || !self.keeps_enough_founders(&requests) {
+        if !self.should_continue() || !self.keeps_enough_founders(&requests) {
             return;
         }
         self.postpone_next_outage();
         self.last_absent.clone_from(&absent);
+
         let mut cut_off = Vec::new();
         for id in absent {
             let node = index_of(id);
@@ -134,15 +143,17 @@ impl Operator {
         let voter = self.any_with(Role::Voter);
         let request = if learners.is_empty() { self.removal(voter) } else { Request::Promote(learners) };
         let after_ms = self.rng.range(5, 30);
+
         self.postpone_next_outage();
         self.act(HostAction::Kill { node: index_of(self.leader), after_ms, for_ms: 300 }).await;
         self.round(vec![request], &[]).await;
     }
 
     fn postpone_next_outage(&mut self) {
-        self.next_outage_ns = now_ns() + (OUTAGE_MS + 400) * 1_000_000;
+        self.next_outage_ns = now_ns() + (OUTAGE_MS + REJOINING_MS) * NS_PER_MS;
     }
 
+    /// Restarts a voter with its second address, and asks the cluster to record that address.
     async fn move_member(&mut self) {
         let id = self.any_with(Role::Voter);
         self.act(HostAction::Move(index_of(id))).await;
@@ -158,6 +169,7 @@ impl Operator {
             ids.push(self.start(HostAction::StartSpare).await);
         }
         self.spares.extend(&ids);
+
         if self.rng.percent(50) {
             return self.round(vec![Request::Add(ids)], &[]).await;
         }
@@ -176,9 +188,9 @@ impl Operator {
 
     /// Returns whether clients still reach the cluster if these requests and all those in doubt take effect.
     pub(super) fn keeps_enough_founders(&self, requests: &[Request]) -> bool {
-        let is_asked = |id: u64| requests.iter().chain(&self.in_doubt).any(|request| request.removes(id));
+        let may_be_removed = |id: u64| requests.iter().chain(&self.in_doubt).any(|request| request.removes(id));
         let founders = 1..=self.plan.nodes as u64;
-        let removed_count = founders.filter(|id| self.membership.excludes(*id) || is_asked(*id)).count();
+        let removed_count = founders.filter(|id| self.membership.excludes(*id) || may_be_removed(*id)).count();
         removed_count <= FOUNDERS_REMOVED_MAX && removed_count < self.plan.nodes
     }
 
@@ -221,4 +233,10 @@ impl Operator {
         let ids = Vec::from_iter(self.membership.ids(role));
         if ids.is_empty() { self.any_id() } else { *self.rng.pick(&ids) }
     }
+}
+
+/// Removes and returns as many of a leader's followers as may fail while the leader keeps its quorum.
+pub(super) fn split_off_largest_minority(followers: &mut Vec<u64>) -> Vec<u64> {
+    let needed_count = followers.len().div_ceil(2);
+    followers.split_off(needed_count)
 }

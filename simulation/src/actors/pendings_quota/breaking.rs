@@ -49,11 +49,13 @@ impl Transport for BreakingTransport {
 
 struct Connection {
     inner: Io,
+    /// Whether any connection of the transport has broken. Only one ever does.
     has_any_broken: Arc<AtomicBool>,
     is_broken: bool,
 }
 
 impl Connection {
+    /// Returns the inner connection, or the error of a reset if this connection has broken.
     fn intact(&mut self) -> io::Result<Pin<&mut Io>> {
         if self.is_broken { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(Pin::new(&mut self.inner)) }
     }
@@ -73,7 +75,8 @@ impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         // The rest of the request is still written. The next flush or read reports the break.
         let count = ready!(Pin::new(&mut self.inner).poll_write(context, bytes))?;
-        if count >= LARGE_BYTES && !self.has_any_broken.swap(true, Ordering::Relaxed) {
+        if count >= LARGE_BYTES && !self.has_any_broken.load(Ordering::Relaxed) {
+            self.has_any_broken.store(true, Ordering::Relaxed);
             self.is_broken = true;
         }
         Poll::Ready(Ok(count))
