@@ -1,6 +1,6 @@
 //! Status codes, written down from the data model a second time, independently of `ledger/`.
 
-/// Reasons for a refusal; `created` is none.
+/// Defines a constant for each status of a refusal, and the function `name`, which also knows `CREATED`.
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $code:literal),* $(,)?) => {
         $($(#[$doc])* pub const $name: u32 = $code;)*
@@ -67,9 +67,22 @@ pub mod transfer {
         CLOSED_UNTIL_MUST_ADVANCE = 1_022, QUOTA_EXCEEDED = 1_000, LOW_DISK_SPACE = 1_001,
     }
 
-    /// Whether a transfer refused with this status burns its id.
+    /// Returns whether a transfer that is refused with this status burns its id: a retry gets `ID_ALREADY_FAILED`.
     pub fn burns(code: u32) -> bool {
-        matches!(code, 21 | 22 | 25 | 54 | 55 | 65 | 66 | 1_005 | 1_009 | 1_010 | 1_021)
+        matches!(
+            code,
+            DEBIT_ACCOUNT_NOT_FOUND
+                | CREDIT_ACCOUNT_NOT_FOUND
+                | PENDING_TRANSFER_NOT_FOUND
+                | EXCEEDS_CREDITS
+                | EXCEEDS_DEBITS
+                | DEBIT_ACCOUNT_ALREADY_CLOSED
+                | CREDIT_ACCOUNT_ALREADY_CLOSED
+                | ORIGINAL_NOT_FOUND
+                | DEBIT_ACCOUNT_FROZEN
+                | DEBIT_ACCOUNT_NOT_FROZEN
+                | CLOSED_UNTIL_MUST_BE_PAST
+        )
     }
 }
 
@@ -89,6 +102,7 @@ pub fn is_limit(code: u32) -> bool {
     matches!(code, transfer::QUOTA_EXCEEDED | transfer::LOW_DISK_SPACE)
 }
 
+/// Returns the name of a step's status. All codes below the first code of steps are those of transfers.
 pub fn step_status_name(code: u32) -> &'static str {
     if code < step::EXISTS_WITH_DIFFERENT_BODY { transfer::name(code) } else { step::name(code) }
 }

@@ -4,6 +4,9 @@
 //! Written from the text of the data model, not from `ledger/`. It knows no storage, no batches and no Raft; the caller
 //! gives the time of each request.
 //!
+//! A rule for transfers returns the new transfer's timestamp, or the status of the refusal as its error. A *place* is
+//! an index into the vector of events. An id is *burnt* if its transfer was refused for good.
+//!
 //! Not here: which requests were applied, and in which order (`auditor.rs`).
 
 #![expect(clippy::disallowed_types, reason = "these maps are never iterated")]
@@ -25,6 +28,15 @@ const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
 const REFUNDS_LISTED_MAX: usize = 100;
 const LIMITED: u16 = af::DEBITS_MUST_NOT_EXCEED_CREDITS | af::CREDITS_MUST_NOT_EXCEED_DEBITS;
 
+/// An upper bound for the expiries of one sweep, each of which takes a nanosecond of log time.
+const SWEEP_NS_MAX: u64 = 8_192;
+
+// The kinds of change events besides `EXPIRED`, as on the wire.
+const KIND_SINGLE_PHASE: u8 = 0;
+const KIND_PENDING: u8 = 1;
+const KIND_POSTED: u8 = 2;
+const KIND_VOIDED: u8 = 3;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PendingState {
     Open,
@@ -33,7 +45,7 @@ enum PendingState {
     Expired,
 }
 
-/// One change of balances.
+/// One change of balances, with both accounts as it has left them.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     /// When it happened.
@@ -47,17 +59,35 @@ struct Entry {
 /// The author of all transfers, because simulated callers use no TLS.
 const AUTHOR: &str = "-";
 
-/// An undo log for chains, newest first.
+/// Copies of the two accounts of a transfer, with their indexes in the vector of accounts.
+#[derive(Clone, Copy)]
+struct AccountPair {
+    debit_index: usize,
+    credit_index: usize,
+    debit: Account,
+    credit: Account,
+}
+
+/// A pending transfer that an entry has ended.
+#[derive(Clone, Copy)]
+struct EndedPending {
+    id: u128,
+    state_before: PendingState,
+}
+
+/// When an open pending transfer expires. Expiries are due in the order of these fields.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Expiry {
+    at: u64,
+    place: usize,
+}
+
+/// A record of an undo log: what is needed to remove the newest account or entry.
 #[derive(Clone, Copy)]
 #[expect(clippy::large_enum_variant, reason = "chains are short")]
 enum Undo {
     Account,
-    Entry {
-        debit: (usize, Account),
-        credit: (usize, Account),
-        pending: Option<(u128, PendingState)>,
-        stamp_before: u64,
-    },
+    Entry { accounts_before: AccountPair, ended: Option<EndedPending>, last_timestamp_before: u64 },
 }
 
 #[derive(Default)]
@@ -67,16 +97,16 @@ pub struct Model {
     account_timestamps: HashSet<u64>,
     transfer_timestamps: HashSet<u64>,
     entries: Vec<Entry>,
-    /// Transfers in order of their timestamps: entries that are no expiries.
+    /// The places of all transfers, in the order of their timestamps. These are the entries that aren't expiries.
     transfers: Vec<usize>,
     transfer_index: HashMap<u128, usize>,
-    /// Per account: its transfers, ascending.
+    /// The places of each account's transfers, ascending.
     history: HashMap<u128, Vec<usize>>,
-    /// Per original: its refunds, ascending. Their sum is counted anew each time.
+    /// The places of each original's refunds, ascending. Their sum is counted anew each time.
     refunds: HashMap<u128, Vec<usize>>,
     pendings: HashMap<u128, PendingState>,
-    /// Open pending transfers with a timeout: (expires at, index in `entries`).
-    expiries: BTreeSet<(u64, usize)>,
+    /// The open pending transfers that have a timeout.
+    expiries: BTreeSet<Expiry>,
     burnt: HashSet<u128>,
     transactions: BTreeMap<TransactionId, transactions::Transaction>,
     refused_groups: BTreeMap<GroupKey, groups::RefusedGroup>,
@@ -84,6 +114,7 @@ pub struct Model {
     closings: Vec<Transfer>,
     last_account_timestamp: u64,
     last_transfer_timestamp: u64,
+    /// The undo log of the chain, step or group that is being applied.
     undo: Option<Vec<Undo>>,
     trial: Option<Trial>,
     /// A page of change events ends with this much text. `None`: no page has enough text to end early.
@@ -103,16 +134,17 @@ impl Model {
         Model { page_text_bytes_max, ..Model::default() }
     }
 
+    /// Applies a request of accounts, whose last event has the log time `time`.
     pub fn create_accounts(&mut self, time: u64, events: &[Account]) -> Vec<Outcome> {
         let imported = events.first().is_some_and(|event| event.flags & af::IMPORTED != 0);
         let codes = Codes {
-            failed: ac::LINKED_EVENT_FAILED,
-            open: ac::LINKED_EVENT_CHAIN_OPEN,
-            expected: ac::IMPORTED_EVENT_EXPECTED,
-            not_expected: ac::IMPORTED_EVENT_NOT_EXPECTED,
-            zero: ac::TIMESTAMP_MUST_BE_ZERO,
-            range: ac::IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE,
-            advance: ac::IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE,
+            linked_event_failed: ac::LINKED_EVENT_FAILED,
+            chain_open: ac::LINKED_EVENT_CHAIN_OPEN,
+            import_expected: ac::IMPORTED_EVENT_EXPECTED,
+            import_not_expected: ac::IMPORTED_EVENT_NOT_EXPECTED,
+            timestamp_must_be_zero: ac::TIMESTAMP_MUST_BE_ZERO,
+            timestamp_out_of_range: ac::IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE,
+            timestamp_must_not_advance: ac::IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE,
         };
         let heads: Vec<Head> = events
             .iter()
@@ -125,16 +157,17 @@ impl Model {
         self.run(time, imported, &heads, &codes, |model, now, index| model.create_account(now, &events[index]))
     }
 
+    /// Applies a request of transfers, whose last event has the log time `time`.
     pub fn create_transfers(&mut self, time: u64, events: &[Transfer]) -> Vec<Outcome> {
         let imported = events.first().is_some_and(|event| event.flags & tf::IMPORTED != 0);
         let codes = Codes {
-            failed: tc::LINKED_EVENT_FAILED,
-            open: tc::LINKED_EVENT_CHAIN_OPEN,
-            expected: tc::IMPORTED_EVENT_EXPECTED,
-            not_expected: tc::IMPORTED_EVENT_NOT_EXPECTED,
-            zero: tc::TIMESTAMP_MUST_BE_ZERO,
-            range: tc::IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE,
-            advance: tc::IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE,
+            linked_event_failed: tc::LINKED_EVENT_FAILED,
+            chain_open: tc::LINKED_EVENT_CHAIN_OPEN,
+            import_expected: tc::IMPORTED_EVENT_EXPECTED,
+            import_not_expected: tc::IMPORTED_EVENT_NOT_EXPECTED,
+            timestamp_must_be_zero: tc::TIMESTAMP_MUST_BE_ZERO,
+            timestamp_out_of_range: tc::IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE,
+            timestamp_must_not_advance: tc::IMPORTED_EVENT_TIMESTAMP_MUST_NOT_ADVANCE,
         };
         let heads: Vec<Head> = events
             .iter()
@@ -146,11 +179,8 @@ impl Model {
             .collect();
         self.run(time, imported, &heads, &codes, |model, now, index| {
             let outcome = model.create_transfer(now, &events[index]);
-            if tc::burns(outcome.status)
-                && model.burnt.insert(events[index].id)
-                && let Some(trial) = &mut model.trial
-            {
-                trial.burnt.push(events[index].id);
+            if tc::burns(outcome.status) {
+                model.burn(events[index].id);
             }
             outcome
         })
@@ -161,7 +191,7 @@ impl Model {
         let Some(&place) = self.transfer_index.get(&id) else {
             return Err(format!("transfer {id} expired and was never made"));
         };
-        let Some(&(expires_at, next)) = self.expiries.first() else {
+        let Some(&Expiry { at: expires_at, place: next }) = self.expiries.first() else {
             return Err(format!("transfer {id} expired, and nothing was open that could expire"));
         };
         if next != place {
@@ -169,28 +199,40 @@ impl Model {
             return Err(format!("transfer {id} expired before transfer {due}, which was due first at {expires_at}"));
         }
         // The events of one sweep count down to its time, so the first of many may have a slightly earlier timestamp.
-        if expires_at > now + 8_192 {
+        if expires_at > now + SWEEP_NS_MAX {
             return Err(format!("transfer {id} expired at {now}, before its time {expires_at}"));
         }
+
         let transfer = self.entries[place].transfer;
         self.release(&transfer, 0, now, EXPIRED, transfer, PendingState::Expired);
         Ok(())
     }
 
+    /// Marks the id of a refused transfer as burnt. A trial remembers the id, in order to roll it back.
+    fn burn(&mut self, id: u128) {
+        let is_new = self.burnt.insert(id);
+        if is_new && let Some(trial) = &mut self.trial {
+            trial.burnt.push(id);
+        }
+    }
+
     /// Marks an id as burnt by an attempt that left no other trace.
     pub fn assume_burnt(&mut self, id: u128) {
-        if self.burnt.insert(id)
-            && let Some(trial) = &mut self.trial
-        {
+        let is_new = self.burnt.insert(id);
+        if is_new && let Some(trial) = &mut self.trial {
             trial.assumed.push(id);
         }
     }
 
+    /// Returns whether a transfer id is used or burnt.
     pub fn is_known(&self, id: u128) -> bool {
         self.burnt.contains(&id) || self.transfer_index.contains_key(&id)
     }
 
-    /// Runs the events of one request, with their timestamps and chains.
+    /// Runs the events of one request, whose last event has the log time `time`, and rolls back each chain that fails.
+    ///
+    /// `imported` tells whether the request's first event is imported. `create` applies one event, given its log time
+    /// and its index.
     fn run(
         &mut self,
         time: u64,
@@ -200,42 +242,45 @@ impl Model {
         mut create: impl FnMut(&mut Self, u64, usize) -> Outcome,
     ) -> Vec<Outcome> {
         let count = heads.len();
+        let time_of = |index: usize| time - count as u64 + index as u64 + 1;
         let mut outcomes: Vec<Outcome> = Vec::with_capacity(count);
         let mut chain_start = None;
         let mut chain_broken = false;
         for (index, head) in heads.iter().enumerate() {
-            let now = time - count as u64 + index as u64 + 1;
+            let now = time_of(index);
+            let is_last = index + 1 == count;
             let refuse = |status| Outcome { status, timestamp: now };
             if head.linked && chain_start.is_none() {
                 chain_start = Some(index);
                 chain_broken = false;
                 self.undo = Some(Vec::new());
             }
-            let outcome = if head.linked && index + 1 == count {
-                refuse(codes.open)
+
+            let outcome = if head.linked && is_last {
+                refuse(codes.chain_open)
             } else if chain_start.is_some() && chain_broken {
-                refuse(codes.failed)
+                refuse(codes.linked_event_failed)
             } else if head.imported != imported {
-                refuse(if imported { codes.expected } else { codes.not_expected })
+                refuse(if imported { codes.import_expected } else { codes.import_not_expected })
             } else if !imported && head.timestamp != 0 {
-                refuse(codes.zero)
+                refuse(codes.timestamp_must_be_zero)
             } else if imported && (head.timestamp == 0 || head.timestamp > TIMESTAMP_MAX) {
-                refuse(codes.range)
+                refuse(codes.timestamp_out_of_range)
             } else if imported && head.timestamp >= time {
-                refuse(codes.advance)
+                refuse(codes.timestamp_must_not_advance)
             } else {
                 create(self, now, index)
             };
+
             if let Some(start) = chain_start {
                 if outcome.status != CREATED && !chain_broken {
                     chain_broken = true;
-                    self.take_back();
+                    self.roll_back_chain();
                     for (earlier, outcome) in outcomes.iter_mut().enumerate().skip(start) {
-                        *outcome =
-                            Outcome { status: codes.failed, timestamp: time - count as u64 + earlier as u64 + 1 };
+                        *outcome = Outcome { status: codes.linked_event_failed, timestamp: time_of(earlier) };
                     }
                 }
-                if !head.linked || index + 1 == count {
+                if !head.linked || is_last {
                     chain_start = None;
                     self.undo = None;
                 }
@@ -250,7 +295,7 @@ impl Model {
         self.trial = Some(Trial::default());
     }
 
-    /// Ids burnt by the trial.
+    /// Returns the ids that the trial's transfers have burnt, without those that were only assumed to be burnt.
     pub fn burnt_on_trial(&self) -> &[u128] {
         self.trial.as_ref().map_or(&[], |trial| &trial.burnt)
     }
@@ -258,66 +303,92 @@ impl Model {
     /// Rolls the trial back.
     pub fn roll_back_trial(&mut self) {
         let trial = self.trial.take().expect("a trial was begun");
-        trial.undo.into_iter().rev().for_each(|undo| self.undo(undo));
+        self.roll_back(trial.undo);
         for id in trial.burnt.into_iter().chain(trial.assumed) {
             self.burnt.remove(&id);
         }
     }
 
-    fn note(&mut self, undo: Undo) {
-        let trial = self.trial.as_mut().map(|trial| &mut trial.undo);
-        self.undo.as_mut().into_iter().chain(trial).for_each(|notes| notes.push(undo));
+    /// Appends a record to the undo logs of the open chain and of the open trial.
+    fn log_undo(&mut self, undo: Undo) {
+        if let Some(chain) = &mut self.undo {
+            chain.push(undo);
+        }
+        if let Some(trial) = &mut self.trial {
+            trial.undo.push(undo);
+        }
     }
 
-    fn take_back(&mut self) {
+    /// Undoes the open chain, step or group. Its records leave the trial's undo log, so that none is undone twice.
+    fn roll_back_chain(&mut self) {
         let chain = self.undo.take().unwrap_or_default();
         if let Some(trial) = &mut self.trial {
             trial.undo.truncate(trial.undo.len() - chain.len());
         }
-        chain.into_iter().rev().for_each(|undo| self.undo(undo));
+        self.roll_back(chain);
     }
 
-    fn undo(&mut self, undo: Undo) {
-        match undo {
-            Undo::Account => {
-                let account = self.accounts.pop().expect("what is taken back was made");
-                self.account_index.remove(&account.id);
-                self.account_timestamps.remove(&account.timestamp);
-                self.last_account_timestamp = self.accounts.last().map_or(0, |account| account.timestamp);
-            }
-            Undo::Entry { debit, credit, pending, stamp_before } => {
-                let place = self.entries.len() - 1;
-                let entry = self.entries.pop().expect("what is taken back was made");
-                let id = entry.transfer.id;
-                self.transfers.pop();
-                self.transfer_index.remove(&id);
-                self.transfer_timestamps.remove(&entry.transfer.timestamp);
-                for account in [entry.debit.id, entry.credit.id] {
-                    self.history.get_mut(&account).map(Vec::pop);
-                }
-                if entry.transfer.flags & tf::REFUND != 0 {
-                    self.refunds.get_mut(&entry.transfer.pending_id).map(Vec::pop);
-                }
-                self.closings.pop_if(|closing| closing.id == id);
-                self.pendings.remove(&id);
-                self.expiries.retain_last(place);
-                self.accounts[debit.0] = debit.1;
-                self.accounts[credit.0] = credit.1;
-                if let Some((pending_id, state)) = pending {
-                    self.pendings.insert(pending_id, state);
-                    let place = self.transfer_index[&pending_id];
-                    let pending = &self.entries[place].transfer;
-                    if pending.timeout > 0 {
-                        self.expiries.insert((expires_at(pending), place));
+    fn roll_back(&mut self, undo_log: Vec<Undo>) {
+        for undo in undo_log.into_iter().rev() {
+            match undo {
+                Undo::Account => self.remove_last_account(),
+                Undo::Entry { accounts_before, ended, last_timestamp_before } => {
+                    self.remove_last_transfer();
+                    self.accounts[accounts_before.debit_index] = accounts_before.debit;
+                    self.accounts[accounts_before.credit_index] = accounts_before.credit;
+                    if let Some(ended) = ended {
+                        self.reopen_pending(ended);
                     }
+                    self.last_transfer_timestamp = last_timestamp_before;
                 }
-                self.last_transfer_timestamp = stamp_before;
             }
         }
     }
 
+    fn remove_last_account(&mut self) {
+        let account = self.accounts.pop().expect("an undo record has its account");
+        self.account_index.remove(&account.id);
+        self.account_timestamps.remove(&account.timestamp);
+        self.last_account_timestamp = self.accounts.last().map_or(0, |account| account.timestamp);
+    }
+
+    /// Removes the newest entry, and its transfer from all indexes. The caller restores the balances.
+    fn remove_last_transfer(&mut self) {
+        let place = self.entries.len() - 1;
+        let entry = self.entries.pop().expect("an undo record has its entry");
+        let id = entry.transfer.id;
+        self.transfers.pop();
+        self.transfer_index.remove(&id);
+        self.transfer_timestamps.remove(&entry.transfer.timestamp);
+
+        for account_id in [entry.debit.id, entry.credit.id] {
+            if let Some(history) = self.history.get_mut(&account_id) {
+                history.pop();
+            }
+        }
+        let is_refund = entry.transfer.flags & tf::REFUND != 0;
+        if is_refund && let Some(refunds) = self.refunds.get_mut(&entry.transfer.pending_id) {
+            refunds.pop();
+        }
+
+        self.closings.pop_if(|closing| closing.id == id);
+        self.pendings.remove(&id);
+        // Chains are short and rare, so the expiries have no second index by place.
+        self.expiries.retain(|expiry| expiry.place != place);
+    }
+
+    /// Restores the state and the expiry of a pending transfer whose post or void is rolled back.
+    fn reopen_pending(&mut self, ended: EndedPending) {
+        self.pendings.insert(ended.id, ended.state_before);
+        let place = self.transfer_index[&ended.id];
+        let pending = &self.entries[place].transfer;
+        if pending.timeout > 0 {
+            self.expiries.insert(Expiry { at: expires_at(pending), place });
+        }
+    }
+
     fn create_account(&mut self, now: u64, event: &Account) -> Outcome {
-        let status = self.judge_account(event);
+        let status = self.account_status(event);
         match status {
             ac::EXISTS => {
                 let existing = &self.accounts[self.account_index[&event.id]];
@@ -326,16 +397,18 @@ impl Model {
             CREATED => {}
             _ => return Outcome { status, timestamp: now },
         }
+
         let timestamp = if event.flags & af::IMPORTED != 0 { event.timestamp } else { now };
         self.account_index.insert(event.id, self.accounts.len());
         self.account_timestamps.insert(timestamp);
         self.accounts.push(Account { timestamp, ..*event });
         self.last_account_timestamp = timestamp;
-        self.note(Undo::Account);
+        self.log_undo(Undo::Account);
         Outcome { status: CREATED, timestamp }
     }
 
-    fn judge_account(&self, event: &Account) -> u32 {
+    /// Returns the status of the first rule that a new account breaks, or `CREATED`. It changes nothing.
+    fn account_status(&self, event: &Account) -> u32 {
         if event.reserved != 0 {
             ac::RESERVED_FIELD
         } else if event.flags & !af::CREATABLE != 0 {
@@ -386,6 +459,7 @@ impl Model {
         }
     }
 
+    /// Checks a transfer's flags and ids, answers a retry from what is stored, and applies any other transfer.
     fn create_transfer(&mut self, now: u64, event: &Transfer) -> Outcome {
         let refuse = |status| Outcome { status, timestamp: now };
         if event.flags & !tf::ALL != 0 {
@@ -403,14 +477,17 @@ impl Model {
         if is_leg_id(event.pending_id) {
             return refuse(tc::BELONGS_TO_TRANSACTION);
         }
+
         if let Some(&place) = self.transfer_index.get(&event.id) {
             let existing = self.entries[place].transfer;
             let status = self.compare_with_existing(event, &existing);
-            return Outcome { status, timestamp: if status == tc::EXISTS { existing.timestamp } else { now } };
+            let timestamp = if status == tc::EXISTS { existing.timestamp } else { now };
+            return Outcome { status, timestamp };
         }
         if self.burnt.contains(&event.id) {
             return refuse(tc::ID_ALREADY_FAILED);
         }
+
         match self.apply_transfer(now, event) {
             Ok(timestamp) => Outcome { status: CREATED, timestamp },
             Err(status) => refuse(status),
@@ -428,9 +505,12 @@ impl Model {
         }
     }
 
+    /// Returns `EXISTS` if `event` is a retry of the stored transfer with its id, and otherwise the status that names
+    /// the first field that differs.
     fn compare_with_existing(&self, event: &Transfer, existing: &Transfer) -> u32 {
-        let inherits = event.flags & (tf::POST | tf::VOID | tf::REFUND) != 0;
-        if event.ledger != existing.ledger && (event.ledger != 0 || !inherits) {
+        let names_other_transfer = event.flags & (tf::POST | tf::VOID | tf::REFUND) != 0;
+        let inherits_ledger = names_other_transfer && event.ledger == 0;
+        if event.ledger != existing.ledger && !inherits_ledger {
             return tc::EXISTS_WITH_DIFFERENT_LEDGER;
         }
         if event.flags != existing.flags {
@@ -445,45 +525,36 @@ impl Model {
         if event.timeout != existing.timeout {
             return tc::EXISTS_WITH_DIFFERENT_TIMEOUT;
         }
+
         // What a post, void or refund leaves out is inherited from the transfer that it names.
         let named = self.transfer(existing.pending_id).copied().unwrap_or_default();
         let held = if event.flags & tf::REFUND != 0 { swapped(named) } else { named };
-        if or(event.debit_account_id, held.debit_account_id) != existing.debit_account_id {
+        if given_or(event.debit_account_id, held.debit_account_id) != existing.debit_account_id {
             return tc::EXISTS_WITH_DIFFERENT_DEBIT_ACCOUNT_ID;
         }
-        if or(event.credit_account_id, held.credit_account_id) != existing.credit_account_id {
+        if given_or(event.credit_account_id, held.credit_account_id) != existing.credit_account_id {
             return tc::EXISTS_WITH_DIFFERENT_CREDIT_ACCOUNT_ID;
         }
-        let same_amount = if event.flags & tf::VOID != 0 {
-            event.amount == existing.amount || (event.amount == 0 && existing.amount == held.amount)
-        } else if event.flags & tf::POST != 0 {
-            if event.amount == AMOUNT_MAX { existing.amount == held.amount } else { event.amount == existing.amount }
-        } else if event.flags & tf::REFUND != 0 {
-            event.amount == AMOUNT_MAX || event.amount == existing.amount
-        } else if event.flags & (tf::BALANCING_DEBIT | tf::BALANCING_CREDIT) != 0 {
-            event.amount >= existing.amount
-        } else {
-            event.amount == existing.amount
-        };
-        if !same_amount {
+        if !asks_for_amount(event, existing.amount, held.amount) {
             return tc::EXISTS_WITH_DIFFERENT_AMOUNT;
         }
+
         if event.flags & tf::SETTING_LIMIT != 0 && event.user_data_128 != existing.user_data_128 {
             return tc::EXISTS_WITH_DIFFERENT_LIMIT;
         }
         if event.flags & tf::CLOSING_PERIOD != 0 && event.user_data_64 != existing.user_data_64 {
             return tc::EXISTS_WITH_DIFFERENT_CLOSED_UNTIL;
         }
-        if or(event.user_data_128, held.user_data_128) != existing.user_data_128 {
+        if given_or(event.user_data_128, held.user_data_128) != existing.user_data_128 {
             return tc::EXISTS_WITH_DIFFERENT_USER_DATA_128;
         }
-        if or(event.user_data_64.into(), held.user_data_64.into()) != u128::from(existing.user_data_64) {
+        if given_or(event.user_data_64, held.user_data_64) != existing.user_data_64 {
             return tc::EXISTS_WITH_DIFFERENT_USER_DATA_64;
         }
-        if or(event.user_data_32.into(), held.user_data_32.into()) != u128::from(existing.user_data_32) {
+        if given_or(event.user_data_32, held.user_data_32) != existing.user_data_32 {
             return tc::EXISTS_WITH_DIFFERENT_USER_DATA_32;
         }
-        if or(event.code.into(), held.code.into()) != u128::from(existing.code) {
+        if given_or(event.code, held.code) != existing.code {
             return tc::EXISTS_WITH_DIFFERENT_CODE;
         }
         if event.text != existing.text {
@@ -492,8 +563,20 @@ impl Model {
         tc::EXISTS
     }
 
-    /// Checks the fields of a transfer that names no other, and returns the indexes of its debit and credit account.
-    fn accounts_of(&self, event: &Transfer) -> Result<(usize, usize), u32> {
+    /// Returns the accounts of a transfer. Both must exist.
+    fn account_pair(&self, transfer: &Transfer) -> AccountPair {
+        let debit_index = self.account_index[&transfer.debit_account_id];
+        let credit_index = self.account_index[&transfer.credit_account_id];
+        AccountPair {
+            debit_index,
+            credit_index,
+            debit: self.accounts[debit_index],
+            credit: self.accounts[credit_index],
+        }
+    }
+
+    /// Checks the fields and the accounts of a transfer that names no other transfer.
+    fn check_fields_and_accounts(&self, event: &Transfer) -> Result<(), u32> {
         let pending = event.flags & tf::PENDING != 0;
         let closing = event.flags & (tf::CLOSING_DEBIT | tf::CLOSING_CREDIT) != 0;
         refuse_if(event.debit_account_id == 0, tc::DEBIT_ACCOUNT_ID_MUST_NOT_BE_ZERO)?;
@@ -507,101 +590,109 @@ impl Model {
         refuse_if(event.ledger == 0, tc::LEDGER_MUST_NOT_BE_ZERO)?;
         refuse_if(event.code == 0, tc::CODE_MUST_NOT_BE_ZERO)?;
         refuse_if(event.flags & tf::CONTROL != 0 && event.amount != 0, tc::AMOUNT_MUST_BE_ZERO)?;
-        let debit_index = *self.account_index.get(&event.debit_account_id).ok_or(tc::DEBIT_ACCOUNT_NOT_FOUND)?;
-        let credit_index = *self.account_index.get(&event.credit_account_id).ok_or(tc::CREDIT_ACCOUNT_NOT_FOUND)?;
-        let (debit, credit) = (&self.accounts[debit_index], &self.accounts[credit_index]);
-        let has_account_here = [debit.ledger, credit.ledger].contains(&event.ledger);
+
+        let debit = self.account(event.debit_account_id).ok_or(tc::DEBIT_ACCOUNT_NOT_FOUND)?;
+        let credit = self.account(event.credit_account_id).ok_or(tc::CREDIT_ACCOUNT_NOT_FOUND)?;
+        let has_account_here = debit.ledger == event.ledger || credit.ledger == event.ledger;
         refuse_if(!has_account_here, tc::TRANSFER_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNTS)?;
-        refuse_if(debit.ledger != credit.ledger, tc::ACCOUNTS_MUST_HAVE_THE_SAME_LEDGER)?;
-        Ok((debit_index, credit_index))
+        refuse_if(debit.ledger != credit.ledger, tc::ACCOUNTS_MUST_HAVE_THE_SAME_LEDGER)
     }
 
     /// Freezes or unfreezes the debit account, sets its limit, or closes a period. Either account may be closed.
     fn control(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
-        let (debit_index, credit_index) = self.accounts_of(event)?;
-        let (mut debit, credit) = (self.accounts[debit_index], self.accounts[credit_index]);
-        let before = ((debit_index, debit), (credit_index, credit));
+        self.check_fields_and_accounts(event)?;
+        let before = self.account_pair(event);
+        let AccountPair { mut debit, credit, .. } = before;
+
         let sets_limit = event.flags & tf::SETTING_LIMIT != 0;
         refuse_if(sets_limit && debit.flags & LIMITED == 0, tc::ACCOUNT_HAS_NO_LIMIT)?;
         let spends_by_credits = debit.flags & af::CREDITS_MUST_NOT_EXCEED_DEBITS != 0;
         refuse_if(event.flags & tf::FREEZING != 0 && spends_by_credits, tc::ACCOUNT_NOT_FREEZABLE)?;
-        let timestamp = self.import_stamp(now, event, &debit, &credit)?;
+        let timestamp = self.timestamp_for(now, event, &debit, &credit)?;
         let frozen = debit.flags & af::FROZEN != 0;
         refuse_if(event.flags & tf::FREEZING != 0 && frozen, tc::DEBIT_ACCOUNT_FROZEN)?;
         refuse_if(event.flags & tf::UNFREEZING != 0 && !frozen, tc::DEBIT_ACCOUNT_NOT_FROZEN)?;
+
         if sets_limit {
             debit.limit = event.user_data_128;
             let limits_debits = debit.flags & af::DEBITS_MUST_NOT_EXCEED_CREDITS != 0;
-            refuse_if(is_over_limit(&debit), if limits_debits { tc::EXCEEDS_CREDITS } else { tc::EXCEEDS_DEBITS })?;
+            let status = if limits_debits { tc::EXCEEDS_CREDITS } else { tc::EXCEEDS_DEBITS };
+            refuse_if(is_over_limit(&debit), status)?;
         } else if event.flags & tf::CLOSING_PERIOD != 0 {
-            refuse_if(event.user_data_64 >= timestamp, tc::CLOSED_UNTIL_MUST_BE_PAST)?;
-            refuse_if(event.user_data_64 <= self.closed_until(event.ledger), tc::CLOSED_UNTIL_MUST_ADVANCE)?;
+            let closed_until = event.user_data_64;
+            refuse_if(closed_until >= timestamp, tc::CLOSED_UNTIL_MUST_BE_PAST)?;
+            refuse_if(closed_until <= self.closed_until(event.ledger), tc::CLOSED_UNTIL_MUST_ADVANCE)?;
             self.closings.push(*event);
         } else {
+            // A freeze has found the account unfrozen, and an unfreeze has found it frozen.
             debit.flags ^= af::FROZEN;
         }
-        self.accounts[debit_index] = debit;
-        self.record(now, 0, Transfer { timestamp, ..*event }, before, (debit, credit), None);
+
+        self.accounts[before.debit_index] = debit;
+        let transfer = Transfer { timestamp, ..*event };
+        self.record(Entry { timestamp: now, kind: KIND_SINGLE_PHASE, transfer, debit, credit }, before, None);
         Ok(timestamp)
     }
 
+    /// Pays back a part of the transfer that `pending_id` names. `AMOUNT_MAX` asks for all that isn't refunded yet.
     fn refund(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
         refuse_if(event.pending_id == 0, tc::ORIGINAL_ID_MUST_NOT_BE_ZERO)?;
         refuse_if(event.pending_id == u128::MAX, tc::ORIGINAL_ID_MUST_NOT_BE_INT_MAX)?;
         refuse_if(event.pending_id == event.id, tc::ORIGINAL_ID_MUST_BE_DIFFERENT)?;
         refuse_if(event.timeout != 0, tc::TIMEOUT_RESERVED_FOR_PENDING_TRANSFER)?;
-        let original = swapped(*self.transfer(event.pending_id).ok_or(tc::ORIGINAL_NOT_FOUND)?);
+
+        let stored = self.transfer(event.pending_id).ok_or(tc::ORIGINAL_NOT_FOUND)?;
+        let original = swapped(*stored);
         let is_other = differs(event.debit_account_id, original.debit_account_id)
             || differs(event.credit_account_id, original.credit_account_id)
-            || differs(event.ledger.into(), original.ledger.into());
+            || differs(event.ledger, original.ledger);
         refuse_if(is_other, tc::ORIGINAL_DIFFERS)?;
         refuse_if(!original.is_refundable(), tc::ORIGINAL_NOT_REFUNDABLE)?;
+
         let rest = original.amount - self.refunded(original.id);
-        let all = event.amount == AMOUNT_MAX;
-        refuse_if(if all { rest == 0 } else { event.amount > rest }, tc::EXCEEDS_REFUNDABLE_AMOUNT)?;
-        let refund = Transfer { amount: if all { rest } else { event.amount }, ..inherit(event, &original) };
-        let accounts = (self.account_index[&refund.debit_account_id], self.account_index[&refund.credit_account_id]);
-        let timestamp = self.book(now, &refund, accounts)?;
+        let amount = if event.amount == AMOUNT_MAX {
+            refuse_if(rest == 0, tc::EXCEEDS_REFUNDABLE_AMOUNT)?;
+            rest
+        } else {
+            refuse_if(event.amount > rest, tc::EXCEEDS_REFUNDABLE_AMOUNT)?;
+            event.amount
+        };
+
+        let refund = Transfer { amount, ..inherit(event, &original) };
+        let timestamp = self.book(now, &refund)?;
         self.refunds.entry(original.id).or_default().push(self.entries.len() - 1);
         Ok(timestamp)
     }
 
+    /// Applies a single-phase transfer or a pending transfer.
     fn move_or_reserve(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
-        let accounts = self.accounts_of(event)?;
-        self.book(now, event, accounts)
+        self.check_fields_and_accounts(event)?;
+        self.book(now, event)
     }
 
-    fn book(&mut self, now: u64, event: &Transfer, (debit_index, credit_index): (usize, usize)) -> Result<u64, u32> {
+    /// Moves or reserves a transfer's amount, if the state and the balances of its accounts allow that.
+    fn book(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
         let pending = event.flags & tf::PENDING != 0;
-        let (mut debit, mut credit) = (self.accounts[debit_index], self.accounts[credit_index]);
-        let timestamp = self.import_stamp(now, event, &debit, &credit)?;
+        let before = self.account_pair(event);
+        let AccountPair { mut debit, mut credit, .. } = before;
+        let timestamp = self.timestamp_for(now, event, &debit, &credit)?;
         refuse_if(event.flags & tf::IMPORTED != 0 && event.timeout != 0, tc::IMPORTED_EVENT_TIMEOUT_MUST_BE_ZERO)?;
         refuse_if(debit.flags & af::CLOSED != 0, tc::DEBIT_ACCOUNT_ALREADY_CLOSED)?;
         refuse_if(credit.flags & af::CLOSED != 0, tc::CREDIT_ACCOUNT_ALREADY_CLOSED)?;
         refuse_if(debit.flags & af::FROZEN != 0, tc::DEBIT_ACCOUNT_FROZEN)?;
 
-        let mut amount = event.amount;
-        if event.flags & tf::BALANCING_DEBIT != 0 {
-            let spent = debit.debits_posted.saturating_add(debit.debits_pending);
-            amount = amount.min(debit.credits_posted.saturating_sub(spent));
-        }
-        if event.flags & tf::BALANCING_CREDIT != 0 {
-            let received = credit.credits_posted.saturating_add(credit.credits_pending);
-            amount = amount.min(credit.debits_posted.saturating_sub(received));
-        }
-        let over = |sum: &[u128]| sum.iter().try_fold(0u128, |sum, part| sum.checked_add(*part)).is_none();
+        let amount = amount_after_balancing(event, &debit, &credit);
         if pending {
-            refuse_if(over(&[amount, debit.debits_pending]), tc::OVERFLOWS_DEBITS_PENDING)?;
-            refuse_if(over(&[amount, credit.credits_pending]), tc::OVERFLOWS_CREDITS_PENDING)?;
+            refuse_if(sum_overflows(&[amount, debit.debits_pending]), tc::OVERFLOWS_DEBITS_PENDING)?;
+            refuse_if(sum_overflows(&[amount, credit.credits_pending]), tc::OVERFLOWS_CREDITS_PENDING)?;
         }
-        refuse_if(over(&[amount, debit.debits_posted]), tc::OVERFLOWS_DEBITS_POSTED)?;
-        refuse_if(over(&[amount, credit.credits_posted]), tc::OVERFLOWS_CREDITS_POSTED)?;
-        refuse_if(over(&[amount, debit.debits_pending, debit.debits_posted]), tc::OVERFLOWS_DEBITS)?;
-        refuse_if(over(&[amount, credit.credits_pending, credit.credits_posted]), tc::OVERFLOWS_CREDITS)?;
+        refuse_if(sum_overflows(&[amount, debit.debits_posted]), tc::OVERFLOWS_DEBITS_POSTED)?;
+        refuse_if(sum_overflows(&[amount, credit.credits_posted]), tc::OVERFLOWS_CREDITS_POSTED)?;
+        refuse_if(sum_overflows(&[amount, debit.debits_pending, debit.debits_posted]), tc::OVERFLOWS_DEBITS)?;
+        refuse_if(sum_overflows(&[amount, credit.credits_pending, credit.credits_posted]), tc::OVERFLOWS_CREDITS)?;
         let timeout_ns = u64::from(event.timeout) * SECOND_NS;
-        refuse_if(timestamp.checked_add(timeout_ns).is_none_or(|at| at > TIMESTAMP_MAX), tc::OVERFLOWS_TIMEOUT)?;
+        refuse_if(timestamp.saturating_add(timeout_ns) > TIMESTAMP_MAX, tc::OVERFLOWS_TIMEOUT)?;
 
-        let before = ((debit_index, debit), (credit_index, credit));
         if pending {
             debit.debits_pending += amount;
             credit.credits_pending += amount;
@@ -617,27 +708,31 @@ impl Model {
         if event.flags & tf::CLOSING_CREDIT != 0 {
             credit.flags |= af::CLOSED;
         }
-        self.accounts[debit_index] = debit;
-        self.accounts[credit_index] = credit;
+
+        self.accounts[before.debit_index] = debit;
+        self.accounts[before.credit_index] = credit;
         let transfer = Transfer { amount, timestamp, ..*event };
-        self.record(now, u8::from(pending), transfer, before, (debit, credit), None);
+        let kind = if pending { KIND_PENDING } else { KIND_SINGLE_PHASE };
+        self.record(Entry { timestamp: now, kind, transfer, debit, credit }, before, None);
         if pending {
             self.pendings.insert(event.id, PendingState::Open);
             if event.timeout > 0 {
-                self.expiries.insert((expires_at(&transfer), self.entries.len() - 1));
+                self.expiries.insert(Expiry { at: expires_at(&transfer), place: self.entries.len() - 1 });
             }
         }
         Ok(timestamp)
     }
 
+    /// Ends the pending transfer that `pending_id` names. A post may take a part of its amount, and a void may not.
     fn post_or_void(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
         let post = event.flags & tf::POST != 0;
         let others = tf::PENDING | tf::BALANCING_DEBIT | tf::BALANCING_CREDIT | tf::CLOSING_DEBIT | tf::CLOSING_CREDIT;
-        refuse_if(post && event.flags & tf::VOID != 0 || event.flags & others != 0, tc::FLAGS_ARE_MUTUALLY_EXCLUSIVE)?;
+        refuse_if(post && event.flags & tf::VOID != 0, tc::FLAGS_ARE_MUTUALLY_EXCLUSIVE)?;
+        refuse_if(event.flags & others != 0, tc::FLAGS_ARE_MUTUALLY_EXCLUSIVE)?;
         check_pending_id(event)?;
-        let held_place = *self.transfer_index.get(&event.pending_id).ok_or(tc::PENDING_TRANSFER_NOT_FOUND)?;
-        let held = self.entries[held_place].transfer;
-        refuse_if(differs(event.ledger.into(), held.ledger.into()), tc::PENDING_TRANSFER_HAS_DIFFERENT_LEDGER)?;
+
+        let held = *self.transfer(event.pending_id).ok_or(tc::PENDING_TRANSFER_NOT_FOUND)?;
+        refuse_if(differs(event.ledger, held.ledger), tc::PENDING_TRANSFER_HAS_DIFFERENT_LEDGER)?;
         refuse_if(held.flags & tf::PENDING == 0, tc::PENDING_TRANSFER_NOT_PENDING)?;
         refuse_if(
             differs(event.debit_account_id, held.debit_account_id),
@@ -647,11 +742,13 @@ impl Model {
             differs(event.credit_account_id, held.credit_account_id),
             tc::PENDING_TRANSFER_HAS_DIFFERENT_CREDIT_ACCOUNT_ID,
         )?;
-        refuse_if(differs(event.code.into(), held.code.into()), tc::PENDING_TRANSFER_HAS_DIFFERENT_CODE)?;
-        let all = if post { event.amount == AMOUNT_MAX } else { event.amount == 0 };
-        let amount = if all { held.amount } else { event.amount };
+        refuse_if(differs(event.code, held.code), tc::PENDING_TRANSFER_HAS_DIFFERENT_CODE)?;
+
+        let asks_for_all = if post { event.amount == AMOUNT_MAX } else { event.amount == 0 };
+        let amount = if asks_for_all { held.amount } else { event.amount };
         refuse_if(amount > held.amount, tc::EXCEEDS_PENDING_TRANSFER_AMOUNT)?;
         refuse_if(!post && amount < held.amount, tc::PENDING_TRANSFER_HAS_DIFFERENT_AMOUNT)?;
+
         match self.pendings[&held.id] {
             PendingState::Posted => return Err(tc::PENDING_TRANSFER_ALREADY_POSTED),
             PendingState::Voided => return Err(tc::PENDING_TRANSFER_ALREADY_VOIDED),
@@ -659,28 +756,31 @@ impl Model {
             PendingState::Open => {}
         }
         refuse_if(held.timeout > 0 && expires_at(&held) <= now, tc::PENDING_TRANSFER_EXPIRED)?;
-        let debit = self.accounts[self.account_index[&held.debit_account_id]];
-        let credit = self.accounts[self.account_index[&held.credit_account_id]];
-        let timestamp = self.import_stamp(now, event, &debit, &credit)?;
+
+        let AccountPair { debit, credit, .. } = self.account_pair(&held);
+        let timestamp = self.timestamp_for(now, event, &debit, &credit)?;
         refuse_if(post && debit.flags & af::CLOSED != 0, tc::DEBIT_ACCOUNT_ALREADY_CLOSED)?;
         refuse_if(post && credit.flags & af::CLOSED != 0, tc::CREDIT_ACCOUNT_ALREADY_CLOSED)?;
 
         let transfer = Transfer { amount, timestamp, ..inherit(event, &held) };
-        let (kind, state) = if post { (2, PendingState::Posted) } else { (3, PendingState::Voided) };
-        self.release(&held, if post { amount } else { 0 }, now, kind, transfer, state);
+        if post {
+            self.release(&held, amount, now, KIND_POSTED, transfer, PendingState::Posted);
+        } else {
+            self.release(&held, 0, now, KIND_VOIDED, transfer, PendingState::Voided);
+        }
         Ok(timestamp)
     }
 
-    /// Ends a pending transfer: releases what it held, and posts `posted` of it.
+    /// Ends the pending transfer `held` in the state `state`: releases its amount, and posts `posted` of it. The change
+    /// event gets `kind` and `transfer`.
     fn release(&mut self, held: &Transfer, posted: u128, now: u64, kind: u8, transfer: Transfer, state: PendingState) {
-        let debit_index = self.account_index[&held.debit_account_id];
-        let credit_index = self.account_index[&held.credit_account_id];
-        let before = ((debit_index, self.accounts[debit_index]), (credit_index, self.accounts[credit_index]));
-        let (mut debit, mut credit) = (before.0.1, before.1.1);
+        let before = self.account_pair(held);
+        let AccountPair { mut debit, mut credit, .. } = before;
         debit.debits_pending -= held.amount;
         credit.credits_pending -= held.amount;
         debit.debits_posted += posted;
         credit.credits_posted += posted;
+        // A void or an expiry reopens the accounts that the pending transfer has closed.
         if state != PendingState::Posted {
             if held.flags & tf::CLOSING_DEBIT != 0 {
                 debit.flags &= !af::CLOSED;
@@ -689,43 +789,42 @@ impl Model {
                 credit.flags &= !af::CLOSED;
             }
         }
-        self.accounts[debit_index] = debit;
-        self.accounts[credit_index] = credit;
-        let was = self.pendings.insert(held.id, state).expect("only a pending transfer is released");
+        self.accounts[before.debit_index] = debit;
+        self.accounts[before.credit_index] = credit;
+
+        let state_before = self.pendings.insert(held.id, state).expect("only a pending transfer is released");
         if held.timeout > 0 {
-            self.expiries.remove(&(expires_at(held), self.transfer_index[&held.id]));
+            self.expiries.remove(&Expiry { at: expires_at(held), place: self.transfer_index[&held.id] });
         }
-        self.record(now, kind, transfer, before, (debit, credit), Some((held.id, was)));
+        let ended = EndedPending { id: held.id, state_before };
+        self.record(Entry { timestamp: now, kind, transfer, debit, credit }, before, Some(ended));
     }
 
-    fn import_stamp(&self, now: u64, event: &Transfer, debit: &Account, credit: &Account) -> Result<u64, u32> {
+    /// Returns the timestamp of a new transfer: `now`, or the transfer's own timestamp if it is a valid import.
+    fn timestamp_for(&self, now: u64, event: &Transfer, debit: &Account, credit: &Account) -> Result<u64, u32> {
         if event.flags & tf::IMPORTED == 0 {
             return Ok(now);
         }
-        let stamp = event.timestamp;
-        let regresses = stamp <= self.last_transfer_timestamp || self.account_timestamps.contains(&stamp);
+        let timestamp = event.timestamp;
+        let regresses = timestamp <= self.last_transfer_timestamp || self.account_timestamps.contains(&timestamp);
         refuse_if(regresses, tc::IMPORTED_EVENT_TIMESTAMP_MUST_NOT_REGRESS)?;
-        refuse_if(stamp <= debit.timestamp, tc::IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_DEBIT_ACCOUNT)?;
-        refuse_if(stamp <= credit.timestamp, tc::IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_CREDIT_ACCOUNT)?;
-        Ok(stamp)
+        refuse_if(timestamp <= debit.timestamp, tc::IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_DEBIT_ACCOUNT)?;
+        refuse_if(timestamp <= credit.timestamp, tc::IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_CREDIT_ACCOUNT)?;
+        Ok(timestamp)
     }
 
-    fn record(
-        &mut self,
-        timestamp: u64,
-        kind: u8,
-        transfer: Transfer,
-        before: ((usize, Account), (usize, Account)),
-        after: (Account, Account),
-        pending: Option<(u128, PendingState)>,
-    ) {
+    /// Appends an entry, and indexes its transfer. An expiry has no new transfer, and is never rolled back.
+    fn record(&mut self, entry: Entry, accounts_before: AccountPair, ended: Option<EndedPending>) {
         let place = self.entries.len();
-        self.entries.push(Entry { timestamp, kind, transfer, debit: after.0, credit: after.1 });
-        if kind == EXPIRED {
+        self.entries.push(entry);
+        if entry.kind == EXPIRED {
             return;
         }
-        let stamp_before = self.last_transfer_timestamp;
-        self.note(Undo::Entry { debit: before.0, credit: before.1, pending, stamp_before });
+
+        let last_timestamp_before = self.last_transfer_timestamp;
+        self.log_undo(Undo::Entry { accounts_before, ended, last_timestamp_before });
+
+        let transfer = entry.transfer;
         self.transfers.push(place);
         self.transfer_index.insert(transfer.id, place);
         self.transfer_timestamps.insert(transfer.timestamp);
@@ -749,9 +848,16 @@ impl Model {
         self.transfer_index.get(&id).map(|&place| &self.entries[place].transfer)
     }
 
-    /// Oldest first.
+    /// Returns the refunds of a transfer, oldest first.
     fn refunds_of(&self, original: u128) -> impl DoubleEndedIterator<Item = &Transfer> {
-        self.refunds.get(&original).into_iter().flatten().map(|&place| &self.entries[place].transfer)
+        let places = self.refunds.get(&original).map(Vec::as_slice).unwrap_or_default();
+        places.iter().map(|&place| &self.entries[place].transfer)
+    }
+
+    /// Returns the entries of an account's transfers, oldest first.
+    fn history_of(&self, account_id: u128) -> impl DoubleEndedIterator<Item = &Entry> {
+        let places = self.history.get(&account_id).map(Vec::as_slice).unwrap_or_default();
+        places.iter().map(|&place| &self.entries[place])
     }
 
     fn refunded(&self, original: u128) -> u128 {
@@ -759,16 +865,24 @@ impl Model {
     }
 
     fn details(&self, id: u128) -> Option<Details> {
-        let refunds = self.refunds_of(id).rev().take(REFUNDS_LISTED_MAX).copied().collect();
-        Some(Details { transfer: *self.transfer(id)?, refunded: self.refunded(id), refunds })
+        let transfer = *self.transfer(id)?;
+        let newest_refunds = self.refunds_of(id).rev().take(REFUNDS_LISTED_MAX);
+        Some(Details { transfer, refunded: self.refunded(id), refunds: newest_refunds.copied().collect() })
     }
 
-    /// The posted sums of an account's transfers up to `at`, if it existed then.
+    /// Returns the posted sums of an account's transfers up to `at`, if the account existed then.
     fn balance_at(&self, account_id: u128, at: u64) -> Option<Balance> {
-        self.account(account_id).filter(|account| account.timestamp <= at)?;
+        let account = self.account(account_id)?;
+        if account.timestamp > at {
+            return None;
+        }
+
         let mut balance = Balance::default();
-        let transfers = self.history.get(&account_id).into_iter().flatten().map(|&place| &self.entries[place].transfer);
-        for transfer in transfers.filter(|it| it.timestamp <= at && it.flags & (tf::PENDING | tf::VOID) == 0) {
+        for Entry { transfer, .. } in self.history_of(account_id) {
+            let is_posted = transfer.flags & (tf::PENDING | tf::VOID) == 0;
+            if transfer.timestamp > at || !is_posted {
+                continue;
+            }
             if transfer.debit_account_id == account_id {
                 balance.debits_posted += transfer.amount;
             } else {
@@ -778,8 +892,8 @@ impl Model {
         Some(balance)
     }
 
-    /// If the id of event `index` of a write exists: `exists` or the field that differs, and the existing record's
-    /// timestamp.
+    /// Compares event `index` of a write with the stored record that has its id, if there is one. The outcome has
+    /// `exists` or the field that differs, and the stored record's timestamp.
     pub fn repetition(&self, op: &Op, index: usize) -> Option<Outcome> {
         match op {
             Op::CreateTransfers(events) => {
@@ -789,9 +903,9 @@ impl Model {
             }
             Op::CreateAccounts(events) => {
                 let existing = self.account(events[index].id)?;
-                // It may have been closed or reopened since.
-                let flags = events[index].flags & !af::CLOSED | existing.flags & af::CLOSED;
-                let status = self.judge_account(&Account { flags, ..events[index] });
+                // The account may have been closed or reopened since, so that flag isn't compared.
+                let flags = (events[index].flags & !af::CLOSED) | (existing.flags & af::CLOSED);
+                let status = self.account_status(&Account { flags, ..events[index] });
                 Some(Outcome { status, timestamp: existing.timestamp })
             }
             _ => None,
@@ -802,9 +916,11 @@ impl Model {
         self.entries.len()
     }
 
+    /// Returns the change event with this number, as a reader of all ledgers gets it.
     pub fn event(&self, index: usize) -> ChangeEvent {
         let Entry { timestamp, kind, transfer, debit, credit } = self.entries[index];
-        let [debit_account, credit_account] = [debit, credit].map(|account| Account { limit: 0, ..account });
+        let debit_account = Account { limit: 0, ..debit };
+        let credit_account = Account { limit: 0, ..credit };
         let continues = !self.begins_chain(index + 1);
         ChangeEvent { number: index as u64, timestamp, kind, continues, transfer, debit_account, credit_account }
     }
@@ -820,11 +936,14 @@ impl Model {
         before.transfer.flags & tf::LINKED == 0
     }
 
-    fn next_chain_from(&self, index: usize) -> usize {
-        (index..self.entries.len()).find(|&index| self.begins_chain(index)).unwrap_or(self.entries.len())
+    /// Returns the first index from `start` on at which a chain begins, or else the end of the events.
+    fn next_chain_from(&self, start: usize) -> usize {
+        let end = self.entries.len();
+        (start..end).find(|&index| self.begins_chain(index)).unwrap_or(end)
     }
 
-    /// The rows of a complete response. `scanned_to`: how far the response says that it looked; 0: all the way.
+    /// Returns the rows that a read should get. `scanned_to` is the timestamp at which the response says that its scan
+    /// stopped, or 0 if the scan was complete.
     pub fn answer(&self, op: &Op, scanned_to: u64) -> Rows {
         match op {
             Op::CreateAccounts(_) | Op::CreateTransfers(_) | Op::CreateSteps(_) => {
@@ -838,41 +957,53 @@ impl Model {
             Op::GetTransfer(id) => Rows::Details(Vec::from_iter(self.details(*id))),
             Op::BalanceAt { account_id, at } => Rows::Balances(Vec::from_iter(self.balance_at(*account_id, *at))),
             Op::AccountTransfers(filter) => {
-                Rows::Transfers(self.account_entries(filter, scanned_to).map(|entry| entry.transfer).collect())
+                let entries = self.account_entries(filter, scanned_to);
+                Rows::Transfers(entries.iter().map(|entry| entry.transfer).collect())
             }
             Op::AccountBalances(filter) => Rows::Balances(self.account_balances(filter, scanned_to)),
             Op::QueryAccounts(filter) => {
-                Rows::Accounts(take(self.accounts.iter().copied(), filter.reversed, filter.limit, |account| {
-                    matches_account(filter, account)
-                }))
+                let matching = self.accounts.iter().filter(|account| matches_account(filter, account));
+                Rows::Accounts(first_rows(matching.copied(), filter.reversed, filter.limit))
             }
-            Op::QueryTransfers(filter) => Rows::Transfers(take(
-                self.transfers.iter().map(|&place| self.entries[place].transfer),
-                filter.reversed,
-                filter.limit,
-                |transfer| matches_query(filter, transfer) && seen(transfer.timestamp, scanned_to, filter.reversed),
-            )),
+            Op::QueryTransfers(filter) => {
+                let transfers = self.transfers.iter().map(|&place| self.entries[place].transfer);
+                let matching = transfers.filter(|transfer| {
+                    matches_query(filter, transfer) && was_scanned(transfer.timestamp, scanned_to, filter.reversed)
+                });
+                Rows::Transfers(first_rows(matching, filter.reversed, filter.limit))
+            }
             Op::ChangeEvents(filter) => Rows::Events(self.events_page(filter)),
         }
     }
 
+    /// Returns the page of change events that a filter selects. A chain is in the filter's range of time if its first
+    /// event is.
     fn events_page(&self, filter: &EventsFilter) -> EventsPage {
-        let max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
-        let first = self.entries.partition_point(|entry| entry.timestamp < filter.timestamp_min);
-        let first = self.next_chain_from(first).max(filter.number_min as usize).min(self.entries.len());
-        let end = self.next_chain_from(self.entries.partition_point(|entry| entry.timestamp <= max));
-        let mut next = first;
-        if first < end {
-            let first_chain_end = self.next_chain_from(first + 1);
-            let end_by_limit = end.min(first + filter.limit as usize).max(first_chain_end);
-            let end_by_text = self.end_by_text(first, end_by_limit);
-            next = (first_chain_end..=end_by_text).rfind(|&index| self.begins_chain(index)).unwrap_or(end_by_text);
-        }
-        EventsPage {
-            events: (first..next).map(|index| self.event(index)).collect(),
-            cursor: next.checked_sub(1).map_or((0, 0), |last| (last as u64, self.entries[last].timestamp)),
-            has_more: next < end,
-        }
+        let first_by_time = self.entries.partition_point(|entry| entry.timestamp < filter.timestamp_min);
+        let first_wanted = self.next_chain_from(first_by_time).max(filter.number_min as usize);
+        let first = first_wanted.min(self.entries.len());
+
+        let timestamp_max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
+        let end_by_time = self.entries.partition_point(|entry| entry.timestamp <= timestamp_max);
+        let end = self.next_chain_from(end_by_time);
+
+        let page_end = if first < end { self.page_end(first, end, filter.limit) } else { first };
+        let events = (first..page_end).map(|index| self.event(index)).collect();
+        let cursor = match page_end.checked_sub(1) {
+            Some(last) => (last as u64, self.entries[last].timestamp),
+            None => (0, 0),
+        };
+        EventsPage { events, cursor, has_more: page_end < end }
+    }
+
+    /// Returns where a page of the events from `first` to `end` ends: behind the last whole chain that fits. The first
+    /// chain may exceed `limit`, and is cut only if it has too much text.
+    fn page_end(&self, first: usize, end: usize, limit: u32) -> usize {
+        let first_chain_end = self.next_chain_from(first + 1);
+        let end_by_limit = end.min(first + limit as usize).max(first_chain_end);
+        let end_by_text = self.end_by_text(first, end_by_limit);
+        let last_chain_end = (first_chain_end..=end_by_text).rfind(|&index| self.begins_chain(index));
+        last_chain_end.unwrap_or(end_by_text)
     }
 
     /// Returns where a page of the events from `first` to `end` ends: at `end`, or behind the event with which it has
@@ -894,32 +1025,34 @@ impl Model {
         end
     }
 
-    fn account_entries(&self, filter: &AccountFilter, scanned_to: u64) -> impl Iterator<Item = &Entry> {
-        let places = self.history.get(&filter.account_id).map_or(&[][..], Vec::as_slice);
-        take(places.iter().copied(), filter.reversed, filter.limit, |&place| {
-            let transfer = &self.entries[place].transfer;
-            matches_account_filter(filter, transfer) && seen(transfer.timestamp, scanned_to, filter.reversed)
-        })
-        .into_iter()
-        .map(|place| &self.entries[place])
+    /// Returns the entries of an account that a filter selects, in the filter's order and up to its limit.
+    fn account_entries(&self, filter: &AccountFilter, scanned_to: u64) -> Vec<&Entry> {
+        let matching = self.history_of(filter.account_id).filter(|entry| {
+            let transfer = &entry.transfer;
+            matches_account_filter(filter, transfer) && was_scanned(transfer.timestamp, scanned_to, filter.reversed)
+        });
+        first_rows(matching, filter.reversed, filter.limit)
     }
 
+    /// Returns an account's balance after each selected transfer. Only an account with the flag `HISTORY` has them.
     fn account_balances(&self, filter: &AccountFilter, scanned_to: u64) -> Vec<Balance> {
-        if self.account(filter.account_id).is_none_or(|account| account.flags & af::HISTORY == 0) {
+        let keeps_history = self.account(filter.account_id).is_some_and(|account| account.flags & af::HISTORY != 0);
+        if !keeps_history {
             return Vec::new();
         }
-        self.account_entries(filter, scanned_to)
-            .map(|entry| {
-                let side = if entry.debit.id == filter.account_id { &entry.debit } else { &entry.credit };
-                Balance {
-                    debits_pending: side.debits_pending,
-                    debits_posted: side.debits_posted,
-                    credits_pending: side.credits_pending,
-                    credits_posted: side.credits_posted,
-                    timestamp: entry.transfer.timestamp,
-                }
-            })
-            .collect()
+
+        let mut balances = Vec::new();
+        for entry in self.account_entries(filter, scanned_to) {
+            let account = if entry.debit.id == filter.account_id { &entry.debit } else { &entry.credit };
+            balances.push(Balance {
+                debits_pending: account.debits_pending,
+                debits_posted: account.debits_posted,
+                credits_pending: account.credits_pending,
+                credits_posted: account.credits_posted,
+                timestamp: entry.transfer.timestamp,
+            });
+        }
+        balances
     }
 }
 
@@ -930,39 +1063,65 @@ struct Head {
     timestamp: u64,
 }
 
-/// The codes of those checks, which differ between accounts and transfers.
+/// The statuses for the checks of a [`Head`], whose numbers differ between accounts and transfers.
 struct Codes {
-    failed: u32,
-    open: u32,
-    expected: u32,
-    not_expected: u32,
-    zero: u32,
-    range: u32,
-    advance: u32,
-}
-
-trait RetainLast {
-    fn retain_last(&mut self, place: usize);
-}
-
-impl RetainLast for BTreeSet<(u64, usize)> {
-    /// Removes the newest entry if it is in the set. Chains are short and rare, so there is no second index for it.
-    fn retain_last(&mut self, place: usize) {
-        self.retain(|&(_, other)| other != place);
-    }
+    linked_event_failed: u32,
+    chain_open: u32,
+    import_expected: u32,
+    import_not_expected: u32,
+    timestamp_must_be_zero: u32,
+    timestamp_out_of_range: u32,
+    timestamp_must_not_advance: u32,
 }
 
 fn refuse_if(condition: bool, status: u32) -> Result<(), u32> {
     if condition { Err(status) } else { Ok(()) }
 }
 
-/// Whether the limited side, pending amounts included, exceeds the other side's posted sum by more than the overdraft
-/// limit.
+/// Returns whether the limited side, pending amounts included, exceeds the other side's posted sum by more than the
+/// overdraft limit.
 pub fn is_over_limit(account: &Account) -> bool {
     let debits_drawn = (account.debits_pending + account.debits_posted).saturating_sub(account.credits_posted);
     let credits_drawn = (account.credits_pending + account.credits_posted).saturating_sub(account.debits_posted);
-    account.flags & af::DEBITS_MUST_NOT_EXCEED_CREDITS != 0 && debits_drawn > account.limit
-        || account.flags & af::CREDITS_MUST_NOT_EXCEED_DEBITS != 0 && credits_drawn > account.limit
+    let limits_debits = account.flags & af::DEBITS_MUST_NOT_EXCEED_CREDITS != 0;
+    let limits_credits = account.flags & af::CREDITS_MUST_NOT_EXCEED_DEBITS != 0;
+    (limits_debits && debits_drawn > account.limit) || (limits_credits && credits_drawn > account.limit)
+}
+
+/// Returns the amount that a transfer books. A balancing transfer books no more than its account's balance allows.
+fn amount_after_balancing(event: &Transfer, debit: &Account, credit: &Account) -> u128 {
+    let mut amount = event.amount;
+    if event.flags & tf::BALANCING_DEBIT != 0 {
+        let spent = debit.debits_posted.saturating_add(debit.debits_pending);
+        amount = amount.min(debit.credits_posted.saturating_sub(spent));
+    }
+    if event.flags & tf::BALANCING_CREDIT != 0 {
+        let received = credit.credits_posted.saturating_add(credit.credits_pending);
+        amount = amount.min(credit.debits_posted.saturating_sub(received));
+    }
+    amount
+}
+
+fn sum_overflows(amounts: &[u128]) -> bool {
+    let sum = amounts.iter().try_fold(0u128, |sum, amount| sum.checked_add(*amount));
+    sum.is_none()
+}
+
+/// Returns whether a retry asks for the amount that was `booked`. `held` is the amount of the transfer that it names.
+///
+/// A void asks for everything with 0, and a post or a refund with `AMOUNT_MAX`. A balancing transfer gives a maximum.
+fn asks_for_amount(event: &Transfer, booked: u128, held: u128) -> bool {
+    if event.flags & tf::VOID != 0 {
+        event.amount == booked || (event.amount == 0 && booked == held)
+    } else if event.flags & tf::POST != 0 {
+        if event.amount == AMOUNT_MAX { booked == held } else { event.amount == booked }
+    } else if event.flags & tf::REFUND != 0 {
+        event.amount == AMOUNT_MAX || event.amount == booked
+    } else if event.flags & (tf::BALANCING_DEBIT | tf::BALANCING_CREDIT) != 0 {
+        event.amount >= booked
+    } else {
+        event.amount == booked
+    }
 }
 
 /// Checks the fields of a post or void.
@@ -973,62 +1132,63 @@ fn check_pending_id(event: &Transfer) -> Result<(), u32> {
     refuse_if(event.timeout != 0, tc::TIMEOUT_RESERVED_FOR_PENDING_TRANSFER)
 }
 
-/// `event` with the accounts and the ledger of the transfer that it names, and with the other fields that it leaves
-/// out. Not its text.
+/// Returns `event` with the accounts and the ledger of the transfer that it names. It also inherits the user data and
+/// the code that it leaves out, but never the text.
 fn inherit(event: &Transfer, named: &Transfer) -> Transfer {
     Transfer {
         debit_account_id: named.debit_account_id,
         credit_account_id: named.credit_account_id,
-        user_data_128: or(event.user_data_128, named.user_data_128),
-        user_data_64: or(event.user_data_64.into(), named.user_data_64.into()) as u64,
-        user_data_32: or(event.user_data_32.into(), named.user_data_32.into()) as u32,
+        user_data_128: given_or(event.user_data_128, named.user_data_128),
+        user_data_64: given_or(event.user_data_64, named.user_data_64),
+        user_data_32: given_or(event.user_data_32, named.user_data_32),
         ledger: named.ledger,
-        code: or(event.code.into(), named.code.into()) as u16,
+        code: given_or(event.code, named.code),
         ..*event
     }
 }
 
-fn or(given: u128, inherited: u128) -> u128 {
-    if given == 0 { inherited } else { given }
+/// Returns a field of a request, or the inherited value if the request has left the field at zero.
+fn given_or<T: Default + PartialEq>(given: T, inherited: T) -> T {
+    if given == T::default() { inherited } else { given }
 }
 
-fn differs(given: u128, named: u128) -> bool {
-    given != 0 && given != named
+/// Returns whether a field of a request contradicts the transfer that it names. A zero contradicts nothing.
+fn differs<T: Default + PartialEq>(given: T, named: T) -> bool {
+    given != T::default() && given != named
 }
 
-/// With its accounts as a refund has them.
+/// Returns the transfer with its debit and credit account exchanged, as its refund has them.
 fn swapped(transfer: Transfer) -> Transfer {
     Transfer { debit_account_id: transfer.credit_account_id, credit_account_id: transfer.debit_account_id, ..transfer }
 }
 
+/// Returns whether an id is reserved for legs, whose ids share their upper 64 bits.
 fn is_leg_id(id: u128) -> bool {
     id >> 64 == LEG_IDS >> 64
 }
 
 /// Returns when a pending transfer expires. All legs of a hold expire when its first leg does.
 fn expires_at(transfer: &Transfer) -> u64 {
-    let began_at = transfer.timestamp - transfer.leg.map_or(0, |leg| u64::from(leg.index));
+    let leg_index = transfer.leg.map_or(0, |leg| leg.index);
+    let began_at = transfer.timestamp - u64::from(leg_index);
     began_at + u64::from(transfer.timeout) * SECOND_NS
 }
 
-fn seen(timestamp: u64, scanned_to: u64, reversed: bool) -> bool {
-    scanned_to == 0 || if reversed { timestamp >= scanned_to } else { timestamp <= scanned_to }
-}
-
-fn take<T>(
-    rows: impl DoubleEndedIterator<Item = T>,
-    reversed: bool,
-    limit: u32,
-    mut matches: impl FnMut(&T) -> bool,
-) -> Vec<T> {
-    let limit = limit as usize;
-    if reversed {
-        rows.rev().filter(|row| matches(row)).take(limit).collect()
-    } else {
-        rows.filter(|row| matches(row)).take(limit).collect()
+/// Returns whether a scan that stopped at `scanned_to` has passed a timestamp. A complete scan has `scanned_to` 0.
+fn was_scanned(timestamp: u64, scanned_to: u64, reversed: bool) -> bool {
+    if scanned_to == 0 {
+        return true;
     }
+    if reversed { timestamp >= scanned_to } else { timestamp <= scanned_to }
 }
 
+/// Returns up to `limit` rows from the start, or backwards from the end.
+fn first_rows<T>(rows: impl DoubleEndedIterator<Item = T>, reversed: bool, limit: u32) -> Vec<T> {
+    let limit = limit as usize;
+    if reversed { rows.rev().take(limit).collect() } else { rows.take(limit).collect() }
+}
+
+/// Returns whether a timestamp is within a filter's inclusive bounds. A `max` of 0 is no bound.
 fn in_range(timestamp: u64, min: u64, max: u64) -> bool {
     timestamp >= min && (max == 0 || timestamp <= max)
 }
@@ -1043,10 +1203,12 @@ fn user_data_64(transfer: &Transfer) -> u64 {
     if transfer.flags & tf::CLOSING_PERIOD != 0 { 0 } else { transfer.user_data_64 }
 }
 
+/// Returns whether a query for an account's transfers selects a transfer. A zero in the filter matches any value.
 fn matches_account_filter(filter: &AccountFilter, transfer: &Transfer) -> bool {
-    let side = filter.debits && transfer.debit_account_id == filter.account_id
-        || filter.credits && transfer.credit_account_id == filter.account_id;
-    side && (!filter.control || transfer.flags & tf::CONTROL != 0)
+    let is_wanted_debit = filter.debits && transfer.debit_account_id == filter.account_id;
+    let is_wanted_credit = filter.credits && transfer.credit_account_id == filter.account_id;
+    (is_wanted_debit || is_wanted_credit)
+        && (!filter.control || transfer.flags & tf::CONTROL != 0)
         && (filter.user_data_128 == 0 || filter.user_data_128 == user_data_128(transfer))
         && (filter.user_data_64 == 0 || filter.user_data_64 == user_data_64(transfer))
         && (filter.user_data_32 == 0 || filter.user_data_32 == transfer.user_data_32)
@@ -1054,6 +1216,7 @@ fn matches_account_filter(filter: &AccountFilter, transfer: &Transfer) -> bool {
         && in_range(transfer.timestamp, filter.timestamp_min, filter.timestamp_max)
 }
 
+/// Returns whether a query selects a transfer. A zero in the filter matches any value.
 fn matches_query(filter: &QueryFilter, transfer: &Transfer) -> bool {
     (filter.user_data_128 == 0 || filter.user_data_128 == user_data_128(transfer))
         && (filter.user_data_64 == 0 || filter.user_data_64 == user_data_64(transfer))
@@ -1064,6 +1227,7 @@ fn matches_query(filter: &QueryFilter, transfer: &Transfer) -> bool {
         && in_range(transfer.timestamp, filter.timestamp_min, filter.timestamp_max)
 }
 
+/// Returns whether a query selects an account. A zero in the filter matches any value.
 fn matches_account(filter: &QueryFilter, account: &Account) -> bool {
     (filter.user_data_128 == 0 || filter.user_data_128 == account.user_data_128)
         && (filter.user_data_64 == 0 || filter.user_data_64 == account.user_data_64)

@@ -52,7 +52,7 @@ pub mod account_flags {
     pub const IMPORTED: u16 = 1 << 4;
     pub const CLOSED: u16 = 1 << 5;
     pub const FROZEN: u16 = 1 << 14;
-    /// Those that a new account may have.
+    /// The flags that a new account may have.
     pub const CREATABLE: u16 = (1 << 6) - 1;
 }
 
@@ -78,7 +78,7 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// Whether it is a single-phase transfer or a post, and no refund or control transfer.
+    /// Returns whether this is a single-phase transfer or a post, and neither a refund nor a control transfer.
     pub fn is_refundable(&self) -> bool {
         use transfer_flags::{CONTROL, PENDING, REFUND, VOID};
         self.flags & (PENDING | VOID | CONTROL | REFUND) == 0
@@ -108,9 +108,9 @@ pub mod transfer_flags {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Details {
     pub transfer: Transfer,
-    /// The sum of all.
+    /// The sum of all refunds.
     pub refunded: u128,
-    /// The newest, newest first.
+    /// The newest refunds, newest first.
     pub refunds: Vec<Transfer>,
 }
 
@@ -123,7 +123,8 @@ pub struct Balance {
     pub timestamp: u64,
 }
 
-/// As on the wire: 0 single-phase, 1 pending, 2 posted, 3 voided, 4 expired.
+/// The kind of an expiry's change event. The kinds are numbered as on the wire: 0 single-phase, 1 pending, 2 posted,
+/// 3 voided, 4 expired.
 pub const EXPIRED: u8 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,7 +135,7 @@ pub struct ChangeEvent {
     /// Whether the reader's next event belongs to the same chain, step, or expiry of a hold.
     pub continues: bool,
     pub transfer: Transfer,
-    /// Right after the event, without its limit.
+    /// The account right after the event, without its limit.
     pub debit_account: Account,
     pub credit_account: Account,
 }
@@ -252,18 +253,25 @@ impl Op {
         }
     }
 
-    /// The indexes of the linked chain that event `index` of a write belongs to; its own, if it belongs to none.
+    /// Returns the indexes of the chain that event `index` of a write belongs to. A lone event is a chain of one.
     pub fn chain_of(&self, index: usize) -> std::ops::Range<usize> {
         let ends_chain = |index: &usize| match self {
             Op::CreateAccounts(events) => events[*index].flags & account_flags::LINKED == 0,
             Op::CreateTransfers(events) => events[*index].flags & transfer_flags::LINKED == 0,
             _ => true,
         };
-        let start = (0..index).rfind(ends_chain).map_or(0, |before| before + 1);
-        start..(index..self.events_count()).find(ends_chain).map_or(self.events_count(), |last| last + 1)
+        let start = match (0..index).rfind(ends_chain) {
+            Some(last_of_previous_chain) => last_of_previous_chain + 1,
+            None => 0,
+        };
+        let end = match (index..self.events_count()).find(ends_chain) {
+            Some(last) => last + 1,
+            None => self.events_count(),
+        };
+        start..end
     }
 
-    /// The id of event `index` of a write.
+    /// Returns the id of event `index` of a write.
     pub fn event_id(&self, index: usize) -> u128 {
         match self {
             Op::CreateAccounts(events) => events[index].id,
@@ -273,6 +281,7 @@ impl Op {
     }
 }
 
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Level {
     Linearizable,
@@ -298,7 +307,8 @@ impl Rows {
             Rows::Details(rows) => rows.len(),
             Rows::Balances(rows) => rows.len(),
             Rows::Events(page) => page.events.len(),
-            Rows::Transaction(lookup) => usize::from(*lookup != TransactionLookup::Absent),
+            Rows::Transaction(TransactionLookup::Absent) => 0,
+            Rows::Transaction(_) => 1,
         }
     }
 }

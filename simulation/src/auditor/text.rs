@@ -23,7 +23,7 @@ pub fn text_bytes(text: Text) -> usize {
 /// Returns the length of a leg's names, which count as text in a page of change events.
 pub fn names_bytes(leg: Leg) -> usize {
     let refund_id = if let StepKind::Refund(id) = leg.step { id } else { 0 };
-    [leg.transaction.name, refund_id, leg.item].into_iter().map(|name| spell_name(name).len()).sum()
+    spell_name(leg.transaction.name).len() + spell_name(refund_id).len() + spell_name(leg.item).len()
 }
 
 /// Spells the id of a transaction or a refund, or the name of an item. Every fourth name is as long as a name may be.

@@ -33,6 +33,7 @@ impl Model {
         if let [step] = members {
             return vec![self.create_step(now, step)];
         }
+
         let end = now + steps_time_ns(members) - 1;
         for member in members {
             self.transactions.entry(member.transaction).or_default();
@@ -62,7 +63,8 @@ impl Model {
     /// Stores the refusal of an attempt of a group or a lone step.
     pub fn store_refusal(&mut self, members: &[Step], cause: Cause, at_fault: Option<StepKey>) {
         if let [step] = members {
-            return self.store_step_refusal(step, cause);
+            self.store_step_refusal(step, cause);
+            return;
         }
         let refused = RefusedGroup { members: members.to_vec(), cause, at_fault };
         self.refused_groups.insert(group_key(members), refused);
@@ -72,8 +74,10 @@ impl Model {
     fn stored_group_answer(&self, members: &[Step]) -> Option<GroupAnswer> {
         let booked = Vec::from_iter(members.iter().filter_map(|member| self.booked_answer(member)));
         if booked.is_empty() {
-            return self.refused_groups.get(&group_key(members))?.answer_to(members);
+            let refused = self.refused_groups.get(&group_key(members))?;
+            return refused.answer_to(members);
         }
+
         let status = if booked.len() < members.len() {
             sc::STEP_ALREADY_BOOKED
         } else if booked.iter().all(|answer| answer.status == tc::EXISTS) {
@@ -97,7 +101,7 @@ impl Model {
                     legs_by_member.push(legs);
                 }
                 Err(cause) => {
-                    self.take_back();
+                    self.roll_back_chain();
                     self.store_refusal(members, cause, Some(member.key()));
                     return self.stored_group_answer(members).expect("the refusal was just stored");
                 }
@@ -119,6 +123,7 @@ impl RefusedGroup {
         if members[0].attempt > attempt {
             return None;
         }
+
         let mut pairs = members.iter().zip(&self.members);
         let has_same_body = pairs.all(|(sent, refused)| sent.key() == refused.key() && sent.body == refused.body);
         let is_retry = members[0].attempt == attempt && has_same_body;

@@ -12,11 +12,32 @@ use crate::auditor::{
     records::{transfer_flags as tf, *},
 };
 
-/// The legs of a step so far, each with its item and role.
+/// The legs of a step so far.
 pub(super) struct Draft<'a> {
     model: &'a Model,
     step: &'a Step,
-    legs: Vec<(Name, Role, Transfer)>,
+    legs: Vec<DraftLeg>,
+}
+
+/// A leg that has no id, timestamp or position yet.
+#[derive(Clone, Copy)]
+struct DraftLeg {
+    item: Name,
+    role: Role,
+    transfer: Transfer,
+}
+
+/// What all source legs of an item share.
+#[derive(Clone, Copy)]
+struct Payee {
+    account_id: u128,
+    code: u16,
+}
+
+/// How much of one leg the refunds of its item have returned.
+struct Returned<'a> {
+    original: &'a Transfer,
+    amount: u128,
 }
 
 impl<'a> Draft<'a> {
@@ -27,27 +48,31 @@ impl<'a> Draft<'a> {
         let booked = transaction.items();
         let each_held = |amount| Vec::from_iter(booked.iter().map(|item| Item::held(item.name, amount)));
         match &step.body.action {
-            Action::Pay(items) | Action::Hold { items, .. } | Action::Capture(items) => draft.items(items, &booked)?,
-            Action::CaptureAll => draft.items(&each_held(ItemAmount::All), &booked)?,
-            Action::Void => draft.items(&each_held(ItemAmount::Exactly(0)), &booked)?,
-            Action::Refund { items, .. } => draft.refund(items, &booked)?,
+            Action::Pay(items) | Action::Hold { items, .. } | Action::Capture(items) => {
+                draft.add_items(items, &booked)?
+            }
+            Action::CaptureAll => draft.add_items(&each_held(ItemAmount::All), &booked)?,
+            Action::Void => draft.add_items(&each_held(ItemAmount::Exactly(0)), &booked)?,
+            Action::Refund { items, .. } => draft.add_refund(items, &booked)?,
             Action::RefundAll { .. } => {
                 let open = booked.iter().filter(|item| transaction.refunded(item.name) < item.amount());
                 let items = Vec::from_iter(open.map(|item| (item.name, ItemAmount::All)));
                 if items.is_empty() {
                     return Err(Cause::of_step(tc::EXCEEDS_REFUNDABLE_AMOUNT));
                 }
-                draft.refund(&items, &booked)?;
+                draft.add_refund(&items, &booked)?;
             }
         }
+
         if draft.legs.len() > LEGS_MAX {
             return Err(Cause::of_step(sc::TOO_MANY_LEGS));
         }
         Ok((0..draft.legs.len()).map(|index| draft.finished_leg(now, index)).collect())
     }
 
+    /// Returns a leg as it is stored: with its id, its timestamp, its position, and its link to the next leg.
     fn finished_leg(&self, now: u64, index: usize) -> Transfer {
-        let (item, role, transfer) = self.legs[index];
+        let DraftLeg { item, role, transfer } = self.legs[index];
         let Step { transaction, body, fingerprint, .. } = self.step;
         let leg = Leg {
             transaction: *transaction,
@@ -57,10 +82,12 @@ impl<'a> Draft<'a> {
             index: index as u8,
             count: self.legs.len() as u8,
             effective_at: body.effective_at.unwrap_or(now),
-            fingerprint: (index == 0).then_some(*fingerprint),
+            fingerprint: if index == 0 { Some(*fingerprint) } else { None },
         };
+
         let timestamp = now + index as u64;
-        let linked = if index + 1 < self.legs.len() || self.step.linked { tf::LINKED } else { 0 };
+        let chain_continues = index + 1 < self.legs.len() || self.step.linked;
+        let linked = if chain_continues { tf::LINKED } else { 0 };
         Transfer {
             id: LEG_IDS + u128::from(timestamp),
             ledger: transaction.ledger,
@@ -72,25 +99,29 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn items(&mut self, items: &[Item], held: &[BookedItem]) -> Result<(), Cause> {
-        if let Some(missing) = held.iter().find(|held| items.iter().all(|item| item.name != held.name)) {
-            return Err(Cause::of_item(sc::ITEMS_DIFFER, missing.name));
+    /// Adds the legs of all items of a step. The step must name every item that is `held`.
+    fn add_items(&mut self, items: &[Item], held: &[BookedItem]) -> Result<(), Cause> {
+        for held_item in held {
+            let is_named = items.iter().any(|item| item.name == held_item.name);
+            if !is_named {
+                return Err(Cause::of_item(sc::ITEMS_DIFFER, held_item.name));
+            }
         }
+
         for item in items {
-            let held_item = held.iter().find(|held| held.name == item.name);
-            self.item(item, held_item.map(|held| held.sources.as_slice()).unwrap_or_default())?;
+            match held.iter().find(|held_item| held_item.name == item.name) {
+                Some(held_item) => self.add_item(item, &held_item.sources)?,
+                None => self.add_item(item, &[])?,
+            }
         }
         Ok(())
     }
 
-    /// Adds the legs of one item. A new item has no `held` legs.
-    fn item(&mut self, item: &Item, held: &[Transfer]) -> Result<(), Cause> {
-        let (to, code) = payee_and_code(item, held).ok_or(Cause::of_item(sc::ITEMS_DIFFER, item.name))?;
-        let sources = item.sources.iter().map(|source| source.account_id);
-        let splits = item.splits.iter().map(|split| split.account_id);
-        if let Some(absent) = sources.chain([to]).chain(splits).find(|id| self.account(*id).is_none()) {
-            return Err(Cause::of_account(sc::ACCOUNT_NOT_FOUND, item.name, absent));
-        }
+    /// Adds the legs of one item. Its amount comes first from the `held` legs, and then from its sources in order.
+    /// A new item has no held legs.
+    fn add_item(&mut self, item: &Item, held: &[Transfer]) -> Result<(), Cause> {
+        let payee = payee_of(item, held).ok_or(Cause::of_item(sc::ITEMS_DIFFER, item.name))?;
+        self.check_accounts_exist(item, payee)?;
 
         let wanted = match item.amount {
             ItemAmount::Exactly(amount) => amount,
@@ -99,19 +130,26 @@ impl<'a> Draft<'a> {
         let mut paid = 0;
         for leg in held {
             let posted = leg.amount.min(wanted - paid);
-            let (flags, amount) = if posted > 0 { (tf::POST, posted) } else { (tf::VOID, leg.amount) };
-            let end = Transfer { pending_id: leg.id, flags, amount, timeout: 0, ..*leg };
-            self.legs.push((item.name, Role::Source, end));
+            let end = Transfer { pending_id: leg.id, timeout: 0, ..*leg };
+            let transfer = if posted > 0 {
+                Transfer { flags: tf::POST, amount: posted, ..end }
+            } else {
+                Transfer { flags: tf::VOID, ..end }
+            };
+            self.legs.push(DraftLeg { item: item.name, role: Role::Source, transfer });
             paid += posted;
         }
+
         for (index, source) in item.sources.iter().enumerate() {
             let mut given = source.max.unwrap_or(AMOUNT_MAX).min(wanted - paid);
             if source.up_to_balance {
                 given = given.min(self.available(source.account_id));
             }
+            // An item of zero would have no leg, so its last source books a leg of zero.
             let records_zero_item = wanted == 0 && held.is_empty() && index + 1 == item.sources.len();
             if given > 0 || records_zero_item {
-                self.legs.push((item.name, Role::Source, self.movement(source.account_id, to, given, code)));
+                let transfer = self.movement(source.account_id, payee.account_id, given, payee.code);
+                self.legs.push(DraftLeg { item: item.name, role: Role::Source, transfer });
             }
             paid += given;
         }
@@ -124,10 +162,23 @@ impl<'a> Draft<'a> {
             let account_id = item.sources.last().map(|source| source.account_id);
             return Err(Cause { account_id, ..Cause::of_item(sc::SOURCES_INSUFFICIENT, item.name) });
         }
-        self.splits(item, to, paid)
+        self.add_splits(item, payee.account_id, paid)
     }
 
-    fn splits(&mut self, item: &Item, to: u128, total: u128) -> Result<(), Cause> {
+    /// Refuses an item with its first account that the ledger lacks, in the order of sources, payee and splits.
+    fn check_accounts_exist(&self, item: &Item, payee: Payee) -> Result<(), Cause> {
+        let sources = item.sources.iter().map(|source| source.account_id);
+        let splits = item.splits.iter().map(|split| split.account_id);
+        for id in sources.chain([payee.account_id]).chain(splits) {
+            if self.account(id).is_none() {
+                return Err(Cause::of_account(sc::ACCOUNT_NOT_FOUND, item.name, id));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the legs that pass parts of an item's `total` on from its payee.
+    fn add_splits(&mut self, item: &Item, payee_id: u128, total: u128) -> Result<(), Cause> {
         let mut rest = total;
         for split in &item.splits {
             let amount = match split.portion {
@@ -135,10 +186,13 @@ impl<'a> Draft<'a> {
                 Portion::Share { numerator, denominator } => fraction_of(total, numerator.into(), denominator.into()),
                 Portion::Rest => rest,
             };
-            let excess = Cause::of_account(sc::SPLITS_EXCEED_AMOUNT, item.name, split.account_id);
-            rest = rest.checked_sub(amount).ok_or(excess)?;
+            if amount > rest {
+                return Err(Cause::of_account(sc::SPLITS_EXCEED_AMOUNT, item.name, split.account_id));
+            }
+            rest -= amount;
             if amount > 0 {
-                self.legs.push((item.name, Role::Split, self.movement(to, split.account_id, amount, split.code)));
+                let transfer = self.movement(payee_id, split.account_id, amount, split.code);
+                self.legs.push(DraftLeg { item: item.name, role: Role::Split, transfer });
             }
         }
         Ok(())
@@ -153,6 +207,7 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Returns an account, if it exists in the step's ledger.
     fn account(&self, id: u128) -> Option<&Account> {
         self.model.account(id).filter(|account| account.ledger == self.step.transaction.ledger)
     }
@@ -162,7 +217,7 @@ impl<'a> Draft<'a> {
         let account = self.account(id).expect("the item's accounts exist");
         let mut credits = account.credits_posted;
         let mut debits = account.debits_posted + account.debits_pending;
-        for (_, _, leg) in &self.legs {
+        for DraftLeg { transfer: leg, .. } in &self.legs {
             let moved = if leg.flags == tf::VOID { 0 } else { leg.amount };
             if leg.debit_account_id == id {
                 let released = self.model.transfer(leg.pending_id).map_or(0, |held| held.amount);
@@ -175,10 +230,15 @@ impl<'a> Draft<'a> {
         credits.saturating_sub(debits)
     }
 
-    fn refund(&mut self, items: &[(Name, ItemAmount)], booked: &[BookedItem]) -> Result<(), Cause> {
-        if let Some((unknown, _)) = items.iter().find(|(name, _)| booked.iter().all(|item| item.name != *name)) {
-            return Err(Cause::of_item(sc::ITEM_NOT_FOUND, *unknown));
+    /// Adds the legs of a refund of `items`, in the reverse order of their booking.
+    fn add_refund(&mut self, items: &[(Name, ItemAmount)], booked: &[BookedItem]) -> Result<(), Cause> {
+        for (name, _) in items {
+            let is_booked = booked.iter().any(|item| item.name == *name);
+            if !is_booked {
+                return Err(Cause::of_item(sc::ITEM_NOT_FOUND, *name));
+            }
         }
+
         for item in booked.iter().rev() {
             let Some((_, asked)) = items.iter().find(|(name, _)| *name == item.name) else { continue };
             let refunded = self.model.transactions[&self.step.transaction].refunded(item.name);
@@ -190,40 +250,50 @@ impl<'a> Draft<'a> {
             if amount == 0 || amount > rest {
                 return Err(Cause::of_item(tc::EXCEEDS_REFUNDABLE_AMOUNT, item.name));
             }
-
-            let before = returns(item, refunded);
-            let after = returns(item, refunded + amount);
-            for ((original, before), (_, after)) in before.into_iter().zip(after) {
-                if after > before {
-                    let role = original.leg.expect("a step books only legs").role;
-                    let amount = after - before;
-                    let refund = Transfer { pending_id: original.id, flags: tf::REFUND, amount, ..swapped(*original) };
-                    self.legs.push((item.name, role, refund));
-                }
-            }
+            self.add_item_refund(item, refunded, amount);
         }
         Ok(())
+    }
+
+    /// Adds the legs that refund `amount` of an item, of which `refunded` was refunded before.
+    fn add_item_refund(&mut self, item: &BookedItem, refunded: u128, amount: u128) {
+        let returned_before = returned_by_leg(item, refunded);
+        let returned_after = returned_by_leg(item, refunded + amount);
+        for (before, after) in returned_before.iter().zip(&returned_after) {
+            if after.amount > before.amount {
+                let original = before.original;
+                let role = original.leg.expect("a step books only legs").role;
+                let amount = after.amount - before.amount;
+                let transfer = Transfer { pending_id: original.id, flags: tf::REFUND, amount, ..swapped(*original) };
+                self.legs.push(DraftLeg { item: item.name, role, transfer });
+            }
+        }
     }
 }
 
 /// Returns an item's `to` and `code`, or `None` if a held item changes them or a new item is incomplete.
-fn payee_and_code(item: &Item, held: &[Transfer]) -> Option<(u128, u16)> {
+fn payee_of(item: &Item, held: &[Transfer]) -> Option<Payee> {
     let Some(leg) = held.first() else {
-        return if item.sources.is_empty() { None } else { item.to.zip(item.code) };
+        if item.sources.is_empty() {
+            return None;
+        }
+        return Some(Payee { account_id: item.to?, code: item.code? });
     };
-    let keeps_payee = item.to.is_none_or(|to| to == leg.credit_account_id);
+
+    let keeps_account = item.to.is_none_or(|to| to == leg.credit_account_id);
     let keeps_code = item.code.is_none_or(|code| code == leg.code);
-    (keeps_payee && keeps_code).then_some((leg.credit_account_id, leg.code))
+    if keeps_account && keeps_code { Some(Payee { account_id: leg.credit_account_id, code: leg.code }) } else { None }
 }
 
 /// Returns how much each leg has returned once `refunded` of its item is refunded, in the order of a refund's legs.
-fn returns(item: &BookedItem, refunded: u128) -> Vec<(&Transfer, u128)> {
+/// The splits return their parts in proportion, and the sources are repaid from the last to the first.
+fn returned_by_leg(item: &BookedItem, refunded: u128) -> Vec<Returned<'_>> {
     let mut returns = Vec::new();
     let mut amount_left = item.amount();
     let mut refund_left = refunded;
     for split in &item.splits {
         let returned = fraction_of(split.amount, refund_left, amount_left);
-        returns.push((split, returned));
+        returns.push(Returned { original: split, amount: returned });
         amount_left -= split.amount;
         refund_left -= returned;
     }
@@ -231,7 +301,7 @@ fn returns(item: &BookedItem, refunded: u128) -> Vec<(&Transfer, u128)> {
     let mut unpaid = refunded;
     for source in item.sources.iter().rev() {
         let repaid = source.amount.min(unpaid);
-        returns.push((source, repaid));
+        returns.push(Returned { original: source, amount: repaid });
         unpaid -= repaid;
     }
     returns
@@ -241,16 +311,38 @@ fn returns(item: &BookedItem, refunded: u128) -> Vec<(&Transfer, u128)> {
 ///
 /// It doubles and adds for each bit of the amount, as a whole part and a remainder, so it needs no wider integer.
 fn fraction_of(amount: u128, numerator: u128, denominator: u128) -> u128 {
-    let add = |(whole, remainder): (u128, u128), addend: u128| match addend.checked_sub(denominator - remainder) {
-        Some(excess) => (whole + 1, excess),
-        None => (whole, remainder + addend),
-    };
-    let (mut whole, mut remainder) = (0, 0);
+    let mut product = MixedNumber { whole: 0, remainder: 0, denominator };
     for bit in (0..u128::BITS).rev() {
-        (whole, remainder) = add((2 * whole, remainder), remainder);
-        if amount >> bit & 1 == 1 {
-            (whole, remainder) = add((whole, remainder), numerator);
+        product.double();
+        let is_set = (amount >> bit) & 1 == 1;
+        if is_set {
+            product.add_fraction(numerator);
         }
     }
-    whole
+    product.whole
+}
+
+/// The number `whole + remainder / denominator`, whose remainder is below its denominator.
+struct MixedNumber {
+    whole: u128,
+    remainder: u128,
+    denominator: u128,
+}
+
+impl MixedNumber {
+    fn double(&mut self) {
+        self.whole *= 2;
+        self.add_fraction(self.remainder);
+    }
+
+    /// Adds `numerator / denominator`, which is at most 1. No sum exceeds the denominator, so none overflows.
+    fn add_fraction(&mut self, numerator: u128) {
+        let missing_to_whole = self.denominator - self.remainder;
+        if numerator >= missing_to_whole {
+            self.whole += 1;
+            self.remainder = numerator - missing_to_whole;
+        } else {
+            self.remainder += numerator;
+        }
+    }
 }

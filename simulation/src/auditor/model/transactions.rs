@@ -17,13 +17,23 @@ use crate::auditor::{
 #[derive(Default)]
 pub(super) struct Transaction {
     /// The steps that have legs, in the order of booking.
-    booked: Vec<(Step, Vec<Transfer>)>,
+    booked: Vec<BookedStep>,
     /// The latest refused attempt of each key.
-    refused: BTreeMap<StepKey, (Step, Cause)>,
+    refused: BTreeMap<StepKey, RefusedStep>,
     /// Whether a void came before any payment or hold was booked.
     is_given_up: bool,
     /// The sum of each item's refunds.
     refunded: BTreeMap<Name, u128>,
+}
+
+struct BookedStep {
+    step: Step,
+    legs: Vec<Transfer>,
+}
+
+struct RefusedStep {
+    step: Step,
+    cause: Cause,
 }
 
 /// The answer to a step whose key has legs.
@@ -34,8 +44,8 @@ pub(super) struct BookedAnswer {
 
 impl Transaction {
     fn legs(&self, kind: StepKind) -> Option<&[Transfer]> {
-        let (_, legs) = self.booked.iter().find(|(step, _)| step.kind() == kind)?;
-        Some(legs)
+        let booked = self.booked.iter().find(|booked| booked.step.kind() == kind)?;
+        Some(&booked.legs)
     }
 
     /// Returns the legs of the payment or the capture.
@@ -53,6 +63,7 @@ impl Transaction {
         self.refunded.get(&item).copied().unwrap_or(0)
     }
 
+    /// Returns the state at the log time `now`, or `None` if nothing was booked or voided.
     pub(super) fn state(&self, now: u64) -> Option<TransactionState> {
         if self.posted_legs().is_some() {
             return Some(TransactionState::Posted);
@@ -60,13 +71,15 @@ impl Transaction {
         if self.is_given_up || self.legs(StepKind::Void).is_some() {
             return Some(TransactionState::Voided);
         }
-        let first = &self.legs(StepKind::Hold)?[0];
+
+        let held_legs = self.legs(StepKind::Hold)?;
+        let first = &held_legs[0];
         let is_expired = first.timeout > 0 && expires_at(first) <= now;
         Some(if is_expired { TransactionState::Expired } else { TransactionState::Held })
     }
 
     fn refusal(&self, key: StepKey) -> Option<Refusal> {
-        let (step, cause) = self.refused.get(&key)?;
+        let RefusedStep { step, cause } = self.refused.get(&key)?;
         Some(Refusal::Attempt { attempt: step.attempt, fingerprint: step.fingerprint, cause: *cause, step_index: None })
     }
 
@@ -76,14 +89,15 @@ impl Transaction {
                 *self.refunded.entry(item.name).or_default() += item.amount();
             }
         }
-        self.booked.push((step.clone(), legs));
+        self.booked.push(BookedStep { step: step.clone(), legs });
     }
 
+    /// Returns the answer to a step if its key has legs. A second void is a repetition, whatever its body is.
     fn booked_answer(&self, step: &Step) -> Option<BookedAnswer> {
-        let (booked, legs) = self.booked.iter().find(|(booked, _)| booked.key() == step.key())?;
-        let is_repetition = booked.body == step.body || step.kind() == StepKind::Void;
+        let booked = self.booked.iter().find(|booked| booked.step.key() == step.key())?;
+        let is_repetition = booked.step.body == step.body || step.kind() == StepKind::Void;
         let status = if is_repetition { tc::EXISTS } else { sc::EXISTS_WITH_DIFFERENT_BODY };
-        Some(BookedAnswer { status, legs: legs.clone() })
+        Some(BookedAnswer { status, legs: booked.legs.clone() })
     }
 
     /// Returns the answer that is stored for a lone step, or `None` if the step is still to be decided.
@@ -97,7 +111,7 @@ impl Transaction {
             return Some(StepResult { status: sc::TRANSACTION_VOIDED, state, refusal, legs: Vec::new() });
         }
 
-        let (refused, cause) = self.refused.get(&step.key())?;
+        let RefusedStep { step: refused, cause } = self.refused.get(&step.key())?;
         if step.attempt > refused.attempt {
             return None;
         }
@@ -120,8 +134,12 @@ impl Model {
         let state = transaction.state(end);
         let has_money = matches!(state, Some(TransactionState::Held | TransactionState::Posted));
         if step.kind() == StepKind::Void && !has_money {
-            let status = if state.is_none() { CREATED } else { tc::EXISTS };
-            transaction.is_given_up |= state.is_none();
+            // The void has nothing to release. If it comes first, it bars a later payment or hold.
+            let comes_first = state.is_none();
+            if comes_first {
+                transaction.is_given_up = true;
+            }
+            let status = if comes_first { CREATED } else { tc::EXISTS };
             return StepResult { status, state: transaction.state(end), refusal: None, legs: Vec::new() };
         }
 
@@ -133,7 +151,7 @@ impl Model {
                 StepResult { status: CREATED, state: transaction.state(end), refusal: None, legs }
             }
             Err(cause) => {
-                transaction.refused.insert(step.key(), (step.clone(), cause));
+                transaction.refused.insert(step.key(), RefusedStep { step: step.clone(), cause });
                 StepResult { status: cause.status, state, refusal: transaction.refusal(step.key()), legs: Vec::new() }
             }
         }
@@ -146,13 +164,15 @@ impl Model {
 
     /// Returns whether neither legs nor a refusal answer this attempt yet.
     pub(super) fn is_step_undecided(&self, step: &Step) -> bool {
-        self.transactions.get(&step.transaction).is_none_or(|known| known.stored_answer(0, step).is_none())
+        let Some(transaction) = self.transactions.get(&step.transaction) else { return true };
+        // The time affects only the state in an answer, and not whether there is an answer.
+        transaction.stored_answer(0, step).is_none()
     }
 
     /// Stores the refusal of an attempt that left no other trace.
     pub(super) fn store_step_refusal(&mut self, step: &Step, cause: Cause) {
         let transaction = self.transactions.entry(step.transaction).or_default();
-        transaction.refused.insert(step.key(), (step.clone(), cause));
+        transaction.refused.insert(step.key(), RefusedStep { step: step.clone(), cause });
     }
 
     /// Records a void that left no other trace. Does nothing if the transaction has legs.
@@ -168,13 +188,14 @@ impl Model {
             let refusal = transaction.refusal(id.key(StepKind::Pay));
             return refusal.map_or(TransactionLookup::Absent, TransactionLookup::Refused);
         };
+
         let total = |item: &BookedItem| ItemTotal {
             name: item.name,
             amount: item.amount(),
             refunded: transaction.refunded(item.name),
         };
         let items = transaction.items().iter().map(total).collect();
-        let steps = transaction.booked.iter().map(|(step, legs)| (step.kind(), legs.clone())).collect();
+        let steps = transaction.booked.iter().map(|booked| (booked.step.kind(), booked.legs.clone())).collect();
         TransactionLookup::Found { state, items, steps }
     }
 
@@ -183,7 +204,7 @@ impl Model {
         self.undo = Some(Vec::new());
         let booking = self.book_legs(now, step, state);
         if booking.is_err() {
-            self.take_back();
+            self.roll_back_chain();
         }
         self.undo = None;
         booking
@@ -207,6 +228,7 @@ impl Model {
         Ok(legs)
     }
 
+    /// Checks that a step's effective time is allowed, and that its transaction's state allows its kind.
     fn check_time_and_state(&self, now: u64, step: &Step, state: Option<TransactionState>) -> Result<(), u32> {
         let effective_at = step.body.effective_at.unwrap_or(now);
         refuse_if(effective_at > now, sc::EFFECTIVE_AT_IN_FUTURE)?;
@@ -217,7 +239,8 @@ impl Model {
             (StepKind::Pay | StepKind::Hold, None) => Ok(()),
             (StepKind::Capture | StepKind::Void, Some(TransactionState::Held)) => Ok(()),
             (StepKind::Refund(_), Some(TransactionState::Posted)) => {
-                let payment = transaction.posted_legs().and_then(|legs| legs[0].leg).expect("it is posted");
+                let posted_legs = transaction.posted_legs().expect("the transaction is posted");
+                let payment = posted_legs[0].leg.expect("a step books only legs");
                 refuse_if(effective_at < payment.effective_at, sc::EFFECTIVE_AT_BEFORE_PAYMENT)
             }
             (_, None) => Err(sc::TRANSACTION_NOT_FOUND),

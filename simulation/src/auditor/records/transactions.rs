@@ -37,8 +37,12 @@ pub enum StepKind {
 pub struct StepKey(TransactionId, StepKind);
 
 impl TransactionId {
+    /// Returns the key of this transaction's step of a kind. A payment and a hold share one key.
     pub fn key(self, kind: StepKind) -> StepKey {
-        StepKey(self, if kind == StepKind::Hold { StepKind::Pay } else { kind })
+        match kind {
+            StepKind::Hold => StepKey(self, StepKind::Pay),
+            _ => StepKey(self, kind),
+        }
     }
 }
 
@@ -200,7 +204,8 @@ impl BookedItem {
         let mut items: Vec<BookedItem> = Vec::new();
         for transfer in legs {
             let leg = transfer.leg.expect("a step books only legs");
-            if items.last().is_none_or(|item| item.name != leg.item) {
+            let begins_item = items.last().is_none_or(|item| item.name != leg.item);
+            if begins_item {
                 items.push(BookedItem { name: leg.item, sources: Vec::new(), splits: Vec::new() });
             }
             let item = items.last_mut().expect("the leg's item is listed");
