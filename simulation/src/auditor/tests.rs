@@ -9,7 +9,9 @@ use super::{
     *,
 };
 
-const S: u64 = 1_000_000_000;
+const SECOND_NS: u64 = 1_000_000_000;
+
+const NO_VIOLATIONS: [&str; 0] = [];
 
 fn account(id: u128, flags: u16) -> Account {
     Account { id, ledger: 1, code: 1, flags, ..Account::default() }
@@ -31,12 +33,12 @@ fn void(id: u128, pending_id: u128) -> Transfer {
     Transfer { id, pending_id, flags: tf::VOID, ..Transfer::default() }
 }
 
-/// Accounts 1 (unlimited), 2 (debits limited, history), 3 (debits limited).
+/// Returns a model with the accounts 1 (unlimited), 2 (debits limited, history) and 3 (debits limited).
 fn model() -> Model {
     let mut model = Model::default();
     let limited = af::DEBITS_MUST_NOT_EXCEED_CREDITS;
-    let made = model.create_accounts(10, &[account(1, 0), account(2, limited | af::HISTORY), account(3, limited)]);
-    assert!(made.iter().all(|outcome| outcome.status == CREATED));
+    let created = model.create_accounts(10, &[account(1, 0), account(2, limited | af::HISTORY), account(3, limited)]);
+    assert!(created.iter().all(|outcome| outcome.status == CREATED));
     model
 }
 
@@ -44,19 +46,26 @@ fn statuses(outcomes: &[Outcome]) -> Vec<u32> {
     outcomes.iter().map(|outcome| outcome.status).collect()
 }
 
-fn spendable(model: &Model, id: u128) -> (u128, u128) {
+/// An account's posted credits less its posted debits, and its pending debits.
+#[derive(Debug, PartialEq)]
+struct Funds {
+    posted: u128,
+    reserved: u128,
+}
+
+fn funds(model: &Model, id: u128) -> Funds {
     let account = model.account(id).unwrap();
-    (account.credits_posted - account.debits_posted, account.debits_pending)
+    Funds { posted: account.credits_posted - account.debits_posted, reserved: account.debits_pending }
 }
 
 #[test]
-fn the_last_won_is_spent_once() {
+fn a_balance_is_spent_once_and_the_refused_id_is_burnt() {
     let mut model = model();
     model.create_transfers(20, &[pay(1, 1, 2, 5)]);
     let outcomes = model.create_transfers(30, &[pay(2, 2, 3, 5), pay(3, 2, 3, 1), pay(3, 2, 3, 1)]);
     assert_eq!(statuses(&outcomes), [CREATED, tc::EXCEEDS_CREDITS, tc::ID_ALREADY_FAILED]);
     assert_eq!(outcomes[2].timestamp, 30);
-    assert_eq!(spendable(&model, 2), (0, 0));
+    assert_eq!(funds(&model, 2), Funds { posted: 0, reserved: 0 });
 }
 
 #[test]
@@ -70,10 +79,11 @@ fn pending_credits_cannot_be_spent() {
 fn a_broken_chain_restores_the_transfer_it_posted() {
     let mut model = model();
     model.create_transfers(20, &[pay(1, 1, 2, 5), flagged(pay(2, 2, 3, 4), tf::PENDING)]);
-    let outcomes = model
-        .create_transfers(30, &[flagged(post(3, 2, AMOUNT_MAX), tf::POST | tf::LINKED), pay(4, 2, 3, 100), void(5, 2)]);
+    let linked_post = flagged(post(3, 2, AMOUNT_MAX), tf::POST | tf::LINKED);
+    let overdraft = pay(4, 2, 3, 100);
+    let outcomes = model.create_transfers(30, &[linked_post, overdraft, void(5, 2)]);
     assert_eq!(statuses(&outcomes), [tc::LINKED_EVENT_FAILED, tc::EXCEEDS_CREDITS, CREATED]);
-    assert_eq!(spendable(&model, 2), (5, 0));
+    assert_eq!(funds(&model, 2), Funds { posted: 5, reserved: 0 });
 }
 
 #[test]
@@ -96,7 +106,7 @@ fn posting_part_releases_the_rest_and_a_retry_exists() {
         statuses(&outcomes),
         [CREATED, tc::EXISTS, tc::EXISTS_WITH_DIFFERENT_AMOUNT, tc::PENDING_TRANSFER_ALREADY_POSTED]
     );
-    assert_eq!(spendable(&model, 2), (5, 0));
+    assert_eq!(funds(&model, 2), Funds { posted: 5, reserved: 0 });
 }
 
 #[test]
@@ -104,11 +114,11 @@ fn expiry_is_exact_for_a_post_and_waits_for_the_sweep_for_balances() {
     let mut model = model();
     let held = Transfer { timeout: 1, ..flagged(pay(2, 1, 3, 9), tf::PENDING) };
     model.create_transfers(20, &[held]);
-    assert_eq!(statuses(&model.create_transfers(20 + S, &[post(3, 2, 4)])), [tc::PENDING_TRANSFER_EXPIRED]);
+    assert_eq!(statuses(&model.create_transfers(20 + SECOND_NS, &[post(3, 2, 4)])), [tc::PENDING_TRANSFER_EXPIRED]);
     assert_eq!(model.account(3).unwrap().credits_pending, 9);
-    assert!(model.expire(2, 21 + S).is_ok());
+    assert!(model.expire(2, 21 + SECOND_NS).is_ok());
     assert_eq!(model.account(3).unwrap().credits_pending, 0);
-    assert!(model.expire(2, 22 + S).is_err());
+    assert!(model.expire(2, 22 + SECOND_NS).is_err());
 }
 
 #[test]
@@ -116,7 +126,7 @@ fn a_sweep_out_of_order_is_noticed() {
     let mut model = model();
     let held = |id, timeout| Transfer { timeout, ..flagged(pay(id, 1, 3, 9), tf::PENDING) };
     model.create_transfers(20, &[held(2, 2), held(3, 1)]);
-    assert!(model.expire(2, 5 * S).unwrap_err().contains("before transfer 3"));
+    assert!(model.expire(2, 5 * SECOND_NS).unwrap_err().contains("before transfer 3"));
 }
 
 #[test]
@@ -145,11 +155,15 @@ fn history_answers_with_the_balance_after_each_transfer() {
     model.create_transfers(30, &[pay(2, 2, 3, 4)]);
     let filter = AccountFilter { account_id: 2, limit: 9, debits: true, credits: true, ..AccountFilter::default() };
     let Rows::Balances(rows) = model.answer(&Op::AccountBalances(filter), 0) else { panic!() };
-    assert_eq!(rows.iter().map(|row| (row.debits_posted, row.credits_posted)).collect::<Vec<_>>(), [(0, 9), (4, 9)]);
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| row.debits_posted)), [0, 4]);
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| row.credits_posted)), [9, 9]);
+
+    // Account 3 keeps no history.
     let other = AccountFilter { account_id: 3, ..filter };
     assert_eq!(model.answer(&Op::AccountBalances(other), 0), Rows::Balances(vec![]));
 }
 
+/// Returns a control transfer for an account. Only the flag `SETTING_LIMIT` uses `limit`.
 fn control(id: u128, account: u128, flags: u16, limit: u128) -> Transfer {
     Transfer { flags, user_data_128: limit, ..pay(id, account, 1, 0) }
 }
@@ -162,12 +176,14 @@ fn refund(id: u128, pending_id: u128, amount: u128) -> Transfer {
 fn a_freeze_burns_debits_and_allows_credits_and_posts() {
     let mut model = model();
     model.create_transfers(20, &[pay(1, 1, 2, 9), flagged(pay(2, 2, 3, 4), tf::PENDING)]);
-    let (freeze, unfreeze) = (control(3, 2, tf::FREEZING, 0), control(7, 2, tf::UNFREEZING, 0));
+    let freeze = control(3, 2, tf::FREEZING, 0);
+    let unfreeze = control(7, 2, tf::UNFREEZING, 0);
     let debit = pay(4, 2, 3, 1);
     assert_eq!(
         statuses(&model.create_transfers(30, &[freeze, debit, pay(5, 1, 2, 1), post(6, 2, 4), unfreeze, debit])),
         [CREATED, tc::DEBIT_ACCOUNT_FROZEN, CREATED, CREATED, CREATED, tc::ID_ALREADY_FAILED]
     );
+
     let filter = AccountFilter { account_id: 2, limit: 9, debits: true, control: true, ..AccountFilter::default() };
     assert_eq!(model.answer(&Op::AccountTransfers(filter), 0).count(), 2);
 }
@@ -180,6 +196,8 @@ fn a_limit_bounds_the_overdraft_and_is_not_lowered_below_it() {
         statuses(&model.create_transfers(20, &[limit(1, 5), pay(2, 2, 3, 5), pay(3, 2, 3, 1), limit(4, 4)])),
         [CREATED, CREATED, tc::EXCEEDS_CREDITS, tc::EXCEEDS_CREDITS]
     );
+
+    // A chain that fails takes its new limit back.
     model.create_transfers(30, &[flagged(limit(5, 9), tf::SETTING_LIMIT | tf::LINKED), pay(6, 2, 3, 5)]);
     assert_eq!(model.account(2).unwrap().limit, 5);
 }
@@ -194,8 +212,11 @@ fn refunds_add_up_to_their_original_without_those_of_failed_chains() {
         statuses(&model.create_transfers(40, &[rest(5), rest(5), rest(6), refund(7, 2, 1)])),
         [CREATED, tc::EXISTS, tc::EXCEEDS_REFUNDABLE_AMOUNT, tc::ORIGINAL_NOT_REFUNDABLE]
     );
+
     let Rows::Details(rows) = model.answer(&Op::GetTransfer(1), 0) else { panic!() };
-    assert_eq!((rows[0].refunded, Vec::from_iter(rows[0].refunds.iter().map(|it| it.amount))), (9, vec![5, 4]));
+    assert_eq!(rows[0].refunded, 9);
+    assert_eq!(Vec::from_iter(rows[0].refunds.iter().map(|refund| refund.amount)), [5, 4]);
+
     let before = Balance { debits_posted: 4, credits_posted: 9, ..Balance::default() };
     assert_eq!(model.answer(&Op::BalanceAt { account_id: 2, at: 30 }, 0), Rows::Balances(vec![before]));
 }
@@ -219,6 +240,7 @@ struct Run {
     books: Books,
 }
 
+/// Returns a call that begins at the simulated time `at`, and is answered five nanoseconds later.
 fn call(op: Op, at: u64, answer: Answer) -> Call {
     Call { client: 0, op, level: Level::Linearizable, invoked_ns: at, answered_ns: at + 5, answer, retried: false }
 }
@@ -227,19 +249,19 @@ fn written(log_index: u64, timestamp: u64, results: Vec<Outcome>) -> Answer {
     Answer::Written { log_index, term: 1, timestamp, results, steps: Vec::new() }
 }
 
-/// Two accounts, one transfer of 5, a read of both balances; all correct.
+/// Returns a correct run of three calls: two accounts are created, 5 is paid with the id 7, and the payee is read.
 fn good_run() -> Run {
     let accounts = vec![account(1, 0), account(2, 0)];
     let transfers = vec![pay(7, 1, 2, 5)];
     let mut model = Model::default();
-    let made = model.create_accounts(10, &accounts);
+    let created = model.create_accounts(10, &accounts);
     let paid = model.create_transfers(20, &transfers);
     let lookup = Op::LookupAccounts(vec![2]);
     let rows = model.answer(&lookup, 0);
     let read = Answer::Read { log_index: 2, timestamp: 20, staleness_ns: 0, rows, scanned_to: 0 };
     Run {
         history: vec![
-            call(Op::CreateAccounts(accounts), 0, written(1, 10, made)),
+            call(Op::CreateAccounts(accounts), 0, written(1, 10, created)),
             call(Op::CreateTransfers(transfers), 10, written(2, 20, paid)),
             call(lookup, 20, read),
         ],
@@ -254,8 +276,10 @@ fn books_of(model: &Model) -> Books {
     }
 }
 
+/// Audits a run, and returns the names of the invariants that it violates.
 fn violated(run: &Run) -> Vec<&'static str> {
-    judge(&run.history, &run.books, None).violations.iter().map(|violation| violation.invariant).collect()
+    let verdict = judge(&run.history, &run.books, None);
+    verdict.violations.iter().map(|violation| violation.invariant).collect()
 }
 
 #[test]
@@ -263,7 +287,9 @@ fn a_good_run_passes() {
     let run = good_run();
     let verdict = judge(&run.history, &run.books, None);
     assert!(verdict.violations.is_empty(), "{:?}", verdict.violations);
-    assert_eq!((verdict.writes, verdict.reads, verdict.silent), (2, 1, 0));
+    assert_eq!(verdict.writes, 2);
+    assert_eq!(verdict.reads, 1);
+    assert_eq!(verdict.silent, 0);
 }
 
 #[test]
@@ -306,19 +332,22 @@ fn a_stale_linearizable_read_is_found() {
     let rows = Rows::Accounts(vec![Account { timestamp: 10, ..account(2, 0) }]);
     run.history[2].answer = Answer::Read { log_index: 1, timestamp: 10, staleness_ns: 0, rows, scanned_to: 0 };
     assert_eq!(violated(&run), ["a_linearizable_read_sees_what_was_answered"]);
+
     run.history[2].level = Level::Local;
     assert_eq!(violated(&run), ["a_stale_read_is_no_staler_than_it_says"]);
+
     let Answer::Read { staleness_ns, .. } = &mut run.history[2].answer else { panic!() };
     *staleness_ns = 10;
-    assert_eq!(violated(&run), [""; 0], "it said that it is stale");
+    assert_eq!(violated(&run), NO_VIOLATIONS, "it said that it is stale");
 }
 
 #[test]
 fn an_unknown_outcome_may_take_effect_but_an_unavailable_call_may_not() {
     let mut run = good_run();
     run.history[1].answer = Answer::Unknown("no response in time".into());
-    assert_eq!(violated(&run), [""; 0]);
+    assert_eq!(violated(&run), NO_VIOLATIONS);
     assert_eq!(judge(&run.history, &run.books, None).silent, 1);
+
     run.history[1].answer = Answer::Unavailable("no leader".into());
     assert_eq!(violated(&run)[0], "nothing_done_means_nothing_done");
 }
@@ -330,9 +359,10 @@ fn an_unknown_outcome_may_not_have_happened_either() {
     run.history.truncate(2);
     run.books.events.clear();
     for account in &mut run.books.accounts {
-        (account.debits_posted, account.credits_posted) = (0, 0);
+        account.debits_posted = 0;
+        account.credits_posted = 0;
     }
-    assert_eq!(violated(&run), [""; 0]);
+    assert_eq!(violated(&run), NO_VIOLATIONS);
 }
 
 #[test]
@@ -354,6 +384,7 @@ fn an_effect_is_attributed_to_the_earlier_of_two_candidate_calls() {
     model.create_transfers(20, &[pay(7, 1, 2, 5)]);
     let other = model.create_transfers(30, &[pay(8, 1, 2, 5)]);
     run.books = books_of(&model);
+
     let lost = run.history[1].op.clone();
     let exists = || vec![Outcome { status: tc::EXISTS, timestamp: 20 }];
     let retried = |at, until, answer| Call { answered_ns: until, retried: true, ..call(lost.clone(), at, answer) };
@@ -361,7 +392,9 @@ fn an_effect_is_attributed_to_the_earlier_of_two_candidate_calls() {
     run.history.push(call(Op::CreateTransfers(vec![pay(8, 1, 2, 5)]), 20, written(3, 30, other)));
     run.history.push(retried(30, 35, written(4, 40, exists())));
     run.history.push(retried(10, 60, written(5, 50, exists())));
-    assert_eq!(violated(&run), [""; 0]);
+    assert_eq!(violated(&run), NO_VIOLATIONS);
+
+    // Now both candidates began after the response with the log time 30, so neither can have had the log time 20.
     run.history[3].invoked_ns = 36;
     assert_eq!(violated(&run), ["a_write_comes_after_what_was_answered"]);
 }
@@ -370,38 +403,41 @@ fn an_effect_is_attributed_to_the_earlier_of_two_candidate_calls() {
 fn an_id_said_to_have_failed_needs_an_attempt_that_can_have_failed() {
     let mut model = Model::default();
     let accounts = vec![account(1, 0), account(2, af::DEBITS_MUST_NOT_EXCEED_CREDITS)];
-    let made = model.create_accounts(10, &accounts);
+    let created = model.create_accounts(10, &accounts);
     let failed = Outcome { status: tc::ID_ALREADY_FAILED, timestamp: 20 };
     let mut run = Run {
         history: vec![
-            call(Op::CreateAccounts(accounts), 0, written(1, 10, made)),
+            call(Op::CreateAccounts(accounts), 0, written(1, 10, created)),
             call(Op::CreateTransfers(vec![pay(7, 2, 1, 5)]), 10, written(2, 20, vec![failed])),
         ],
         books: books_of(&model),
     };
     assert_eq!(violated(&run), ["every_result_is_right"]);
+
     run.history[1].retried = true;
-    assert_eq!(violated(&run), [""; 0]);
+    assert_eq!(violated(&run), NO_VIOLATIONS);
 }
 
 #[test]
 fn an_event_of_a_repeated_chain_exists_exactly_if_its_body_is_the_same() {
+    // Audits a run that repeats a chain of two. The second event is repeated with `amount`, and gets `status`.
     let violated_by = |amount, status| {
         let mut model = Model::default();
         let accounts = vec![account(1, 0), account(2, 0)];
-        let made = model.create_accounts(10, &accounts);
+        let created = model.create_accounts(10, &accounts);
         let chain = |amount| vec![flagged(pay(7, 1, 2, 5), tf::LINKED), pay(8, 1, 2, amount)];
         let paid = model.create_transfers(20, &chain(5));
         let timestamp = if status == tc::EXISTS { 20 } else { 30 };
-        let told = vec![Outcome { status: tc::EXISTS, timestamp: 19 }, Outcome { status, timestamp }];
-        let again = call(Op::CreateTransfers(chain(amount)), 20, written(3, 30, told));
+        let results = vec![Outcome { status: tc::EXISTS, timestamp: 19 }, Outcome { status, timestamp }];
+        let again = call(Op::CreateTransfers(chain(amount)), 20, written(3, 30, results));
         let history = vec![
-            call(Op::CreateAccounts(accounts), 0, written(1, 10, made)),
+            call(Op::CreateAccounts(accounts), 0, written(1, 10, created)),
             call(Op::CreateTransfers(chain(5)), 10, written(2, 20, paid)),
             again,
         ];
         violated(&Run { history, books: books_of(&model) })
     };
+
     for (amount, right) in [(5, tc::EXISTS), (6, tc::EXISTS_WITH_DIFFERENT_AMOUNT)] {
         for status in [tc::EXISTS, tc::EXISTS_WITH_DIFFERENT_AMOUNT, tc::LINKED_EVENT_FAILED] {
             let expected = if status == right { vec![] } else { vec!["every_result_is_right"] };
@@ -416,14 +452,14 @@ fn an_event_of_a_repeated_chain_exists_exactly_if_its_body_is_the_same() {
 fn an_effect_is_attributed_to_the_call_that_matches_the_state_exactly() {
     let mut model = Model::default();
     let accounts = vec![account(1, 0), account(2, 0)];
-    let made = model.create_accounts(10, &accounts);
+    let created = model.create_accounts(10, &accounts);
     let other = model.create_transfers(20, &[pay(8, 1, 2, 1)]);
     model.create_transfers(30, &[pay(7, 1, 2, 5)]);
     let after = model.create_transfers(40, &[pay(6, 1, 2, 3)]);
     let unknown = |events: Vec<Transfer>, at| call(Op::CreateTransfers(events), at, Answer::Unknown("late".into()));
     let mut run = Run {
         history: vec![
-            call(Op::CreateAccounts(accounts), 0, written(1, 10, made)),
+            call(Op::CreateAccounts(accounts), 0, written(1, 10, created)),
             call(Op::CreateTransfers(vec![pay(8, 1, 2, 1)]), 1, written(2, 20, other)),
             // It would have made 6 as well.
             unknown(vec![pay(6, 1, 2, 3), pay(7, 1, 2, 5)], 2),
@@ -433,12 +469,10 @@ fn an_effect_is_attributed_to_the_call_that_matches_the_state_exactly() {
         books: books_of(&model),
     };
     let verdict = judge(&run.history, &run.books, None);
-    assert_eq!(
-        (verdict.violations.len(), verdict.silent, verdict.assumed_burnt),
-        (0, 1, 0),
-        "{:?}",
-        verdict.violations
-    );
+    assert!(verdict.violations.is_empty(), "{:?}", verdict.violations);
+    assert_eq!(verdict.silent, 1);
+    assert_eq!(verdict.assumed_burnt, 0);
+
     run.history.remove(3);
     assert_eq!(violated(&run), ["the_state_matches_the_responses"], "6 was made later, so it was never burnt");
 }
@@ -448,19 +482,21 @@ fn an_effect_is_attributed_to_the_call_that_matches_the_state_exactly() {
 fn an_effect_is_attributed_to_the_call_that_also_explains_the_next_one() {
     let mut model = Model::default();
     let accounts = vec![account(1, 0), account(2, 0)];
-    let made = model.create_accounts(10, &accounts);
-    let (first, second) = (pay(7, 1, 2, 5), pay(8, 1, 2, 1));
+    let created = model.create_accounts(10, &accounts);
+    let first = pay(7, 1, 2, 5);
+    let second = pay(8, 1, 2, 1);
     model.create_transfers(30, &[first, second]);
     let unknown = |events: Vec<Transfer>, at| call(Op::CreateTransfers(events), at, Answer::Unknown("late".into()));
     let mut run = Run {
         history: vec![
-            call(Op::CreateAccounts(accounts), 0, written(1, 10, made)),
+            call(Op::CreateAccounts(accounts), 0, written(1, 10, created)),
             unknown(vec![first], 2),
             unknown(vec![first, second], 3),
         ],
         books: books_of(&model),
     };
-    assert_eq!(violated(&run), [""; 0]);
+    assert_eq!(violated(&run), NO_VIOLATIONS);
+
     run.history[2] = unknown(vec![pay(9, 1, 1, 1), second], 3);
     assert_eq!(violated(&run), ["the_state_matches_the_responses"], "two requests would share a log time");
 }

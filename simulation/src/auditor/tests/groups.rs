@@ -36,13 +36,14 @@ fn run_with_lost_response(lost: &[Step], answered: &[Step]) -> Run {
     let answered = linked_steps(answered);
     let mut model = Model::default();
     let accounts = vec![account(1, 0), account(2, af::DEBITS_MUST_NOT_EXCEED_CREDITS), account(3, 0)];
-    let made = model.create_accounts(10, &accounts);
+    let created = model.create_accounts(10, &accounts);
     model.create_group(1_000, &lost);
     let steps = model.create_group(2_000, &answered);
+
     let timestamp = 2_000 + steps_time_ns(&answered) - 1;
     let answer = Answer::Written { log_index: 3, term: 1, timestamp, results: Vec::new(), steps };
     let history = vec![
-        call(Op::CreateAccounts(accounts), 0, written(1, 10, made)),
+        call(Op::CreateAccounts(accounts), 0, written(1, 10, created)),
         call(Op::CreateSteps(lost), 10, Answer::Unknown("late".into())),
         call(Op::CreateSteps(answered), 20, answer),
     ];
@@ -53,8 +54,8 @@ fn run_with_lost_response(lost: &[Step], answered: &[Step]) -> Run {
 fn a_group_is_one_chain_whose_holds_expire_separately() {
     let mut model = model();
     assert_eq!(together(&mut model, 1_000, &[top_up(1, 5), hold(2, 2), hold(3, 3)]).status, CREATED);
-    model.expire(LEG_IDS + 1_001, 2 * S).unwrap();
-    model.expire(LEG_IDS + 1_002, 2 * S + 1).unwrap();
+    model.expire(LEG_IDS + 1_001, 2 * SECOND_NS).unwrap();
+    model.expire(LEG_IDS + 1_002, 2 * SECOND_NS + 1).unwrap();
 
     let mut events = books_of(&model).events;
     let continues = Vec::from_iter(events.iter().map(|event| event.continues));
@@ -102,7 +103,10 @@ fn a_linked_void_needs_a_hold_that_is_open_at_the_end_of_the_group() {
     assert_eq!(together(&mut model, 1_000, &void_with_top_up(2)).status, sc::TRANSACTION_NOT_FOUND);
     model.create_step(2_000, &top_up(3, 5));
     assert_eq!(model.create_step(3_000, &hold(1, 5)).status, CREATED);
-    assert_eq!(together(&mut model, 3_000 + S - 127, &void_with_top_up(4)).status, sc::TRANSACTION_EXPIRED);
+
+    // A group of two steps takes 128 ns, so this group ends in the nanosecond in which the hold expires.
+    let expires_at = 3_000 + SECOND_NS;
+    assert_eq!(together(&mut model, expires_at - 127, &void_with_top_up(4)).status, sc::TRANSACTION_EXPIRED);
 }
 
 #[test]
@@ -112,7 +116,7 @@ fn what_a_group_finds_without_a_response_needs_a_call_with_an_unknown_outcome() 
     let given_up = vec![step(2, Action::Void)];
     for lost in [&booked, &refused_in_other_order, &given_up] {
         let mut run = run_with_lost_response(lost, &booked);
-        assert_eq!(violated(&run), [""; 0]);
+        assert_eq!(violated(&run), NO_VIOLATIONS);
         run.history[1].answer = Answer::Unavailable("no leader".into());
         assert!(violated(&run).contains(&"every_result_is_right"));
     }
@@ -126,7 +130,7 @@ fn an_unanswered_group_explains_nothing_that_only_a_lone_step_leaves() {
     for lost in [booked, refused, given_up] {
         let group = [lost, top_up(2, 5)];
         let mut run = run_with_lost_response(&group[..1], &[top_up(1, 5)]);
-        assert_eq!(violated(&run), [""; 0]);
+        assert_eq!(violated(&run), NO_VIOLATIONS);
         run.history[1].op = Op::CreateSteps(linked_steps(&group));
         assert!(violated(&run).contains(&"every_result_is_right"));
     }

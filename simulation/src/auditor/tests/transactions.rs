@@ -12,7 +12,8 @@ fn step(action: Action) -> Step {
 
 /// Returns an item that account 1 pays to account 2, with two legs if the amount is above 500.
 fn fare(amount: u128) -> Item {
-    let sources = [Some(500), None].map(|max| Source { account_id: 1, max, up_to_balance: false }).into();
+    let source = |max| Source { account_id: 1, max, up_to_balance: false };
+    let sources = vec![source(Some(500)), source(None)];
     Item { code: Some(3), to: Some(2), sources, ..Item::held(1, ItemAmount::Exactly(amount)) }
 }
 
@@ -34,9 +35,9 @@ fn ride() -> Model {
 #[test]
 fn a_ride_is_split_and_refunded_in_proportion() {
     let amounts = Vec::from_iter(books_of(&ride()).events.iter().map(|event| event.transfer.amount));
-    assert_eq!(amounts[..2], [500, 1_500]);
-    assert_eq!(amounts[2..8], [500, 1_500, 150, 343, 401, 1_406]);
-    assert_eq!(amounts[8..], [111, 130, 459, 150, 550]);
+    assert_eq!(amounts[..2], [500, 1_500], "the hold has two sources");
+    assert_eq!(amounts[2..8], [500, 1_500, 150, 343, 401, 1_406], "the capture has three sources and three splits");
+    assert_eq!(amounts[8..], [111, 130, 459, 150, 550], "the refund takes from each split, and repays two sources");
 }
 
 #[test]
@@ -46,11 +47,13 @@ fn damaged_legs_violate_their_invariant() {
         damage(&mut events);
         stored_legs::check(&events).map(|found| found.violation.invariant)
     };
+    // The events 0 and 1 are the hold, 2 to 4 the capture's sources, 5 to 7 its splits, and the rest the refund.
     assert_eq!(violated_by(|_| {}), None);
     assert_eq!(violated_by(|events| events[0].continues = false), Some("a_step_is_whole"));
     assert_eq!(violated_by(|events| events.extend_from_within(8..)), Some("a_key_has_one_effect"));
     assert_eq!(violated_by(|events| events[5].transfer.amount += 1), Some("splits_fit_their_item"));
     assert_eq!(violated_by(|events| events[3].transfer.flags = tf::LINKED), Some("a_hold_ends_whole"));
+
     let close_first = |events: &mut Vec<ChangeEvent>| {
         let transfer = Transfer { user_data_64: 100, ..control(9, 2, tf::CLOSING_PERIOD, 0) };
         events.insert(0, ChangeEvent { transfer, continues: false, ..events[0] });
@@ -61,23 +64,26 @@ fn damaged_legs_violate_their_invariant() {
 #[test]
 fn legs_a_refusal_or_a_void_without_a_response_need_a_call_with_an_unknown_outcome() {
     let refused = step(Action::Pay(vec![Item { to: Some(99), ..fare(5) }]));
+    // Each case has a step whose response is lost, and the status that a hold gets after that step.
     for (lost, status) in
         [(hold(), tc::EXISTS), (refused, sc::ATTEMPT_ALREADY_REFUSED), (step(Action::Void), sc::TRANSACTION_VOIDED)]
     {
         let mut model = Model::default();
         let accounts = vec![account(1, 0), account(2, 0)];
-        let made = model.create_accounts(10, &accounts);
+        let created = model.create_accounts(10, &accounts);
         model.create_step(100, &lost);
         let steps = vec![model.create_step(200, &hold())];
         assert_eq!(steps[0].status, status);
+
         let answer = Answer::Written { log_index: 3, term: 1, timestamp: 263, results: Vec::new(), steps };
         let history = vec![
-            call(Op::CreateAccounts(accounts), 0, written(1, 10, made)),
+            call(Op::CreateAccounts(accounts), 0, written(1, 10, created)),
             call(Op::CreateSteps(vec![lost]), 10, Answer::Unknown("late".into())),
             call(Op::CreateSteps(vec![hold()]), 20, answer),
         ];
         let mut run = Run { history, books: books_of(&model) };
-        assert_eq!(violated(&run), [""; 0]);
+        assert_eq!(violated(&run), NO_VIOLATIONS);
+
         run.history[1].answer = Answer::Unavailable("no leader".into());
         assert!(violated(&run).contains(&"every_result_is_right"));
     }
