@@ -41,8 +41,8 @@ use std::collections::{BTreeMap, HashMap};
 use difference::{describe_row, describe_rows};
 use limits::Limits;
 use model::{Model, is_over_limit};
-use real_time::Told;
-use records::{Account, Answer, CREATED, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer};
+use real_time::Responses;
+use records::{Account, Answer, Balance, CREATED, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer};
 use unacknowledged::Effect;
 
 use crate::call_text;
@@ -53,9 +53,9 @@ pub const QUOTA_LEDGER: u32 = 7;
 /// The final state of the replicas.
 #[derive(Debug, Clone, Default)]
 pub struct Books {
-    /// In order of creation.
+    /// All accounts, in the order of their creation.
     pub accounts: Vec<Account>,
-    /// All of them, from the first.
+    /// All change events, from the first.
     pub events: Vec<ChangeEvent>,
 }
 
@@ -82,17 +82,17 @@ pub struct Verdict {
     pub assumed_burnt: usize,
     /// Events of repeated chains that were looked up and found.
     pub chain_events_found: usize,
-    /// Those that a node looked up, and that had another body or id.
+    /// Events of repeated chains that a node looked up, and that had another body or id.
     pub chain_events_changed: usize,
     /// Answers by status, transfers only.
     pub statuses: BTreeMap<u32, u64>,
 }
 
-/// More than this says nothing new.
+/// An audit stops at this many violations, because later ones mostly follow from the first.
 const VIOLATIONS_MAX: usize = 20;
 
-/// Audits a whole run. `page_text_bytes_max`: the text with which a page of change events ends, if the plan has lowered
-/// it.
+/// Audits a whole run. `page_text_bytes_max` is the amount of text that ends a page of change events, if the plan has
+/// lowered that limit.
 pub fn judge(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>) -> Verdict {
     judge_at_limits(history, books, page_text_bytes_max, &Limits::default())
 }
@@ -104,150 +104,155 @@ pub fn judge_at_limits(
     page_text_bytes_max: Option<usize>,
     limits: &Limits,
 ) -> Verdict {
-    let mut judge = Judge {
-        history,
-        books,
-        limits,
-        place_of: books.events.iter().enumerate().map(|(place, event)| (event.timestamp, place)).collect(),
-        opened_at: books.accounts.iter().map(|account| (account.timestamp, account.id)).collect(),
-        unburnt_until: unacknowledged::unburnt_until(history, books),
-        told: Told::new(history),
-        sent_steps: steps::sent_steps(history),
-        effects: Vec::new(),
-        silent: Vec::new(),
-        silent_until: 0,
-        verdict: Verdict::default(),
-        model: Model::new(page_text_bytes_max),
-    };
-    if let Some(found) = stored_legs::check(&books.events) {
-        judge.verdict.log_times.insert(judge.verdict.violations.len(), found.log_time);
-        judge.verdict.violations.push(found.violation);
+    let mut auditor = Auditor::new(history, books, page_text_bytes_max, limits);
+    auditor.check_stored_legs();
+    auditor.replay_history();
+    if auditor.verdict.violations.is_empty() {
+        auditor.check_final_state();
     }
-    let happenings = judge.order();
-    for happening in &happenings {
-        let known_count = judge.verdict.violations.len();
-        judge.replay(happening);
-        if !matches!(happening, Happening::Read { .. }) {
-            for index in known_count..judge.verdict.violations.len() {
-                judge.verdict.log_times.insert(index, happening.key().0);
-            }
-        }
-        if judge.verdict.violations.len() >= VIOLATIONS_MAX {
-            break;
-        }
-    }
-    if judge.verdict.violations.is_empty() {
-        judge.compare_books();
-    }
-    judge.verdict.silent = judge.silent.len();
-    real_time::check(history, &judge.told, &judge.silent, &mut judge.verdict.violations);
-    judge.verdict.violations.extend(limits::check(history, books, &judge.told, limits));
-    judge.verdict.violations.truncate(VIOLATIONS_MAX);
-    judge.verdict
+
+    let Auditor { mut verdict, responses, unacknowledged, .. } = auditor;
+    verdict.silent = unacknowledged.len();
+    verdict.violations.extend(real_time::check(history, &responses, &unacknowledged));
+    verdict.violations.extend(limits::check(history, books, &responses, limits));
+    verdict.violations.truncate(VIOLATIONS_MAX);
+    verdict
 }
 
-/// Something that happened, ordered by log time.
+/// One attempt of a write, with the log time at which it was applied, or may have been.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct TimedWrite {
+    /// The last nanosecond of the request. An unacknowledged group of steps has the time of its first leg instead.
+    timestamp: u64,
+    /// The index of the call in the history.
+    call: usize,
+}
+
+/// Returns the first write that ends at the log time `at` or later. `writes` must be sorted.
+fn first_write_from(writes: &[TimedWrite], at: u64) -> Option<TimedWrite> {
+    let index = writes.partition_point(|write| write.timestamp < at);
+    writes.get(index).copied()
+}
+
+/// One thing that the replay applies to the model or compares with it, at a log time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Happening {
     /// A request that was answered, applied at this time.
-    Write {
-        timestamp: u64,
-        call: usize,
-    },
+    Write { timestamp: u64, call: usize },
     /// An effect in the state that belongs to no response.
-    Effect {
-        timestamp: u64,
-        effect: usize,
-    },
+    Effect { timestamp: u64, effect: usize },
     /// The legs of a lone step or a group that belong to no response, by the index of their first change event.
-    UnansweredStep {
-        timestamp: u64,
-        event: usize,
-    },
-    Expiry {
-        timestamp: u64,
-        event: usize,
-    },
-    Read {
-        timestamp: u64,
-        call: usize,
-    },
+    UnansweredStep { timestamp: u64, event: usize },
+    /// The expiry of a pending transfer, by the index of its change event.
+    Expiry { timestamp: u64, event: usize },
+    /// A read that was answered from the state at this time.
+    Read { timestamp: u64, call: usize },
 }
 
 impl Happening {
-    /// Reads come after the writes of the same time.
-    fn key(&self) -> (u64, u8) {
+    fn timestamp(&self) -> u64 {
         match *self {
             Happening::Write { timestamp, .. }
             | Happening::Effect { timestamp, .. }
             | Happening::UnansweredStep { timestamp, .. }
-            | Happening::Expiry { timestamp, .. } => (timestamp, 0),
-            Happening::Read { timestamp, .. } => (timestamp, 1),
+            | Happening::Expiry { timestamp, .. }
+            | Happening::Read { timestamp, .. } => timestamp,
         }
+    }
+
+    fn is_read(&self) -> bool {
+        matches!(self, Happening::Read { .. })
     }
 }
 
-struct Judge<'a> {
+/// The state of one audit. Its methods name a call by its index in `history`.
+struct Auditor<'a> {
     history: &'a [Call],
     books: &'a Books,
     limits: &'a Limits,
-    /// The index of each change event, by log time.
-    place_of: HashMap<u64, usize>,
-    /// When each account was opened.
-    opened_at: HashMap<u64, u128>,
+    /// The change events of the final state, by log time.
+    event_at: HashMap<u64, &'a ChangeEvent>,
+    /// The ids of the accounts of the final state, by their timestamps.
+    account_id_at: HashMap<u64, u128>,
+    /// The log time up to which each transfer id was certainly not burnt.
     unburnt_until: HashMap<u128, u64>,
-    told: Told,
-    sent_steps: steps::SentSteps<'a>,
+    responses: Responses,
+    sent_groups: steps::SentGroups<'a>,
     effects: Vec<Effect>,
-    /// Unacknowledged attempts found so far, in order: log time of the last event, and call.
-    silent: Vec<(u64, usize)>,
-    /// All effects up to here are explained.
-    silent_until: u64,
+    /// The unacknowledged attempts that were found so far, in order.
+    unacknowledged: Vec<TimedWrite>,
+    /// Unacknowledged attempts explain all `effects` up to this log time.
+    explained_until: u64,
     verdict: Verdict,
     model: Model,
 }
 
-impl Judge<'_> {
+impl<'a> Auditor<'a> {
+    fn new(history: &'a [Call], books: &'a Books, page_text_bytes_max: Option<usize>, limits: &'a Limits) -> Self {
+        Auditor {
+            history,
+            books,
+            limits,
+            event_at: books.events.iter().map(|event| (event.timestamp, event)).collect(),
+            account_id_at: books.accounts.iter().map(|account| (account.timestamp, account.id)).collect(),
+            unburnt_until: unacknowledged::unburnt_until(history, books),
+            responses: Responses::new(history),
+            sent_groups: steps::sent_groups(history),
+            effects: Vec::new(),
+            unacknowledged: Vec::new(),
+            explained_until: 0,
+            verdict: Verdict::default(),
+            model: Model::new(page_text_bytes_max),
+        }
+    }
+
     fn violate(&mut self, invariant: &'static str, call: Option<usize>, text: String) {
         self.verdict.violations.push(Violation { invariant, text, call });
     }
 
-    fn order(&mut self) -> Vec<Happening> {
+    /// Returns all that is to be replayed, in the order of log time. It also reports writes whose log times contradict
+    /// each other, and effects that no call can have had.
+    fn order_happenings(&mut self) -> Vec<Happening> {
         let mut writes = Vec::new();
         let mut happenings = Vec::new();
         for (call, Call { answer, .. }) in self.history.iter().enumerate() {
             match answer {
-                Answer::Written { timestamp, .. } => writes.push((*timestamp, call)),
+                Answer::Written { timestamp, .. } => writes.push(TimedWrite { timestamp: *timestamp, call }),
                 Answer::Read { timestamp, .. } => happenings.push(Happening::Read { timestamp: *timestamp, call }),
                 _ => {}
             }
         }
         writes.sort_unstable();
         self.check_log_order(&writes);
+
         happenings.extend(self.find_effects(&writes));
         happenings.extend(self.find_unanswered_steps(&writes));
-        happenings.extend(writes.iter().map(|&(timestamp, call)| Happening::Write { timestamp, call }));
-        happenings.extend(
-            self.books
-                .events
-                .iter()
-                .enumerate()
-                .filter(|(_, event)| event.kind == EXPIRED)
-                .map(|(index, event)| Happening::Expiry { timestamp: event.timestamp, event: index }),
-        );
-        happenings.sort_by_key(Happening::key);
+        for TimedWrite { timestamp, call } in writes {
+            happenings.push(Happening::Write { timestamp, call });
+        }
+        for (index, event) in self.books.events.iter().enumerate() {
+            if event.kind == EXPIRED {
+                happenings.push(Happening::Expiry { timestamp: event.timestamp, event: index });
+            }
+        }
+
+        // A read comes after the write with the same log time.
+        happenings.sort_by_key(|happening| (happening.timestamp(), happening.is_read()));
         happenings
     }
 
     /// Checks that requests occupy disjoint ranges of log time, and that log time grows with the log index.
-    fn check_log_order(&mut self, writes: &[(u64, usize)]) {
+    fn check_log_order(&mut self, writes: &[TimedWrite]) {
         for pair in writes.windows(2) {
-            let [(earlier_at, earlier), (later_at, later)] = [pair[0], pair[1]];
-            let count = self.history[later].log_time_ns();
-            if later_at - earlier_at < count {
-                let text = format!("two requests share log time: {earlier_at} and the {count} ns up to {later_at}");
+            let TimedWrite { timestamp: earlier_at, call: earlier } = pair[0];
+            let TimedWrite { timestamp: later_at, call: later } = pair[1];
+
+            let later_ns = self.history[later].log_time_ns();
+            if later_at - earlier_at < later_ns {
+                let text = format!("two requests share log time: {earlier_at} and the {later_ns} ns up to {later_at}");
                 self.violate("log_time_is_unique", Some(later), text);
             }
+
             if self.log_index(earlier) > self.log_index(later) {
                 let text = format!(
                     "log time {earlier_at} is at index {}, the later {later_at} at index {}",
@@ -268,7 +273,25 @@ impl Judge<'_> {
 }
 
 /// Replaying the history.
-impl Judge<'_> {
+impl Auditor<'_> {
+    /// Replays the whole history, and notes the log time of each violation, except for those of reads.
+    fn replay_history(&mut self) {
+        for happening in self.order_happenings() {
+            let count_before = self.verdict.violations.len();
+            self.replay(&happening);
+            let count_after = self.verdict.violations.len();
+
+            if !happening.is_read() {
+                for index in count_before..count_after {
+                    self.verdict.log_times.insert(index, happening.timestamp());
+                }
+            }
+            if count_after >= VIOLATIONS_MAX {
+                break;
+            }
+        }
+    }
+
     fn replay(&mut self, happening: &Happening) {
         match *happening {
             Happening::Write { timestamp, call } => self.replay_write(timestamp, call),
@@ -284,23 +307,28 @@ impl Judge<'_> {
         }
     }
 
+    /// Applies an answered write to the model, and reports the first result that differs from the model's.
     fn replay_write(&mut self, timestamp: u64, call: usize) {
         let history = self.history;
-        let Answer::Written { results, steps: step_results, .. } = &history[call].answer else { return };
+        let Call { op, answer, .. } = &history[call];
+        let Answer::Written { results, steps: step_results, .. } = answer else { return };
         self.verdict.writes += 1;
-        if let Op::CreateSteps(steps) = &history[call].op {
-            return self.replay_steps(timestamp, call, steps, step_results);
+        if let Op::CreateSteps(steps) = op {
+            self.replay_steps(timestamp, call, steps, step_results);
+            return;
         }
+
         self.verdict.events += results.len();
-        if results.len() != history[call].op.events_count() {
-            let text =
-                format!("{} events were sent, {} results returned", history[call].op.events_count(), results.len());
-            return self.violate("one_result_per_event", Some(call), text);
+        if results.len() != op.events_count() {
+            let text = format!("{} events were sent, {} results returned", op.events_count(), results.len());
+            self.violate("one_result_per_event", Some(call), text);
+            return;
         }
-        let mut expected = match &history[call].op {
+
+        let mut expected = match op {
             Op::CreateAccounts(events) => self.create_admitted_accounts(timestamp, call, events, results),
             Op::CreateTransfers(events) => {
-                self.believe_burnt(call, events, results);
+                self.accept_burnt_ids(call, events, results);
                 for result in results {
                     *self.verdict.statuses.entry(result.status).or_default() += 1;
                 }
@@ -308,84 +336,107 @@ impl Judge<'_> {
             }
             _ => unreachable!("only writes are written"),
         };
-        self.resolve_chains(&history[call].op, timestamp, &mut expected);
+        self.resolve_repeated_chains(op, timestamp, &mut expected);
+
         if let Some(index) = (0..results.len()).find(|&index| results[index] != expected[index]) {
             let text = format!(
                 "event {index} of {}: answered {} at {}, should be {} at {}; {}",
                 results.len(),
-                status_name(&history[call].op, results[index].status),
+                status_name(op, results[index].status),
                 results[index].timestamp,
-                status_name(&history[call].op, expected[index].status),
+                status_name(op, expected[index].status),
                 expected[index].timestamp,
-                call_text::part(&history[call].op, index),
+                call_text::part(op, index),
             );
             self.violate("every_result_is_right", Some(call), text);
         }
     }
 
-    /// Corrects the events of a chain that follow one whose id exists: if their own id existed before them, they get
-    /// `exists` or the field that differs instead of `linked_event_failed`. `timestamp`: that of the request's last
-    /// event.
-    fn resolve_chains(&mut self, op: &Op, timestamp: u64, expected: &mut [Outcome]) {
-        let repeats_own_chain = |index: &usize| {
-            status_name(op, expected[*index].status).starts_with("EXISTS")
-                && (op.chain_of(*index).start..*index).any(|earlier| op.event_id(earlier) == op.event_id(*index))
-        };
-        let undone: Vec<usize> = (0..expected.len()).filter(repeats_own_chain).collect();
-        let is_taken = |outcome: &Outcome| status_name(op, outcome.status).starts_with("EXISTS");
-        for index in 0..expected.len() {
-            // The code is the same for accounts and transfers.
-            if expected[index].status != codes::transfer::LINKED_EVENT_FAILED
-                || !expected[op.chain_of(index).start..index].iter().any(is_taken)
-            {
-                continue;
-            }
-            let event_timestamp = timestamp - (expected.len() - 1 - index) as u64;
-            match self.model.repetition(op, index).filter(|found| found.timestamp < event_timestamp) {
-                Some(found) if status_name(op, found.status) == "EXISTS" => {
-                    expected[index] = found;
-                    self.verdict.chain_events_found += 1;
-                }
-                found => {
-                    expected[index].status = found.map_or(expected[index].status, |found| found.status);
-                    self.verdict.chain_events_changed += 1;
-                }
+    /// Corrects the model's outcomes for chains in which an id exists, as a node does before it responds.
+    ///
+    /// * An event behind the existing id gets `exists` or the field that differs, instead of `linked_event_failed`, if
+    ///   its own id existed before it.
+    /// * An event that repeats an id of its own chain gets `linked_event_failed`, because the record that it found was
+    ///   undone with the chain.
+    ///
+    /// `timestamp` is the log time of the request's last event.
+    fn resolve_repeated_chains(&mut self, op: &Op, timestamp: u64, expected: &mut [Outcome]) {
+        // The code is the same for accounts and transfers.
+        use codes::transfer::LINKED_EVENT_FAILED;
+
+        let count = expected.len();
+        let time_of = |index: usize| timestamp - (count - 1 - index) as u64;
+        let id_exists = |outcome: &Outcome| status_name(op, outcome.status).starts_with("EXISTS");
+
+        let mut undone = Vec::new();
+        for (index, outcome) in expected.iter().enumerate() {
+            if id_exists(outcome) && repeats_id_of_own_chain(op, index) {
+                undone.push(index);
             }
         }
-        // What these found was undone with their chain.
+
+        for index in 0..count {
+            if expected[index].status != LINKED_EVENT_FAILED {
+                continue;
+            }
+            let earlier_in_chain = &expected[op.chain_of(index).start..index];
+            if !earlier_in_chain.iter().any(id_exists) {
+                continue;
+            }
+            let existing = self.model.repetition(op, index).filter(|existing| existing.timestamp < time_of(index));
+            match existing {
+                Some(same) if status_name(op, same.status) == "EXISTS" => {
+                    expected[index] = same;
+                    self.verdict.chain_events_found += 1;
+                }
+                Some(different) => {
+                    expected[index].status = different.status;
+                    self.verdict.chain_events_changed += 1;
+                }
+                None => self.verdict.chain_events_changed += 1,
+            }
+        }
+
         for index in undone {
-            expected[index].status = codes::transfer::LINKED_EVENT_FAILED;
-            expected[index].timestamp = timestamp - (expected.len() - 1 - index) as u64;
+            expected[index] = Outcome { status: LINKED_EVENT_FAILED, timestamp: time_of(index) };
         }
     }
 
-    /// Accepts `id_already_failed` for an id that no response shows as failed, if an attempt of the same call may have
+    /// Accepts `id_already_failed` for an id that no response shows as failed, if an unacknowledged attempt may have
     /// burnt it.
-    fn believe_burnt(&mut self, call: usize, events: &[Transfer], results: &[Outcome]) {
+    fn accept_burnt_ids(&mut self, call: usize, events: &[Transfer], results: &[Outcome]) {
         for (index, event) in events.iter().enumerate() {
-            let first = events[..index].iter().all(|earlier| earlier.id != event.id);
-            let failed = results[index].status == codes::transfer::ID_ALREADY_FAILED;
-            if first && failed && !self.model.is_known(event.id) && self.may_have_silent_attempts(event.id, call) {
+            let is_first_with_id = events[..index].iter().all(|earlier| earlier.id != event.id);
+            let is_reported_burnt = results[index].status == codes::transfer::ID_ALREADY_FAILED;
+            let is_unexplained = is_first_with_id && is_reported_burnt && !self.model.is_known(event.id);
+            if is_unexplained && self.may_have_lost_response(event.id, call) {
                 self.verdict.assumed_burnt += 1;
                 self.model.assume_burnt(event.id);
             }
         }
     }
 
-    fn may_have_silent_attempts(&self, id: u128, call: usize) -> bool {
-        let asked_by = |other: &Call| matches!(&other.op, Op::CreateTransfers(events) if events.iter().any(|event| event.id == id));
-        self.history[call].retried
-            || self.history.iter().any(|other| {
-                other.invoked_ns <= self.history[call].answered_ns
-                    && (other.retried || matches!(other.answer, Answer::Unknown(_)))
-                    && asked_by(other)
-            })
+    /// Returns whether a transfer with this id may have been applied without a response by the end of `call`: in an
+    /// earlier attempt of that call, or in another call.
+    fn may_have_lost_response(&self, id: u128, call: usize) -> bool {
+        let call = &self.history[call];
+        if call.retried {
+            return true;
+        }
+        self.history.iter().any(|other| {
+            let Op::CreateTransfers(events) = &other.op else { return false };
+            let began_in_time = other.invoked_ns <= call.answered_ns;
+            let may_lack_response = other.retried || matches!(other.answer, Answer::Unknown(_));
+            began_in_time && may_lack_response && events.iter().any(|event| event.id == id)
+        })
     }
 
+    /// Compares the rows of a read with those of the model, which has been replayed up to the read's log time.
     fn replay_read(&mut self, call: usize) {
         let Call { op, answer, .. } = &self.history[call];
         let Answer::Read { rows, scanned_to, log_index, timestamp, .. } = answer else { return };
         self.verdict.reads += 1;
+
         let expected = match op {
             Op::GetTransaction(id) => self.expected_transaction(*timestamp, call, *id, rows),
             _ => self.model.answer(op, *scanned_to),
@@ -402,11 +453,26 @@ impl Judge<'_> {
 }
 
 /// Checking the final state.
-impl Judge<'_> {
-    fn compare_books(&mut self) {
+impl Auditor<'_> {
+    fn check_stored_legs(&mut self) {
+        if let Some(found) = stored_legs::check(&self.books.events) {
+            self.verdict.log_times.insert(self.verdict.violations.len(), found.log_time);
+            self.verdict.violations.push(found.violation);
+        }
+    }
+
+    fn check_final_state(&mut self) {
+        self.compare_change_events();
+        self.compare_accounts();
+        self.check_sums();
+        self.check_account_limits();
+    }
+
+    /// Reports the first change event in which the final state differs from the model.
+    fn compare_change_events(&mut self) {
         let count = self.model.events_count().max(self.books.events.len());
         for index in 0..count {
-            let expected = (index < self.model.events_count()).then(|| self.model.event(index));
+            let expected = if index < self.model.events_count() { Some(self.model.event(index)) } else { None };
             let actual = self.books.events.get(index).copied();
             if expected != actual {
                 let text =
@@ -415,50 +481,61 @@ impl Judge<'_> {
                 break;
             }
         }
+    }
+
+    fn compare_accounts(&mut self) {
         let expected = Rows::Accounts(self.model.accounts().to_vec());
         let actual = Rows::Accounts(self.books.accounts.clone());
         if actual != expected {
             let text = format!("accounts: {}", describe_difference(&actual, &expected));
             self.violate("the_state_matches_the_responses", None, text);
         }
-        self.check_sums();
     }
 
-    /// Debits equal credits in every ledger, pending and posted, and no account is over a limit.
+    /// Checks that debits equal credits in every ledger, both pending and posted.
     fn check_sums(&mut self) {
-        let mut sums: BTreeMap<u32, [u128; 4]> = BTreeMap::new();
+        let mut sums: BTreeMap<u32, Balance> = BTreeMap::new();
         for account in &self.books.accounts {
+            // Sums over many accounts can exceed 128 bits; both sides wrap alike.
             let sum = sums.entry(account.ledger).or_default();
-            for (sum, part) in sum.iter_mut().zip([
-                account.debits_pending,
-                account.credits_pending,
-                account.debits_posted,
-                account.credits_posted,
-            ]) {
-                // Sums over many accounts can exceed 128 bits; both sides wrap alike.
-                *sum = sum.wrapping_add(part);
-            }
+            sum.debits_pending = sum.debits_pending.wrapping_add(account.debits_pending);
+            sum.credits_pending = sum.credits_pending.wrapping_add(account.credits_pending);
+            sum.debits_posted = sum.debits_posted.wrapping_add(account.debits_posted);
+            sum.credits_posted = sum.credits_posted.wrapping_add(account.credits_posted);
         }
-        for (ledger, [debits_pending, credits_pending, debits_posted, credits_posted]) in sums {
-            if debits_pending != credits_pending || debits_posted != credits_posted {
+
+        for (ledger, sum) in sums {
+            if sum.debits_pending != sum.credits_pending || sum.debits_posted != sum.credits_posted {
                 let text = format!(
-                    "ledger {ledger}: debits {debits_posted} (pending {debits_pending}), credits {credits_posted} (pending {credits_pending})"
+                    "ledger {ledger}: debits {} (pending {}), credits {} (pending {})",
+                    sum.debits_posted, sum.debits_pending, sum.credits_posted, sum.credits_pending
                 );
                 self.violate("debits_equal_credits", None, text);
             }
         }
-        let over: Vec<u128> =
-            self.books.accounts.iter().filter(|account| is_over_limit(account)).map(|account| account.id).collect();
-        if !over.is_empty() {
-            self.violate("no_account_breaks_its_limit", None, format!("accounts over their limit: {over:?}"));
+    }
+
+    fn check_account_limits(&mut self) {
+        let overdrawn = self.books.accounts.iter().filter(|account| is_over_limit(account));
+        let ids: Vec<u128> = overdrawn.map(|account| account.id).collect();
+        if !ids.is_empty() {
+            self.violate("no_account_breaks_its_limit", None, format!("accounts over their limit: {ids:?}"));
         }
     }
 }
 
+/// Returns whether event `index` of a write has the id of an earlier event of its chain.
+fn repeats_id_of_own_chain(op: &Op, index: usize) -> bool {
+    let chain_start = op.chain_of(index).start;
+    (chain_start..index).any(|earlier| op.event_id(earlier) == op.event_id(index))
+}
+
+/// Returns the name of a status in the response to `op`. Accounts and transfers number their statuses differently.
 pub fn status_name(op: &Op, status: u32) -> &'static str {
     if matches!(op, Op::CreateAccounts(_)) { codes::account::name(status) } else { codes::transfer::name(status) }
 }
 
+/// Describes a response in one line, for the trace and for violations.
 pub fn describe(answer: &Answer) -> String {
     match answer {
         Answer::Written { log_index, timestamp, steps, .. } if !steps.is_empty() => {
@@ -471,6 +548,7 @@ pub fn describe(answer: &Answer) -> String {
         }
         Answer::Read { log_index, rows, .. } => format!("{} rows at log index {log_index}", rows.count()),
         Answer::Malformed(why) => format!("malformed: {why}"),
+        // These errors already name their outcome.
         Answer::Unavailable(why) if why.starts_with("unavailable") => why.clone(),
         Answer::Unknown(why) if why.starts_with("the outcome is unknown") => why.clone(),
         Answer::Unavailable(why) => format!("unavailable: {why}"),

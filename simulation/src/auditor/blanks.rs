@@ -8,12 +8,13 @@
 use std::ops::Range;
 
 use super::{
-    Judge, codes,
+    Auditor, codes,
     codes::transfer::{LINKED_EVENT_CHAIN_OPEN, LINKED_EVENT_FAILED},
     records::*,
 };
 
-impl Judge<'_> {
+impl Auditor<'_> {
+    /// Applies a request of accounts with its blanks to the model, and returns the expected outcomes.
     pub(super) fn create_admitted_accounts(
         &mut self,
         timestamp: u64,
@@ -27,9 +28,11 @@ impl Judge<'_> {
         for &index in &blanked {
             admitted[index] = Account { flags: events[index].flags & account_flags::IMPORTED, ..Account::default() };
         }
-        with_refusals(self.model.create_accounts(timestamp, &admitted), &blanked, results)
+        let outcomes = self.model.create_accounts(timestamp, &admitted);
+        with_refusals(outcomes, &blanked, results)
     }
 
+    /// Applies a request of transfers with its blanks to the model, and returns the expected outcomes.
     pub(super) fn create_admitted_transfers(
         &mut self,
         timestamp: u64,
@@ -39,14 +42,16 @@ impl Judge<'_> {
     ) -> Vec<Outcome> {
         let blanked = self.blanked(call, results, |id| self.model.is_known(id));
         let admitted = blank_transfers(events, &blanked);
-        with_refusals(self.model.create_transfers(timestamp, &admitted), &blanked, results)
+        let outcomes = self.model.create_transfers(timestamp, &admitted);
+        with_refusals(outcomes, &blanked, results)
     }
 
-    /// Returns the indexes of the blanks of an answered request.
+    /// Returns the indexes of the blanks of an answered request. `is_used` tells whether an id was used before it.
     fn blanked(&self, call: usize, results: &[Outcome], is_used: impl Fn(u128) -> bool) -> Vec<usize> {
         let op = &self.history[call].op;
         let mut blanked = Vec::new();
         for chain in chains_of(op) {
+            // If a chain has failed, its first event with a status of its own is the cause.
             let Some(cause) = chain.clone().find(|index| results[*index].status != LINKED_EVENT_FAILED) else {
                 continue;
             };
@@ -71,10 +76,11 @@ impl Judge<'_> {
     fn is_sent_concurrently(&self, id: u128, call: usize) -> bool {
         let own = &self.history[call];
         self.history.iter().enumerate().any(|(index, other)| {
-            let ends_later = index != call && other.answered_ns >= own.invoked_ns;
-            let may_overlap =
-                other.invoked_ns <= own.answered_ns && (ends_later || other.may_have_unanswered_attempt());
-            may_overlap && (0..other.op.events_count()).any(|place| other.op.event_id(place) == id)
+            let begins_before_end = other.invoked_ns <= own.answered_ns;
+            let ends_after_start = index != call && other.answered_ns >= own.invoked_ns;
+            let may_overlap = begins_before_end && (ends_after_start || other.may_have_unanswered_attempt());
+            let has_id = |event_index: usize| other.op.event_id(event_index) == id;
+            may_overlap && (0..other.op.events_count()).any(has_id)
         })
     }
 
@@ -85,11 +91,18 @@ impl Judge<'_> {
         if !self.limits.may_refuse(op) {
             return Vec::new();
         }
+
         let has_effect = |index: usize| {
-            let place = self.place_of.get(&(first_at + index as u64));
-            place.is_some_and(|place| self.books.events[*place].transfer.id == events[index].id)
+            let stored = self.event_at.get(&(first_at + index as u64));
+            stored.is_some_and(|stored| stored.transfer.id == events[index].id)
         };
-        chains_of(op).into_iter().filter(|chain| !chain.clone().any(has_effect)).flatten().collect()
+        let mut blanked = Vec::new();
+        for chain in chains_of(op) {
+            if !chain.clone().any(has_effect) {
+                blanked.extend(chain);
+            }
+        }
+        blanked
     }
 }
 
@@ -105,6 +118,7 @@ pub(super) fn chains_of(op: &Op) -> Vec<Range<usize>> {
     chains
 }
 
+/// Returns the events with a blank at each of the indexes `blanked`.
 pub(super) fn blank_transfers(events: &[Transfer], blanked: &[usize]) -> Vec<Transfer> {
     let mut admitted = events.to_vec();
     for &index in blanked {

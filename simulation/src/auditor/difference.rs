@@ -20,6 +20,7 @@ pub(super) fn describe_rows<T: PartialEq + Debug + ToJson>(actual: &[T], expecte
     format!("{rows} returned, expected {}; row {index}: {difference}", expected.len())
 }
 
+/// Describes how a row differs from the expected row. `None` is a row that is missing.
 pub(super) fn describe_row<T: Debug + ToJson>(actual: Option<&T>, expected: Option<&T>) -> String {
     let actual_fields = fields_of(actual);
     let expected_fields = fields_of(expected);
@@ -28,8 +29,10 @@ pub(super) fn describe_row<T: Debug + ToJson>(actual: Option<&T>, expected: Opti
     if name != expected_name {
         return format!("found {name}, should be {expected_name}");
     }
+
+    let paths = BTreeSet::from_iter(actual_fields.keys().chain(expected_fields.keys()));
     let mut differences = Vec::new();
-    for path in BTreeSet::from_iter(actual_fields.keys().chain(expected_fields.keys())) {
+    for path in paths {
         let value = actual_fields.get(path).map_or("0", String::as_str);
         let expected_value = expected_fields.get(path).map_or("0", String::as_str);
         if value != expected_value {
@@ -46,6 +49,7 @@ pub(super) fn describe_row<T: Debug + ToJson>(actual: Option<&T>, expected: Opti
 /// The values of a row by their paths, such as `transfer.amount`. Zeros are left out.
 type Fields = BTreeMap<String, String>;
 
+/// Returns what a message calls a row: its id, if it has one.
 fn name_of(fields: &Fields) -> String {
     match fields.get("id").or(fields.get("transfer.id")) {
         Some(id) => format!("id {id}"),
@@ -56,10 +60,13 @@ fn name_of(fields: &Fields) -> String {
 
 fn fields_of<T: ToJson>(row: Option<&T>) -> Fields {
     let mut fields = Fields::new();
-    flatten("", &row.map_or(Value::Null, T::to_json), &mut fields);
+    if let Some(row) = row {
+        flatten("", &row.to_json(), &mut fields);
+    }
     fields
 }
 
+/// Adds each scalar within `value` to `fields`. `path` leads from the row to `value`.
 fn flatten(path: &str, value: &Value, fields: &mut Fields) {
     match value {
         Value::Null => {}
@@ -74,7 +81,9 @@ fn flatten(path: &str, value: &Value, fields: &mut Fields) {
             }
         }
         scalar => {
-            fields.insert(path.trim_start_matches('.').to_owned(), scalar.to_string().replace('"', ""));
+            let path = path.trim_start_matches('.').to_owned();
+            let unquoted = scalar.to_string().replace('"', "");
+            fields.insert(path, unquoted);
         }
     }
 }

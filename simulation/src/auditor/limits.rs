@@ -22,7 +22,7 @@ use usage::Usage;
 use super::{
     Books, QUOTA_LEDGER, Violation,
     codes::transfer::LOW_DISK_SPACE,
-    real_time::Told,
+    real_time::Responses,
     records::{transfer_flags as tf, *},
 };
 use crate::plan::PendingsQuota;
@@ -51,17 +51,17 @@ impl Limits {
     }
 }
 
-pub(super) fn check(history: &[Call], books: &Books, told: &Told, limits: &Limits) -> Vec<Violation> {
-    let checker = Checker::new(history, books, told, limits);
+/// Reports the first wrong refusal and the first wrong admission of each call.
+pub(super) fn check(history: &[Call], books: &Books, responses: &Responses, limits: &Limits) -> Vec<Violation> {
+    let checker = Checker::new(history, books, responses, limits);
     let mut violations = Vec::new();
     for (index, call) in history.iter().enumerate() {
         let parts = parts_of(call);
-        if let Some(text) =
-            (0..parts.len()).find_map(|place| checker.wrong_refusal(call, &parts[..place], &parts[place]))
-        {
+        if let Some(text) = checker.first_wrong_refusal(call, &parts) {
             violations.push(Violation { invariant: REFUSE_RIGHTLY, text, call: Some(index) });
         }
-        if let Some(text) = wrong_admission(call, &parts).or_else(|| checker.exceeded_quota(call, &parts)) {
+        let admission = wrong_admission(call, &parts).or_else(|| checker.exceeded_quota(call, &parts));
+        if let Some(text) = admission {
             violations.push(Violation { invariant: ARE_KEPT, text, call: Some(index) });
         }
     }
@@ -72,9 +72,11 @@ pub(super) fn check(history: &[Call], books: &Books, told: &Told, limits: &Limit
 fn wrong_admission(call: &Call, parts: &[Part<'_>]) -> Option<String> {
     let Answer::Written { steps: results, .. } = &call.answer else { return None };
     let is_disk_low = parts.iter().any(|part| part.limit == Some(LOW_DISK_SPACE));
-    if is_disk_low && results.iter().any(|result| result.status == CREATED && result.legs.is_empty()) {
+    let has_void_without_hold = results.iter().any(|result| result.status == CREATED && result.legs.is_empty());
+    if is_disk_low && has_void_without_hold {
         return Some("a void without a hold was stored on a low disk".into());
     }
+
     let mut refused = BTreeSet::new();
     for Part { members, limit, is_created } in parts {
         let mut transactions = members.steps().iter().map(|step| step.transaction);
@@ -98,9 +100,10 @@ struct SentStep<'a> {
     was_refused_by_rules: bool,
 }
 
+/// Indexes of the history and of the final state, from which it follows what a node must have known during a call.
 struct Checker<'a> {
     history: &'a [Call],
-    told: &'a Told,
+    responses: &'a Responses,
     limits: &'a Limits,
     usage: Option<Usage>,
     /// The event that has created each transfer, except for legs.
@@ -113,27 +116,39 @@ struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    fn new(history: &'a [Call], books: &'a Books, told: &'a Told, limits: &'a Limits) -> Self {
+    fn new(history: &'a [Call], books: &'a Books, responses: &'a Responses, limits: &'a Limits) -> Self {
         let mut transfers = BTreeMap::new();
         let mut booked = BTreeMap::new();
         let mut closed = BTreeSet::new();
         for event in books.events.iter().filter(|event| event.kind != EXPIRED) {
             let transfer = &event.transfer;
-            match transfer.leg {
-                Some(leg) => booked.insert(leg.key(), event),
-                None => transfers.insert(transfer.id, event),
-            };
+            if let Some(leg) = transfer.leg {
+                booked.insert(leg.key(), event);
+            } else {
+                transfers.insert(transfer.id, event);
+            }
             if transfer.flags & (tf::CLOSING_DEBIT | tf::CLOSING_CREDIT) != 0 {
                 closed.extend([transfer.debit_account_id, transfer.credit_account_id]);
             }
         }
+
         let usage = limits.quota.map(|quota| Usage::new(quota, &books.events));
-        Checker { history, told, limits, usage, transfers, booked, closed, sent: sent_by_transaction(history) }
+        Checker { history, responses, limits, usage, transfers, booked, closed, sent: sent_by_transaction(history) }
+    }
+
+    fn first_wrong_refusal(&self, call: &Call, parts: &[Part<'_>]) -> Option<String> {
+        for (index, part) in parts.iter().enumerate() {
+            if let Some(text) = self.wrong_refusal(call, &parts[..index], part) {
+                return Some(text);
+            }
+        }
+        None
     }
 
     /// Describes why a part shouldn't have been refused, if it was. `earlier` are the parts before it in its request.
     fn wrong_refusal(&self, call: &Call, earlier: &[Part<'_>], part: &Part<'_>) -> Option<String> {
-        let is_disk_low = part.limit? == LOW_DISK_SPACE;
+        let limit = part.limit?;
+        let is_disk_low = limit == LOW_DISK_SPACE;
         let members = part.members;
         let why = if is_disk_low && !self.limits.may_lack_space {
             "a quorum has always had disk space"
@@ -153,41 +168,53 @@ impl<'a> Checker<'a> {
 
     /// Returns whether an event is older than a response that came before this call.
     fn was_visible(&self, event: &ChangeEvent, call: &Call) -> bool {
-        event.timestamp <= self.told.before(call.invoked_ns).timestamp
+        event.timestamp <= self.responses.newest_before(call.invoked_ns).timestamp
     }
 
+    /// Returns whether a transfer with this id exists, and is older than a response that came before this call.
+    fn was_transfer_visible(&self, id: u128, call: &Call) -> bool {
+        self.transfers.get(&id).is_some_and(|event| self.was_visible(event, call))
+    }
+
+    /// Returns whether the outcome of the members was certainly stored before the call began.
     fn is_retry(&self, call: &Call, members: Members<'_>) -> bool {
         match members {
             Members::Accounts(_) => false,
-            Members::Transfers(events) => {
-                self.transfers.get(&events[0].id).is_some_and(|event| self.was_visible(event, call))
-            }
-            Members::Steps(steps) => {
-                let mut legs = steps.iter().filter_map(|step| self.booked.get(&step.key()));
-                let covers_attempt = |sent: &SentStep<'_>| {
-                    sent.was_refused_by_rules
-                        && sent.call.answered_ns < call.invoked_ns
-                        && sent.step.attempt >= steps[0].attempt
-                        && group_key(sent.group) == group_key(steps)
-                };
-                legs.any(|leg| self.was_visible(leg, call))
-                    || self.sent[&steps[0].transaction].iter().any(covers_attempt)
-            }
+            Members::Transfers(events) => self.was_transfer_visible(events[0].id, call),
+            Members::Steps(steps) => self.was_any_booked_before(call, steps) || self.was_refused_before(call, steps),
         }
+    }
+
+    /// Returns whether one of the steps was certainly booked before the call began.
+    fn was_any_booked_before(&self, call: &Call, steps: &[Step]) -> bool {
+        let mut legs = steps.iter().filter_map(|step| self.booked.get(&step.key()));
+        legs.any(|leg| self.was_visible(leg, call))
+    }
+
+    /// Returns whether a response before the call has shown that the rules refused this attempt of a group, or a higher
+    /// attempt.
+    fn was_refused_before(&self, call: &Call, steps: &[Step]) -> bool {
+        self.sent[&steps[0].transaction].iter().any(|sent| {
+            sent.was_refused_by_rules
+                && sent.call.answered_ns < call.invoked_ns
+                && sent.step.attempt >= steps[0].attempt
+                && group_key(sent.group) == group_key(steps)
+        })
     }
 
     /// Returns whether the members may have failed only because of another part of their request or of their batch.
     fn may_follow_refusal(&self, call: &Call, members: Members<'_>) -> bool {
         if let (Members::Transfers(events), Op::CreateTransfers(request)) = (members, &call.op) {
-            let names_new_transfer = |event: &Transfer| {
-                let named = self.transfers.get(&event.pending_id);
-                event.pending_id != 0 && !named.is_some_and(|named| self.was_visible(named, call))
-            };
+            let names_new_transfer =
+                |event: &Transfer| event.pending_id != 0 && !self.was_transfer_visible(event.pending_id, call);
             let has_import = request.iter().any(|event| event.flags & tf::IMPORTED != 0);
             // All events of a chain that repeats an id get `linked_event_failed`, which the client counts as refused.
-            let repeats_id = BTreeSet::from_iter(events.iter().map(|event| event.id)).len() < events.len();
+            let distinct_ids = BTreeSet::from_iter(events.iter().map(|event| event.id));
+            let repeats_id = distinct_ids.len() < events.len();
             return has_import || repeats_id || events.iter().any(names_new_transfer);
         }
+
+        // A step fails if a limit has refused an earlier step of its transaction in the same request.
         members.steps().iter().any(|step| {
             let in_same_request = self.sent[&step.transaction].iter().filter(|sent| may_share_request(call, sent.call));
             in_same_request.count() > 1
@@ -197,29 +224,38 @@ impl<'a> Checker<'a> {
     /// Returns whether the members certainly end a hold in a way that every limit admits.
     fn ends_hold(&self, call: &Call, members: Members<'_>) -> bool {
         match members {
-            Members::Transfers([event]) => {
-                let Some(pending) = self.transfers.get(&event.pending_id) else { return false };
-                let accounts = [pending.transfer.debit_account_id, pending.transfer.credit_account_id];
-                let may_be_closed = accounts.iter().any(|id| self.closed.contains(id));
-                let is_admitted = event.flags == tf::VOID || (event.flags == tf::POST && !may_be_closed);
-                is_admitted && self.was_visible(pending, call)
-            }
-            Members::Steps([step]) if members.only_end_holds() => {
-                let Some(opening) = self.booked.get(&step.transaction.key(StepKind::Hold)) else { return false };
-                let is_held = opening.transfer.flags & tf::PENDING != 0 && self.was_visible(opening, call);
-                let other_end = if step.kind() == StepKind::Void { StepKind::Capture } else { StepKind::Void };
-                let other_leg = self.booked.get(&step.transaction.key(other_end));
-                let may_have_ended = other_leg.is_some_and(|leg| leg.timestamp <= self.log_time_after(call));
-                let may_lack_space = match &step.body.action {
-                    Action::Capture(items) if self.limits.may_refuse_splits => {
-                        items.iter().any(|item| !item.splits.is_empty())
-                    }
-                    _ => false,
-                };
-                is_held && !may_have_ended && !may_lack_space
-            }
+            Members::Transfers([event]) => self.transfer_ends_hold(call, event),
+            Members::Steps([step]) if members.only_end_holds() => self.step_ends_hold(call, step),
             _ => false,
         }
+    }
+
+    /// Returns whether a lone transfer voids a pending transfer that its node knew, or posts it between open accounts.
+    fn transfer_ends_hold(&self, call: &Call, event: &Transfer) -> bool {
+        let Some(pending) = self.transfers.get(&event.pending_id) else { return false };
+        let accounts = [pending.transfer.debit_account_id, pending.transfer.credit_account_id];
+        let may_be_closed = accounts.iter().any(|id| self.closed.contains(id));
+        let is_admitted = event.flags == tf::VOID || (event.flags == tf::POST && !may_be_closed);
+        is_admitted && self.was_visible(pending, call)
+    }
+
+    /// Returns whether every limit must admit a lone capture or void: its node knew the hold, the opposite step can't
+    /// have ended the hold yet, and no disk was too full for its splits.
+    fn step_ends_hold(&self, call: &Call, step: &Step) -> bool {
+        let Some(opening) = self.booked.get(&step.transaction.key(StepKind::Hold)) else { return false };
+        let is_held = opening.transfer.flags & tf::PENDING != 0 && self.was_visible(opening, call);
+
+        let other_end = if step.kind() == StepKind::Void { StepKind::Capture } else { StepKind::Void };
+        let other_leg = self.booked.get(&step.transaction.key(other_end));
+        let may_have_ended = other_leg.is_some_and(|leg| leg.timestamp <= self.log_time_after(call));
+
+        let has_splits = match &step.body.action {
+            Action::Capture(items) => items.iter().any(|item| !item.splits.is_empty()),
+            _ => false,
+        };
+        let may_lack_space = has_splits && self.limits.may_refuse_splits;
+
+        is_held && !may_have_ended && !may_lack_space
     }
 
     /// Returns whether the members fit into the quota, whatever its usage was during the call.
@@ -233,19 +269,40 @@ impl<'a> Checker<'a> {
         if own_demand.contains(&0) {
             return false;
         }
-        let mut demand = own_demand.clone();
-        demand.extend(earlier.iter().filter(|part| part.limit.is_none()).flat_map(|part| part.members.demand()));
-        for other in self.history {
-            if may_share_request(call, other) && !std::ptr::eq(call, other) {
-                demand.extend(parts_of(other).iter().flat_map(|part| part.members.demand()));
+
+        let mut demand = self.competing_demand(call, earlier);
+        demand.extend_from_slice(&own_demand);
+        let demand_by_pool = usage.by_pool(&demand);
+
+        let from = self.responses.newest_before(call.invoked_ns).timestamp;
+        let to = self.log_time_after(call);
+        for pool in usage.by_pool(&own_demand).into_keys() {
+            for used in usage.between(pool, from, to) {
+                if used + demand_by_pool[&pool] > usage.quota.max {
+                    return false;
+                }
             }
         }
+        true
+    }
 
-        let demand = usage.by_pool(&demand);
-        let from = self.told.before(call.invoked_ns).timestamp;
-        let to = self.log_time_after(call);
-        let fits = |pool| usage.between(pool, from, to).iter().all(|used| used + demand[&pool] <= usage.quota.max);
-        usage.by_pool(&own_demand).into_keys().all(fits)
+    /// Returns the ledger of each pending transfer that may have taken room in the quota within the same request: those
+    /// of the admitted `earlier` parts, and those of all calls that a client may have batched with this call.
+    fn competing_demand(&self, call: &Call, earlier: &[Part<'_>]) -> Vec<u32> {
+        let mut demand = Vec::new();
+        for part in earlier {
+            if part.limit.is_none() {
+                demand.extend(part.members.demand());
+            }
+        }
+        for other in self.history {
+            if may_share_request(call, other) && !std::ptr::eq(call, other) {
+                for part in parts_of(other) {
+                    demand.extend(part.members.demand());
+                }
+            }
+        }
+        demand
     }
 
     /// Describes how a request has exceeded the quota, if it is known which usage its node had seen.
@@ -253,10 +310,12 @@ impl<'a> Checker<'a> {
         let usage = self.usage.as_ref()?;
         let Answer::Written { timestamp, .. } = call.answer else { return None };
         let read_at = *self.limits.read_before_write.get(&timestamp)?;
-        let created =
-            Vec::from_iter(parts.iter().filter(|part| part.is_created).flat_map(|part| part.members.demand()));
+
+        let created_parts = parts.iter().filter(|part| part.is_created);
+        let created = Vec::from_iter(created_parts.flat_map(|part| part.members.demand()));
         let max = usage.quota.max;
         for (pool, count) in usage.by_pool(&created) {
+            // The node has seen one of these values, so the lowest is the most lenient.
             let used = usage.between(pool, read_at, timestamp).into_iter().min()?;
             if used + count > max {
                 return Some(format!("{count} pending transfers were admitted while {pool:?} had {used} of {max}"));
@@ -265,15 +324,18 @@ impl<'a> Checker<'a> {
         None
     }
 
-    /// Returns a log time that no replica had passed when a call ended.
+    /// Returns a log time that no replica had passed when a call ended: the time of a write that began afterwards.
     fn log_time_after(&self, call: &Call) -> u64 {
-        let of_later_write = |other: &Call| match other.answer {
-            Answer::Written { timestamp, .. } if other.invoked_ns > call.answered_ns => Some(timestamp),
-            _ => None,
-        };
         // Calls are recorded when they end.
         let first = self.history.partition_point(|other| other.answered_ns <= call.answered_ns);
-        self.history[first..].iter().find_map(of_later_write).unwrap_or(u64::MAX)
+        for other in &self.history[first..] {
+            if let Answer::Written { timestamp, .. } = other.answer
+                && other.invoked_ns > call.answered_ns
+            {
+                return timestamp;
+            }
+        }
+        u64::MAX
     }
 }
 
@@ -289,6 +351,7 @@ fn may_share_request(call: &Call, other: &Call) -> bool {
     }
 }
 
+/// Lists every step that any call has sent, by its transaction.
 fn sent_by_transaction(history: &[Call]) -> BTreeMap<TransactionId, Vec<SentStep<'_>>> {
     let mut sent: BTreeMap<TransactionId, Vec<SentStep<'_>>> = BTreeMap::new();
     for call in history {
@@ -300,7 +363,8 @@ fn sent_by_transaction(history: &[Call]) -> BTreeMap<TransactionId, Vec<SentStep
         let mut results = results.iter();
         for group in groups_of(steps) {
             for step in group {
-                let was_refused_by_rules = results.next().is_some_and(|result| result.refusal.is_some());
+                let result = results.next();
+                let was_refused_by_rules = result.is_some_and(|result| result.refusal.is_some());
                 sent.entry(step.transaction).or_default().push(SentStep { call, step, group, was_refused_by_rules });
             }
         }

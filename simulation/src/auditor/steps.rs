@@ -5,46 +5,57 @@
 //! * If it was booked, its legs are one chain in the final state. The group with their keys and fingerprints is
 //!   replayed at their time, and must book exactly these legs.
 //! * If it was refused, or was a lone void that found nothing, only a later response shows it. That response is
-//!   believed if a call with that very group can have had an unanswered attempt by then.
+//!   accepted if a call with that very group can have had an unanswered attempt by then.
 //!
 //! Not here: lost responses to accounts and transfers (`unacknowledged.rs`).
 
 use std::collections::BTreeMap;
 
-use super::{Happening, Judge, codes, describe_rows, records::*};
+use super::{Auditor, Happening, TimedWrite, codes, describe_rows, first_write_from, records::*};
 use crate::call_text::describe_steps;
 
-/// Every group that was sent, with the index of its call, by key and then by the start of the call.
-pub(super) type SentSteps<'a> = BTreeMap<GroupKey, Vec<(usize, &'a [Step])>>;
+/// A group as one call has sent it.
+#[derive(Clone, Copy)]
+pub(super) struct SentGroup<'a> {
+    /// The index of the call in the history.
+    call: usize,
+    members: &'a [Step],
+}
 
-pub(super) fn sent_steps(history: &[Call]) -> SentSteps<'_> {
-    let mut sent = SentSteps::new();
+pub(super) type SentGroups<'a> = BTreeMap<GroupKey, Vec<SentGroup<'a>>>;
+
+/// Lists every group that was sent, by its key and then by the start of its call.
+pub(super) fn sent_groups(history: &[Call]) -> SentGroups<'_> {
+    let mut sent = SentGroups::new();
     for (call, Call { op, .. }) in history.iter().enumerate() {
         let Op::CreateSteps(steps) = op else { continue };
         for members in groups_of(steps) {
-            sent.entry(group_key(members)).or_default().push((call, members));
+            sent.entry(group_key(members)).or_default().push(SentGroup { call, members });
         }
     }
-    for steps in sent.values_mut() {
-        steps.sort_by_key(|(call, _)| history[*call].invoked_ns);
+    for groups in sent.values_mut() {
+        groups.sort_by_key(|group| history[group.call].invoked_ns);
     }
     sent
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Auditor<'a> {
     /// Replays an answered request of steps, whose last nanosecond is `timestamp`.
     pub(super) fn replay_steps(&mut self, timestamp: u64, call: usize, steps: &[Step], results: &[StepResult]) {
         if results.len() != steps.len() {
             let text = format!("{} steps were sent, {} results returned", steps.len(), results.len());
-            return self.violate("one_result_per_event", Some(call), text);
+            self.violate("one_result_per_event", Some(call), text);
+            return;
         }
+
         let mut first = 0;
         let mut now = timestamp + 1 - self.history[call].log_time_ns();
         for members in groups_of(steps) {
             let results = &results[first..first + members.len()];
             first += members.len();
             // A limit refuses a whole group, which then isn't in the log. `limits.rs` checks that refusal.
-            if !results.iter().all(|result| codes::is_limit(result.status)) {
+            let is_refused_at_limit = results.iter().all(|result| codes::is_limit(result.status));
+            if !is_refused_at_limit {
                 self.replay_group(now, call, members, results);
                 now += steps_time_ns(members);
             }
@@ -53,13 +64,14 @@ impl<'a> Judge<'a> {
 
     /// Replays an answered group, whose first nanosecond is `now`.
     fn replay_group(&mut self, now: u64, call: usize, members: &[Step], results: &[StepResult]) {
+        // The response may show what an unanswered attempt has stored, which the model must learn first.
         if let Some(refusal) = results[0].refusal {
             let keys = Vec::from_iter(members.iter().map(Step::key));
-            self.believe_refused(call, &keys, refusal);
+            self.accept_refusal(call, &keys, refusal);
         }
         for (member, result) in members.iter().zip(results) {
             if result.state == Some(TransactionState::Voided) && result.status != CREATED {
-                self.believe_given_up(call, member.transaction);
+                self.accept_early_void(call, member.transaction);
             }
         }
 
@@ -75,10 +87,10 @@ impl<'a> Judge<'a> {
     pub(super) fn expected_transaction(&mut self, now: u64, call: usize, id: TransactionId, found: &Rows) -> Rows {
         match found {
             Rows::Transaction(TransactionLookup::Refused(refusal)) => {
-                self.believe_refused(call, &[id.key(StepKind::Pay)], *refusal);
+                self.accept_refusal(call, &[id.key(StepKind::Pay)], *refusal);
             }
             Rows::Transaction(TransactionLookup::Found { state: TransactionState::Voided, .. }) => {
-                self.believe_given_up(call, id);
+                self.accept_early_void(call, id);
             }
             _ => {}
         }
@@ -86,11 +98,12 @@ impl<'a> Judge<'a> {
     }
 
     /// Finds the booked groups that no response covers. `writes` are the answered writes, by log time.
-    pub(super) fn find_unanswered_steps(&self, writes: &[(u64, usize)]) -> Vec<Happening> {
+    pub(super) fn find_unanswered_steps(&self, writes: &[TimedWrite]) -> Vec<Happening> {
         let is_answered = |at: u64| {
-            let next = writes.get(writes.partition_point(|(timestamp, _)| *timestamp < at));
-            next.is_some_and(|&(timestamp, call)| timestamp - at < self.history[call].log_time_ns())
+            let next = first_write_from(writes, at);
+            next.is_some_and(|write| write.timestamp - at < self.history[write.call].log_time_ns())
         };
+
         let mut found = Vec::new();
         for (event, ChangeEvent { timestamp, kind, transfer, .. }) in self.books.events.iter().enumerate() {
             let begins_step = *kind != EXPIRED && transfer.leg.is_some_and(|leg| leg.index == 0);
@@ -107,7 +120,10 @@ impl<'a> Judge<'a> {
         let mut chains = self.books.events[first..].split_inclusive(|event| !event.continues);
         let chain = chains.next().expect("the event begins a chain");
         let stored = Vec::from_iter(chain.iter().map(|event| event.transfer));
-        let first_legs = Vec::from_iter(stored.iter().filter_map(|transfer| transfer.leg).filter(|leg| leg.index == 0));
+
+        // The first leg of each step has the step's key and fingerprint.
+        let legs = stored.iter().filter_map(|transfer| transfer.leg);
+        let first_legs = Vec::from_iter(legs.filter(|leg| leg.index == 0));
         let keys = Vec::from_iter(first_legs.iter().map(Leg::key));
         let has_stored_bodies = |members: &[Step]| {
             let sent = members.iter().map(|member| Some(member.fingerprint));
@@ -115,10 +131,13 @@ impl<'a> Judge<'a> {
         };
 
         let candidates = self.unanswered_attempts(&keys, u64::MAX);
-        let Some(&(call, members)) = candidates.iter().find(|(_, members)| has_stored_bodies(members)) else {
+        let matching = candidates.into_iter().find(|group| has_stored_bodies(group.members));
+        let Some(SentGroup { call, members }) = matching else {
             let text = format!("{keys:?} was booked at {now}; no call can have had an attempt that was undecided");
-            return self.violate("no_phantom", None, text);
+            self.violate("no_phantom", None, text);
+            return;
         };
+
         let results = self.model.create_group(now, members);
         let expected = Vec::from_iter(results.into_iter().flat_map(|result| result.legs));
         if stored != expected {
@@ -126,36 +145,37 @@ impl<'a> Judge<'a> {
             let text = format!("the legs at log time {now}: {difference}; {}", describe_steps(members));
             self.violate("the_state_matches_the_responses", Some(call), text);
         }
-        self.silent.push((now, call));
+        self.unacknowledged.push(TimedWrite { timestamp: now, call });
     }
 
     /// Accepts a refusal that the response to `call` shows, if an unanswered attempt may have stored it. `keys` and the
     /// refusal's index have the order of `call`, which may differ from the order of the unanswered attempt.
-    fn believe_refused(&mut self, call: usize, keys: &[StepKey], refusal: Refusal) {
+    fn accept_refusal(&mut self, call: usize, keys: &[StepKey], refusal: Refusal) {
         let Refusal::Attempt { attempt, fingerprint, cause, step_index } = refusal else { return };
         let is_refused = |step: &Step| step.attempt == attempt && step.refusal_fingerprint() == fingerprint;
         let candidates = self.unanswered_attempts(keys, self.history[call].answered_ns);
-        if let Some((_, members)) = candidates.iter().find(|(_, members)| is_refused(&members[0])) {
+        if let Some(group) = candidates.iter().find(|group| is_refused(&group.members[0])) {
             let at_fault = step_index.and_then(|index| keys.get(usize::from(index)));
-            self.model.store_refusal(members, cause, at_fault.copied());
+            self.model.store_refusal(group.members, cause, at_fault.copied());
         }
     }
 
     /// Accepts the state `voided` that the response to `call` shows, if an unanswered lone void may have come first.
-    fn believe_given_up(&mut self, call: usize, id: TransactionId) {
-        if !self.unanswered_attempts(&[id.key(StepKind::Void)], self.history[call].answered_ns).is_empty() {
+    fn accept_early_void(&mut self, call: usize, id: TransactionId) {
+        let voids = self.unanswered_attempts(&[id.key(StepKind::Void)], self.history[call].answered_ns);
+        if !voids.is_empty() {
             self.model.assume_given_up(id);
         }
     }
 
     /// Returns the groups with exactly these keys that the model hasn't decided, and that may have been applied without
     /// a response by the simulated time `until_ns`.
-    fn unanswered_attempts(&self, keys: &[StepKey], until_ns: u64) -> Vec<(usize, &'a [Step])> {
+    fn unanswered_attempts(&self, keys: &[StepKey], until_ns: u64) -> Vec<SentGroup<'a>> {
         let key: GroupKey = keys.iter().copied().collect();
-        let mut attempts = self.sent_steps.get(&key).cloned().unwrap_or_default();
-        attempts.retain(|&(call, members)| {
-            let call = &self.history[call];
-            call.invoked_ns <= until_ns && call.may_have_unanswered_attempt() && self.model.is_undecided(members)
+        let mut attempts = self.sent_groups.get(&key).cloned().unwrap_or_default();
+        attempts.retain(|group| {
+            let call = &self.history[group.call];
+            call.invoked_ns <= until_ns && call.may_have_unanswered_attempt() && self.model.is_undecided(group.members)
         });
         attempts
     }

@@ -38,6 +38,7 @@ struct Journal {
     booked: BTreeSet<StepKey>,
     /// The ids of the legs of each open hold.
     open_holds: BTreeMap<TransactionId, BTreeSet<u128>>,
+    /// The end of each ledger's closed period.
     closed_until: BTreeMap<u32, u64>,
 }
 
@@ -47,10 +48,12 @@ impl Journal {
         if chain[0].kind == EXPIRED || chain[0].transfer.leg.is_none() {
             return self.add(chain);
         }
+
         let ends_step = |event: &ChangeEvent| event.transfer.leg.is_some_and(|leg| leg.index + 1 == leg.count);
         for step in chain.split_inclusive(ends_step) {
             self.add(step)?;
         }
+
         let has_only_legs = chain.iter().all(|event| event.kind != EXPIRED && event.transfer.leg.is_some());
         let is_consecutive = chain.windows(2).all(|pair| pair[0].timestamp + 1 == pair[1].timestamp);
         require(has_only_legs && is_consecutive, "a_group_is_one_chain")
@@ -62,6 +65,7 @@ impl Journal {
         for closing in transfers.iter().filter(|transfer| transfer.flags & tf::CLOSING_PERIOD != 0) {
             self.closed_until.insert(closing.ledger, closing.user_data_64);
         }
+
         let Some(first) = transfers.iter().find_map(|transfer| transfer.leg) else { return Ok(()) };
         let ids = BTreeSet::from_iter(transfers.iter().map(|transfer| transfer.id));
         if events[0].kind == EXPIRED {
@@ -70,16 +74,20 @@ impl Journal {
         }
 
         require(is_whole(events, first), "a_step_is_whole")?;
-        require(self.booked.insert(first.key()), "a_key_has_one_effect")?;
-        let closed_until = self.closed_until.get(&first.transaction.ledger);
-        require(closed_until.is_none_or(|until| first.effective_at > *until), "a_closed_period_stays")?;
+        let is_new_key = self.booked.insert(first.key());
+        require(is_new_key, "a_key_has_one_effect")?;
+
+        if let Some(&closed_until) = self.closed_until.get(&first.transaction.ledger) {
+            require(first.effective_at > closed_until, "a_closed_period_stays")?;
+        }
         for item in BookedItem::list(&transfers) {
-            let rest = item.splits.iter().try_fold(item.amount(), |rest, split| rest.checked_sub(split.amount));
-            require(rest.is_some(), "splits_fit_their_item")?;
+            require(splits_fit(&item), "splits_fit_their_item")?;
         }
 
         match first.step {
-            StepKind::Hold => _ = self.open_holds.insert(first.transaction, ids),
+            StepKind::Hold => {
+                self.open_holds.insert(first.transaction, ids);
+            }
             StepKind::Capture | StepKind::Void => {
                 let ends = transfers.iter().filter(|transfer| transfer.flags & (tf::POST | tf::VOID) != 0);
                 self.end_hold(first.transaction, ends.map(|end| end.pending_id).collect())?;
@@ -89,18 +97,35 @@ impl Journal {
         Ok(())
     }
 
+    /// Ends a hold, which must be open and have exactly the legs with the ids `ended`.
     fn end_hold(&mut self, id: TransactionId, ended: BTreeSet<u128>) -> Result<(), &'static str> {
-        require(self.open_holds.remove(&id) == Some(ended), "a_hold_ends_whole")
+        let held = self.open_holds.remove(&id);
+        require(held == Some(ended), "a_hold_ends_whole")
     }
 }
 
 /// Returns whether the events are about all legs of one step, in order, and follow each other by one nanosecond.
 fn is_whole(events: &[ChangeEvent], first: Leg) -> bool {
-    let is_in_place = |(event, index): (&ChangeEvent, u8)| {
-        let is_next_leg = event.transfer.leg.is_some_and(|leg| leg.key() == first.key() && leg.index == index);
-        is_next_leg && event.timestamp == events[0].timestamp + u64::from(index)
-    };
-    events.len() == usize::from(first.count) && events.iter().zip(0..).all(is_in_place)
+    if events.len() != usize::from(first.count) {
+        return false;
+    }
+    events.iter().enumerate().all(|(index, event)| {
+        let Some(leg) = event.transfer.leg else { return false };
+        let is_next_leg = leg.key() == first.key() && usize::from(leg.index) == index;
+        is_next_leg && event.timestamp == events[0].timestamp + index as u64
+    })
+}
+
+/// Returns whether an item's splits together move no more than its sources.
+fn splits_fit(item: &BookedItem) -> bool {
+    let mut rest = item.amount();
+    for split in &item.splits {
+        if split.amount > rest {
+            return false;
+        }
+        rest -= split.amount;
+    }
+    true
 }
 
 fn require(holds: bool, invariant: &'static str) -> Result<(), &'static str> {

@@ -11,250 +11,367 @@
 //! transfer, an earlier attempt may have burnt it. Of the calls that fit and leave room for those behind later effects,
 //! those that real time allows come first, then those that need the fewest such assumptions.
 //!
+//! An id is *burnt* if a transfer with it was refused in a way that a retry gets `id_already_failed`.
+//!
 //! Invariants
 //! * An id isn't assumed to be burnt before a time at which a response or the state shows that it wasn't.
 //! * An effect that no call can have had is a violation.
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Books, Happening, Judge, blanks::blank_transfers, codes, describe, records::*};
+use super::{
+    Auditor, Books, Happening, TimedWrite, blanks::blank_transfers, codes, describe, first_write_from, records::*,
+};
 
-/// Something in the state that belongs to no response.
+/// An account or a transfer in the final state that belongs to no response.
 #[derive(Debug, Clone)]
 pub(super) struct Effect {
     happened_at: u64,
     id: u128,
-    /// Calls that can have had this effect, by start time: if several fit, the first is the one that real time
-    /// restricts least. Each with the log time of its last event.
-    candidates: Vec<(u64, usize)>,
+    /// The attempts that can have had this effect, by the start of their calls. If several fit, real time restricts
+    /// the first of them least.
+    candidates: Vec<TimedWrite>,
 }
 
-/// How unlikely a call is: whether it began too late, and how many ids must have been burnt without a response.
-type Cost = (bool, usize);
+/// Accounts and transfers have separate spaces of ids.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum RecordId {
+    Account(u128),
+    Transfer(u128),
+}
 
-/// Until when each id was certainly not burnt, by log time.
+impl RecordId {
+    fn of_event(op: &Op, index: usize) -> RecordId {
+        match op {
+            Op::CreateAccounts(_) => RecordId::Account(op.event_id(index)),
+            _ => RecordId::Transfer(op.event_id(index)),
+        }
+    }
+
+    fn number(self) -> u128 {
+        match self {
+            RecordId::Account(id) | RecordId::Transfer(id) => id,
+        }
+    }
+}
+
+/// An account or a transfer of the final state, with the log time of its creation.
+#[derive(Clone, Copy)]
+struct StoredRecord {
+    id: RecordId,
+    created_at: u64,
+}
+
+/// An account or a transfer in a request.
+#[derive(Clone, Copy)]
+struct SentEvent {
+    id: RecordId,
+    /// The index of the call in the history.
+    call: usize,
+    /// The index of the event in its request.
+    index: usize,
+}
+
+/// An attempt that has exactly the effects that the state shows.
+struct Explanation {
+    write: TimedWrite,
+    /// Whether the call began after a response had shown the attempt's log time, which violates real-time order.
+    began_too_late: bool,
+    /// The ids that other unacknowledged attempts must have burnt before.
+    assumed_burnt: Vec<u128>,
+}
+
+/// Returns the log time up to which each transfer id was certainly not burnt: the last time at which a transfer with
+/// that id was created, or burnt it.
 pub(super) fn unburnt_until(history: &[Call], books: &Books) -> HashMap<u128, u64> {
     let mut until: HashMap<u128, u64> = HashMap::new();
-    let mut note = |id, at: u64| {
-        let last = until.entry(id).or_default();
-        *last = at.max(*last);
-    };
-    for Call { op, answer, .. } in history {
-        if let (Op::CreateTransfers(events), Answer::Written { timestamp, results, .. }) = (op, answer) {
-            for ((event, result), behind) in events.iter().zip(results).zip((0..events.len() as u64).rev()) {
-                if result.status == CREATED || codes::transfer::burns(result.status) {
-                    note(event.id, timestamp - behind);
-                }
+    for call in history {
+        let Op::CreateTransfers(events) = &call.op else { continue };
+        let Answer::Written { timestamp, results, .. } = &call.answer else { continue };
+        for (index, (event, result)) in events.iter().zip(results).enumerate() {
+            if result.status == CREATED || codes::transfer::burns(result.status) {
+                let later_events_count = (events.len() - 1 - index) as u64;
+                keep_latest(&mut until, event.id, timestamp - later_events_count);
             }
         }
     }
-    let made = books.events.iter().filter(|event| event.kind != EXPIRED);
-    made.for_each(|event| note(event.transfer.id, event.timestamp));
+
+    for event in &books.events {
+        if event.kind != EXPIRED {
+            keep_latest(&mut until, event.transfer.id, event.timestamp);
+        }
+    }
     until
 }
 
-impl Judge<'_> {
-    /// Finds the effects without a response, as happenings at their log time.
-    pub(super) fn find_effects(&mut self, writes: &[(u64, usize)]) -> Vec<Happening> {
-        let (history, books) = (self.history, self.books);
-        let mut transfers: HashMap<u128, Vec<(usize, usize)>> = HashMap::new();
-        let mut accounts: HashMap<u128, Vec<(usize, usize)>> = HashMap::new();
-        for (call, Call { op, .. }) in history.iter().enumerate() {
-            let index = if matches!(op, Op::CreateAccounts(_)) { &mut accounts } else { &mut transfers };
-            for place in 0..op.events_count() {
-                index.entry(op.event_id(place)).or_default().push((call, place));
-            }
-        }
-        let made = books.events.iter().filter(|event| event.kind != EXPIRED && event.transfer.leg.is_none());
-        let opened = books.accounts.iter().filter(|account| account.flags & account_flags::IMPORTED == 0);
-        let happened = made
-            .map(|event| (event.timestamp, event.transfer.id, false))
-            .chain(opened.map(|account| (account.timestamp, account.id, true)));
+fn keep_latest(time_by_id: &mut HashMap<u128, u64>, id: u128, at: u64) {
+    let latest = time_by_id.entry(id).or_default();
+    *latest = at.max(*latest);
+}
+
+/// Finding the effects and their candidates. `writes` are always the answered writes, sorted by log time.
+impl Auditor<'_> {
+    /// Finds the effects without a response, and returns them as happenings at their log time. An effect that no call
+    /// can have had is reported instead.
+    pub(super) fn find_effects(&mut self, writes: &[TimedWrite]) -> Vec<Happening> {
+        let sent_by_id = sent_events_by_id(self.history);
         let mut happenings = Vec::new();
-        for (happened_at, id, is_account) in happened {
-            if is_told(history, writes, happened_at, id, is_account) {
+        for record in stored_records(self.books) {
+            let answered = self.answered_event_at(writes, record.created_at);
+            if answered.is_some_and(|event| event.id == record.id) {
                 continue;
             }
-            let named = if is_account { accounts.get(&id) } else { transfers.get(&id) };
-            let named = named.map_or(&[][..], Vec::as_slice);
-            let mut candidates: Vec<(u64, usize)> = named
-                .iter()
-                .filter(|(call, place)| self.can_have(writes, *call, *place, happened_at))
-                .map(|&(call, place)| (happened_at + (history[call].op.events_count() - 1 - place) as u64, call))
-                .collect();
-            candidates.sort_by_key(|(_, call)| history[*call].invoked_ns);
+
+            let Some(sent) = sent_by_id.get(&record.id) else {
+                self.report_phantom(record, answered);
+                continue;
+            };
+            let candidates = self.candidates_for(writes, sent, record.created_at);
             if candidates.is_empty() {
-                self.violate_phantom(writes, id, happened_at, named.first().map(|(call, _)| *call));
+                self.report_effect_despite_response(record, sent[0].call);
                 continue;
             }
-            happenings.push(Happening::Effect { timestamp: happened_at, effect: self.effects.len() });
-            self.effects.push(Effect { happened_at, id, candidates });
+
+            happenings.push(Happening::Effect { timestamp: record.created_at, effect: self.effects.len() });
+            self.effects.push(Effect { happened_at: record.created_at, id: record.id.number(), candidates });
         }
         self.drop_overlapping_candidates();
         happenings
     }
 
-    /// Requests occupy disjoint ranges of log time: a call isn't behind an effect if all calls for the next one would
-    /// overlap it.
+    /// Returns the event of an answered write that has the log time `at`, if there is one.
+    fn answered_event_at(&self, writes: &[TimedWrite], at: u64) -> Option<SentEvent> {
+        let write = first_write_from(writes, at)?;
+        let op = &self.history[write.call].op;
+        let later_events_count = (write.timestamp - at) as usize;
+        if later_events_count >= op.events_count() {
+            return None;
+        }
+        let index = op.events_count() - 1 - later_events_count;
+        Some(SentEvent { id: RecordId::of_event(op, index), call: write.call, index })
+    }
+
+    /// Returns the unanswered attempts in which one of the events `sent` can have had the log time `at`, whatever the
+    /// rules would have answered. They are sorted by the start of their calls.
+    fn candidates_for(&self, writes: &[TimedWrite], sent: &[SentEvent], at: u64) -> Vec<TimedWrite> {
+        let mut candidates = Vec::new();
+        for event in sent {
+            let call = &self.history[event.call];
+            let later_events_count = (call.op.events_count() - 1 - event.index) as u64;
+            let candidate = TimedWrite { timestamp: at + later_events_count, call: event.call };
+            if self.is_log_time_free(writes, candidate) && call.may_have_unanswered_attempt() {
+                candidates.push(candidate);
+            }
+        }
+        candidates.sort_by_key(|candidate| self.history[candidate.call].invoked_ns);
+        candidates
+    }
+
+    /// Returns whether no answered write occupies any of the log time that a candidate needs.
+    fn is_log_time_free(&self, writes: &[TimedWrite], candidate: TimedWrite) -> bool {
+        let first_at = first_event_at(self.history, candidate);
+        let Some(next) = first_write_from(writes, first_at) else { return true };
+        next.timestamp >= candidate.timestamp + self.history[next.call].log_time_ns()
+    }
+
+    /// Drops each candidate that would overlap all candidates of the next effect behind its end, because requests
+    /// occupy disjoint ranges of log time. It works from the last effect to the first.
     fn drop_overlapping_candidates(&mut self) {
+        let history = self.history;
         let mut effects: Vec<&mut Effect> = self.effects.iter_mut().collect();
         effects.sort_by_key(|effect| effect.happened_at);
-        // By the time of an effect: the latest time at which its request can have begun.
-        let mut begins: BTreeMap<u64, u64> = BTreeMap::new();
-        for Effect { happened_at, candidates, .. } in effects.into_iter().rev() {
-            let leaves_room = |&(last_at, _): &(u64, usize)| {
-                begins.range(last_at + 1..).next().is_none_or(|(_, next_begins)| *next_begins > last_at)
+
+        // The latest time at which the request of an effect can have begun, by the time of the effect.
+        let mut latest_starts: BTreeMap<u64, u64> = BTreeMap::new();
+        for effect in effects.into_iter().rev() {
+            let leaves_room = |candidate: &TimedWrite| {
+                let next_effect = latest_starts.range(candidate.timestamp + 1..).next();
+                next_effect.is_none_or(|(_, latest_start)| *latest_start > candidate.timestamp)
             };
-            // If none does, the replay reports the later effect.
-            if candidates.iter().any(leaves_room) {
-                candidates.retain(leaves_room);
+            // If no candidate leaves room, the replay reports the later effect.
+            if effect.candidates.iter().any(leaves_room) {
+                effect.candidates.retain(leaves_room);
             }
-            let latest = candidates.iter().map(|&(last_at, call)| first_of(last_at, &self.history[call].op)).max();
-            begins.extend(latest.map(|first_at| (*happened_at, first_at)));
-        }
-    }
 
-    fn violate_phantom(&mut self, writes: &[(u64, usize)], id: u128, happened_at: u64, call: Option<usize>) {
-        match call {
-            None => {
-                let answered = answered_for(self.history, writes, happened_at);
-                let other =
-                    answered.map_or(String::new(), |(_, id)| format!("; the response for that time is to id {id}"));
-                let text = format!("id {id} took effect at log time {happened_at}, and no request had it{other}");
-                self.violate("no_phantom", answered.map(|(call, _)| call), text);
-            }
-            Some(call) => {
-                let answer = describe(&self.history[call].answer);
-                let text = format!("id {id} took effect at {happened_at}; its call was answered: {answer}");
-                self.violate("nothing_done_means_nothing_done", Some(call), text);
+            let starts = effect.candidates.iter().map(|candidate| first_event_at(history, *candidate));
+            if let Some(latest_start) = starts.max() {
+                latest_starts.insert(effect.happened_at, latest_start);
             }
         }
     }
 
-    /// Whether an attempt of this call can have been applied so that event `place` happened at this time, whatever the
-    /// rules would have answered.
-    fn can_have(&self, writes: &[(u64, usize)], call: usize, place: usize, happened_at: u64) -> bool {
-        let op = &self.history[call].op;
-        let last_at = happened_at + (op.events_count() - 1 - place) as u64;
-        let first_at = first_of(last_at, op);
-        let next = writes.partition_point(|(timestamp, _)| *timestamp < first_at);
-        let is_free =
-            writes.get(next).is_none_or(|(timestamp, told)| *timestamp >= last_at + self.history[*told].log_time_ns());
-        is_free && self.history[call].may_have_unanswered_attempt()
+    /// Reports a record whose id no request had. `answered` is the event that a response places at its log time.
+    fn report_phantom(&mut self, record: StoredRecord, answered: Option<SentEvent>) {
+        let id = record.id.number();
+        let mut text = format!("id {id} took effect at log time {}, and no request had it", record.created_at);
+        if let Some(event) = answered {
+            text += &format!("; the response for that time is to id {}", event.id.number());
+        }
+        self.violate("no_phantom", answered.map(|event| event.call), text);
     }
 
+    /// Reports a record that none of the calls with its id can have created. `call` is the first of these calls.
+    fn report_effect_despite_response(&mut self, record: StoredRecord, call: usize) {
+        let id = record.id.number();
+        let answer = describe(&self.history[call].answer);
+        let text = format!("id {id} took effect at {}; its call was answered: {answer}", record.created_at);
+        self.violate("nothing_done_means_nothing_done", Some(call), text);
+    }
+}
+
+/// Replaying the effects.
+impl Auditor<'_> {
     /// Finds the call behind an effect, and replays it.
     pub(super) fn replay_effect(&mut self, effect: usize) {
-        let Effect { happened_at, id, candidates } = self.effects[effect].clone();
-        if happened_at <= self.silent_until {
+        let Effect { happened_at, id, mut candidates } = self.effects[effect].clone();
+        if happened_at <= self.explained_until {
+            // The request of an earlier effect has had this effect too.
             return;
         }
-        let candidates: Vec<(u64, usize)> = candidates
-            .into_iter()
-            .filter(|&(last_at, call)| first_of(last_at, &self.history[call].op) > self.silent_until)
-            .collect();
-        let mut best: Option<(Cost, Vec<u128>, u64, usize)> = None;
-        for &(last_at, call) in &candidates {
-            let Some(beliefs) = self.beliefs_needed(last_at, call) else { continue };
-            let is_late = self.told.before(self.history[call].invoked_ns).timestamp >= last_at;
-            let cost = (is_late, beliefs.len());
-            if best.as_ref().is_none_or(|(least, ..)| cost < *least) {
-                best = Some((cost, beliefs, last_at, call));
-            }
-        }
-        let Some((_, beliefs, last_at, call)) = best else {
+
+        candidates.retain(|candidate| first_event_at(self.history, *candidate) > self.explained_until);
+        let Some(Explanation { write, assumed_burnt, .. }) = self.best_explanation(&candidates) else {
             let text = format!(
-                "id {id} took effect at {happened_at}; none of the {} calls that named it can have done just what is in the books there",
+                "id {id} took effect at {happened_at}; \
+                 none of the {} calls that named it can have done just what is in the books there",
                 candidates.len()
             );
-            return self.violate("the_state_matches_the_responses", candidates.first().map(|(_, call)| *call), text);
+            let first_call = candidates.first().map(|candidate| candidate.call);
+            self.violate("the_state_matches_the_responses", first_call, text);
+            return;
         };
-        self.verdict.assumed_burnt += beliefs.len();
-        beliefs.into_iter().for_each(|id| self.model.assume_burnt(id));
-        self.carry_out(last_at, call);
-        self.silent_until = last_at;
-        self.silent.push((last_at, call));
+
+        self.verdict.assumed_burnt += assumed_burnt.len();
+        for burnt_id in assumed_burnt {
+            self.model.assume_burnt(burnt_id);
+        }
+        self.apply_to_model(write);
+        self.explained_until = write.timestamp;
+        self.unacknowledged.push(write);
     }
 
-    /// The ids that must have been burnt before for this call to have had exactly the effects that the state shows;
-    /// `None` if it can't have.
-    fn beliefs_needed(&mut self, last_at: u64, call: usize) -> Option<Vec<u128>> {
-        let history = self.history;
-        let mut beliefs = Vec::new();
+    /// Chooses among the candidates that fit the state. It prefers those that real time allows, then those with the
+    /// fewest assumptions, and then the first.
+    fn best_explanation(&mut self, candidates: &[TimedWrite]) -> Option<Explanation> {
+        let mut explanations = Vec::new();
+        for &write in candidates {
+            let Some(assumed_burnt) = self.burnt_ids_needed(write) else { continue };
+            let known = self.responses.newest_before(self.history[write.call].invoked_ns);
+            let began_too_late = known.timestamp >= write.timestamp;
+            explanations.push(Explanation { write, began_too_late, assumed_burnt });
+        }
+        explanations.into_iter().min_by_key(|explanation| (explanation.began_too_late, explanation.assumed_burnt.len()))
+    }
+
+    /// Returns the ids that must have been burnt before, if this attempt had exactly the effects that the state shows.
+    /// Returns `None` if no burnt ids can make it fit.
+    ///
+    /// Each round tries the attempt on the model, and rolls it back. If the attempt creates a transfer that the state
+    /// lacks, the next round assumes that this transfer's id was burnt.
+    fn burnt_ids_needed(&mut self, write: TimedWrite) -> Option<Vec<u128>> {
+        let mut assumed_burnt: Vec<u128> = Vec::new();
         loop {
             self.model.begin_trial();
-            beliefs.iter().for_each(|id| self.model.assume_burnt(*id));
-            let outcomes = self.carry_out(last_at, call);
-            let differs = (0..outcomes.len()).find(|&place| !self.is_in_the_books(last_at, call, place, &outcomes));
-            let burnt_too_soon = self.model.burnt_on_trial().iter().any(|id| !self.can_be_burnt_at(*id, last_at));
+            for id in &assumed_burnt {
+                self.model.assume_burnt(*id);
+            }
+            let outcomes = self.apply_to_model(write);
+            let mismatch = (0..outcomes.len()).find(|&index| !self.matches_state(write, index, outcomes[index]));
+            let burnt_by_attempt = self.model.burnt_on_trial();
+            let burns_too_soon = burnt_by_attempt.iter().any(|id| !self.can_be_burnt_at(*id, write.timestamp));
             self.model.roll_back_trial();
-            let place = match differs {
-                None => return (!burnt_too_soon).then_some(beliefs),
-                Some(place) => place,
+
+            let Some(index) = mismatch else {
+                return if burns_too_soon { None } else { Some(assumed_burnt) };
             };
-            let Op::CreateTransfers(events) = &history[call].op else { return None };
-            let id = events[place].id;
-            let may_be_burnt = outcomes[place].status == CREATED
-                && !beliefs.contains(&id)
-                && self.can_be_burnt_at(id, first_of(last_at, &history[call].op))
-                && self.may_have_silent_attempts(id, call);
+
+            let Op::CreateTransfers(events) = &self.history[write.call].op else { return None };
+            let id = events[index].id;
+            let may_be_burnt = outcomes[index].status == CREATED
+                && !assumed_burnt.contains(&id)
+                && self.can_be_burnt_at(id, first_event_at(self.history, write))
+                && self.may_have_lost_response(id, write.call);
             if !may_be_burnt {
                 return None;
             }
-            beliefs.push(id);
+            assumed_burnt.push(id);
         }
     }
 
+    /// Returns whether neither a response nor the state shows the id as unburnt at the log time `at` or later.
     fn can_be_burnt_at(&self, id: u128, at: u64) -> bool {
         self.unburnt_until.get(&id).is_none_or(|until| *until < at)
     }
 
-    fn carry_out(&mut self, last_at: u64, call: usize) -> Vec<Outcome> {
-        match &self.history[call].op {
-            Op::CreateAccounts(events) => self.model.create_accounts(last_at, events),
+    /// Applies an unanswered attempt to the model, without the chains that a limit may have refused.
+    fn apply_to_model(&mut self, write: TimedWrite) -> Vec<Outcome> {
+        match &self.history[write.call].op {
+            Op::CreateAccounts(events) => self.model.create_accounts(write.timestamp, events),
             Op::CreateTransfers(events) => {
-                let blanked = self.blanked_without_response(first_of(last_at, &self.history[call].op), call, events);
-                self.model.create_transfers(last_at, &blank_transfers(events, &blanked))
+                let first_at = first_event_at(self.history, write);
+                let blanked = self.blanked_without_response(first_at, write.call, events);
+                self.model.create_transfers(write.timestamp, &blank_transfers(events, &blanked))
             }
             _ => unreachable!("only writes have effects"),
         }
     }
 
-    /// Whether the state has what this event created, or nothing if it created nothing.
-    fn is_in_the_books(&self, last_at: u64, call: usize, place: usize, outcomes: &[Outcome]) -> bool {
-        let op = &self.history[call].op;
-        let at = first_of(last_at, op) + place as u64;
-        let made = outcomes[place].status == CREATED;
-        let id = op.event_id(place);
+    /// Returns whether the final state has what event `index` has just created in the model, at that event's log time.
+    /// If the event has created nothing, the state must have nothing there.
+    fn matches_state(&self, write: TimedWrite, index: usize, outcome: Outcome) -> bool {
+        let op = &self.history[write.call].op;
+        let at = first_event_at(self.history, write) + index as u64;
+        let is_created = outcome.status == CREATED;
+        let id = op.event_id(index);
         match op {
             Op::CreateTransfers(_) => {
-                let recorded = self.place_of.get(&at).map(|&place| &self.books.events[place]);
-                let recorded = recorded.filter(|event| event.kind != EXPIRED).map(|event| &event.transfer);
-                recorded == self.model.transfer(id).filter(|_| made)
+                let stored = match self.event_at.get(&at) {
+                    Some(event) if event.kind != EXPIRED => Some(&event.transfer),
+                    _ => None,
+                };
+                let expected = if is_created { self.model.transfer(id) } else { None };
+                stored == expected
             }
-            Op::CreateAccounts(events) if events[place].flags & account_flags::IMPORTED == 0 => {
-                (self.opened_at.get(&at) == Some(&id)) == made
+            Op::CreateAccounts(events) if events[index].flags & account_flags::IMPORTED == 0 => {
+                let is_stored = self.account_id_at.get(&at) == Some(&id);
+                is_stored == is_created
             }
+            // An imported account doesn't show when it was created.
             _ => true,
         }
     }
 }
 
-/// Log time of the first event of a request whose last was at `last_at`.
-fn first_of(last_at: u64, op: &Op) -> u64 {
-    last_at + 1 - op.events_count() as u64
+/// Returns the log time of an attempt's first event. Each event takes one nanosecond.
+fn first_event_at(history: &[Call], write: TimedWrite) -> u64 {
+    write.timestamp + 1 - history[write.call].op.events_count() as u64
 }
 
-/// Whether a known response covers this log time and has this id.
-fn is_told(history: &[Call], writes: &[(u64, usize)], happened_at: u64, id: u128, accounts: bool) -> bool {
-    answered_for(history, writes, happened_at)
-        .is_some_and(|(call, asked_id)| matches!(history[call].op, Op::CreateAccounts(_)) == accounts && asked_id == id)
+/// Lists the accounts and transfers of all requests by their ids, in the order of the history.
+fn sent_events_by_id(history: &[Call]) -> HashMap<RecordId, Vec<SentEvent>> {
+    let mut sent: HashMap<RecordId, Vec<SentEvent>> = HashMap::new();
+    for (call, Call { op, .. }) in history.iter().enumerate() {
+        for index in 0..op.events_count() {
+            let id = RecordId::of_event(op, index);
+            sent.entry(id).or_default().push(SentEvent { id, call, index });
+        }
+    }
+    sent
 }
 
-/// The call whose response covers a log time, and the id of its event at that time.
-fn answered_for(history: &[Call], writes: &[(u64, usize)], at: u64) -> Option<(usize, u128)> {
-    let &(timestamp, call) = writes.get(writes.partition_point(|&(timestamp, _)| timestamp < at))?;
-    let op = &history[call].op;
-    let place = (op.events_count() as u64).checked_sub(timestamp - at + 1)?;
-    Some((call, op.event_id(place as usize)))
+/// Lists the transfers and accounts of the final state. It leaves out legs, which `steps.rs` explains, and imported
+/// accounts, which don't show when they were created.
+fn stored_records(books: &Books) -> Vec<StoredRecord> {
+    let mut records = Vec::new();
+    for event in &books.events {
+        if event.kind != EXPIRED && event.transfer.leg.is_none() {
+            records.push(StoredRecord { id: RecordId::Transfer(event.transfer.id), created_at: event.timestamp });
+        }
+    }
+    for account in &books.accounts {
+        if account.flags & account_flags::IMPORTED == 0 {
+            records.push(StoredRecord { id: RecordId::Account(account.id), created_at: account.timestamp });
+        }
+    }
+    records
 }

@@ -29,35 +29,45 @@ pub struct Part<'a> {
     pub is_created: bool,
 }
 
+/// Returns the parts of a call, each with its outcome. If a limit has refused the whole call, it has refused each part.
 pub fn parts_of(call: &Call) -> Vec<Part<'_>> {
-    let statuses: Vec<u32> = match &call.answer {
+    let statuses = statuses_of(&call.answer);
+    let limit_of_call = match &call.answer {
+        Answer::Unavailable(error) => limit_in(error),
+        _ => None,
+    };
+
+    let mut parts = Vec::new();
+    let mut first = 0;
+    for members in members_of(&call.op) {
+        let own_statuses = statuses.get(first..first + members.count()).unwrap_or_default();
+        first += members.count();
+        let own_limit = own_statuses.iter().copied().find(|status| codes::is_limit(*status));
+        parts.push(Part { members, limit: own_limit.or(limit_of_call), is_created: own_statuses.contains(&CREATED) });
+    }
+    parts
+}
+
+/// Returns the status of each event or step. A read and a call that has failed have no statuses.
+fn statuses_of(answer: &Answer) -> Vec<u32> {
+    match answer {
         Answer::Written { results, steps, .. } if steps.is_empty() => {
             results.iter().map(|result| result.status).collect()
         }
         Answer::Written { steps, .. } => steps.iter().map(|result| result.status).collect(),
         _ => Vec::new(),
-    };
-    let limit_of_call = match &call.answer {
-        Answer::Unavailable(error) => limit_in(error),
-        _ => None,
-    };
-    let chains = chains_of(&call.op).into_iter();
-    let all_members: Vec<Members<'_>> = match &call.op {
+    }
+}
+
+/// Splits a request into its chains or groups.
+fn members_of(op: &Op) -> Vec<Members<'_>> {
+    let chains = chains_of(op).into_iter();
+    match op {
         Op::CreateAccounts(events) => chains.map(|chain| Members::Accounts(&events[chain])).collect(),
         Op::CreateTransfers(events) => chains.map(|chain| Members::Transfers(&events[chain])).collect(),
         Op::CreateSteps(steps) => groups_of(steps).map(Members::Steps).collect(),
         _ => Vec::new(),
-    };
-
-    let mut parts = Vec::new();
-    let mut first = 0;
-    for members in all_members {
-        let own = statuses.get(first..first + members.count()).unwrap_or_default();
-        first += members.count();
-        let limit = own.iter().copied().find(|status| codes::is_limit(*status));
-        parts.push(Part { members, limit: limit.or(limit_of_call), is_created: own.contains(&CREATED) });
     }
-    parts
 }
 
 /// Returns the status of the limit that an error names, by its reason or in the words of a node.
@@ -90,12 +100,18 @@ impl<'a> Members<'a> {
     /// Returns the ledger of each pending transfer for which the members need room in a quota.
     pub(super) fn demand(self) -> Vec<u32> {
         if let Members::Transfers(events) = self {
-            return events.iter().filter(|event| can_expire(event)).map(|event| event.ledger).collect();
+            let expiring = events.iter().filter(|event| can_expire(event));
+            return expiring.map(|event| event.ledger).collect();
         }
+
         let mut ledgers = Vec::new();
         for step in self.steps() {
-            if let Action::Hold { items, timeout: 1.. } = &step.body.action {
-                ledgers.extend(items.iter().flat_map(|item| &item.sources).map(|_| step.transaction.ledger));
+            if let Action::Hold { items, timeout } = &step.body.action
+                && *timeout > 0
+            {
+                // Each source may become a pending transfer.
+                let sources_count: usize = items.iter().map(|item| item.sources.len()).sum();
+                ledgers.extend(std::iter::repeat_n(step.transaction.ledger, sources_count));
             }
         }
         ledgers
@@ -131,6 +147,7 @@ impl fmt::Display for Members<'_> {
     }
 }
 
+/// Returns whether a transfer is pending with a timeout. Only such transfers count against the quota.
 pub(super) fn can_expire(transfer: &Transfer) -> bool {
     transfer.flags & tf::PENDING != 0 && transfer.timeout > 0
 }

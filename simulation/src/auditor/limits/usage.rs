@@ -23,6 +23,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
+    /// Follows the open pending transfers of each pool through the events, and notes their number after each change.
     pub(super) fn new(quota: PendingsQuota, events: &[ChangeEvent]) -> Usage {
         let mut usage = Usage { quota, changes: BTreeMap::new() };
         let mut open_by_pool: BTreeMap<Pool, BTreeSet<u128>> = BTreeMap::new();
@@ -55,10 +56,17 @@ impl Usage {
     /// Returns each value that a pool's usage had between two log times. There is at least one.
     pub(super) fn between(&self, pool: Pool, from: u64, to: u64) -> Vec<u64> {
         let Some(changes) = self.changes.get(&pool) else { return vec![0] };
-        let at_first = changes.range(..=from).next_back().map_or(0, |(_, used)| *used);
-        changes.range(from..=to.max(from)).map(|(_, used)| *used).chain([at_first]).collect()
+        let last_change_before = changes.range(..=from).next_back();
+        let used_at_start = last_change_before.map_or(0, |(_, used)| *used);
+
+        let mut values = vec![used_at_start];
+        for (_, used) in changes.range(from..=to.max(from)) {
+            values.push(*used);
+        }
+        values
     }
 
+    /// Returns the pool of a ledger's pending transfers, or `None` if the ledger has no quota.
     fn pool_of(&self, ledger: u32) -> Option<Pool> {
         match self.quota.scope {
             QuotaScope::OneLedger if ledger != TRANSACTION_LEDGERS[0] => None,
