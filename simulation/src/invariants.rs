@@ -34,9 +34,16 @@ pub struct Observation {
     pub at_ns: u64,
     /// The index of the node, counted over all nodes that ever were.
     pub node: usize,
-    /// Another number means that the node crashed or was restarted in between.
+    /// This number changes whenever the node crashes or is restarted.
     pub life: u64,
     pub status: StatusReply,
+}
+
+/// One process of a node, from its start to its crash or stop.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Process {
+    node: usize,
+    life: u64,
 }
 
 /// Returns the voters and the ordinary learners that a status names.
@@ -44,10 +51,14 @@ pub fn without_read_replicas(status: &StatusReply) -> impl Iterator<Item = &Memb
     status.members.iter().filter(|member| member.node.as_ref().is_none_or(|node| !node.read_replica))
 }
 
+fn member_id(member: &MemberStatus) -> Option<u64> {
+    member.node.as_ref().map(|node| node.node_id)
+}
+
 /// The durable content of all disks, those of crashed nodes included.
 pub struct Disks<'a> {
     pub nodes: &'a [DurableNode],
-    /// Every entry up to here was committed, by the word of some node.
+    /// The highest log index that any node has reported as committed.
     pub committed: u64,
     /// Membership changes that were acknowledged to an operator since the last check.
     pub told: &'a [AcknowledgedMember],
@@ -76,17 +87,23 @@ pub struct DurableNode {
     /// The node was not replaced, and is no read replica.
     pub voter: bool,
     pub loss: Loss,
-    /// Its log as recovery would find it; `None`: there is none yet. An error: it is unusable.
+    /// The log as recovery would find it. It is `None` if there is no log yet, and an error if the log is unusable.
     pub log: Result<Option<Inspection>, String>,
 }
 
 impl DurableNode {
+    /// Returns the content of the node's log, unless the log is missing or unusable.
     pub fn inspection(&self) -> Option<&Inspection> {
-        self.log.as_ref().ok()?.as_ref()
+        match &self.log {
+            Ok(inspection) => inspection.as_ref(),
+            Err(_) => None,
+        }
     }
 
+    /// Returns the term of the vote on the disk, or 0 if there is no vote.
     pub fn durable_term(&self) -> u64 {
-        self.inspection().and_then(|log| log.vote).map_or(0, |vote| vote.leader_id.term)
+        let vote = self.inspection().and_then(|log| log.vote);
+        vote.map_or(0, |vote| vote.leader_id.term)
     }
 }
 
@@ -102,7 +119,7 @@ pub enum Notice {
     FinalizeAsked {
         at_ns: u64,
     },
-    /// That call has ended, with whatever outcome.
+    /// The call of the last `FinalizeAsked` has ended, with whatever outcome.
     FinalizeOver {
         at_ns: u64,
     },
@@ -139,13 +156,15 @@ pub struct Binary {
     pub knows: Option<u32>,
 }
 
+/// A property that is checked throughout a run. Each check returns the description of a violation, or `None`.
 pub trait Invariant {
     fn name(&self) -> &'static str;
 
-    fn hear(&mut self, _news: &Notice) {}
+    /// Takes note of an event. A violation that the event shows is returned by the next check.
+    fn hear(&mut self, _notice: &Notice) {}
 
-    /// Returns what is wrong, if anything is.
-    fn check(&mut self, _sighting: &Observation) -> Option<String> {
+    /// Checks the status of one node.
+    fn check(&mut self, _observation: &Observation) -> Option<String> {
         None
     }
 
@@ -256,7 +275,8 @@ pub const TABLE: &[Entry] = &[
     Entry { name: "payments_go_on", about: "while a majority is healthy and connected, the longest pause has a bound" },
     Entry {
         name: "vouchers_keep_their_terms",
-        about: "holding cap, monthly limit, discounts, lots, refunds; the trust account covers all that is owed, and the bank agrees",
+        about: "holding cap, monthly limit, discounts, lots, refunds; \
+                the trust account covers all that is owed, and the bank agrees",
     },
     Entry {
         name: "the_bank_pays_only_what_is_due",
@@ -272,7 +292,8 @@ pub const TABLE: &[Entry] = &[
     },
     Entry {
         name: "a_note_is_paid_once",
-        about: "a note is sold once and paid once; only the shop that was paid is told so; no forged, unsold or cancelled one is paid",
+        about: "a note is sold once and paid once; only the shop that was paid is told so; \
+                no forged, unsold or cancelled one is paid",
     },
     Entry {
         name: "notes_expire_by_their_terms",
@@ -281,7 +302,8 @@ pub const TABLE: &[Entry] = &[
     Entry { name: "a_day_has_one_payout_file", about: "each run of a settlement returns exactly the ledger's payouts" },
     Entry {
         name: QUOTAS_REFUSE_RIGHTLY,
-        about: "only a full ledger refuses an account, and only a new one; a node that has shown it full creates no more",
+        about: "only a full ledger refuses an account, and only a new one; \
+                a node that has shown it full creates no more",
     },
     Entry {
         name: crate::auditor::limits::REFUSE_RIGHTLY,
@@ -314,7 +336,7 @@ pub const TABLE: &[Entry] = &[
     },
 ];
 
-/// All invariants, fresh for one run.
+/// Creates all invariants for one run.
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<leader_ids_rise::LeaderIdsRise>::default(),

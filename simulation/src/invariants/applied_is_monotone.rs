@@ -2,11 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::{Invariant, Observation};
+use super::{Invariant, Observation, Process};
 
 #[derive(Default)]
 pub(super) struct AppliedIsMonotone {
-    seen: BTreeMap<(usize, u64), (u64, u64)>,
+    highest: BTreeMap<Process, Applied>,
+}
+
+#[derive(Default)]
+struct Applied {
+    index: u64,
+    log_time: u64,
 }
 
 impl Invariant for AppliedIsMonotone {
@@ -15,12 +21,19 @@ impl Invariant for AppliedIsMonotone {
     }
 
     fn check(&mut self, Observation { node, life, status, .. }: &Observation) -> Option<String> {
-        let now = (status.applied_index, status.last_timestamp);
-        let seen = self.seen.entry((*node, *life)).or_default();
-        if now.0 < seen.0 || now.1 < seen.1 {
-            return Some(format!("n{} had applied (index, log time) {seen:?} and reports {now:?}", node + 1));
+        let now = Applied { index: status.applied_index, log_time: status.last_timestamp };
+        let before = self.highest.entry(Process { node: *node, life: *life }).or_default();
+        if now.index < before.index || now.log_time < before.log_time {
+            return Some(format!(
+                "n{} had applied (index, log time) ({}, {}) and reports ({}, {})",
+                node + 1,
+                before.index,
+                before.log_time,
+                now.index,
+                now.log_time
+            ));
         }
-        *seen = now;
+        *before = now;
         None
     }
 }

@@ -28,7 +28,8 @@ pub(super) struct BackupsAreTrue {
     archived_states: BTreeMap<u64, State>,
     committed_entries: BTreeMap<u64, Entry>,
     observed_states: BTreeMap<u64, State>,
-    wrong: Option<String>,
+    /// A violation that a notice has shown, until the next check returns it.
+    violation: Option<String>,
 }
 
 impl Invariant for BackupsAreTrue {
@@ -41,13 +42,14 @@ impl Invariant for BackupsAreTrue {
             Notice::EntryArchived(entry) => {
                 let first = self.archived_entries.entry(entry.log_id.index).or_insert_with(|| entry.clone());
                 if *first != *entry {
-                    self.wrong = Some(format!("a backup got entry {}, then another as {}", first.log_id, entry.log_id));
+                    self.violation =
+                        Some(format!("a backup got entry {}, then another as {}", first.log_id, entry.log_id));
                 }
             }
             Notice::StateArchived(state) => {
                 let first = self.archived_states.entry(state.log_index).or_insert_with(|| state.clone());
                 if *first != *state {
-                    self.wrong = Some(format!("a backup got {first:?}, and then {state:?}"));
+                    self.violation = Some(format!("a backup got {first:?}, and then {state:?}"));
                 }
             }
             _ => {}
@@ -58,7 +60,7 @@ impl Invariant for BackupsAreTrue {
         let log_index = status.applied_index;
         let state = || State { log_index, digest: hex(&status.digest), timestamp: status.last_timestamp };
         self.observed_states.entry(log_index).or_insert_with(state);
-        self.wrong.take()
+        self.violation.take()
     }
 
     fn check_disks(&mut self, disks: &Disks<'_>) -> Option<String> {
@@ -66,6 +68,7 @@ impl Invariant for BackupsAreTrue {
         if self.archived_states.is_empty() {
             return None;
         }
+
         let intact_nodes = disks.nodes.iter().filter(|node| node.loss == Loss::None);
         for log in intact_nodes.filter_map(DurableNode::inspection) {
             for entry in committed_part(log) {
@@ -78,19 +81,26 @@ impl Invariant for BackupsAreTrue {
 
 impl BackupsAreTrue {
     fn find_wrong_entry(&self) -> Option<String> {
-        self.archived_entries.values().find_map(|archived| {
-            let committed = self.committed_entries.get(&archived.log_id.index)?;
-            (archived != committed).then(|| {
-                format!("a backup's entry {} differs from the committed entry {}", archived.log_id, committed.log_id)
-            })
-        })
+        for (index, archived) in &self.archived_entries {
+            let Some(committed) = self.committed_entries.get(index) else { continue };
+            if archived != committed {
+                return Some(format!(
+                    "a backup's entry {} differs from the committed entry {}",
+                    archived.log_id, committed.log_id
+                ));
+            }
+        }
+        None
     }
 
     fn find_wrong_state(&self) -> Option<String> {
-        self.archived_states.values().find_map(|archived| {
-            let observed = self.observed_states.get(&archived.log_index)?;
-            (archived != observed).then(|| format!("a backup got {archived:?}, and a node had {observed:?}"))
-        })
+        for (index, archived) in &self.archived_states {
+            let Some(observed) = self.observed_states.get(index) else { continue };
+            if archived != observed {
+                return Some(format!("a backup got {archived:?}, and a node had {observed:?}"));
+            }
+        }
+        None
     }
 }
 

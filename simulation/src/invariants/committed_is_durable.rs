@@ -19,8 +19,23 @@ use super::{Disks, DurableNode, Invariant, Loss, Notice, Observation, voters::Vo
 /// holds.
 const CUT_ENTRIES_MAX: u64 = 64;
 
-/// Leader id and content of an entry, by its index. The term wouldn't do: one term can have several leaders.
-type Entries = BTreeMap<u64, (LeaderId, u64)>;
+/// What tells the entries at one log index apart.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Content {
+    /// The leader that proposed the entry. The term wouldn't do: one term can have several leaders.
+    leader: LeaderId,
+    payload_hash: u64,
+}
+
+/// Entries by their log index.
+type Entries = BTreeMap<u64, Content>;
+
+/// An entry that a damaged log held, and that recovery would cut.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CutEntry {
+    node_id: u64,
+    index: u64,
+}
 
 #[derive(Default)]
 pub(super) struct CommittedIsDurable {
@@ -29,8 +44,7 @@ pub(super) struct CommittedIsDurable {
     committed: Entries,
     /// What each node's log held at the last check.
     held: BTreeMap<usize, Entries>,
-    /// Node id and index of the entries that a damaged log held, and that recovery would cut.
-    cut: BTreeSet<(u64, u64)>,
+    cut: BTreeSet<CutEntry>,
 }
 
 /// The content of one durable log.
@@ -53,19 +67,20 @@ impl Log {
         }
     }
 
+    /// Returns the index of the last entry, also if that entry is purged.
     fn last(&self) -> u64 {
         self.entries.last_key_value().map_or(self.purged, |(last, _)| *last)
     }
 }
 
-fn content(entry: &Entry) -> (LeaderId, u64) {
+fn content(entry: &Entry) -> Content {
     let mut hasher = DefaultHasher::new();
     match &entry.payload {
         EntryPayload::Blank => {}
         EntryPayload::Normal(Command(bytes)) => bytes.hash(&mut hasher),
         EntryPayload::Membership(membership) => format!("{membership:?}").hash(&mut hasher),
     }
-    (entry.log_id.leader_id, hasher.finish())
+    Content { leader: entry.log_id.leader_id, payload_hash: hasher.finish() }
 }
 
 impl Invariant for CommittedIsDurable {
@@ -74,93 +89,130 @@ impl Invariant for CommittedIsDurable {
     }
 
     fn hear(&mut self, notice: &Notice) {
-        self.voters.confirm(notice);
+        self.voters.learn_from_notice(notice);
     }
 
     fn check(&mut self, observation: &Observation) -> Option<String> {
-        self.voters.hear(observation);
+        self.voters.learn_from_status(observation);
         None
     }
 
     fn check_disks(&mut self, disks: &Disks<'_>) -> Option<String> {
         let mut logs = Vec::new();
-        // Nothing is known of these any more.
-        let mut robbed = BTreeSet::new();
+        // The ids of the nodes whose logs the plan has destroyed.
+        let mut destroyed = BTreeSet::new();
         for node in disks.nodes {
             match &node.log {
                 Ok(Some(inspection)) if node.loss != Loss::All => {
-                    self.voters.read(inspection);
+                    self.voters.learn_from_log(inspection);
                     logs.push(Log::of(node, inspection));
                 }
                 Err(error) if node.loss == Loss::None => {
                     let found = "the log that it would find after a power cut can't be used";
                     return Some(format!("n{}: {found}: {error}", node.node + 1));
                 }
-                _ if node.loss != Loss::None => drop(robbed.insert(node.id)),
+                _ if node.loss != Loss::None => {
+                    destroyed.insert(node.id);
+                }
                 _ => {}
             }
         }
         if !disks.told.is_empty() {
             self.voters.acknowledge();
         }
-        if let Some(forgotten) = logs.iter().find_map(|log| self.forgotten(log)) {
-            return Some(forgotten);
+
+        if let Some(violation) = logs.iter().find_map(|log| self.check_nothing_lost(log)) {
+            return Some(violation);
         }
-        logs.iter().for_each(|log| self.note_cut(log));
-        let first = logs.iter().map(|log| log.purged + 1).min()?;
-        let wrong = (first..=disks.committed).find_map(|index| self.wrong(index, &logs, &robbed));
+        for log in &logs {
+            self.note_cut(log);
+        }
+
+        let first_unpurged = logs.iter().map(|log| log.purged + 1).min()?;
+        let mut violation = None;
+        for index in first_unpurged..=disks.committed {
+            violation = self.check_committed_entry(index, &logs, &destroyed);
+            if violation.is_some() {
+                break;
+            }
+        }
+
         self.held = logs.into_iter().map(|log| (log.node, log.entries)).collect();
-        wrong
+        violation
     }
 }
 
 impl CommittedIsDurable {
+    /// Remembers the entries that a damaged log has lost from its end since the last check. They still count as held.
     fn note_cut(&mut self, log: &Log) {
-        if let (Loss::Some, Some(held)) = (log.loss, self.held.get(&log.node)) {
-            self.cut.extend(held.range(log.last() + 1..).map(|(index, _)| (log.id, *index)));
+        if log.loss != Loss::Some {
+            return;
+        }
+        let Some(held) = self.held.get(&log.node) else { return };
+        for (&index, _) in held.range(log.last() + 1..) {
+            self.cut.insert(CutEntry { node_id: log.id, index });
         }
     }
 
-    /// Returns what is wrong with a committed entry.
-    fn wrong(&mut self, index: u64, logs: &[Log], robbed: &BTreeSet<u64>) -> Option<String> {
-        let mut copies: BTreeMap<(LeaderId, u64), BTreeSet<u64>> = BTreeMap::new();
-        let mut holders = robbed.clone();
+    /// Checks that a quorum holds the committed entry at `index`, and that it is the same entry as at earlier checks.
+    ///
+    /// A node is presumed to hold the entry if it has purged that index, or if the plan has destroyed its copy.
+    fn check_committed_entry(&mut self, index: u64, logs: &[Log], destroyed: &BTreeSet<u64>) -> Option<String> {
+        let mut holders_by_content: BTreeMap<Content, BTreeSet<u64>> = BTreeMap::new();
+        let mut presumed_holders = destroyed.clone();
         for log in logs {
-            match log.entries.get(&index) {
-                Some(entry) => drop(copies.entry(*entry).or_default().insert(log.id)),
-                None if index <= log.purged || self.cut.contains(&(log.id, index)) => drop(holders.insert(log.id)),
-                None => {}
+            if let Some(content) = log.entries.get(&index) {
+                holders_by_content.entry(*content).or_default().insert(log.id);
+            } else if index <= log.purged || self.cut.contains(&CutEntry { node_id: log.id, index }) {
+                presumed_holders.insert(log.id);
             }
         }
+
         // Nodes that were away may still hold an entry of an old leader, and with learners they may be more than the
-        // quorum.
-        let may_be_committed = |nodes: &BTreeSet<u64>| self.voters.could_commit(index, &(nodes | &holders));
-        let most = copies.into_iter().max_by_key(|(entry, nodes)| (may_be_committed(nodes), *entry));
-        let proven = most.as_ref().is_some_and(|(_, nodes)| self.voters.could_commit(index, nodes));
-        holders.extend(most.iter().flat_map(|(_, nodes)| nodes));
+        // quorum. So the number of copies doesn't decide: the newest entry that may have a quorum is the committed one.
+        let may_have_quorum = |nodes: &BTreeSet<u64>| self.voters.could_commit(index, &(nodes | &presumed_holders));
+        let chosen = holders_by_content.into_iter().max_by_key(|(content, nodes)| (may_have_quorum(nodes), *content));
+
+        let mut holders = presumed_holders;
+        if let Some((_, actual_holders)) = &chosen {
+            holders.extend(actual_holders);
+        }
         if !self.voters.could_commit(index, &holders) {
             return Some(format!("entry {index} is committed, and durable on nodes {holders:?} alone"));
         }
-        let (entry, _) = most.filter(|_| proven)?;
-        let known = *self.committed.entry(index).or_insert(entry);
-        (known != entry).then(|| {
-            let (before, now) = (known.0, entry.0);
-            format!("entry {index} was committed by leader {before}, and is another one of leader {now}")
-        })
+
+        // Only a quorum of actual copies proves which entry was committed.
+        let (content, actual_holders) = chosen?;
+        if !self.voters.could_commit(index, &actual_holders) {
+            return None;
+        }
+        let first_seen = *self.committed.entry(index).or_insert(content);
+        if first_seen != content {
+            return Some(format!(
+                "entry {index} was committed by leader {}, and is another one of leader {}",
+                first_seen.leader, content.leader
+            ));
+        }
+        None
     }
 
-    /// Returns what a log held durably and has lost or changed. (Raft itself may remove what was never committed.)
-    fn forgotten(&self, log: &Log) -> Option<String> {
-        let (held, n) = (self.held.get(&log.node)?, log.node + 1);
-        let may_be_cut = if log.loss == Loss::Some { CUT_ENTRIES_MAX } else { 0 };
+    /// Checks that a log has neither changed an entry nor lost a committed entry since the last check. Raft itself may
+    /// remove an entry that was never committed, or replace it by the entry of another leader.
+    fn check_nothing_lost(&self, log: &Log) -> Option<String> {
+        let held = self.held.get(&log.node)?;
+        let number = log.node + 1;
+        let last = log.last();
+        let cut_entries_max = if log.loss == Loss::Some { CUT_ENTRIES_MAX } else { 0 };
+
         for (index, before) in held.range(log.purged + 1..) {
             match log.entries.get(index) {
-                Some(now) if now.0 == before.0 && now != before => {
-                    return Some(format!("entry {index} of n{n} had another content when it became durable"));
+                Some(now) if now.leader == before.leader && now.payload_hash != before.payload_hash => {
+                    return Some(format!("entry {index} of n{number} had another content when it became durable"));
                 }
-                None if self.committed.get(index) == Some(before) && index - log.last() > may_be_cut => {
-                    let last = log.last();
-                    return Some(format!("n{n} held the committed entry {index} durably, and its log ends at {last}"));
+                None if self.committed.get(index) == Some(before) && index - last > cut_entries_max => {
+                    return Some(format!(
+                        "n{number} held the committed entry {index} durably, and its log ends at {last}"
+                    ));
                 }
                 _ => {}
             }
@@ -171,13 +223,21 @@ impl CommittedIsDurable {
 
 #[cfg(test)]
 mod tests {
+    use jangbu_proto::cluster::v1::{MemberStatus, NodeInfo, StatusReply};
+
     use super::*;
 
-    fn log(node: usize, loss: Loss, entries: impl Iterator<Item = u64>) -> Log {
-        let entries = entries.map(|index| (index, (LeaderId { term: 1, node_id: 1 }, index))).collect();
+    fn proposed_in(term: u64, payload_hash: u64) -> Content {
+        Content { leader: LeaderId { term, node_id: 1 }, payload_hash }
+    }
+
+    /// Returns a log that has an entry of term 1 at each of these indexes.
+    fn log(node: usize, loss: Loss, indexes: impl Iterator<Item = u64>) -> Log {
+        let entries = indexes.map(|index| (index, proposed_in(1, index))).collect();
         Log { node, id: node as u64 + 1, loss, purged: 0, entries }
     }
 
+    /// Returns the invariant after a check that found this log, with all its entries committed.
     fn invariant(held: &Log) -> CommittedIsDurable {
         let held_by = BTreeMap::from([(held.node, held.entries.clone())]);
         CommittedIsDurable { committed: held.entries.clone(), held: held_by, ..Default::default() }
@@ -186,22 +246,26 @@ mod tests {
     #[test]
     fn a_log_that_loses_committed_entries_is_a_violation() {
         let invariant = invariant(&log(0, Loss::None, 1..200));
-        assert_eq!(invariant.forgotten(&log(0, Loss::None, 1..200)), None);
-        assert!(invariant.forgotten(&log(0, Loss::None, 1..199)).is_some());
-        assert_eq!(invariant.forgotten(&log(0, Loss::Some, 1..190)), None, "nothing proved the last ones durable");
-        assert!(invariant.forgotten(&log(0, Loss::Some, 1..90)).is_some(), "a middle is missing");
+        assert_eq!(invariant.check_nothing_lost(&log(0, Loss::None, 1..200)), None);
+        assert!(invariant.check_nothing_lost(&log(0, Loss::None, 1..199)).is_some());
+        assert_eq!(
+            invariant.check_nothing_lost(&log(0, Loss::Some, 1..190)),
+            None,
+            "nothing proved the last ones durable"
+        );
+        assert!(invariant.check_nothing_lost(&log(0, Loss::Some, 1..90)).is_some(), "a middle is missing");
         let purged = Log { purged: 199, ..log(0, Loss::None, 0..0) };
-        assert_eq!(invariant.forgotten(&purged), None);
+        assert_eq!(invariant.check_nothing_lost(&purged), None);
     }
 
     #[test]
-    fn an_entry_that_changed_was_not_checked() {
+    fn an_entry_that_changes_under_the_same_leader_is_a_violation() {
         let invariant = invariant(&log(0, Loss::Some, 1..20));
-        let mut rotten = log(0, Loss::Some, 1..20);
-        rotten.entries.insert(7, (LeaderId { term: 1, node_id: 1 }, 777));
-        assert!(invariant.forgotten(&rotten).is_some());
-        rotten.entries.insert(7, (LeaderId { term: 2, node_id: 1 }, 777));
-        assert_eq!(invariant.forgotten(&rotten), None, "Raft put another one there");
+        let mut damaged = log(0, Loss::Some, 1..20);
+        damaged.entries.insert(7, proposed_in(1, 777));
+        assert!(invariant.check_nothing_lost(&damaged).is_some());
+        damaged.entries.insert(7, proposed_in(2, 777));
+        assert_eq!(invariant.check_nothing_lost(&damaged), None, "Raft put another one there");
     }
 
     #[test]
@@ -212,34 +276,37 @@ mod tests {
             Log { entries: BTreeMap::from([(1, content(&entry))]), ..log(0, Loss::None, 0..0) }
         };
         let invariant = CommittedIsDurable { committed: Entries::new(), ..invariant(&log_of(1, b"first")) };
-        assert_eq!(invariant.forgotten(&log_of(2, b"second")), None);
-        assert!(invariant.forgotten(&log_of(1, b"second")).is_some(), "one leader proposes one entry at an index");
+        assert_eq!(invariant.check_nothing_lost(&log_of(2, b"second")), None);
+        assert!(
+            invariant.check_nothing_lost(&log_of(1, b"second")).is_some(),
+            "one leader proposes one entry at an index"
+        );
     }
 
     #[test]
     fn entries_destroyed_by_the_plan_count_as_durable() {
         let mut invariant = CommittedIsDurable::default();
-        let (one, two) = (log(0, Loss::None, 1..5), log(1, Loss::None, 1..3));
-        let status = |id| jangbu_proto::cluster::v1::MemberStatus {
-            node: Some(jangbu_proto::cluster::v1::NodeInfo { node_id: id, ..Default::default() }),
+        let voter = |node_id| MemberStatus {
+            node: Some(NodeInfo { node_id, ..Default::default() }),
             voter: true,
             ..Default::default()
         };
-        let status = jangbu_proto::cluster::v1::StatusReply {
-            role: "Leader".into(),
-            members: (1..=3).map(status).collect(),
-            ..Default::default()
-        };
+        let status = StatusReply { role: "Leader".into(), members: (1..=3).map(voter).collect(), ..Default::default() };
         invariant.check(&Observation { at_ns: 0, node: 0, life: 0, status });
-        let logs = [one, two];
-        assert_eq!(invariant.wrong(2, &logs, &BTreeSet::new()), None);
-        assert!(invariant.wrong(4, &logs, &BTreeSet::new()).is_some(), "one of three");
-        assert_eq!(invariant.wrong(4, &logs, &BTreeSet::from([3])), None, "the third may have had it");
+
+        let logs = [log(0, Loss::None, 1..5), log(1, Loss::None, 1..3)];
+        assert_eq!(invariant.check_committed_entry(2, &logs, &BTreeSet::new()), None);
+        assert!(invariant.check_committed_entry(4, &logs, &BTreeSet::new()).is_some(), "one of three");
+        assert_eq!(invariant.check_committed_entry(4, &logs, &BTreeSet::from([3])), None, "the third may have had it");
 
         invariant.held.insert(1, log(1, Loss::None, 1..4).entries);
         let logs = [log(0, Loss::None, 1..5), log(1, Loss::Some, 1..3)];
         invariant.note_cut(&logs[1]);
-        assert_eq!(invariant.wrong(3, &logs, &BTreeSet::new()), None, "a bit flipped in the second's last write");
-        assert!(invariant.wrong(4, &logs, &BTreeSet::new()).is_some(), "the second never held it");
+        assert_eq!(
+            invariant.check_committed_entry(3, &logs, &BTreeSet::new()),
+            None,
+            "a bit flipped in the second's last write"
+        );
+        assert!(invariant.check_committed_entry(4, &logs, &BTreeSet::new()).is_some(), "the second never held it");
     }
 }

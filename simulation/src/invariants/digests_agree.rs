@@ -1,4 +1,4 @@
-//! Replicas that applied the same index hold the same state. Compared at equal index only: etcd once compared without.
+//! Replicas that applied the same index hold the same state. Digests are compared only at equal indexes.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,13 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub(super) struct DigestsAgree {
-    /// index -> (who said so first, digest)
-    digests: BTreeMap<u64, (usize, Vec<u8>)>,
+    /// The first report for each applied index.
+    first_reports: BTreeMap<u64, Report>,
+}
+
+struct Report {
+    node: usize,
+    digest: Vec<u8>,
 }
 
 impl Invariant for DigestsAgree {
@@ -17,9 +22,15 @@ impl Invariant for DigestsAgree {
 
     fn check(&mut self, Observation { node, status, .. }: &Observation) -> Option<String> {
         let digest = status.digest.to_vec();
-        let (other, known) = self.digests.entry(status.applied_index).or_insert((*node, digest.clone()));
-        (*known != digest).then(|| {
-            format!("at index {} the state of n{} differs from that of n{}", status.applied_index, node + 1, *other + 1)
-        })
+        let index = status.applied_index;
+        let first = self.first_reports.entry(index).or_insert_with(|| Report { node: *node, digest: digest.clone() });
+        if first.digest != digest {
+            return Some(format!(
+                "at index {index} the state of n{} differs from that of n{}",
+                node + 1,
+                first.node + 1
+            ));
+        }
+        None
     }
 }

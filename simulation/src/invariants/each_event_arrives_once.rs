@@ -9,27 +9,34 @@ use crate::auditor::records::ChangeEvent;
 
 pub const NAME: &str = "each_event_arrives_once";
 
-/// Returns what is wrong, if anything is. `ledger`: the consumer's filter; 0 is all ledgers.
+/// The filter of a consumer that reads the events of all ledgers.
+const ALL_LEDGERS: u32 = 0;
+
+/// Describes the first difference between what the consumer of `ledger` has received and `all` events of the final
+/// state, if there is one. The ledger 0 stands for all ledgers.
 pub fn check(ledger: u32, received: &[ChangeEvent], all: &[ChangeEvent]) -> Option<String> {
     let expected = events_of_ledger(ledger, all);
-    let mut expected = expected.iter();
-    // The consumer reads last, and pending transfers may have expired by then.
-    let end = received.iter().rposition(|event| event.number < all.len() as u64).map_or(0, |last| last + 1);
-    let mut received = received[..end].iter();
-    loop {
-        match (received.next(), expected.next()) {
-            (None, None) => return None,
-            (actual, due) if actual == due => {}
-            (actual, due) => return Some(format!("the consumer of ledger {ledger} got {actual:?} instead of {due:?}")),
+
+    // The consumer reads after the final state was taken, and more pending transfers may have expired by then.
+    let last_in_state = received.iter().rposition(|event| event.number < all.len() as u64);
+    let compared_count = last_in_state.map_or(0, |last| last + 1);
+    let received = &received[..compared_count];
+
+    for index in 0..received.len().max(expected.len()) {
+        let actual = received.get(index);
+        let due = expected.get(index);
+        if actual != due {
+            return Some(format!("the consumer of ledger {ledger} got {actual:?} instead of {due:?}"));
         }
     }
+    None
 }
 
 /// Returns the events as a consumer of one ledger gets them: a chain ends with its last event of that ledger.
 fn events_of_ledger(ledger: u32, all: &[ChangeEvent]) -> Vec<ChangeEvent> {
     let mut events: Vec<ChangeEvent> = Vec::new();
     for chain in all.split_inclusive(|event| !event.continues) {
-        events.extend(chain.iter().filter(|event| ledger == 0 || event.transfer.ledger == ledger));
+        events.extend(chain.iter().filter(|event| ledger == ALL_LEDGERS || event.transfer.ledger == ledger));
         if let Some(last) = events.last_mut() {
             last.continues = false;
         }
@@ -42,7 +49,7 @@ mod tests {
     use super::*;
     use crate::auditor::records::{Account, Transfer};
 
-    /// Even numbers are of ledger 1, odd ones of ledger 2.
+    /// Returns events with these numbers. Even numbers are of ledger 1, and odd numbers of ledger 2.
     fn events(numbers: &[u64]) -> Vec<ChangeEvent> {
         let event = |&number: &u64| ChangeEvent {
             number,
@@ -59,10 +66,14 @@ mod tests {
     #[test]
     fn a_missing_repeated_reordered_or_foreign_event_is_found() {
         let holds = |ledger, received: &[u64]| check(ledger, &events(received), &events(&[0, 1, 2])).is_none();
-        assert!(holds(0, &[0, 1, 2]) && holds(1, &[0, 2]) && holds(2, &[1, 3]));
-        assert!(!holds(0, &[0, 2]) && !holds(0, &[0, 1]));
-        assert!(!holds(0, &[0, 1, 2, 2]));
-        assert!(!holds(0, &[0, 2, 1]));
+        assert!(holds(ALL_LEDGERS, &[0, 1, 2]));
+        assert!(holds(1, &[0, 2]));
+        assert!(holds(2, &[1, 3]), "event 3 came after the final state");
+
+        assert!(!holds(ALL_LEDGERS, &[0, 2]));
+        assert!(!holds(ALL_LEDGERS, &[0, 1]));
+        assert!(!holds(ALL_LEDGERS, &[0, 1, 2, 2]));
+        assert!(!holds(ALL_LEDGERS, &[0, 2, 1]));
         assert!(!holds(1, &[0, 1, 2]));
     }
 }

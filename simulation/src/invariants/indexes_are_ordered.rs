@@ -13,8 +13,12 @@ impl Invariant for IndexesAreOrdered {
     }
 
     fn check(&mut self, Observation { node, status, .. }: &Observation) -> Option<String> {
-        let (purged, snapshot, applied) = (status.purged_index, status.snapshot_index, status.applied_index);
-        (purged > snapshot || snapshot > applied)
-            .then(|| format!("n{}: purged {purged}, snapshot {snapshot}, applied {applied}", node + 1))
+        let purged = status.purged_index;
+        let snapshot = status.snapshot_index;
+        let applied = status.applied_index;
+        if purged > snapshot || snapshot > applied {
+            return Some(format!("n{}: purged {purged}, snapshot {snapshot}, applied {applied}", node + 1));
+        }
+        None
     }
 }

@@ -8,7 +8,7 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub(super) struct LeaderIdsRise {
-    /// By term, in the order in which they were seen.
+    /// The leaders of each term, in the order in which they were seen.
     leaders: BTreeMap<u64, Vec<usize>>,
 }
 
@@ -26,7 +26,8 @@ impl Invariant for LeaderIdsRise {
             return None;
         }
         leaders.push(*node);
-        let earlier = leaders.iter().find(|earlier| *earlier > node)?;
-        Some(format!("n{} led in term {} after n{}", node + 1, status.term, earlier + 1))
+
+        let higher_predecessor = leaders.iter().find(|earlier| *earlier > node)?;
+        Some(format!("n{} led in term {} after n{}", node + 1, status.term, higher_predecessor + 1))
     }
 }

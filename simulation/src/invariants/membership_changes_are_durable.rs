@@ -14,30 +14,46 @@ impl Invariant for MembershipChangesAreDurable {
     }
 
     fn check_disks(&mut self, disks: &Disks<'_>) -> Option<String> {
-        disks.told.iter().find_map(|told| {
-            // Removed nodes don't count: they are the last to hear of their removal.
-            let members = || disks.nodes.iter().filter(|node| node.voter && (told.voter || node.id != told.id));
-            let against: Vec<u64> =
-                members().filter(|node| agrees(node, told) == Some(false)).map(|node| node.id).collect();
-            let asked = members().count();
-            let state = if told.voter { "a voter" } else { "removed" };
-            (against.len() * 2 > asked).then(|| {
-                format!("node {} was acknowledged as {state}, and is not so on the disks of {against:?}", told.id)
-            })
-        })
+        disks.told.iter().find_map(|change| check_change(change, disks.nodes))
     }
 }
 
-/// Whether a node's log agrees; `None` if it holds no membership change any more.
-fn agrees(node: &DurableNode, told: &AcknowledgedMember) -> Option<bool> {
-    let entries = node.inspection()?.entries.iter().rev();
-    let membership = entries.into_iter().find_map(|entry| match &entry.payload {
-        EntryPayload::Membership(membership) => Some(membership),
-        _ => None,
-    })?;
-    let is_member = membership.nodes().any(|(id, _)| *id == told.id);
-    let is_voter = membership.voter_ids().any(|id| id == told.id);
-    Some(if told.voter { is_voter } else { !is_member })
+/// Describes the violation if the logs of more than half of the voters contradict an acknowledged change.
+fn check_change(change: &AcknowledgedMember, nodes: &[DurableNode]) -> Option<String> {
+    let mut voters_count = 0;
+    let mut contradicting = Vec::new();
+    for node in nodes {
+        // Removed nodes don't count: they are the last to learn of their removal.
+        let is_removed_by_change = !change.voter && node.id == change.id;
+        if !node.voter || is_removed_by_change {
+            continue;
+        }
+        voters_count += 1;
+        if contradicts(node, change) {
+            contradicting.push(node.id);
+        }
+    }
+
+    if contradicting.len() * 2 > voters_count {
+        let id = change.id;
+        let state = if change.voter { "a voter" } else { "removed" };
+        return Some(format!("node {id} was acknowledged as {state}, and is not so on the disks of {contradicting:?}"));
+    }
+    None
+}
+
+/// Returns whether the newest membership in a node's log lacks the change. A log that is unusable, or has purged all
+/// its memberships, contradicts nothing.
+fn contradicts(node: &DurableNode, change: &AcknowledgedMember) -> bool {
+    let Some(log) = node.inspection() else { return false };
+    for entry in log.entries.iter().rev() {
+        if let EntryPayload::Membership(membership) = &entry.payload {
+            let is_member = membership.nodes().any(|(id, _)| *id == change.id);
+            let is_voter = membership.voter_ids().any(|id| id == change.id);
+            return if change.voter { !is_voter } else { is_member };
+        }
+    }
+    false
 }
 
 #[cfg(test)]
@@ -50,7 +66,7 @@ mod tests {
     use super::*;
     use crate::invariants::Loss;
 
-    /// A node whose log has these members.
+    /// Returns a node whose log has these members.
     fn node(id: u64, voter: bool, members: &[u64]) -> DurableNode {
         let nodes: BTreeMap<u64, NodeInfo> = members.iter().map(|id| (*id, NodeInfo::default())).collect();
         let voters: BTreeSet<u64> = members.iter().copied().collect();
@@ -60,23 +76,25 @@ mod tests {
         DurableNode { node: id as usize - 1, id, voter, loss: Loss::None, log: Ok(Some(log)) }
     }
 
-    fn broken(nodes: &[DurableNode], told: AcknowledgedMember) -> bool {
-        MembershipChangesAreDurable.check_disks(&Disks { nodes, committed: 0, told: &[told] }).is_some()
+    fn is_violation(nodes: &[DurableNode], change: AcknowledgedMember) -> bool {
+        MembershipChangesAreDurable.check_disks(&Disks { nodes, committed: 0, told: &[change] }).is_some()
     }
 
     #[test]
     fn a_majority_of_the_remaining_members_must_store_the_change() {
-        let told = || AcknowledgedMember { id: 3, voter: false };
-        let (before, after) = ([1, 2, 3], [1, 2]);
-        assert!(!broken(&[node(1, true, &after), node(2, true, &after), node(3, false, &before)], told()));
-        assert!(broken(&[node(1, true, &before), node(2, true, &before), node(3, false, &before)], told()));
+        let change = || AcknowledgedMember { id: 3, voter: false };
+        let before = [1, 2, 3];
+        let after = [1, 2];
+        assert!(!is_violation(&[node(1, true, &after), node(2, true, &after), node(3, false, &before)], change()));
+        assert!(is_violation(&[node(1, true, &before), node(2, true, &before), node(3, false, &before)], change()));
     }
 
     /// Node 1 was removed earlier, so its old disk must not count against the removal of node 3.
     #[test]
     fn a_removed_node_does_not_count() {
-        let (before, after) = ([2, 3, 4, 5], [2, 4, 5]);
+        let before = [2, 3, 4, 5];
+        let after = [2, 4, 5];
         let nodes = [node(1, false, &[1, 2, 3]), node(2, true, &after), node(4, true, &before), node(5, true, &after)];
-        assert!(!broken(&nodes, AcknowledgedMember { id: 3, voter: false }));
+        assert!(!is_violation(&nodes, AcknowledgedMember { id: 3, voter: false }));
     }
 }

@@ -11,7 +11,7 @@
 //! time in which its nodes restart, connect and elect a leader. Customers try to pay through each node all the time
 //! (`actors::customer`): in a pause there is always a payment that waits.
 
-use std::{collections::BTreeMap, iter};
+use std::collections::BTreeMap;
 
 use crate::{
     auditor::{codes::transfer::LOW_DISK_SPACE, limits::limit_in, records::*},
@@ -22,16 +22,16 @@ use crate::{
 /// (`node/src/group/watchdog.rs`), and the election may take 3.2 s (`Timings::takeover_max`).
 pub const PAUSE_MAX_MS: u64 = 10_000;
 
-/// The same in a run with one kind of fault, if that needs no more than an election.
+/// The longest pause in a run with one kind of fault, if that fault needs no more than an election.
 const PAUSE_MAX_ALONE_MS: u64 = 4_000;
 
-/// A pause that begins so soon after a fault has ended belongs to it.
-const AFTERMATH_NS: u64 = 500_000_000;
+/// A pause still belongs to a fault if it begins this long before the fault's start, or after its end.
+const FAULT_MARGIN_NS: u64 = 500_000_000;
 
-/// A pause with several kinds of faults.
+/// The label of a pause during which several kinds of faults were active.
 const SEVERAL: &str = "several at once";
 
-/// From when until when one majority was healthy and connected.
+/// A period in which one majority was healthy and connected.
 #[derive(Debug, Clone, Copy)]
 pub struct Healthy {
     pub from_ns: u64,
@@ -51,30 +51,50 @@ impl Pause {
     }
 }
 
-/// The longest pause of a run for each fault that was active when it began.
+/// Returns the longest pause of a run for each kind of fault. A pause belongs to the fault under which it began.
 pub fn longest(history: &[Call], healthy: &[Healthy], faults: &[Lasted]) -> BTreeMap<&'static str, Pause> {
-    let is_paid = |call: &&Call| match (&call.op, &call.answer) {
-        (Op::CreateTransfers(_), Answer::Written { .. }) => true,
-        // A refusal for low disks needs a quorum too, and the auditor checks that it had a cause.
-        (Op::CreateTransfers(_), Answer::Unavailable(why) | Answer::Unknown(why)) => {
-            limit_in(why) == Some(LOW_DISK_SPACE)
-        }
-        _ => false,
-    };
-    let mut paid: Vec<u64> = history.iter().filter(is_paid).map(|call| call.answered_ns).collect();
-    paid.sort_unstable();
+    let payments = history.iter().filter(|call| is_served_payment(call));
+    let mut paid_at_ns: Vec<u64> = payments.map(|call| call.answered_ns).collect();
+    paid_at_ns.sort_unstable();
+
     let mut longest: BTreeMap<&'static str, Pause> = BTreeMap::new();
-    for &Healthy { from_ns, to_ns } in healthy {
-        let within = paid.partition_point(|at| *at <= from_ns)..paid.partition_point(|at| *at < to_ns);
-        let moments: Vec<u64> = iter::once(from_ns).chain(paid[within].iter().copied()).chain([to_ns]).collect();
-        for pause in moments.windows(2).map(|pair| Pause { from_ns: pair[0], to_ns: pair[1] }) {
-            let known = longest.entry(fault_of(&pause, faults)).or_insert(pause);
-            if pause.ms() > known.ms() {
-                *known = pause;
+    for period in healthy {
+        for pause in pauses_within(period, &paid_at_ns) {
+            let longest_so_far = longest.entry(fault_of(&pause, faults)).or_insert(pause);
+            if pause.ms() > longest_so_far.ms() {
+                *longest_so_far = pause;
             }
         }
     }
     longest
+}
+
+/// Returns whether a call is a payment whose response shows that the cluster had a quorum.
+fn is_served_payment(call: &Call) -> bool {
+    if !matches!(call.op, Op::CreateTransfers(_)) {
+        return false;
+    }
+    match &call.answer {
+        Answer::Written { .. } => true,
+        // A refusal for low disks needs a quorum too, and the auditor checks that it had a cause.
+        Answer::Unavailable(why) | Answer::Unknown(why) => limit_in(why) == Some(LOW_DISK_SPACE),
+        _ => false,
+    }
+}
+
+/// Cuts a healthy period into pauses, at each payment within it. `paid_at_ns` must be sorted.
+fn pauses_within(period: &Healthy, paid_at_ns: &[u64]) -> Vec<Pause> {
+    let first = paid_at_ns.partition_point(|at_ns| *at_ns <= period.from_ns);
+    let end = paid_at_ns.partition_point(|at_ns| *at_ns < period.to_ns);
+
+    let mut pauses = Vec::new();
+    let mut from_ns = period.from_ns;
+    for &to_ns in &paid_at_ns[first..end] {
+        pauses.push(Pause { from_ns, to_ns });
+        from_ns = to_ns;
+    }
+    pauses.push(Pause { from_ns, to_ns: period.to_ns });
+    pauses
 }
 
 /// Returns the parts of the healthy periods that lie before `end_ns`.
@@ -83,37 +103,48 @@ pub fn before(healthy: &[Healthy], end_ns: u64) -> Vec<Healthy> {
     begun.map(|period| Healthy { from_ns: period.from_ns, to_ns: period.to_ns.min(end_ns) }).collect()
 }
 
+/// Returns the kind of fault that was active when a pause began, or the label for no fault or for several kinds.
 fn fault_of(pause: &Pause, faults: &[Lasted]) -> &'static str {
-    let is_active =
-        |fault: &&Lasted| fault.from_ns <= pause.from_ns + AFTERMATH_NS && pause.from_ns <= fault.to_ns + AFTERMATH_NS;
-    let mut active = faults.iter().filter(is_active).map(|fault| fault.fault);
-    let Some(first) = active.next() else { return NO_FAULT };
-    if active.all(|other| other == first) { first } else { SEVERAL }
+    let mut active_kinds: Vec<&'static str> = Vec::new();
+    for fault in faults {
+        let has_begun = fault.from_ns <= pause.from_ns + FAULT_MARGIN_NS;
+        let is_active = has_begun && pause.from_ns <= fault.to_ns + FAULT_MARGIN_NS;
+        if is_active && !active_kinds.contains(&fault.fault) {
+            active_kinds.push(fault.fault);
+        }
+    }
+    match active_kinds[..] {
+        [] => NO_FAULT,
+        [kind] => kind,
+        _ => SEVERAL,
+    }
 }
 
-/// The longest pause that a plan's faults may cause on `metro`.
+/// Returns the longest pause that a plan's faults may cause on the network `metro`.
 pub fn bound_ms(needs_only_an_election: bool) -> u64 {
     if needs_only_an_election { PAUSE_MAX_ALONE_MS } else { PAUSE_MAX_MS }
 }
 
-/// What is wrong, and when it was over.
+/// If the longest pause exceeds the bound, returns its description and the simulated time of its end.
 pub fn check(longest: &BTreeMap<&'static str, Pause>, bound_ms: u64) -> Option<(String, u64)> {
     let (fault, pause) = longest.iter().max_by_key(|(_, pause)| pause.ms())?;
-    (pause.ms() > bound_ms).then(|| {
-        let text = format!(
-            "no payment was acknowledged in the {} ms from {:.3} s on, although a majority was healthy and connected (fault: {fault})",
-            pause.ms(),
-            pause.from_ns as f64 / 1e9
-        );
-        (text, pause.to_ns)
-    })
+    if pause.ms() <= bound_ms {
+        return None;
+    }
+    let text = format!(
+        "no payment was acknowledged in the {} ms from {:.3} s on, \
+         although a majority was healthy and connected (fault: {fault})",
+        pause.ms(),
+        pause.from_ns as f64 / 1e9
+    );
+    Some((text, pause.to_ns))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const S: u64 = 1_000_000_000;
+    const SECOND_NS: u64 = 1_000_000_000;
 
     fn paid(at_s: u64) -> Call {
         let answer = Answer::Written { log_index: 0, term: 0, timestamp: 0, results: Vec::new(), steps: Vec::new() };
@@ -122,28 +153,29 @@ mod tests {
             op: Op::CreateTransfers(Vec::new()),
             level: Level::Linearizable,
             invoked_ns: 0,
-            answered_ns: at_s * S,
+            answered_ns: at_s * SECOND_NS,
             answer,
             retried: false,
         }
     }
 
-    /// The longest pauses in milliseconds, with payments at these seconds.
+    /// Returns the longest pause of each fault in milliseconds. The times of the payments, and the start and end of
+    /// each healthy period, are given in seconds.
     fn pauses(paid_s: &[u64], healthy_s: &[(u64, u64)], faults: &[Lasted]) -> Vec<(&'static str, u64)> {
         let history: Vec<Call> = paid_s.iter().map(|at| paid(*at)).collect();
         let healthy: Vec<Healthy> =
-            healthy_s.iter().map(|(from, to)| Healthy { from_ns: from * S, to_ns: to * S }).collect();
+            healthy_s.iter().map(|(from, to)| Healthy { from_ns: from * SECOND_NS, to_ns: to * SECOND_NS }).collect();
         longest(&history, &healthy, faults).into_iter().map(|(fault, pause)| (fault, pause.ms())).collect()
     }
 
     fn fault(fault: &'static str, from_s: u64, to_s: u64) -> Lasted {
-        Lasted { fault, from_ns: from_s * S, to_ns: to_s * S, ..Lasted::default() }
+        Lasted { fault, from_ns: from_s * SECOND_NS, to_ns: to_s * SECOND_NS, ..Lasted::default() }
     }
 
     #[test]
     fn only_a_pause_of_one_healthy_majority_counts() {
         assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 10)], &[]), [(NO_FAULT, 7_000)]);
-        assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 3), (5, 10)], &[]), [(NO_FAULT, 4_000)], "it was ill in between");
+        assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 3), (5, 10)], &[]), [(NO_FAULT, 4_000)], "unhealthy in between");
         assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 4), (3, 10)], &[]), [(NO_FAULT, 6_000)], "one after the other");
         assert_eq!(pauses(&[], &[(3, 5)], &[]), [(NO_FAULT, 2_000)], "none is paid at all");
         assert!(pauses(&[1, 9], &[], &[]).is_empty());
@@ -151,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_pause_belongs_to_the_fault_under_which_it_began() {
-        let (kill, pause) = (fault("kill", 2, 4), fault("pause", 8, 9));
+        let kill = fault("kill", 2, 4);
+        let pause = fault("pause", 8, 9);
         let seen = pauses(&[2, 5, 6, 8, 20], &[(0, 20)], &[kill.clone(), pause]);
         assert_eq!(seen, [("kill", 3_000), (NO_FAULT, 2_000), ("pause", 12_000)]);
         let seen = pauses(&[2, 5], &[(0, 5)], &[kill.clone(), kill, fault("hold", 1, 3)]);
@@ -160,10 +193,10 @@ mod tests {
 
     #[test]
     fn a_pause_above_the_bound_is_a_violation() {
-        let longest_of = |to_s| BTreeMap::from([("kill", Pause { from_ns: S, to_ns: to_s * S })]);
+        let longest_of = |to_s| BTreeMap::from([("kill", Pause { from_ns: SECOND_NS, to_ns: to_s * SECOND_NS })]);
         assert_eq!(check(&longest_of(11), PAUSE_MAX_MS), None);
         let (text, at_ns) = check(&longest_of(12), PAUSE_MAX_MS).unwrap();
         assert!(text.contains("11000 ms from 1.000 s") && text.contains("kill"), "{text}");
-        assert_eq!(at_ns, 12 * S);
+        assert_eq!(at_ns, 12 * SECOND_NS);
     }
 }

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Disks, DurableNode, Invariant, Loss, Observation};
+use super::{Disks, Invariant, Loss, Observation, Process};
 
 #[derive(Default)]
 pub(super) struct TermIsMonotone {
-    /// (node, life) -> term
-    told: BTreeMap<(usize, u64), u64>,
+    /// The highest term that each process has reported.
+    reported: BTreeMap<Process, u64>,
+    /// The highest term that was found on each node's disk.
     durable: BTreeMap<usize, u64>,
 }
 
@@ -20,7 +21,7 @@ impl Invariant for TermIsMonotone {
     }
 
     fn check(&mut self, Observation { node, life, status, .. }: &Observation) -> Option<String> {
-        let seen = self.told.entry((*node, *life)).or_default();
+        let seen = self.reported.entry(Process { node: *node, life: *life }).or_default();
         if status.term < *seen {
             return Some(format!("n{} was in term {seen} and is in term {}", node + 1, status.term));
         }
@@ -29,13 +30,17 @@ impl Invariant for TermIsMonotone {
     }
 
     fn check_disks(&mut self, disks: &Disks<'_>) -> Option<String> {
-        // A damaged log that is not refused counts like any other.
-        let binds = |node: &&DurableNode| match node.loss {
-            Loss::None => true,
-            Loss::Some => node.inspection().is_some(),
-            Loss::All => false,
-        };
-        for node in disks.nodes.iter().filter(binds) {
+        for node in disks.nodes {
+            let must_keep_term = match node.loss {
+                Loss::None => true,
+                // A damaged log that is not refused counts like any other.
+                Loss::Some => node.inspection().is_some(),
+                Loss::All => false,
+            };
+            if !must_keep_term {
+                continue;
+            }
+
             let term = node.durable_term();
             let seen = self.durable.entry(node.node).or_default();
             if term < *seen {

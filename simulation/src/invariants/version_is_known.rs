@@ -13,10 +13,15 @@ impl Invariant for VersionIsKnown {
     }
 
     fn check(&mut self, Observation { node, status, .. }: &Observation) -> Option<String> {
-        let (version, knows) = (status.cluster_version, status.cluster_version_max);
-        (version > knows).then(|| {
-            let (n, at) = (node + 1, status.applied_index);
-            format!("n{n} is at version {version} at entry {at}, and its binary knows versions up to {knows}")
-        })
+        let version = status.cluster_version;
+        let version_max = status.cluster_version_max;
+        if version > version_max {
+            return Some(format!(
+                "n{} is at version {version} at entry {}, and its binary knows versions up to {version_max}",
+                node + 1,
+                status.applied_index
+            ));
+        }
+        None
     }
 }

@@ -4,18 +4,25 @@
 
 use std::collections::BTreeMap;
 
-use super::{Binary, Invariant, Notice, Observation, without_read_replicas};
+use super::{Binary, Invariant, Notice, Observation, member_id, without_read_replicas};
 
 /// A call that was cut off may go on at the leader for a moment.
 const GRACE_NS: u64 = 200_000_000;
 
 #[derive(Default)]
 pub(super) struct VersionIsKnownToAll {
-    /// By node id: which version its binary knew, and from when on; `None` while it was down.
-    binaries: BTreeMap<u64, Vec<(u64, Option<u32>)>>,
-    /// The start and end of each operator's call. The first is the initialization of the cluster.
-    asked: Vec<(u64, u64)>,
+    /// The binaries that each node has run, by node id and then by time.
+    binaries: BTreeMap<u64, Vec<Binary>>,
+    /// The operator's calls that can raise the version. The first is the initialization of the cluster.
+    calls: Vec<FinalizeCall>,
+    /// The highest version that was seen.
     version: u32,
+}
+
+struct FinalizeCall {
+    from_ns: u64,
+    /// The end of the call and its grace period. It is `u64::MAX` while the call is open.
+    to_ns: u64,
 }
 
 impl Invariant for VersionIsKnownToAll {
@@ -24,14 +31,12 @@ impl Invariant for VersionIsKnownToAll {
     }
 
     fn hear(&mut self, notice: &Notice) {
-        match *notice {
-            Notice::Binary(Binary { at_ns, id, knows }) => {
-                self.binaries.entry(id).or_default().push((at_ns, knows));
-            }
-            Notice::FinalizeAsked { at_ns } => self.asked.push((at_ns, u64::MAX)),
+        match notice {
+            Notice::Binary(binary) => self.binaries.entry(binary.id).or_default().push(binary.clone()),
+            Notice::FinalizeAsked { at_ns } => self.calls.push(FinalizeCall { from_ns: *at_ns, to_ns: u64::MAX }),
             Notice::FinalizeOver { at_ns } => {
-                if let Some(asked) = self.asked.last_mut() {
-                    asked.1 = at_ns + GRACE_NS;
+                if let Some(call) = self.calls.last_mut() {
+                    call.to_ns = at_ns + GRACE_NS;
                 }
             }
             _ => {}
@@ -44,24 +49,29 @@ impl Invariant for VersionIsKnownToAll {
             return None;
         }
         self.version = version;
-        let members: Vec<u64> =
-            without_read_replicas(status).filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
-        let all_knew =
-            |(from, to): &(u64, u64)| members.iter().all(|id| self.knew(*id, version, *from, *at_ns.min(to)));
-        (!self.asked.iter().any(all_knew))
-            .then(|| format!("the version is {version}, and at each call for it one of {members:?} did not know it"))
+
+        // The version has risen, which one of the calls so far must justify.
+        let members: Vec<u64> = without_read_replicas(status).filter_map(member_id).collect();
+        for call in &self.calls {
+            let to_ns = call.to_ns.min(*at_ns);
+            if members.iter().all(|id| self.knew(*id, version, call.from_ns, to_ns)) {
+                return None;
+            }
+        }
+        Some(format!("the version is {version}, and at each call for it one of {members:?} did not know it"))
     }
 }
 
 impl VersionIsKnownToAll {
-    /// Whether a node's binary knew a version at some moment between two.
-    fn knew(&self, id: u64, version: u32, from: u64, to: u64) -> bool {
+    /// Returns whether a node ran a binary that knew a version, at some moment from `from_ns` to `to_ns`.
+    fn knew(&self, id: u64, version: u32, from_ns: u64, to_ns: u64) -> bool {
         let Some(binaries) = self.binaries.get(&id) else { return false };
-        let ends = binaries.iter().skip(1).map(|(at_ns, _)| *at_ns).chain([u64::MAX]);
-        binaries
-            .iter()
-            .zip(ends)
-            .any(|((begin, knows), end)| knows.is_some_and(|knows| knows >= version) && *begin <= to && end >= from)
+        binaries.iter().enumerate().any(|(index, binary)| {
+            let ended_ns = binaries.get(index + 1).map_or(u64::MAX, |next| next.at_ns);
+            let ran_then = binary.at_ns <= to_ns && ended_ns >= from_ns;
+            let knows_version = binary.knows.is_some_and(|version_max| version_max >= version);
+            ran_then && knows_version
+        })
     }
 }
 
@@ -75,7 +85,8 @@ mod tests {
         Notice::Binary(Binary { at_ns, id, knows })
     }
 
-    /// Two nodes; the second begins as an older binary, and runs the newer one from 500 to 600.
+    /// Returns the invariant for two nodes, after an operator's call at `asked_ns`. Node 2 begins with an older
+    /// binary, and runs the newer binary from 500 to 600.
     fn invariant(asked_ns: u64) -> VersionIsKnownToAll {
         let mut invariant = VersionIsKnownToAll { version: 1, ..Default::default() };
         for notice in [
@@ -93,6 +104,7 @@ mod tests {
         invariant
     }
 
+    /// Returns a status in which the version has risen to 2.
     fn raised(at_ns: u64) -> Observation {
         let member = |node_id| MemberStatus {
             node: Some(NodeInfo { node_id, ..NodeInfo::default() }),

@@ -7,8 +7,13 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub(super) struct VersionOnlyRises {
-    /// The lowest and the highest applied index at which each version was seen.
-    seen: BTreeMap<u32, (u64, u64)>,
+    /// The applied indexes at which each version was seen.
+    seen: BTreeMap<u32, Indexes>,
+}
+
+struct Indexes {
+    lowest: u64,
+    highest: u64,
 }
 
 impl Invariant for VersionOnlyRises {
@@ -17,12 +22,15 @@ impl Invariant for VersionOnlyRises {
     }
 
     fn check(&mut self, Observation { node, status, .. }: &Observation) -> Option<String> {
-        let (version, applied) = (status.cluster_version, status.applied_index);
-        let (first, last) = self.seen.entry(version).or_insert((applied, applied));
-        (*first, *last) = (applied.min(*first), applied.max(*last));
-        let higher = self.seen.range(version + 1..).find(|(_, (first, _))| *first <= applied);
-        let lower = self.seen.range(..version).find(|(_, (_, last))| *last >= applied);
-        let (other, _) = higher.or(lower)?;
+        let version = status.cluster_version;
+        let applied = status.applied_index;
+        let indexes = self.seen.entry(version).or_insert(Indexes { lowest: applied, highest: applied });
+        indexes.lowest = indexes.lowest.min(applied);
+        indexes.highest = indexes.highest.max(applied);
+
+        let higher_but_not_later = self.seen.range(version + 1..).find(|(_, indexes)| indexes.lowest <= applied);
+        let lower_but_not_earlier = self.seen.range(..version).find(|(_, indexes)| indexes.highest >= applied);
+        let (other, _) = higher_but_not_later.or(lower_but_not_earlier)?;
         Some(format!(
             "n{} has version {version} at entry {applied}; another had {other} at or before it, or after",
             node + 1
@@ -42,15 +50,14 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_from_the_index_alone_may_be_seen_in_any_order() {
+    fn versions_may_be_observed_in_any_order_but_must_rise_with_the_index() {
         let mut invariant = VersionOnlyRises::default();
         for (applied, version) in [(5, 1), (12, 2), (9, 1), (10, 2), (3, 1)] {
             assert_eq!(invariant.check(&observation(applied, version)), None, "{applied}");
         }
         assert!(invariant.check(&observation(11, 1)).is_some(), "it has fallen");
-        assert!(
-            VersionOnlyRises { seen: BTreeMap::from([(1, (3, 9))]) }.check(&observation(9, 2)).is_some(),
-            "one index, two versions"
-        );
+
+        let mut invariant = VersionOnlyRises { seen: BTreeMap::from([(1, Indexes { lowest: 3, highest: 9 })]) };
+        assert!(invariant.check(&observation(9, 2)).is_some(), "one index, two versions");
     }
 }

@@ -11,8 +11,15 @@ use super::{Disks, DurableNode, Invariant, Loss, Notice, Observation, voters::Vo
 #[derive(Default)]
 pub(super) struct VotesAreDurable {
     voters: Voters,
-    /// The highest id of a leader that was seen: its term and its node id.
-    leader: (u64, u64),
+    /// The highest id of a leader that was seen.
+    leader: LeaderId,
+}
+
+/// Leader ids are ordered by term, and then by node id. The default is below the id of any leader.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct LeaderId {
+    term: u64,
+    node_id: u64,
 }
 
 impl Invariant for VotesAreDurable {
@@ -21,27 +28,41 @@ impl Invariant for VotesAreDurable {
     }
 
     fn hear(&mut self, notice: &Notice) {
-        self.voters.confirm(notice);
+        self.voters.learn_from_notice(notice);
     }
 
     fn check(&mut self, observation: &Observation) -> Option<String> {
-        self.voters.hear(observation);
-        if observation.status.role == "Leader" {
-            self.leader = self.leader.max((observation.status.term, observation.status.leader_id));
+        self.voters.learn_from_status(observation);
+        let status = &observation.status;
+        if status.role == "Leader" {
+            self.leader = self.leader.max(LeaderId { term: status.term, node_id: status.leader_id });
         }
         None
     }
 
     fn check_disks(&mut self, disks: &Disks<'_>) -> Option<String> {
-        disks.nodes.iter().filter_map(DurableNode::inspection).for_each(|log| self.voters.read(log));
-        let voted = |node: &&DurableNode| {
-            let vote = node.inspection().and_then(|log| log.vote);
-            let voted_for = vote.map_or((0, 0), |vote| (vote.leader_id.term, vote.leader_id.node_id));
-            node.loss != Loss::None || voted_for >= self.leader
-        };
-        let voted: BTreeSet<u64> = disks.nodes.iter().filter(voted).map(|node| node.id).collect();
-        let (term, leader) = self.leader;
-        (!self.voters.could_elect(&voted))
-            .then(|| format!("node {leader} leads in term {term}, and that vote is durable only on nodes {voted:?}"))
+        let mut voted = BTreeSet::new();
+        for node in disks.nodes {
+            if let Some(log) = node.inspection() {
+                self.voters.learn_from_log(log);
+            }
+            if node.loss != Loss::None || durable_vote(node) >= self.leader {
+                voted.insert(node.id);
+            }
+        }
+
+        if self.voters.could_elect(&voted) {
+            return None;
+        }
+        let LeaderId { term, node_id } = self.leader;
+        Some(format!("node {node_id} leads in term {term}, and that vote is durable only on nodes {voted:?}"))
+    }
+}
+
+/// Returns the leader for which a node's disk has a vote, or the lowest id if it has no vote.
+fn durable_vote(node: &DurableNode) -> LeaderId {
+    match node.inspection().and_then(|log| log.vote) {
+        Some(vote) => LeaderId { term: vote.leader_id.term, node_id: vote.leader_id.node_id },
+        None => LeaderId::default(),
     }
 }
