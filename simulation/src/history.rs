@@ -41,6 +41,7 @@ struct Line {
     response: Value,
 }
 
+/// A value as the history file spells it.
 pub(crate) trait ToJson {
     fn to_json(&self) -> Value;
 }
@@ -55,6 +56,7 @@ macro_rules! object {
     }};
 }
 
+/// Returns whether a field is left out of its object. Large integers are strings, so `"0"` is a zero too.
 fn is_default(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -96,7 +98,9 @@ fn response(call: &Call) -> Value {
                 let status = status_name(&call.op, result.status).to_lowercase();
                 object! { status: status, timestamp: result.timestamp }
             };
-            let results = Vec::from_iter(results.iter().map(of_event).chain(steps.iter().map(StepResult::to_json)));
+            // A response has the results of either events or steps.
+            let mut results = Vec::from_iter(results.iter().map(of_event));
+            results.extend(steps.iter().map(StepResult::to_json));
             let log = object! { index: log_index, time: timestamp };
             json!({ "outcome": "written", "results": results, "log": log })
         }

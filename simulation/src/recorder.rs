@@ -9,7 +9,6 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet, VecDeque},
-    fmt::Write as _,
     rc::Rc,
 };
 
@@ -22,16 +21,20 @@ use crate::{
     auditor::{Books, limits::Limits, records::*},
     call_text,
     coverage::{self, Lasted},
-    invariants::{self, AcknowledgedMember, Invariant, Notice, Observation, payments_go_on::Healthy},
+    invariants::{self, AcknowledgedMember, Disks, Invariant, Notice, Observation, payments_go_on::Healthy},
     marks::{self, Mark},
     plan::{GrowthStage, Network},
     printer::{Printer, Verbosity},
 };
 
+// The parameters of the 64-bit FNV-1a hash, which is enough to tell two traces apart.
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
+
 /// What the consumer has stored.
 #[derive(Default)]
 pub struct Consumed {
-    /// Its filter; 0 is all ledgers.
+    /// The ledger whose events the consumer reads, or 0 for all ledgers.
     pub ledger: u32,
     pub events: Vec<ChangeEvent>,
     pub cursor: Cursor,
@@ -45,7 +48,8 @@ pub struct Deposition {
     /// For so long the majority receives entries and syncs none. It then acknowledges these, and the cut follows.
     pub stall_ms: u64,
     pub for_ms: u64,
-    /// Reached if it is read from within its lease, after another leader has acknowledged a write.
+    /// The mark that is reached if the old leader is read from within its lease, after another leader has acknowledged
+    /// a write.
     pub mark: &'static Mark,
 }
 
@@ -102,9 +106,11 @@ pub enum Command {
     Finalize,
 }
 
+/// All that a run has recorded, and the state that its actors share with the cluster.
 #[derive(Default)]
 pub struct RunData {
     pub history: Vec<Call>,
+    /// The lines of the trace.
     pub story: Vec<Line>,
     pub violations: Vec<Violation>,
     /// The last status of each node.
@@ -137,17 +143,19 @@ pub struct RunData {
     pub unknown_resolved: usize,
     /// How often each mark was reached.
     pub marks: BTreeMap<&'static str, u64>,
+    /// The highest log index that a response or a status has shown as committed.
     pub committed: u64,
     /// When each fault began and ended.
     pub faults: Vec<Lasted>,
     /// When which majorities were healthy.
     pub healthy: Vec<Healthy>,
-    /// When the leader of each term was first seen; the last term.
+    /// When the leader of each term was first seen.
     pub leaders: Vec<u64>,
-    last_leaders_term: u64,
+    /// The highest term in which a leader was seen.
+    last_leader_term: u64,
     /// Nodes that lost unsynced writes in their last crash.
     pub torn: BTreeSet<usize>,
-    trace: u64,
+    trace_hash: u64,
     trace_lines: u64,
     invariants: Vec<Box<dyn Invariant>>,
     /// The indexes of the nodes that are read replicas. They report no status.
@@ -166,22 +174,23 @@ pub struct Recorder {
     now_ns: Rc<Cell<u64>>,
     printer: Rc<RefCell<Printer>>,
     /// Messages may arrive twice in this run.
-    echoes: bool,
+    duplicates_messages: bool,
 }
 
 impl Recorder {
-    /// `echoes`: messages may arrive twice in this run.
-    pub fn new(verbosity: Verbosity, echoes: bool) -> Self {
-        let data = RunData { invariants: invariants::all(), trace: 0xcbf2_9ce4_8422_2325, ..RunData::default() };
+    /// Creates the recorder of a run. `duplicates_messages` tells whether messages may arrive twice in it.
+    pub fn new(verbosity: Verbosity, duplicates_messages: bool) -> Self {
+        let data = RunData { invariants: invariants::all(), trace_hash: FNV_OFFSET_BASIS, ..RunData::default() };
         Self {
             data: Rc::new(RefCell::new(data)),
             phase: Rc::new(Cell::new(Phase::Founding)),
             now_ns: Rc::default(),
             printer: Rc::new(RefCell::new(Printer::new(verbosity))),
-            echoes,
+            duplicates_messages,
         }
     }
 
+    /// Borrows the run's data. Drop the guard before an `await`, and before the next call to the recorder.
     pub fn data(&self) -> std::cell::RefMut<'_, RunData> {
         self.data.borrow_mut()
     }
@@ -194,8 +203,8 @@ impl Recorder {
         self.phase.get()
     }
 
-    /// Whether clients send requests. They pause while a growing cluster's leader is deposed: their reads would dismiss
-    /// its read confirmer before the majority has elected another.
+    /// Returns whether clients send requests. They pause while a growing cluster's leader is deposed: their reads would
+    /// dismiss its read confirmer before the majority has elected another leader.
     pub fn is_under_load(&self) -> bool {
         let is_paused = matches!(self.data().command_running, Some(Command::Grow { deposition: Some(_), .. }));
         self.phase() == Phase::Load && !is_paused
@@ -212,17 +221,22 @@ impl Recorder {
     }
 
     pub fn now_ns(&self) -> u64 {
-        turmoil::sim_elapsed().map_or(self.now_ns.get(), |elapsed| elapsed.as_nanos() as u64)
+        match turmoil::sim_elapsed() {
+            Some(elapsed) => elapsed.as_nanos() as u64,
+            None => self.now_ns.get(),
+        }
     }
 
+    /// Adds a line to the trace, and prints it if the verbosity asks for that.
     pub fn line(&self, lane: &str, kind: &'static str, text: String) {
         let at_ns = self.now_ns();
         let mut data = self.data();
-        data.note(at_ns, lane, kind, &text);
+        data.hash_line(at_ns, lane, kind, &text);
         print!("{}", self.printer.borrow_mut().line(at_ns, lane, kind, &text));
         data.story.push(Line { at_ns, lane: lane.into(), kind, text });
     }
 
+    /// Counts that the run has reached a mark.
     pub fn mark(&self, mark: &'static Mark) {
         *self.data().marks.entry(mark.name).or_default() += 1;
     }
@@ -237,10 +251,10 @@ impl Recorder {
         self.data().violations.push(Violation { invariant: invariant.into(), text, at_ns, call });
     }
 
-    /// Where messages may arrive twice, another copy of a write may be applied than the one that was answered, even
-    /// after "nothing was done": the node that answers can't know.
-    fn doubted(&self, mut call: Call) -> Call {
-        if self.echoes && call.op.is_write() {
+    /// Marks a write as possibly applied without a response, if messages may arrive twice. A second copy of the request
+    /// may then be applied even after "nothing was done", and the node that answers can't know that.
+    fn allow_for_duplicates(&self, mut call: Call) -> Call {
+        if self.duplicates_messages && call.op.is_write() {
             call.retried = true;
             if let Answer::Unavailable(why) = call.answer {
                 call.answer = Answer::Unknown(format!("messages may arrive twice; {why}"));
@@ -251,36 +265,60 @@ impl Recorder {
 
     /// Records a call that has ended.
     pub fn call(&self, call: Call) {
-        let call = self.doubted(call);
+        let call = self.allow_for_duplicates(call);
         if let Answer::Written { timestamp, .. } = call.answer {
-            let (invoked_ns, answered_ns) = (call.invoked_ns, call.answered_ns);
-            self.hear(&Notice::Written { invoked_ns, answered_ns, timestamp });
+            self.hear(&Notice::Written { invoked_ns: call.invoked_ns, answered_ns: call.answered_ns, timestamp });
         }
-        let text = call_text::short(&call);
-        let kind = coverage::outcome(&call.answer);
-        let lane = format!("c{}", call.client);
-        let digest = match &call.answer {
-            Answer::Written { results, steps, .. } => format!("{results:?} {steps:?}"),
-            Answer::Read { rows, .. } => format!("{rows:?}"),
-            _ => String::new(),
-        };
-        self.data().note(call.answered_ns, &lane, "answer", &digest);
-        self.line(&lane, kind, text);
-        print!("{}", self.printer.borrow_mut().whole_call(&lane, &call));
+        self.trace_call(&call);
+
         let mut data = self.data();
         if let Answer::Written { log_index, .. } | Answer::Read { log_index, .. } = call.answer {
             data.committed = data.committed.max(log_index);
         }
         if matches!(call.answer, Answer::Unknown(_)) && call.op.is_write() {
-            let place = data.history.len();
-            data.unknown.push(place);
+            let index = data.history.len();
+            data.unknown.push(index);
         }
         data.history.push(call);
     }
 
-    /// Records a node's status, and checks the invariants on it.
+    /// Adds a call to the trace. Its line is a summary, and the hash also covers all its results or rows.
+    fn trace_call(&self, call: &Call) {
+        let lane = format!("c{}", call.client);
+        let content = match &call.answer {
+            Answer::Written { results, steps, .. } => format!("{results:?} {steps:?}"),
+            Answer::Read { rows, .. } => format!("{rows:?}"),
+            _ => String::new(),
+        };
+        self.data().hash_line(call.answered_ns, &lane, "answer", &content);
+
+        self.line(&lane, coverage::outcome(&call.answer), call_text::short(call));
+        print!("{}", self.printer.borrow_mut().whole_call(&lane, call));
+    }
+
+    /// Records a node's status, and checks the invariants on it, unless the plan has destroyed the node's data.
     pub fn observation(&self, observation: Observation) {
-        let Observation { at_ns, node, status, .. } = &observation;
+        self.trace_status(&observation);
+
+        let mut data = self.data();
+        data.committed = data.committed.max(observation.status.committed_index);
+        if data.lost.contains(&observation.node) {
+            return;
+        }
+        data.note_new_leader(&observation);
+        let reached = marks::seen(&observation, data.observations.get(&observation.node), &data.observations);
+        drop(data);
+
+        for mark in reached {
+            self.mark(mark);
+        }
+        self.check_invariants(|invariant| invariant.check(&observation));
+        self.data().observations.insert(observation.node, observation);
+    }
+
+    /// Adds a status to the hash of the trace. It gets a line only if the node's role, term or version has changed.
+    fn trace_status(&self, observation: &Observation) {
+        let Observation { at_ns, node, status, .. } = observation;
         let text = format!(
             "{} term {} last {} committed {} applied {} snapshot {} purged {}",
             status.role,
@@ -291,86 +329,83 @@ impl Recorder {
             status.snapshot_index,
             status.purged_index
         );
-        let changed = {
-            let mut data = self.data();
-            data.note(*at_ns, "status", "status", &format!("{node} {text} {:?}", status.digest));
-            data.committed = data.committed.max(status.committed_index);
-            let is_told = |status: &StatusReply| (status.role.clone(), status.term, status.cluster_version);
-            data.observations.get(node).is_none_or(|before| is_told(&before.status) != is_told(status))
+        self.data().hash_line(*at_ns, "status", "status", &format!("{node} {text} {:?}", status.digest));
+
+        let differs_from = |before: &StatusReply| {
+            before.role != status.role || before.term != status.term || before.cluster_version != status.cluster_version
         };
-        if changed {
+        let has_changed = self.data().observations.get(node).is_none_or(|before| differs_from(&before.status));
+        if has_changed {
             self.line(&format!("n{}", node + 1), "role", format!("{text} version {}", status.cluster_version));
         }
-        if self.data().lost.contains(&observation.node) {
-            return;
-        }
-        let marks = {
-            let mut data = self.data();
-            if status.role == "Leader" && status.term > data.last_leaders_term {
-                data.last_leaders_term = status.term;
-                data.leaders.push(*at_ns);
-                data.disks_wanted = true;
-            }
-            marks::seen(&observation, data.observations.get(node), &data.observations)
-        };
-        marks.into_iter().for_each(|mark| self.mark(mark));
-        let mut invariants = std::mem::take(&mut self.data().invariants);
-        for invariant in &mut invariants {
-            if let Some(text) = invariant.check(&observation) {
-                self.violation(invariant.name(), text);
-            }
-        }
-        let mut data = self.data();
-        data.invariants = invariants;
-        data.observations.insert(observation.node, observation);
     }
 
-    /// Passes on an event that no node's status shows.
+    /// Notifies the invariants of an event that no node's status shows.
     pub fn hear(&self, notice: &Notice) {
         // Where messages may be replayed, a call has ended only for its client.
-        if self.echoes && matches!(notice, Notice::FinalizeOver { .. }) {
+        if self.duplicates_messages && matches!(notice, Notice::FinalizeOver { .. }) {
             return;
         }
-        self.data().invariants.iter_mut().for_each(|invariant| invariant.hear(notice));
+        let mut data = self.data();
+        for invariant in &mut data.invariants {
+            invariant.hear(notice);
+        }
     }
 
     /// Checks the invariants on all disks, as a power failure would leave them now.
-    pub fn check_disks(&self, disks: &crate::invariants::Disks<'_>) {
+    pub fn check_disks(&self, disks: &Disks<'_>) {
+        self.check_invariants(|invariant| invariant.check_disks(disks));
+    }
+
+    /// Runs one check on each invariant, and records the violations.
+    fn check_invariants(&self, check: impl Fn(&mut dyn Invariant) -> Option<String>) {
+        // Recording a violation borrows the data, so the invariants are moved out of it meanwhile.
         let mut invariants = std::mem::take(&mut self.data().invariants);
         for invariant in &mut invariants {
-            if let Some(text) = invariant.check_disks(disks) {
+            if let Some(text) = check(invariant.as_mut()) {
                 self.violation(invariant.name(), text);
             }
         }
         self.data().invariants = invariants;
     }
 
-    /// The leader by the nodes' own reports: the one with the highest term.
+    /// Returns the node with the highest term among those whose last status says that they lead.
     pub fn leader(&self) -> Option<usize> {
         let data = self.data();
         let leaders = data.observations.values().filter(|observation| observation.status.role == "Leader");
-        leaders.max_by_key(|observation| observation.status.term).map(|observation| observation.node)
+        let newest = leaders.max_by_key(|observation| observation.status.term)?;
+        Some(newest.node)
     }
 
-    /// A hash of everything that was recorded, and the number of lines.
+    /// Returns a hash of everything that was recorded, and the number of lines.
     pub fn trace(&self) -> (u64, u64) {
         let data = self.data();
-        (data.trace, data.trace_lines)
+        (data.trace_hash, data.trace_lines)
     }
 }
 
 impl RunData {
-    /// Whether the disks must be checked now; resets the wish.
+    /// Returns whether the disks must be checked now, and resets `disks_wanted`.
     pub fn wants_disks(&mut self) -> bool {
-        std::mem::take(&mut self.disks_wanted) || !self.acknowledged_members.is_empty()
+        let has_new_leader = std::mem::take(&mut self.disks_wanted);
+        has_new_leader || !self.acknowledged_members.is_empty()
     }
 
-    /// FNV-1a over every line: enough to tell two traces apart.
-    fn note(&mut self, at_ns: u64, lane: &str, kind: &str, text: &str) {
-        let mut line = String::new();
-        write!(line, "{at_ns} {lane} {kind} {text}").expect("writing to a String can't fail");
+    /// Notes when a status first shows the leader of a higher term, and asks for a check of the votes on the disks.
+    fn note_new_leader(&mut self, Observation { at_ns, status, .. }: &Observation) {
+        if status.role == "Leader" && status.term > self.last_leader_term {
+            self.last_leader_term = status.term;
+            self.leaders.push(*at_ns);
+            self.disks_wanted = true;
+        }
+    }
+
+    /// Adds a line to the hash of the trace.
+    fn hash_line(&mut self, at_ns: u64, lane: &str, kind: &str, text: &str) {
+        let line = format!("{at_ns} {lane} {kind} {text}");
         for byte in line.bytes() {
-            self.trace = (self.trace ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+            self.trace_hash ^= u64::from(byte);
+            self.trace_hash = self.trace_hash.wrapping_mul(FNV_PRIME);
         }
         self.trace_lines += 1;
     }
