@@ -22,7 +22,7 @@ mod spelling;
 mod torn_log;
 mod validate;
 
-pub use drill::{Crowd, LoadPhase, MEASURING_MS};
+pub use drill::{Crowd, Import, LoadPhase, MEASURING_MS, RequestMix};
 pub use faults::{Act, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival};
 pub use limits::{PendingsQuota, QuotaScope, RoomFor};
 pub use places::{DataCenter, Latency, Network};

@@ -8,9 +8,12 @@
 //!     payouts:   the bank's books
 //! ```
 //!
-//! All its calls to the ledger are in the history like those of other clients, so the auditor checks them. The rest is
-//! checked at the end, over all change events: by `payouts`, `responses`, `notes`, `note_expiry`, `settlement` and
-//! `bank_answer`, which share no logic with the service, and by the service's audit.
+//! The service's calls to the ledger are in the history like those of other clients, so the auditor checks them. The
+//! rest is checked at the end, over all change events: by `payouts`, `responses`, `notes`, `note_expiry`, `settlement`
+//! and `bank_answer`, which share no logic with the service, and by the service's audit.
+//!
+//! An *instance* is one process of the service. It keeps its state in the ledger, so the simulation crashes an instance
+//! by dropping the future of its operation.
 
 mod attacker;
 mod bank;
@@ -42,8 +45,8 @@ use jangbu_vouchers::{
 use tokio::time::{Instant, sleep};
 
 use self::{
-    bank::{BankBooks, ForgetfulBank},
-    ledger::{Recorded, Texts},
+    bank::{BankBooks, UnreliableBank},
+    ledger::{RecordingLedger, Texts},
     note_expiry::OldNote,
     notes::Note,
     requests::Exchange,
@@ -52,7 +55,7 @@ use crate::{
     actors::{client_address, client_config},
     auditor::{
         Books,
-        records::{Account, EXPIRED},
+        records::{Account, ChangeEvent, EXPIRED},
     },
     client_adapter::transfer_out,
     environment::SimClock,
@@ -62,43 +65,70 @@ use crate::{
     time::EPOCH_NS,
 };
 
-/// The merchants: one is honest, one in league with the attacker, and one has a single digital sale.
+/// The merchant of the honest workloads.
 const MERCHANT: u128 = 1;
+/// The merchant who colludes with the attacker.
 const ACCOMPLICE: u128 = 2;
+/// The merchant who has a single digital sale (`settlement.rs`).
 const QUIET_MERCHANT: u128 = 3;
 const MERCHANTS: [u128; 3] = [MERCHANT, ACCOMPLICE, QUIET_MERCHANT];
 
-/// Numbers of the service's instances; those from 1 on serve honest people.
+/// An instance's number selects its random streams and its first node. The other workloads have numbers of their own.
 const OPERATOR_INSTANCE: u64 = 0;
 const ATTACKER_INSTANCE: u64 = 100;
 const RECOVERY_INSTANCE: u64 = 101;
 
 const DAY_NS: i64 = 24 * 3_600 * 1_000_000_000;
 
-/// More than faults of the nodes' clocks can move log time ahead.
+/// Faults of the nodes' clocks move log time ahead by less than a week.
 const WEEK_NS: i64 = 7 * DAY_NS;
 
 /// A pass leaves an operation open only if the bank loses a message, or by a bug.
 const RECOVERY_PASSES_MAX: usize = 30;
 
-type Service = Vouchers<Recorded, ForgetfulBank>;
+/// The ages from which a recovery pass under load treats an operation as abandoned. Each pass draws one.
+const RECOVERY_AGES_NS: [u64; 3] = [0, 50_000_000, 1_000_000_000];
 
-/// The terms of a plan's vouchers, if it has any.
+/// An operation is retried for at least a minute, which is longer than the load of a random plan.
+const RETRIES_MAX: usize = 600;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often a waiting task checks the phase of the run.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How many violations of one invariant are recorded. Further violations mostly have the same cause.
+const VIOLATIONS_MAX: usize = 5;
+
+type Service = Vouchers<RecordingLedger, UnreliableBank>;
+
+/// Returns the terms of a plan's vouchers, or `None` if the plan doesn't use the service.
 pub fn scheme(plan: &Plan) -> Option<Scheme> {
     plan.vouchers.as_ref().map(|terms| Scheme::parse(terms).expect("the terms were checked when they were read"))
 }
 
-/// What happened outside the ledger.
+/// What happened outside the ledger. The final checks compare it with the ledger.
 pub struct Record {
     scheme: Scheme,
     chart: Chart,
     bank: BankBooks,
-    /// `None`: a crowd's requests aren't recorded.
+    /// The requests with their responses. It is `None` for a crowd, whose requests aren't recorded.
     exchanges: Option<Vec<Exchange>>,
+    results: WorkloadResults,
+}
+
+/// What the workloads return for the final checks.
+#[derive(Default)]
+struct WorkloadResults {
     notes: Vec<Note>,
     old_notes: Vec<OldNote>,
-    payout_files: Vec<PayoutFile>,
-    /// The bank's answer to the payout file.
+    payouts: MerchantPayouts,
+}
+
+#[derive(Default)]
+struct MerchantPayouts {
+    /// The payout file of each run of the settlement.
+    files: Vec<PayoutFile>,
+    /// The bank's answer to the first file.
     answer: Vec<Row>,
 }
 
@@ -109,8 +139,10 @@ struct Platform {
     nodes: usize,
     scheme: Scheme,
     secret: Secret,
-    bank: ForgetfulBank,
+    bank: UnreliableBank,
+    /// Whether the load comes from `crowd.rs`, and not from the other workloads.
     is_crowded: bool,
+    /// Whether the network may deliver a call twice.
     has_duplicates: bool,
     exchanges: RefCell<Vec<Exchange>>,
     texts: Rc<Texts>,
@@ -126,7 +158,7 @@ impl Platform {
             // No run lasts until a later payout day.
             scheme: Scheme { settlement_days: 0, paper_keys: vec![notes::printer().public_key()], ..scheme },
             secret: Secret::new(std::array::from_fn(|_| rng.next_u64() as u8)),
-            bank: ForgetfulBank::new(Rng::new(plan.seed, "bank")),
+            bank: UnreliableBank::new(Rng::new(plan.seed, "bank")),
             is_crowded: plan.crowd.is_some(),
             has_duplicates: plan.needs_relay(),
             exchanges: RefCell::default(),
@@ -134,114 +166,143 @@ impl Platform {
         }
     }
 
+    /// Returns the chart of accounts, from which the service derives all its ids.
     fn chart(&self) -> Chart {
         Chart::new(self.scheme.ledger, &self.secret)
     }
 
+    /// Returns an instance with a correct clock.
     fn service(&self, instance: u64) -> Service {
         self.service_with_clock_offset(instance, 0)
     }
 
     /// Returns an instance whose clock is ahead by `offset_ns`, or behind if that is negative.
     fn service_with_clock_offset(&self, instance: u64, offset_ns: i64) -> Service {
-        let (clock, entropy) = (SimClock::default(), self.config(instance, "ids").entropy);
+        let entropy = self.config(instance, "ids").entropy;
+        let clock = SimClock::default();
         let clock = Arc::new(move || clock.wall_ns().saturating_add_signed(offset_ns));
         // Faults move log time far ahead, and `note_expiry.rs` sells notes in the past.
         Vouchers::new(self.ledger(instance), self.bank.clone(), self.scheme.clone(), &self.secret, clock, entropy)
             .without_clock_check()
     }
 
-    fn ledger(&self, instance: u64) -> Recorded {
-        let first = instance as usize % self.nodes;
-        let addresses = (first..self.nodes).chain(0..first).map(client_address);
-        Recorded {
+    /// Returns an instance's client of the ledger. Instances with consecutive numbers try different nodes first.
+    fn ledger(&self, instance: u64) -> RecordingLedger {
+        let first_node = instance as usize % self.nodes;
+        let addresses = (first_node..self.nodes).chain(0..first_node).map(client_address);
+        let stalls = RefCell::new(Rng::new(self.seed, &format!("stalls {instance}")));
+        RecordingLedger {
             recorder: self.recorder.clone(),
-            client: Client::connect(addresses, self.config(instance, "vouchers")).expect("addresses"),
+            client: Client::connect(addresses, self.config(instance, "vouchers")).expect("the addresses are valid"),
             number: ledger::client_number(instance),
             retries: self.retries(instance),
             texts: self.texts.clone(),
-            stalls: (!self.is_crowded).then(|| RefCell::new(Rng::new(self.seed, &format!("stalls {instance}")))),
+            stalls: if self.is_crowded { None } else { Some(stalls) },
         }
     }
 
+    /// Returns the configuration of an instance's client. `name` selects the client's random stream.
     fn config(&self, instance: u64, name: &str) -> ClientConfig {
         let deadline = Duration::from_secs(if self.is_crowded { 2 } else { 1 });
         let attempts_max = if self.retries(instance) { ClientConfig::default().attempts_max } else { 1 };
         client_config(self.seed, &format!("{name} {instance}"), deadline, attempts_max)
     }
 
-    /// Whether an instance's client retries, as in production. Without retries the auditor knows each attempt's
-    /// outcome.
+    /// Returns whether an instance's client retries, as in production. Every other client doesn't, so that the auditor
+    /// knows the outcome of each attempt.
     fn retries(&self, instance: u64) -> bool {
         self.is_crowded || instance % 2 == 1
     }
 
-    /// Whether the load has yet to end.
+    /// Returns whether the run is still in its load phase.
     fn is_running(&self) -> bool {
         self.recorder.phase() == Phase::Load
     }
 }
 
-/// Uses the service through all nodes until the load ends, settles what is left, and fills in `record`.
+/// Uses the service through all nodes until the load ends, recovers the open operations, and fills in `record`.
 pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme, record: Rc<RefCell<Option<Record>>>) {
     recorder.data().callers_running += 1;
     while recorder.phase() == Phase::Founding {
-        sleep(Duration::from_millis(20)).await;
+        sleep(POLL_INTERVAL).await;
     }
-    let (began, platform) = (Instant::now(), Rc::new(Platform::new(recorder.clone(), &plan, scheme)));
-    // Its clock is ahead of log time, so that the last recovery takes every operation for abandoned.
+
+    let began = Instant::now();
+    let platform = Rc::new(Platform::new(recorder.clone(), &plan, scheme));
+    // The operator's clock is ahead of log time, so that the last recovery treats every operation as abandoned.
     let operator = platform.service_with_clock_offset(OPERATOR_INSTANCE, WEEK_NS);
-    let (mut notes, mut old_notes) = (Vec::new(), Vec::new());
-    let (mut payout_files, mut answer) = (Vec::new(), Vec::new());
-    if let Err(failure) = repeat(async || operator.set_up(&MERCHANTS).await).await {
+    let setup = retry(async || operator.set_up(&MERCHANTS).await).await;
+
+    let mut results = WorkloadResults::default();
+    if let Err(failure) = setup {
         recorder.violation("the_cluster_heals", format!("the vouchers could not be set up: {failure}"));
     } else if let Some(crowd) = plan.crowd {
         crowd::run(platform.clone(), crowd, began).await;
     } else {
-        // Boxed: their futures are large.
-        let paper = join(Box::pin(notes::run(&platform)), Box::pin(note_expiry::run(&platform)));
-        let settling = Box::pin(pay_merchants(&platform));
-        let (races, attacks) = (races::run(&platform), attacker::run(&platform));
-        (_, _, _, (notes, old_notes), (payout_files, answer)) =
-            join5(races, attacks, recover_under_load(&platform), paper, settling).await;
+        results = Box::pin(run_workloads(&platform)).await;
     }
-    for _ in 0..RECOVERY_PASSES_MAX {
-        if !repeat(async || operator.recover(0).await).await.is_ok_and(|done| done != Recovered::default()) {
-            break;
-        }
-    }
-    let exchanges = (!platform.is_crowded).then(|| platform.exchanges.take());
-    let (scheme, chart, bank) = (platform.scheme.clone(), platform.chart(), platform.bank.books());
-    *record.borrow_mut() = Some(Record { scheme, chart, bank, exchanges, notes, old_notes, payout_files, answer });
+    Box::pin(recover_all(&operator)).await;
+
+    *record.borrow_mut() = Some(Record {
+        scheme: platform.scheme.clone(),
+        chart: platform.chart(),
+        bank: platform.bank.books(),
+        exchanges: if platform.is_crowded { None } else { Some(platform.exchanges.take()) },
+        results,
+    });
     recorder.data().callers_running -= 1;
 }
 
-/// Settles the day, and books the bank's answer. Returns the file of each run of the settlement, and the rows of the
-/// answer.
-async fn pay_merchants(platform: &Platform) -> (Vec<PayoutFile>, Vec<Row>) {
+/// Runs all workloads but the crowd concurrently. The largest futures are boxed.
+async fn run_workloads(platform: &Platform) -> WorkloadResults {
+    let races = races::run(platform);
+    let attacks = attacker::run(platform);
+    let recovery = recover_under_load(platform);
+    let paper = join(Box::pin(notes::run(platform)), Box::pin(note_expiry::run(platform)));
+    let payouts = Box::pin(pay_merchants(platform));
+
+    let ((), (), (), (notes, old_notes), payouts) = join5(races, attacks, recovery, paper, payouts).await;
+    WorkloadResults { notes, old_notes, payouts }
+}
+
+/// Settles the day, and books the bank's answer to the payout file.
+async fn pay_merchants(platform: &Platform) -> MerchantPayouts {
     let files = settlement::run(platform).await;
     let answer = match files.first() {
         Some(file) => bank_answer::run(platform, file).await,
         None => Vec::new(),
     };
-    (files, answer)
+    MerchantPayouts { files, answer }
 }
 
 /// Runs recovery far earlier than the service does, so that it also meets operations that are still in progress.
 async fn recover_under_load(platform: &Platform) {
-    let (service, mut rng) = (platform.service(RECOVERY_INSTANCE), Rng::new(platform.seed, "recovery"));
+    let service = platform.service(RECOVERY_INSTANCE);
+    let mut rng = Rng::new(platform.seed, "recovery");
     while platform.is_running() {
         sleep(Duration::from_millis(rng.range(100, 1_000))).await;
-        // The next pass does what this one fails to do.
-        let _ = service.recover(*rng.pick(&[0, 50_000_000, 1_000_000_000])).await;
+        let age_ns = *rng.pick(&RECOVERY_AGES_NS);
+        // If this pass fails, the next pass does its work.
+        let _ = service.recover(age_ns).await;
     }
 }
 
-/// Repeats an operation until its outcome is known, within a bound.
-async fn repeat<T>(operation: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
-    for _ in 0..600 {
+/// Runs recovery over operations of any age, until a pass fails or finds nothing to do.
+async fn recover_all(operator: &Service) {
+    for _ in 0..RECOVERY_PASSES_MAX {
+        let pass = retry(async || operator.recover(0).await).await;
+        let has_progressed = pass.is_ok_and(|recovered| recovered != Recovered::default());
+        if !has_progressed {
+            return;
+        }
+    }
+}
+
+/// Retries an operation after each transient failure, at most `RETRIES_MAX` times. Returns the last result.
+async fn retry<T>(operation: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+    for _ in 0..RETRIES_MAX {
         match operation().await {
-            Err(failure) if is_transient(&failure) => sleep(Duration::from_millis(100)).await,
+            Err(failure) if is_transient(&failure) => sleep(RETRY_PAUSE).await,
             outcome => return outcome,
         }
     }
@@ -255,41 +316,57 @@ fn is_transient(failure: &Failure) -> bool {
 impl Record {
     /// Checks the invariants of the vouchers against the final state of the ledger.
     pub fn check(&self, books: &Books, recorder: &Recorder) {
-        let events: Vec<_> =
-            books.events.iter().filter(|event| event.transfer.ledger == self.scheme.ledger).copied().collect();
+        let mut events: Vec<ChangeEvent> = books.events.clone();
+        events.retain(|event| event.transfer.ledger == self.scheme.ledger);
+
+        report(recorder, "the_bank_pays_only_what_is_due", payouts::overpaid(&self.bank, &events));
+        report(recorder, "the_bank_agrees_with_the_ledger", payouts::differences(&self.bank, &events));
+
+        let wrong_notes = self.results.notes.iter().filter_map(|note| note.check(&events));
+        report(recorder, notes::INVARIANT, wrong_notes);
+        let wrong_old_notes = self.results.old_notes.iter().filter_map(|note| note.check(&self.chart, &events));
+        report(recorder, note_expiry::INVARIANT, wrong_old_notes);
+
+        let wrong_files = self.results.payouts.files.iter().filter_map(|file| settlement::check(file, &events));
+        report(recorder, settlement::INVARIANT, wrong_files);
+        let wrong_bookings = bank_answer::check(&self.results.payouts.answer, &self.chart, &events);
+        report(recorder, bank_answer::INVARIANT, wrong_bookings);
+
+        report(recorder, "vouchers_keep_their_terms", self.audit(&events));
+        if let Some(exchanges) = &self.exchanges {
+            let wrong_responses = responses::check(exchanges, &events, &self.bank, &self.scheme);
+            report(recorder, "voucher_responses_are_true", wrong_responses);
+        }
+
+        races::mark_cancels_above_cap(&events, &self.scheme, recorder);
+    }
+
+    /// Runs the service's own audit over all transfers and the bank's statement. Returns the breaches of the terms.
+    fn audit(&self, events: &[ChangeEvent]) -> Vec<String> {
         let mut audit = Audit::new(&self.scheme, &self.chart);
         for event in events.iter().filter(|event| event.kind != EXPIRED) {
             audit.transfer(&transfer_out(&event.transfer));
         }
-        let false_responses = |exchanges| responses::check(exchanges, &events, &self.bank, &self.scheme);
-        let false_files = self.payout_files.iter().filter_map(|file| settlement::check(file, &events));
-        let wrongly_ended = self.old_notes.iter().filter_map(|note| note.check(&self.chart, &events));
+
         let mut statement = self.bank.statement();
-        statement.paid_out += bank_answer::paid_sum(&self.answer);
-        let found = [
-            ("the_bank_pays_only_what_is_due", payouts::overpaid(&self.bank, &events)),
-            ("the_bank_agrees_with_the_ledger", payouts::differences(&self.bank, &events)),
-            ("a_note_is_paid_once", self.notes.iter().filter_map(|note| note.check(&events)).collect()),
-            (note_expiry::INVARIANT, wrongly_ended.collect()),
-            ("a_day_has_one_payout_file", false_files.collect()),
-            (bank_answer::INVARIANT, Vec::from_iter(bank_answer::check(&self.answer, &self.chart, &events))),
-            ("vouchers_keep_their_terms", audit.finish(Some(statement)).breaches),
-            ("voucher_responses_are_true", self.exchanges.as_deref().map(false_responses).unwrap_or_default()),
-        ];
-        for (invariant, texts) in found {
-            // More say nothing new.
-            texts.into_iter().take(5).for_each(|text| recorder.violation(invariant, text));
-        }
-        races::mark_cancels_above_cap(&events, &self.scheme, recorder);
+        statement.paid_out += bank_answer::paid_sum(&self.results.payouts.answer);
+        audit.finish(Some(statement)).breaches
     }
 }
 
-/// The holding cap on the day of every run.
+/// Records the first few violations of an invariant.
+fn report(recorder: &Recorder, invariant: &str, violations: impl IntoIterator<Item = String>) {
+    for text in violations.into_iter().take(VIOLATIONS_MAX) {
+        recorder.violation(invariant, text);
+    }
+}
+
+/// Returns the most that a wallet may hold, by the terms of the day on which every run takes place.
 fn holding_cap(scheme: &Scheme) -> u128 {
     scheme.on(Day::at(EPOCH_NS)).holding_cap.into()
 }
 
-/// What a wallet holds, open purchases and card payments included.
+/// Returns what a wallet holds, including its open purchases and card payments.
 fn holding(wallet: &Account) -> u128 {
     wallet.credits_posted + wallet.credits_pending - wallet.debits_posted
 }

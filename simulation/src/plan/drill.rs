@@ -13,10 +13,11 @@ use crate::marks;
 /// When the capacity is measured. Before it the wallets are opened; the first phase begins at its end.
 pub const MEASURING_MS: Range<u64> = 2_000..6_000;
 
-/// So slow that ten times the capacity can be simulated, and fast enough for heartbeats to be a small part of the work.
+/// The speed of the nodes' CPUs. It is so low that ten times the capacity can be simulated, and high enough for
+/// heartbeats to be a small part of the work.
 const BYTES_PER_MS: u64 = 60;
 
-/// One simulated wallet stands for so many of a plan file: the CPUs are slower by about as much.
+/// One simulated wallet stands for this many people of a plan file, because the CPUs are slower by about as much.
 const PEOPLE_PER_WALLET: u64 = 100;
 
 /// At this load, a run without a refusal has not tested overload.
@@ -27,16 +28,15 @@ const OVERLOAD_PERCENT: u64 = 1_000;
 #[serde(deny_unknown_fields)]
 pub struct Crowd {
     pub wallets: u64,
-    /// Of the service; each has one client of the ledger.
+    /// How many instances the service has. Each has one client of the ledger.
     pub instances: u64,
     /// Requests in flight while the capacity is measured.
     pub in_flight: u64,
-    /// Of a hundred requests: balances, payments, purchases. The rest are refunds.
-    pub requests: [u32; 3],
+    pub requests: RequestMix,
     pub phases: Vec<LoadPhase>,
-    /// When, and how many balances.
+    /// The imports of further wallets under load, in the order of their times.
     #[serde(default)]
-    pub imports: Vec<(u64, u64)>,
+    pub imports: Vec<Import>,
     /// When the first instance is down.
     #[serde(default)]
     pub outages_ms: Vec<Range<u64>>,
@@ -46,12 +46,36 @@ pub struct Crowd {
 #[serde(deny_unknown_fields)]
 pub struct LoadPhase {
     pub for_ms: u64,
-    /// Of the measured capacity.
+    /// The load, in percent of the measured capacity.
     pub percent: u64,
 }
 
+impl LoadPhase {
+    /// Returns how many requests the phase sends, given the capacity in requests per second.
+    pub fn requests_count(&self, capacity: u64) -> u64 {
+        capacity * self.percent * self.for_ms / (100 * 1_000)
+    }
+}
+
+/// The percentage of each kind of request. The rest are refunds. A scenario file has the three numbers as a list.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, PartialEq)]
+#[serde(from = "[u32; 3]", into = "[u32; 3]")]
+pub struct RequestMix {
+    pub balances: u32,
+    pub payments: u32,
+    pub purchases: u32,
+}
+
+/// An import of wallets with their balances. A scenario file has the two numbers as a list.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq)]
+#[serde(from = "(u64, u64)", into = "(u64, u64)")]
+pub struct Import {
+    pub at_ms: u64,
+    pub wallets: u64,
+}
+
 impl Plan {
-    /// Three nodes with slow CPUs, and a crowd. `terms`: those of the vouchers, as TOML.
+    /// Returns a plan with a crowd, on three nodes with slow CPUs. `terms` has the terms of the vouchers, as TOML.
     pub fn crowded(seed: u64, terms: &str, crowd: Crowd) -> Plan {
         let phases_ms: u64 = crowd.phases.iter().map(|phase| phase.for_ms).sum();
         let mut plan = Plan::quiet(seed, 3, MEASURING_MS.end + phases_ms);
@@ -65,10 +89,12 @@ impl Plan {
         if crowd.phases.iter().any(|phase| phase.percent >= OVERLOAD_PERCENT) {
             plan = plan.reaching(&marks::OVERLOADED);
         }
-        Plan { vouchers: Some(terms.into()), crowd: Some(crowd), ..plan.with_slow_cpus(MEASURING_MS.start, 0..3) }
+        plan.vouchers = Some(terms.into());
+        plan.crowd = Some(crowd);
+        plan.with_slow_cpus(MEASURING_MS.start, 0..3)
     }
 
-    /// The same phases and events as on real processes, at the same times.
+    /// Translates a drill into a plan that has the same phases and events, at the same times.
     pub fn of_drill(seed: u64, drill: &file::Plan, terms: &str) -> Plan {
         let ms = |time: Duration| time.as_millis() as u64;
         let phase =
@@ -77,21 +103,29 @@ impl Plan {
             wallets: drill.people.div_ceil(PEOPLE_PER_WALLET),
             instances: 2,
             in_flight: 8,
-            requests: [drill.requests.balance, drill.requests.payment, drill.requests.purchase],
+            requests: RequestMix {
+                balances: drill.requests.balance,
+                payments: drill.requests.payment,
+                purchases: drill.requests.purchase,
+            },
             phases: drill.phase.iter().map(phase).collect(),
             ..Crowd::default()
         };
         let mut plan = Plan::crowded(seed, terms, crowd.clone());
+
         let mut events = drill.event.clone();
         events.sort_by_key(|event| event.at);
         for event in &events {
-            let (at_ms, for_ms) = (MEASURING_MS.end + ms(event.at), ms(event.lasts.unwrap_or_default()));
+            let at_ms = MEASURING_MS.end + ms(event.at);
+            let for_ms = ms(event.lasts.unwrap_or_default());
             match event.what {
                 What::Import => {
-                    crowd.imports.push((at_ms, event.accounts.unwrap_or_default().div_ceil(PEOPLE_PER_WALLET)));
+                    let wallets = event.accounts.unwrap_or_default().div_ceil(PEOPLE_PER_WALLET);
+                    crowd.imports.push(Import { at_ms, wallets });
                 }
                 What::Grow => {
-                    plan = plan.with(at_ms, 0, Kind::Grow).with_slow_cpus(at_ms, 3..5).reaching(&marks::GROWN);
+                    let new_nodes = 3..5;
+                    plan = plan.with(at_ms, 0, Kind::Grow).with_slow_cpus(at_ms, new_nodes).reaching(&marks::GROWN);
                 }
                 What::SilenceLeader => plan = plan.with(at_ms, for_ms, Kind::DataCenterLost { of: Target::Leader }),
                 What::KillService => crowd.outages_ms.push(at_ms..at_ms + for_ms),
@@ -100,10 +134,12 @@ impl Plan {
         Plan { crowd: Some(crowd), ..plan }
     }
 
-    /// Until the load ends.
-    fn with_slow_cpus(self, at_ms: u64, nodes: Range<usize>) -> Plan {
+    /// Slows the CPUs of these nodes from `at_ms` until the load ends.
+    fn with_slow_cpus(mut self, at_ms: u64, nodes: Range<usize>) -> Plan {
         let for_ms = self.duration_ms - at_ms;
-        let slow = |node| Kind::SlowCpu { node: Target::Node(node), bytes_per_ms: BYTES_PER_MS };
-        nodes.fold(self, |plan, node| plan.with(at_ms, for_ms, slow(node)))
+        for node in nodes {
+            self = self.with(at_ms, for_ms, Kind::SlowCpu { node: Target::Node(node), bytes_per_ms: BYTES_PER_MS });
+        }
+        self
     }
 }

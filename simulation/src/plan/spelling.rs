@@ -1,6 +1,6 @@
-//! How a scenario file spells targets, sets of nodes and the terms of vouchers.
+//! How a scenario file spells targets, sets of nodes, the lists of a crowd, and the terms of vouchers.
 
-use super::Target;
+use super::{Import, RequestMix, Target};
 
 impl From<Target> for String {
     fn from(target: Target) -> String {
@@ -33,6 +33,30 @@ impl TryFrom<String> for Target {
 fn index_after(prefix: &str, name: &str) -> Option<usize> {
     let number: usize = name.strip_prefix(prefix)?.parse().ok()?;
     number.checked_sub(1)
+}
+
+impl From<[u32; 3]> for RequestMix {
+    fn from([balances, payments, purchases]: [u32; 3]) -> RequestMix {
+        RequestMix { balances, payments, purchases }
+    }
+}
+
+impl From<RequestMix> for [u32; 3] {
+    fn from(mix: RequestMix) -> [u32; 3] {
+        [mix.balances, mix.payments, mix.purchases]
+    }
+}
+
+impl From<(u64, u64)> for Import {
+    fn from((at_ms, wallets): (u64, u64)) -> Import {
+        Import { at_ms, wallets }
+    }
+}
+
+impl From<Import> for (u64, u64) {
+    fn from(import: Import) -> (u64, u64) {
+        (import.at_ms, import.wallets)
+    }
 }
 
 /// Spells a bit mask of nodes as a list of their names.

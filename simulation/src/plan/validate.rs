@@ -11,7 +11,8 @@ use anyhow::{Result, anyhow, bail, ensure};
 use jangbu_vouchers::terms::Scheme;
 
 use super::{
-    ClientPlan, Crowd, Engine, Fault, GrowthStage, Kind, MEASURING_MS, Plan, QuotaScope, STEPS, Target, Tuning, file,
+    ClientPlan, Crowd, Engine, Fault, GrowthStage, Kind, MEASURING_MS, Plan, QuotaScope, RequestMix, STEPS, Target,
+    Tuning, file,
     reference::{self, Values},
 };
 use crate::{cluster::STARVE_MIN_MS, marks};
@@ -257,14 +258,18 @@ fn validate_client(client: &ClientPlan) -> Result<()> {
     within("events_max", client.events_max, 1..=1_000)
 }
 
+/// Checks a crowd's sizes, that its phases fit into the load, and that its imports and outages fit into its phases.
 fn validate_crowd(crowd: &Crowd, duration_ms: u64) -> Result<()> {
     within("wallets", crowd.wallets, 1..=100_000)?;
     within("instances", crowd.instances, 1..=10_000)?;
     within("in_flight", crowd.in_flight, 1..=1_000)?;
-    let percent: u64 = crowd.requests.into_iter().map(u64::from).sum();
+
+    let RequestMix { balances, payments, purchases } = crowd.requests;
+    let percent = u64::from(balances) + u64::from(payments) + u64::from(purchases);
     ensure!(percent <= 100, "requests: they are shares of 100, and their sum is {percent}");
-    ensure!(crowd.requests[1] > 0, "requests: without payments there is nothing to judge");
-    ensure!(percent == 100 || crowd.requests[2] > 0, "requests: the rest are refunds, which need purchases");
+    ensure!(payments > 0, "requests: without payments there is nothing to judge");
+    ensure!(percent == 100 || purchases > 0, "requests: the rest are refunds, which need purchases");
+
     ensure!(!crowd.phases.is_empty(), "phases: a crowd needs at least one");
     let mut end_ms = MEASURING_MS.end;
     for (index, phase) in crowd.phases.iter().enumerate() {
@@ -273,11 +278,13 @@ fn validate_crowd(crowd: &Crowd, duration_ms: u64) -> Result<()> {
         end_ms += phase.for_ms;
     }
     ensure!(end_ms <= duration_ms, "phases: they end at {end_ms} ms, but `duration_ms` is {duration_ms}");
+
     for (index, import) in crowd.imports.iter().enumerate() {
-        within(&format!("imports[{index}][0]"), import.0, MEASURING_MS.end..=end_ms - 1)?;
-        within(&format!("imports[{index}][1]"), import.1, 1..=100_000)?;
+        within(&format!("imports[{index}][0]"), import.at_ms, MEASURING_MS.end..=end_ms - 1)?;
+        within(&format!("imports[{index}][1]"), import.wallets, 1..=100_000)?;
     }
-    ensure!(crowd.imports.is_sorted_by_key(|import| import.0), "imports: list them in the order of their times");
+    ensure!(crowd.imports.is_sorted_by_key(|import| import.at_ms), "imports: list them in the order of their times");
+
     for (index, outage) in crowd.outages_ms.iter().enumerate() {
         ensure!(crowd.instances > 1, "outages_ms: an outage needs a second instance");
         within(&format!("outages_ms[{index}].start"), outage.start, MEASURING_MS.end..=end_ms - 1)?;

@@ -1,4 +1,4 @@
-//! A hostile customer of the voucher service, in league with a merchant.
+//! A hostile customer of the voucher service, who colludes with a merchant, the accomplice.
 //!
 //! The attacker knows more than a real one: every request, every transfer id that the service sends to the ledger, and
 //! the secret. So it can compute every id that the service will derive. Each attack picks a target, one of its own
@@ -20,7 +20,7 @@ use super::{
     requests::{
         Instance,
         Operation::{self, Cancel, Capture, Hold, Pay, Purchase, Refund},
-        Request, Response,
+        Request, Response, first_id,
     },
 };
 use crate::{auditor::records::Op, marks, random::Rng};
@@ -28,14 +28,17 @@ use crate::{auditor::records::Op, marks, random::Rng};
 /// The attacker's wallets have the numbers from here on: a new one for each attack, so that no limit stops it.
 const FIRST_WALLET: u128 = 1_000_000;
 
-/// Purchases compete for the wallet's marks, so an attack occupies only a few ids with them.
+/// Concurrent purchases for one wallet conflict with each other, so an attack occupies only a few ids with purchases.
 const OCCUPIED_BY_PURCHASES_COUNT: usize = 3;
+
+/// How many ids an attack copies from the service's latest transfers.
+const SEEN_IDS_COUNT: usize = 4;
 
 struct Attack<'a> {
     instance: &'a Instance<'a>,
     rng: Rng,
     wallet: u128,
-    /// Won; enough for all payments of an attack.
+    /// What the attacker buys first, in won. It covers all payments of an attack.
     funds: u128,
 }
 
@@ -46,9 +49,16 @@ struct Target {
     id: u128,
 }
 
+/// An operation that the second step of an attack tries on an id.
+struct Probe {
+    operation: Operation,
+    id: u128,
+}
+
 /// Attacks until the load ends.
 pub(super) async fn run(platform: &Platform) {
-    let (instance, funds) = (Instance::new(platform, ATTACKER_INSTANCE), holding_cap(&platform.scheme) / 2);
+    let instance = Instance::new(platform, ATTACKER_INSTANCE);
+    let funds = holding_cap(&platform.scheme) / 2;
     for wallet in (FIRST_WALLET..).take_while(|_| platform.is_running()) {
         let rng = Rng::new(platform.seed, &format!("wallet {wallet}"));
         Attack { instance: &instance, rng, wallet, funds }.run().await;
@@ -56,69 +66,102 @@ pub(super) async fn run(platform: &Platform) {
 }
 
 impl Attack<'_> {
+    /// Funds the attacker's wallet, picks a target, and takes both steps of the attack.
     async fn run(&mut self) {
         sleep(Duration::from_millis(self.rng.range(1, 500))).await;
-        let funding = Request::new(Purchase, self.wallet << 32, self.wallet, ACCOMPLICE, self.funds);
+        let funding = Request::new(Purchase, first_id(self.wallet), self.wallet, ACCOMPLICE, self.funds);
         self.instance.send_until_answered(funding).await;
-        let own = Target { wallet: self.wallet, id: funding.id + u128::from(self.rng.percent(30)) };
-        let victim = self.victim();
-        let target = victim.filter(|_| self.rng.percent(50)).unwrap_or(own);
+
+        let target = self.draw_target(funding.id);
         let mut ids = derived_ids(&self.instance.platform.chart(), target);
         ids.extend(self.seen_ids());
         self.rng.shuffle(&mut ids);
+
         self.occupy(target, &ids).await;
-        let mut steps: Vec<(Operation, u128)> = Vec::new();
-        for operation in Operation::ALL {
-            steps.extend([(operation, target.id), (operation, *self.rng.pick(&ids))]);
-        }
-        self.rng.shuffle(&mut steps);
-        for (operation, id) in steps {
-            let request = self.request(operation, id, target);
-            self.instance.send_until_answered(request).await;
-        }
+        self.try_every_operation(target, &ids).await;
     }
 
-    /// One of the latest or the next operations of an honest person.
-    fn victim(&mut self) -> Option<Target> {
+    /// Draws the attacker's own purchase, the unused id after it, or an operation of an honest person.
+    fn draw_target(&mut self, funding_id: u128) -> Target {
+        let own_id = if self.rng.percent(30) { funding_id + 1 } else { funding_id };
+        let own = Target { wallet: self.wallet, id: own_id };
+        let Some(victim) = self.draw_victim() else { return own };
+        if self.rng.percent(50) { victim } else { own }
+    }
+
+    /// Draws one of the latest or the next operations of an honest person. Returns `None` before their first request.
+    fn draw_victim(&mut self) -> Option<Target> {
+        let is_honest = |request: &Request| {
+            request.wallet < FIRST_WALLET && request.merchant == MERCHANT && request.is_authorized()
+        };
         let exchanges = self.instance.platform.exchanges.borrow();
-        let latest =
-            exchanges.iter().rev().map(|exchange| exchange.request).find(|request| {
-                request.wallet < FIRST_WALLET && request.merchant == MERCHANT && request.is_authorized()
-            })?;
-        Some(Target { wallet: latest.wallet, id: latest.id + u128::from(self.rng.below(6)) - 2 })
+        let latest = exchanges.iter().map(|exchange| exchange.request).rfind(is_honest)?;
+
+        // Honest ids count up, so this is one of the latest three operations, or of the next three.
+        let id = latest.id + u128::from(self.rng.below(6)) - 2;
+        Some(Target { wallet: latest.wallet, id })
     }
 
-    /// The ids of the latest transfers that the service has sent to the ledger; among them are random ones, which can't
-    /// be computed.
+    /// Returns the ids of the latest transfers that the service has sent to the ledger. Some of these ids are random,
+    /// so the attacker can't compute them.
     fn seen_ids(&self) -> Vec<u128> {
-        let (data, ledger) = (self.instance.platform.recorder.data(), self.instance.platform.scheme.ledger);
+        let platform = self.instance.platform;
+        let data = platform.recorder.data();
         let sent = data.history.iter().rev().flat_map(|call| match &call.op {
             Op::CreateTransfers(transfers) => transfers.as_slice(),
             _ => &[],
         });
-        sent.filter(|transfer| transfer.ledger == ledger).map(|transfer| transfer.id).take(4).collect()
+        let sent_by_service = sent.filter(|transfer| transfer.ledger == platform.scheme.ledger);
+        sent_by_service.take(SEEN_IDS_COUNT).map(|transfer| transfer.id).collect()
     }
 
+    /// Takes the first step: sends operations of one kind at once, each with one of `ids` as its caller's id.
     async fn occupy(&mut self, target: Target, ids: &[u128]) {
+        let instance = self.instance;
         let operation = *self.rng.pick(&[Pay, Hold, Cancel, Purchase]);
         let count = if operation == Purchase { OCCUPIED_BY_PURCHASES_COUNT } else { ids.len() };
-        let requests: Vec<Request> = ids.iter().take(count).map(|id| self.request(operation, *id, target)).collect();
-        let instance = self.instance;
-        let responses = join_all(requests.into_iter().map(|request| instance.send_until_answered(request))).await;
+        let mut sending = Vec::new();
+        for &id in ids.iter().take(count) {
+            let request = self.draw_request(operation, id, target);
+            sending.push(instance.send_until_answered(request));
+        }
+
+        let responses = join_all(sending).await;
         if responses.contains(&Response::Payment(PaymentState::Paid)) {
             instance.platform.recorder.mark(&marks::PAID_UNDER_LEDGER_ID);
         }
     }
 
-    /// Mostly a request that passes authorization; the others name a wallet, a merchant or an operation that isn't the
-    /// actor's.
-    fn request(&mut self, operation: Operation, id: u128, target: Target) -> Request {
+    /// Takes the second step: tries each operation on the target and on one of `ids`, in a random order.
+    async fn try_every_operation(&mut self, target: Target, ids: &[u128]) {
+        let mut probes = Vec::new();
+        for operation in Operation::ALL {
+            probes.push(Probe { operation, id: target.id });
+            probes.push(Probe { operation, id: *self.rng.pick(ids) });
+        }
+        self.rng.shuffle(&mut probes);
+
+        for probe in probes {
+            let request = self.draw_request(probe.operation, probe.id, target);
+            self.instance.send_until_answered(request).await;
+        }
+    }
+
+    /// Draws the rest of a request. Most requests pass authorization. The others name a wallet, a merchant or an
+    /// operation that isn't the actor's.
+    fn draw_request(&mut self, operation: Operation, id: u128, target: Target) -> Request {
+        let names_target = match operation {
+            // A refund names no wallet: it is always for the actor's.
+            Refund => false,
+            Capture | Cancel => self.rng.percent(70),
+            _ => self.rng.percent(15),
+        };
         let is_for_merchant = matches!(operation, Capture | Cancel);
-        // A refund names no wallet: it is for the actor's.
-        let names_target = operation != Refund && self.rng.percent(if is_for_merchant { 70 } else { 15 });
-        let is_accomplice = if self.rng.percent(85) { is_for_merchant } else { !is_for_merchant };
+        let has_right_role = self.rng.percent(85);
+        let is_by_accomplice = if has_right_role { is_for_merchant } else { !is_for_merchant };
+
         Request {
-            actor: if is_accomplice { Actor::Merchant(ACCOMPLICE) } else { Actor::Person(self.wallet) },
+            actor: if is_by_accomplice { Actor::Merchant(ACCOMPLICE) } else { Actor::Person(self.wallet) },
             operation,
             id,
             wallet: if names_target { target.wallet } else { self.wallet },
@@ -128,16 +171,29 @@ impl Attack<'_> {
     }
 }
 
-/// The target's own id, and all that the service derives for it.
-fn derived_ids(chart: &Chart, Target { wallet, id }: Target) -> Vec<u128> {
-    let wallet = chart.wallet(wallet);
-    let (purchase, payment) = (chart.purchase_id(wallet, id), chart.payment_id(wallet, id));
-    let (refund, discount) = (chart.refund_id(purchase), chart.discount_id(purchase));
-    let mut ids = vec![purchase, payment, refund, discount, chart.discount_id(refund), chart.return_id(payment)];
-    ids.extend([purchase, discount, payment].into_iter().flat_map(|it| [chart.post_id(it), chart.void_id(it)]));
-    ids.extend([purchase, refund].map(|it| chart.pay_out_id(it)));
-    ids.extend([MERCHANT, ACCOMPLICE].map(|merchant| chart.claim_id(payment, chart.merchant(merchant))));
-    ids.extend([chart.campaign_id(id), chart.compensation_id(wallet, id)]);
-    ids.extend((2..=5).map(|number| chart.mark_id(wallet, number)));
-    ids.into_iter().map(|it| it.0).chain([id]).collect()
+/// Returns all transfer ids that the service may derive for the target, and the target's own id.
+fn derived_ids(chart: &Chart, target: Target) -> Vec<u128> {
+    let wallet = chart.wallet(target.wallet);
+    let purchase = chart.purchase_id(wallet, target.id);
+    let payment = chart.payment_id(wallet, target.id);
+    let refund = chart.refund_id(purchase);
+    let discount = chart.discount_id(purchase);
+
+    let mut derived = vec![purchase, payment, refund, discount, chart.discount_id(refund), chart.return_id(payment)];
+    for pending in [purchase, discount, payment] {
+        derived.extend([chart.post_id(pending), chart.void_id(pending)]);
+    }
+    derived.extend([chart.pay_out_id(purchase), chart.pay_out_id(refund)]);
+    for merchant in [MERCHANT, ACCOMPLICE] {
+        derived.push(chart.claim_id(payment, chart.merchant(merchant)));
+    }
+    derived.extend([chart.campaign_id(target.id), chart.compensation_id(wallet, target.id)]);
+    // The service numbers the changes of a wallet. These numbers follow that of the first purchase.
+    for number in 2..=5 {
+        derived.push(chart.mark_id(wallet, number));
+    }
+
+    let mut ids: Vec<u128> = derived.iter().map(|id| id.0).collect();
+    ids.push(target.id);
+    ids
 }

@@ -8,9 +8,11 @@ use tokio::time::sleep;
 
 use crate::random::Rng;
 
-/// Of the orders; and of the responses to those that arrive.
+/// The share of the orders that are lost. The same share of the other orders loses its response.
 const LOST_PERCENT: u64 = 10;
-/// One purchase in so many isn't covered by its person's account.
+/// An order takes less than this to reach the bank.
+const DELAY_MS_MAX: u64 = 30;
+/// The bank refuses one purchase in this many, as if the person's account didn't cover it.
 const REFUSED_ONE_IN: u128 = 10;
 
 /// Money that moved between a person and the trust account.
@@ -20,12 +22,12 @@ pub(super) struct Movement {
     pub(super) amount: u128,
 }
 
-/// Everything by the id of its order.
+/// The bank's own records. The key of each map is the id of an order.
 #[derive(Debug, Clone, Default)]
 pub(super) struct BankBooks {
     /// The first order of each id.
     orders: BTreeMap<u128, Movement>,
-    /// `None`: refused or given back, for ever.
+    /// A withdrawal is `None` if it was refused or given back, which is final.
     withdrawals: BTreeMap<u128, Option<Movement>>,
     pub(super) paid_out: BTreeMap<u128, Movement>,
     /// Orders that were repeated with another person or amount.
@@ -33,36 +35,53 @@ pub(super) struct BankBooks {
 }
 
 impl BankBooks {
-    /// What the bank took and has kept.
+    /// Returns the withdrawals that the bank has made and not given back.
     pub(super) fn taken(&self) -> BTreeMap<u128, Movement> {
-        self.withdrawals.iter().filter_map(|(id, movement)| Some((*id, (*movement)?))).collect()
+        let mut taken = BTreeMap::new();
+        for (id, withdrawal) in &self.withdrawals {
+            if let Some(movement) = withdrawal {
+                taken.insert(*id, *movement);
+            }
+        }
+        taken
     }
 
+    /// Returns the sums that have entered and left the trust account.
     pub(super) fn statement(&self) -> Statement {
-        let sum = |movements: &BTreeMap<u128, Movement>| -> u128 { movements.values().map(|it| it.amount).sum() };
-        Statement { taken: sum(&self.taken()), paid_out: sum(&self.paid_out) }
+        Statement {
+            taken: self.taken().values().map(|movement| movement.amount).sum(),
+            paid_out: self.paid_out.values().map(|movement| movement.amount).sum(),
+        }
     }
 
-    /// Whether the order has the person and amount of the first one with its id.
+    /// Records an order. Returns whether it has the person and the amount of the first order with its id.
     fn admit(&mut self, id: u128, order: Movement) -> bool {
-        let is_same = *self.orders.entry(id).or_insert(order) == order;
+        let first = *self.orders.entry(id).or_insert(order);
+        let is_same = first == order;
         if !is_same {
             self.altered.push(id);
         }
         is_same
     }
 
+    /// Withdraws money from a person's account, at most once for an id. Returns whether the bank has that money now.
     fn take(&mut self, id: u128, order: Movement) -> bool {
-        let first = (!id.is_multiple_of(REFUSED_ONE_IN)).then_some(order);
-        self.admit(id, order) && self.withdrawals.entry(id).or_insert(first).is_some()
+        if !self.admit(id, order) {
+            return false;
+        }
+        let is_covered = !id.is_multiple_of(REFUSED_ONE_IN);
+        let withdrawal = self.withdrawals.entry(id).or_insert(is_covered.then_some(order));
+        withdrawal.is_some()
     }
 
+    /// Reverses the withdrawal with this id, or prevents it if its order hasn't arrived yet.
     fn give_back(&mut self, id: u128, order: Movement) {
         if self.admit(id, order) {
             self.withdrawals.insert(id, None);
         }
     }
 
+    /// Pays money to a person, at most once for an id.
     fn pay_out(&mut self, id: u128, order: Movement) -> Result<(), NoResponse> {
         if !self.admit(id, order) {
             return Err(NoResponse);
@@ -72,45 +91,47 @@ impl BankBooks {
     }
 }
 
+/// The bank behind a lossy connection. Clones are the same bank.
 #[derive(Clone)]
-pub(super) struct ForgetfulBank {
+pub(super) struct UnreliableBank {
     books: Rc<RefCell<BankBooks>>,
     rng: Rc<RefCell<Rng>>,
 }
 
-impl ForgetfulBank {
-    pub(super) fn new(rng: Rng) -> ForgetfulBank {
-        ForgetfulBank { books: Rc::default(), rng: Rc::new(RefCell::new(rng)) }
+impl UnreliableBank {
+    pub(super) fn new(rng: Rng) -> UnreliableBank {
+        UnreliableBank { books: Rc::default(), rng: Rc::new(RefCell::new(rng)) }
     }
 
     pub(super) fn books(&self) -> BankBooks {
         self.books.borrow().clone()
     }
 
-    async fn ask<T>(&self, act: impl FnOnce(&mut BankBooks) -> T) -> Result<T, NoResponse> {
-        let (delay, is_lost, is_late) = {
-            let mut rng = self.rng.borrow_mut();
-            (rng.below(30), rng.percent(LOST_PERCENT), rng.percent(LOST_PERCENT))
-        };
-        sleep(Duration::from_millis(delay)).await;
-        if is_lost {
+    /// Executes an order on the books after a delay. The order or its response may be lost.
+    async fn send_order<T>(&self, execute: impl FnOnce(&mut BankBooks) -> T) -> Result<T, NoResponse> {
+        let delay_ms = self.rng.borrow_mut().below(DELAY_MS_MAX);
+        let is_order_lost = self.rng.borrow_mut().percent(LOST_PERCENT);
+        let is_response_lost = self.rng.borrow_mut().percent(LOST_PERCENT);
+
+        sleep(Duration::from_millis(delay_ms)).await;
+        if is_order_lost {
             return Err(NoResponse);
         }
-        let answer = act(&mut self.books.borrow_mut());
-        if is_late { Err(NoResponse) } else { Ok(answer) }
+        let response = execute(&mut self.books.borrow_mut());
+        if is_response_lost { Err(NoResponse) } else { Ok(response) }
     }
 }
 
-impl Bank for ForgetfulBank {
+impl Bank for UnreliableBank {
     async fn take(&self, id: u128, person: u128, amount: u128) -> Result<bool, NoResponse> {
-        self.ask(|books| books.take(id, Movement { person, amount })).await
+        self.send_order(|books| books.take(id, Movement { person, amount })).await
     }
 
     async fn give_back(&self, id: u128, person: u128, amount: u128) -> Result<(), NoResponse> {
-        self.ask(|books| books.give_back(id, Movement { person, amount })).await
+        self.send_order(|books| books.give_back(id, Movement { person, amount })).await
     }
 
     async fn pay_out(&self, id: u128, person: u128, amount: u128) -> Result<(), NoResponse> {
-        self.ask(|books| books.pay_out(id, Movement { person, amount })).await?
+        self.send_order(|books| books.pay_out(id, Movement { person, amount })).await?
     }
 }

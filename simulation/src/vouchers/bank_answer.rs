@@ -1,7 +1,7 @@
 //! The bank's answer to a payout file, and the invariant `a_payout_is_answered_once`.
 //!
-//! The bank pays some rows and rejects the others. An instance begins to book that answer and ends in the middle. Then
-//! two instances book it at once. At last an instance gets the opposite answer, which it must decline.
+//! The bank pays some rows and rejects the others. An instance begins to book that answer and crashes. Then two
+//! instances book it at once. Finally an instance gets the opposite answer, which it must decline.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use jangbu_vouchers::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::{Platform, Service, is_transient, repeat};
+use super::{Platform, Service, is_transient, retry};
 use crate::{auditor::records::ChangeEvent, marks, random::Rng};
 
 pub(super) const INVARIANT: &str = "a_payout_is_answered_once";
@@ -45,7 +45,7 @@ pub(super) async fn run(platform: &Platform, file: &PayoutFile) -> Vec<Row> {
     }
     sleep(Duration::from_millis(rng.below(1_000))).await;
 
-    // The later runs book whatever this one leaves.
+    // The first instance crashes after its lifetime. The later runs book the remaining rows.
     let lifetime = Duration::from_millis(rng.below(LIFETIME_MS_MAX));
     let _ = timeout(lifetime, services[0].book_answer(&answer)).await;
 
@@ -65,7 +65,7 @@ pub(super) async fn run(platform: &Platform, file: &PayoutFile) -> Vec<Row> {
 }
 
 async fn book(service: &Service, answer: &PayoutFile) -> Result<Booked, Failure> {
-    repeat(async || service.book_answer(answer).await).await
+    retry(async || service.book_answer(answer).await).await
 }
 
 /// Checks that the service declines the opposite of an answer that is booked.
@@ -86,8 +86,8 @@ pub(super) fn paid_sum(answer: &[Row]) -> u128 {
     answer.iter().filter(|row| row.record == Record::Paid).map(|row| row.amount).sum()
 }
 
-/// Describes a ledger that hasn't exactly one transfer for each row of the answer: to the trust account if the bank has
-/// paid the row, and back to the merchant if the bank has rejected it.
+/// Checks that the ledger has exactly one transfer for each row of the answer: to the trust account if the bank has
+/// paid the row, and back to the merchant if the bank has rejected it. Returns the violation, if there is one.
 pub(super) fn check(answer: &[Row], chart: &Chart, events: &[ChangeEvent]) -> Option<String> {
     let mut expected: Vec<Booking> = answer.iter().map(|row| Booking::of_row(row, chart)).collect();
     let mut actual: Vec<Booking> = events.iter().filter_map(Booking::of_event).collect();
@@ -97,14 +97,20 @@ pub(super) fn check(answer: &[Row], chart: &Chart, events: &[ChangeEvent]) -> Op
 }
 
 impl Booking {
+    /// Returns the booking that a row of the answer requires.
     fn of_row(row: &Row, chart: &Chart) -> Booking {
-        let (code, credit_account) = match row.record {
-            Record::Rejected => (code::PAYOUT_REJECTED, chart.merchant(row.merchant)),
-            Record::Paid | Record::Payout => (code::PAYOUT_PAID, chart.trust),
-        };
-        Booking { code, merchant: row.merchant, credit_account_id: credit_account.0, amount: row.amount }
+        let &Row { merchant, amount, .. } = row;
+        match row.record {
+            Record::Rejected => {
+                Booking { code: code::PAYOUT_REJECTED, merchant, credit_account_id: chart.merchant(merchant).0, amount }
+            }
+            Record::Paid | Record::Payout => {
+                Booking { code: code::PAYOUT_PAID, merchant, credit_account_id: chart.trust.0, amount }
+            }
+        }
     }
 
+    /// Returns the booking that an event records, or `None` for any other transfer.
     fn of_event(event: &ChangeEvent) -> Option<Booking> {
         let transfer = &event.transfer;
         let is_booking = [code::PAYOUT_PAID, code::PAYOUT_REJECTED].contains(&transfer.code);

@@ -8,6 +8,7 @@ use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, TransferId};
 use jangbu_vouchers::ledger::{Freshness, Ledger};
 use tokio::time::sleep;
 
+use super::POLL_INTERVAL;
 use crate::{
     auditor::{describe, records::*},
     client_adapter::{self, account_filter_in, account_in, account_out, transfer_in, transfer_out},
@@ -16,54 +17,76 @@ use crate::{
     time::now_ns,
 };
 
-/// How often an instance stalls before a call, and for how long: enough for another to complete an operation's chain
-/// meanwhile.
+/// The share of the calls before which an instance stalls.
 const STALL_PERCENT: u64 = 25;
+/// The longest stall. It suffices for another instance to book an operation meanwhile.
 const STALL_MS_MAX: u64 = 40;
 
-/// The number under which the calls of an instance are in the history.
+/// The history numbers the instances' clients from here on, far above the plan's clients.
+const FIRST_CLIENT_NUMBER: u32 = 6_000;
+
+/// Returns the client number that an instance's calls have in the history.
 pub(super) fn client_number(instance: u64) -> u32 {
-    6_000 + instance as u32
+    FIRST_CLIENT_NUMBER + instance as u32
 }
 
-pub(super) struct Recorded {
+/// Implements the service's `Ledger` by translating each call to the auditor's types, and its response back.
+pub(super) struct RecordingLedger {
     pub(super) recorder: Recorder,
     pub(super) client: Client,
+    /// The client's number in the history.
     pub(super) number: u32,
+    /// Whether the client may make several attempts for one call.
     pub(super) retries: bool,
     pub(super) texts: Rc<Texts>,
-    /// Draws the stalls, which widen the window between a read and the write that rests on it. `None`: there are none.
+    /// The random stream of the stalls, or `None` if the instance never stalls. A stall widens the window between a
+    /// read and the write that depends on it.
     pub(super) stalls: Option<RefCell<Rng>>,
 }
 
-/// The texts of the service's transfers. The auditor knows text by number, so the ledger gets the reference with a
-/// text's number.
+/// The table of the texts of the service's transfers. The auditor knows a text only by a number, so the ledger gets a
+/// placeholder: reference 1 for the first text of this table, and so on. Reference 0 is no text.
 #[derive(Default)]
 pub(super) struct Texts(RefCell<Vec<product::Text>>);
 
 impl Texts {
+    /// Converts a transfer of the service to the auditor's type, and replaces its text by the text's number.
     fn encode(&self, transfer: &product::Transfer) -> Transfer {
-        let mut texts = self.0.borrow_mut();
-        if transfer.text != product::Text::NONE && !texts.contains(&transfer.text) {
-            assert!(texts.len() < usize::from(Text::LONGEST), "the auditor has a number for each text");
-            texts.push(transfer.text.clone());
-        }
-        let reference = texts.iter().position(|text| *text == transfer.text).map_or(0, |index| index as u8 + 1);
-        Transfer { text: Text { reference, memo: 0 }, ..transfer_in(transfer) }
+        let text = Text { reference: self.intern(&transfer.text), memo: 0 };
+        Transfer { text, ..transfer_in(transfer) }
     }
 
+    /// Converts the rows of a read to the service's type, and restores their texts.
     fn decode(&self, rows: Rows) -> Vec<product::Transfer> {
         let Rows::Transfers(transfers) = &rows else { panic!("transfers were asked for, not {rows:?}") };
-        let texts = self.0.borrow();
-        let decode = |row: &Transfer| {
-            let text = usize::from(row.text.reference).checked_sub(1).and_then(|index| texts.get(index));
-            product::Transfer { text: text.cloned().unwrap_or(product::Text::NONE), ..transfer_out(row) }
-        };
+        let decode = |row: &Transfer| product::Transfer { text: self.text_of(row.text.reference), ..transfer_out(row) };
         transfers.iter().map(decode).collect()
+    }
+
+    /// Returns the number of a text. A new text is added to the table.
+    fn intern(&self, text: &product::Text) -> u8 {
+        if *text == product::Text::NONE {
+            return 0;
+        }
+        let mut texts = self.0.borrow_mut();
+        if let Some(index) = texts.iter().position(|known| known == text) {
+            return index as u8 + 1;
+        }
+        assert!(texts.len() < usize::from(Text::LONGEST), "the auditor has a number for each text");
+        texts.push(text.clone());
+        texts.len() as u8
+    }
+
+    fn text_of(&self, number: u8) -> product::Text {
+        if number == 0 {
+            return product::Text::NONE;
+        }
+        let texts = self.0.borrow();
+        texts.get(usize::from(number) - 1).cloned().unwrap_or(product::Text::NONE)
     }
 }
 
-/// Records a call when it has ended, or when the service has.
+/// A guard that records a call when it is dropped, so that the history also has the open call of a crashed instance.
 struct OpenCall<'a> {
     recorder: &'a Recorder,
     call: Call,
@@ -75,15 +98,18 @@ impl Drop for OpenCall<'_> {
     }
 }
 
-impl Recorded {
-    async fn ask(&self, op: Op, level: Level) -> Result<Answer, ClientError> {
+impl RecordingLedger {
+    /// Sends a call, possibly after a stall, and records it in the history. Blocks until the call has ended.
+    async fn call(&self, op: Op, level: Level) -> Result<Answer, ClientError> {
         if let Some(stall) = self.draw_stall() {
             sleep(stall).await;
         }
         // The load may be paused.
         while self.recorder.phase() == Phase::Load && !self.recorder.is_under_load() {
-            sleep(Duration::from_millis(20)).await;
+            sleep(POLL_INTERVAL).await;
         }
+
+        // The call keeps this outcome if the instance crashes before the response.
         let answer = Answer::Unknown("the service has ended".into());
         let call = Call {
             client: self.number,
@@ -96,6 +122,7 @@ impl Recorded {
         };
         let mut open = OpenCall { recorder: &self.recorder, call };
         open.call.answer = client_adapter::call(&self.client, &open.call.op, level).await;
+
         match open.call.answer.clone() {
             answer @ (Answer::Written { .. } | Answer::Read { .. }) => Ok(answer),
             Answer::Unavailable(message) => Err(ClientError::Unavailable { reason: String::new(), message }),
@@ -103,22 +130,34 @@ impl Recorded {
         }
     }
 
+    /// Draws how long the instance stalls before its next call, if it does.
     fn draw_stall(&self) -> Option<Duration> {
         let mut rng = self.stalls.as_ref()?.borrow_mut();
-        rng.percent(STALL_PERCENT).then(|| Duration::from_millis(rng.range(1, STALL_MS_MAX)))
+        if !rng.percent(STALL_PERCENT) {
+            return None;
+        }
+        Some(Duration::from_millis(rng.range(1, STALL_MS_MAX)))
     }
 
+    /// Sends a write, and returns the status of each event. `status` converts the code of a status.
     async fn write<S>(&self, op: Op, status: impl Fn(u32) -> Option<S>) -> Result<Vec<S>, ClientError> {
-        let Answer::Written { results, .. } = self.ask(op, Level::Linearizable).await? else {
+        let Answer::Written { results, .. } = self.call(op, Level::Linearizable).await? else {
             panic!("a write is answered with its results");
         };
         Ok(results.iter().map(|result| status(result.status).expect("a status")).collect())
     }
 
-    async fn read<T>(&self, op: Op, level: Level, rows: impl FnOnce(Rows, u64) -> T) -> Result<Read<T>, ClientError> {
-        match self.ask(op, level).await? {
-            Answer::Read { log_index, timestamp, staleness_ns, rows: found, scanned_to } => {
-                Ok(Read { at: ReadAt { log_index, term: 0, timestamp, staleness_ns }, value: rows(found, scanned_to) })
+    /// Sends a read. `convert` makes the result from the response's rows and its `scanned_to`.
+    async fn read<T>(
+        &self,
+        op: Op,
+        level: Level,
+        convert: impl FnOnce(Rows, u64) -> T,
+    ) -> Result<Read<T>, ClientError> {
+        match self.call(op, level).await? {
+            Answer::Read { log_index, timestamp, staleness_ns, rows, scanned_to } => {
+                let at = ReadAt { log_index, term: 0, timestamp, staleness_ns };
+                Ok(Read { at, value: convert(rows, scanned_to) })
             }
             answer => panic!("a read was answered with {answer:?}"),
         }
@@ -129,6 +168,7 @@ impl Recorded {
         self.read(op, level, |rows, _| self.texts.decode(rows)).await
     }
 
+    /// Reads one page of an account's transfers.
     async fn page(
         &self,
         filter: &product::AccountFilter,
@@ -139,9 +179,10 @@ impl Recorded {
     }
 }
 
-impl Ledger for Recorded {
+impl Ledger for RecordingLedger {
     async fn create_accounts(&self, accounts: &[product::Account]) -> Result<Vec<CreateAccountStatus>, ClientError> {
-        self.write(Op::CreateAccounts(accounts.iter().map(account_in).collect()), CreateAccountStatus::from_code).await
+        let op = Op::CreateAccounts(accounts.iter().map(account_in).collect());
+        self.write(op, CreateAccountStatus::from_code).await
     }
 
     async fn create_transfers(
@@ -154,12 +195,12 @@ impl Ledger for Recorded {
 
     async fn accounts(&self, ids: &[product::AccountId]) -> Result<Vec<product::Account>, ClientError> {
         let op = Op::LookupAccounts(ids.iter().map(|id| id.0).collect());
-        Ok(self.read(op, Level::Linearizable, |rows, _| accounts(rows)).await?.value)
+        Ok(self.read(op, Level::Linearizable, |rows, _| decode_accounts(rows)).await?.value)
     }
 
     async fn balances(&self, ids: &[product::AccountId]) -> Result<Read<Vec<product::Account>>, ClientError> {
         let op = Op::LookupAccounts(ids.iter().map(|id| id.0).collect());
-        self.read(op, Level::Local, |rows, _| accounts(rows)).await
+        self.read(op, Level::Local, |rows, _| decode_accounts(rows)).await
     }
 
     async fn balance_at(
@@ -169,7 +210,8 @@ impl Ledger for Recorded {
         freshness: Freshness,
     ) -> Result<Option<PostedBalance>, ClientError> {
         let level = if freshness == Freshness::Stale { Level::Local } else { Level::Linearizable };
-        Ok(self.read(Op::BalanceAt { account_id: id.0, at }, level, |rows, _| posted(rows)).await?.value)
+        let op = Op::BalanceAt { account_id: id.0, at };
+        Ok(self.read(op, level, |rows, _| decode_balance(rows)).await?.value)
     }
 
     async fn query_accounts(&self, filter: &product::QueryFilter) -> Result<Read<Vec<product::Account>>, ClientError> {
@@ -177,12 +219,12 @@ impl Ledger for Recorded {
         let known = product::QueryFilter { ledger, code, timestamp_min, limit, ..Default::default() };
         assert_eq!(*filter, known, "the service filters by no other field");
         let op = Op::QueryAccounts(QueryFilter { ledger, code, timestamp_min, limit, ..QueryFilter::default() });
-        self.read(op, Level::Linearizable, |rows, _| accounts(rows)).await
+        self.read(op, Level::Linearizable, |rows, _| decode_accounts(rows)).await
     }
 
     async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<product::Account>, ClientError> {
         let op = Op::QueryAccounts(QueryFilter { ledger, code, limit: 1, ..QueryFilter::default() });
-        Ok(self.read(op, Level::Linearizable, |rows, _| accounts(rows)).await?.value.pop())
+        Ok(self.read(op, Level::Linearizable, |rows, _| decode_accounts(rows)).await?.value.pop())
     }
 
     async fn transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<product::Transfer>>, ClientError> {
@@ -205,14 +247,14 @@ impl Ledger for Recorded {
     }
 }
 
-fn accounts(rows: Rows) -> Vec<product::Account> {
+fn decode_accounts(rows: Rows) -> Vec<product::Account> {
     match rows {
         Rows::Accounts(rows) => rows.iter().map(account_out).collect(),
         rows => panic!("accounts were asked for, not {rows:?}"),
     }
 }
 
-fn posted(rows: Rows) -> Option<PostedBalance> {
+fn decode_balance(rows: Rows) -> Option<PostedBalance> {
     let Rows::Balances(balances) = &rows else { panic!("a balance was asked for, not {rows:?}") };
     balances.first().map(|row| PostedBalance {
         debits_posted: product::Amount(row.debits_posted),

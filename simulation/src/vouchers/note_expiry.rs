@@ -2,7 +2,7 @@
 //!
 //! No run lasts for years, so these notes are sold by counters whose clocks are years behind. One note has expired a
 //! month ago, and the other is valid for another month. A shop is offered the expired note. Then an instance begins to
-//! expire notes and ends in the middle, and two instances expire notes at once. At last the shop is offered both notes.
+//! expire notes and crashes, and two instances expire notes at once. Finally the shop is offered both notes.
 //!
 //! Each note has an amount of its own, as in `notes.rs`. So the check finds its transfers without the service's
 //! derivation of ids.
@@ -13,15 +13,16 @@ use futures_util::future::join_all;
 use jangbu_vouchers::{
     actor::Actor,
     chart::{Chart, code},
-    note::{Code, Serial},
+    note::Serial,
     service::Failure,
     terms::Day,
 };
 use tokio::time::{sleep, timeout};
 
 use super::{
-    DAY_NS, MERCHANT, Platform, Service, is_transient, notes, repeat,
+    DAY_NS, MERCHANT, Platform, Service, is_transient, notes,
     requests::{Response, response_of},
+    retry,
 };
 use crate::{auditor::records::ChangeEvent, marks, random::Rng, time::EPOCH_NS};
 
@@ -65,7 +66,7 @@ pub(super) async fn run(platform: &Platform) -> Vec<OldNote> {
         note.offer(platform, &services[0]).await;
     }
 
-    // The later runs do whatever this one leaves.
+    // The first instance crashes after its lifetime. The later runs finish its work.
     let lifetime = Duration::from_millis(rng.below(LIFETIME_MS_MAX));
     let _ = timeout(lifetime, services[0].expire_notes()).await;
     for run in join_all(services.iter().map(expire_notes)).await {
@@ -85,17 +86,19 @@ pub(super) async fn run(platform: &Platform) -> Vec<OldNote> {
 }
 
 async fn expire_notes(service: &Service) -> Result<(), Failure> {
-    repeat(async || service.expire_notes().await).await.map(drop)
+    retry(async || service.expire_notes().await).await.map(drop)
 }
 
-/// Sells a note on such a day that about `days_left` days of its validity are left today. `None`: no buyer got it.
+/// Sells a note so long ago that about `days_left` days of its validity are left today. `counter` is the number of the
+/// selling instance. Returns `None` if the sale failed for every buyer.
 async fn sell(platform: &Platform, counter: u64, days_left: i64) -> Option<OldNote> {
     let valid_days = 365 * i64::from(platform.scheme.on(Day::at(EPOCH_NS)).valid_years);
     let service = platform.service_with_clock_offset(counter, (days_left - valid_days) * DAY_NS);
     let serial = Serial::new("OLD", FIRST_AMOUNT + counter as u32, counter as u32).expect("a serial");
+
     let first_buyer = FIRST_BUYER + u128::from(counter) * BUYERS_COUNT;
     for buyer in first_buyer..first_buyer + BUYERS_COUNT {
-        // Boxed: the future of a sale is large.
+        // The future of a sale is large, so it is boxed.
         let sale = Box::pin(notes::sell(&service, buyer, &[serial])).await;
         match sale.map_err(response_of) {
             Ok(()) => return Some(OldNote { serial, is_expired: days_left < 0 }),
@@ -109,9 +112,9 @@ async fn sell(platform: &Platform, counter: u64, days_left: i64) -> Option<OldNo
 impl OldNote {
     /// Offers the note to a shop, and checks the response.
     async fn offer(&self, platform: &Platform, service: &Service) {
-        let code: Code = notes::printer().code(platform.scheme.ledger, self.serial).parse().expect("a code");
+        let code = notes::signed_code(platform, &notes::printer_key(), self.serial);
         let shop = Actor::Merchant(MERCHANT);
-        let response = match repeat(async || service.redeem(shop, self.serial.0, MERCHANT, &code).await).await {
+        let response = match retry(async || service.redeem(shop, self.serial.0, MERCHANT, &code).await).await {
             Ok(_) => Response::Done,
             Err(failure) => response_of(failure),
         };

@@ -5,6 +5,9 @@
 //! * `the_bank_agrees_with_the_ledger`: each withdrawal is a posted purchase and the reverse, each payout is a refund,
 //!   and the ledger has recorded all payouts.
 //!
+//! A wallet's `user_data_128` is its person. A transfer's `user_data_128` is the id that the caller gave its operation.
+//! A *lot* is money that came into a wallet at once, and a wallet spends its oldest lot first.
+//!
 //! Nothing here uses the service's rules, its audit or its derivation of ids.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,107 +19,174 @@ use crate::auditor::records::{ChangeEvent, transfer_flags};
 
 /// Money that came into a wallet at once.
 struct Lot {
-    /// The caller's id and the price that the bank took, if it is a purchase that hasn't been refunded.
-    purchase: Option<(u128, u128)>,
-    /// Less what was refunded.
+    /// The lot's purchase. It is `None` if the lot wasn't bought, or has been refunded.
+    purchase: Option<Purchase>,
+    /// The lot's amount, less what was refunded.
     amount: u128,
+}
+
+#[derive(Clone, Copy)]
+struct Purchase {
+    /// The id that the caller gave the purchase.
+    id: u128,
+    /// What the bank took for the purchase.
+    price: u128,
+}
+
+/// An order to the bank, as the ledger has recorded it.
+struct Order {
+    id: u128,
+    movement: Movement,
 }
 
 /// Describes each person whom the bank has paid more than is due.
 pub(super) fn overpaid(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
-    let mut paid = BTreeMap::<u128, u128>::new();
+    let mut paid_by_person = BTreeMap::<u128, u128>::new();
     for movement in bank.paid_out.values() {
-        *paid.entry(movement.person).or_default() += movement.amount;
+        *paid_by_person.entry(movement.person).or_default() += movement.amount;
     }
-    let due = due(&bank.taken(), events);
-    let overpaid = |(person, paid): (u128, u128)| {
-        let due = due.get(&person).copied().unwrap_or(0);
-        (paid > due).then(|| format!("the bank has paid person {person} {paid} won, and {due} are due"))
-    };
-    paid.into_iter().filter_map(overpaid).collect()
+    let due_by_person = refunds_due(&bank.taken(), events);
+
+    let mut violations = Vec::new();
+    for (person, paid) in paid_by_person {
+        let due = due_by_person.get(&person).copied().unwrap_or(0);
+        if paid > due {
+            violations.push(format!("the bank has paid person {person} {paid} won, and {due} are due"));
+        }
+    }
+    violations
 }
 
-/// What is due to each person.
-fn due(taken: &BTreeMap<u128, Movement>, events: &[ChangeEvent]) -> BTreeMap<u128, u128> {
-    let (mut lots, mut due) = (BTreeMap::<u128, Vec<Lot>>::new(), BTreeMap::new());
-    for event @ ChangeEvent { transfer, debit_account, credit_account, .. } in events {
-        let (id, amount) = (transfer.user_data_128, transfer.amount);
-        if let Some((purchase, Movement { person, .. })) = purchase(event) {
-            let price = taken.get(&purchase).filter(|taken| taken.person == person).map_or(0, |taken| taken.amount);
-            lots.entry(person).or_default().push(Lot { purchase: Some((id, price)), amount });
-        } else if matches!(transfer.code, code::OPENING | code::COMPENSATION) {
-            lots.entry(credit_account.user_data_128).or_default().push(Lot { purchase: None, amount });
-        } else if let Some((_, Movement { person, .. })) = refund(event) {
-            let balance_before = debit_account.credits_posted + amount - debit_account.debits_posted;
-            *due.entry(person).or_default() += take_back(lots.entry(person).or_default(), id, balance_before);
+/// Replays the lots of all wallets, and returns what each person is owed for refunds.
+fn refunds_due(withdrawals: &BTreeMap<u128, Movement>, events: &[ChangeEvent]) -> BTreeMap<u128, u128> {
+    let mut lots = BTreeMap::<u128, Vec<Lot>>::new();
+    let mut due = BTreeMap::<u128, u128>::new();
+    for event in events {
+        let id = event.transfer.user_data_128;
+        let amount = event.transfer.amount;
+        if let Some(order) = purchase_order(event) {
+            let person = order.movement.person;
+            let price = match withdrawals.get(&order.id) {
+                Some(withdrawal) if withdrawal.person == person => withdrawal.amount,
+                _ => 0,
+            };
+            lots.entry(person).or_default().push(Lot { purchase: Some(Purchase { id, price }), amount });
+        } else if matches!(event.transfer.code, code::OPENING | code::COMPENSATION) {
+            let person = event.credit_account.user_data_128;
+            lots.entry(person).or_default().push(Lot { purchase: None, amount });
+        } else if let Some(order) = refund_order(event) {
+            let person = order.movement.person;
+            let wallet = &event.debit_account;
+            let balance_before = wallet.credits_posted + amount - wallet.debits_posted;
+            let price = take_back(lots.entry(person).or_default(), id, balance_before);
+            *due.entry(person).or_default() += price;
         }
     }
     due
 }
 
-/// Removes the unspent part of a purchase from its lot, and returns the price of that part. `lots`: oldest first, as
-/// they are spent.
-fn take_back(lots: &mut [Lot], id: u128, balance: u128) -> u128 {
-    let mut newer = 0;
+/// Removes the unspent part of a purchase from its lot, and returns the price of that part.
+///
+/// `lots` begins with the oldest lot, which is spent first. So the wallet's `balance` consists of the newest lots.
+fn take_back(lots: &mut [Lot], purchase_id: u128, balance: u128) -> u128 {
+    let mut newer_amount = 0;
     for lot in lots.iter_mut().rev() {
-        if let Some((_, price)) = lot.purchase.take_if(|(purchase, _)| *purchase == id) {
-            let unspent = lot.amount.min(balance.saturating_sub(newer));
-            let due = price * unspent / lot.amount;
+        if let Some(purchase) = lot.purchase
+            && purchase.id == purchase_id
+        {
+            let unspent = lot.amount.min(balance.saturating_sub(newer_amount));
+            let due = purchase.price * unspent / lot.amount;
+            lot.purchase = None;
             lot.amount -= unspent;
             return due;
         }
-        newer += lot.amount;
+        newer_amount += lot.amount;
     }
     0
 }
 
 /// Describes where the bank's books differ from the ledger's, once recovery has settled everything.
 pub(super) fn differences(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
-    let mut found: Vec<String> =
-        bank.altered.iter().map(|id| format!("order {id} was repeated with another person or amount")).collect();
-    let purchases = events.iter().filter_map(|event| purchase(event).or_else(|| paper_sale(event)));
-    let (taken, purchases) = (bank.taken(), purchases.collect::<BTreeMap<_, _>>());
-    for id in taken.keys().chain(purchases.keys()).collect::<BTreeSet<_>>() {
-        let (taken, purchase) = (taken.get(id), purchases.get(id));
+    let mut differences = Vec::new();
+    for id in &bank.altered {
+        differences.push(format!("order {id} was repeated with another person or amount"));
+    }
+    differences.extend(compare_withdrawals(bank, events));
+    differences.extend(compare_payouts(bank, events));
+    differences
+}
+
+/// Describes each withdrawal that has no matching purchase in the ledger, and the reverse.
+fn compare_withdrawals(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
+    let withdrawals = bank.taken();
+    let mut purchases = movements_by_id(events.iter().filter_map(purchase_order));
+    purchases.extend(movements_by_id(events.iter().filter_map(paper_sale_order)));
+    let ids: BTreeSet<&u128> = withdrawals.keys().chain(purchases.keys()).collect();
+
+    let mut differences = Vec::new();
+    for id in ids {
+        let taken = withdrawals.get(id);
+        let purchase = purchases.get(id);
         if taken != purchase {
-            found.push(format!("purchase {id}: the bank took {taken:?}, the ledger has {purchase:?}"));
+            differences.push(format!("purchase {id}: the bank took {taken:?}, the ledger has {purchase:?}"));
         }
     }
-    let refunds: BTreeMap<u128, Movement> = events.iter().filter_map(refund).collect();
+    differences
+}
+
+/// Describes each payout that has no matching refund in the ledger, and a difference between the sums of all payouts.
+fn compare_payouts(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
+    let refunds = movements_by_id(events.iter().filter_map(refund_order));
+    let mut differences = Vec::new();
     for (id, paid) in &bank.paid_out {
         let refund = refunds.get(id);
         if refund != Some(paid) {
-            found.push(format!("refund {id}: the bank paid {paid:?}, the ledger has {refund:?}"));
+            differences.push(format!("refund {id}: the bank paid {paid:?}, the ledger has {refund:?}"));
         }
     }
+
     let payouts = events.iter().filter(|event| event.transfer.code == code::PAY_OUT);
-    let (recorded, paid) = (payouts.map(|event| event.transfer.amount).sum::<u128>(), bank.statement().paid_out);
+    let recorded: u128 = payouts.map(|event| event.transfer.amount).sum();
+    let paid = bank.statement().paid_out;
     if recorded != paid {
-        found.push(format!("the bank has paid out {paid} won, the ledger has recorded {recorded}"));
+        differences.push(format!("the bank has paid out {paid} won, the ledger has recorded {recorded}"));
     }
-    found
+    differences
 }
 
-/// If the event completes a purchase: its id at the bank, and its price.
-fn purchase(ChangeEvent { transfer, credit_account, .. }: &ChangeEvent) -> Option<(u128, Movement)> {
-    (transfer.code == code::PURCHASE && transfer.flags & transfer_flags::POST != 0).then(|| {
-        let price = transfer.amount - u128::from(transfer.user_data_64);
-        (transfer.pending_id, Movement { person: credit_account.user_data_128, amount: price })
-    })
+fn movements_by_id(orders: impl Iterator<Item = Order>) -> BTreeMap<u128, Movement> {
+    orders.map(|order| (order.id, order.movement)).collect()
 }
 
-/// The same for a sale of paper, whose caller's id is its buyer's number (`notes.rs`).
-fn paper_sale(ChangeEvent { transfer, .. }: &ChangeEvent) -> Option<(u128, Movement)> {
-    (transfer.code == code::PAPER_SALE && transfer.flags & transfer_flags::POST != 0).then(|| {
-        let price = transfer.amount - u128::from(transfer.user_data_64);
-        (transfer.pending_id, Movement { person: transfer.user_data_128, amount: price })
-    })
+/// Returns the withdrawal for a purchase of digital vouchers, if the event completes such a purchase.
+fn purchase_order(event: &ChangeEvent) -> Option<Order> {
+    withdrawal_order(event, code::PURCHASE, event.credit_account.user_data_128)
 }
 
-/// If the event is a refund: its id at the bank, and what the ledger owes for it.
-fn refund(ChangeEvent { transfer, debit_account, .. }: &ChangeEvent) -> Option<(u128, Movement)> {
-    let is_refund = transfer.code == code::REFUND && super::is_wallet(debit_account);
-    is_refund.then_some((transfer.id, Movement { person: debit_account.user_data_128, amount: transfer.amount }))
+/// Returns the withdrawal for a sale of paper notes, if the event completes such a sale. The id of a sale is its
+/// buyer's number (`notes.rs`).
+fn paper_sale_order(event: &ChangeEvent) -> Option<Order> {
+    withdrawal_order(event, code::PAPER_SALE, event.transfer.user_data_128)
+}
+
+/// Returns the order to take a sale's price from `person`, if the event posts a transfer with the code of that sale.
+fn withdrawal_order(event: &ChangeEvent, sale_code: u16, person: u128) -> Option<Order> {
+    let transfer = &event.transfer;
+    let is_post = transfer.flags & transfer_flags::POST != 0;
+    if transfer.code != sale_code || !is_post {
+        return None;
+    }
+    let discount = u128::from(transfer.user_data_64);
+    Some(Order { id: transfer.pending_id, movement: Movement { person, amount: transfer.amount - discount } })
+}
+
+/// Returns the order to pay a refund out, if the event is a refund.
+fn refund_order(event: &ChangeEvent) -> Option<Order> {
+    let ChangeEvent { transfer, debit_account, .. } = event;
+    if transfer.code != code::REFUND || !super::is_wallet(debit_account) {
+        return None;
+    }
+    Some(Order { id: transfer.id, movement: Movement { person: debit_account.user_data_128, amount: transfer.amount } })
 }
 
 #[cfg(test)]
@@ -125,7 +195,10 @@ mod tests {
 
     #[test]
     fn the_price_of_the_unspent_part_is_due_once() {
-        let mut lots = [Lot { purchase: Some((7, 900)), amount: 1_000 }, Lot { purchase: None, amount: 500 }];
+        let mut lots = [
+            Lot { purchase: Some(Purchase { id: 7, price: 900 }), amount: 1_000 },
+            Lot { purchase: None, amount: 500 },
+        ];
         assert_eq!(take_back(&mut lots, 8, 800), 0, "there is no such purchase");
         assert_eq!(take_back(&mut lots, 7, 800), 270, "500 of the balance are the newer lot's");
         assert_eq!(take_back(&mut lots, 7, 800), 0);

@@ -2,10 +2,16 @@
 //!
 //! Each round takes a new wallet, gives it a few lots, and mostly fills it to just below the holding cap or the monthly
 //! limit. Then it sends bursts of requests that compete: for the remaining room, for one lot, or for one payment. Some
-//! are repeated, also with another amount, and some instances end in the middle.
+//! are repeated, also with another amount, and some instances crash.
 //!
 //! Bursts seldom put a payment between a refund's read and its chain while a newer lot could cover it. So a few other
 //! rounds, on wallets and instances of their own, send streams of payments during a refund.
+//!
+//! Terms
+//! * A *lot* is money that came into a wallet at once. A wallet spends its oldest lot first.
+//! * The service reads a wallet, decides, and writes a *chain* of linked transfers. The ledger refuses the chain if the
+//!   wallet has changed since the read.
+//! * A *unit* is a fixed fraction of the *holding cap*, which is the most that a wallet may hold.
 
 use std::{ops::Range, time::Duration};
 
@@ -19,7 +25,7 @@ use super::{
     requests::{
         Instance,
         Operation::{self, Cancel, Capture, Compensate, Hold, Pay, Purchase, Refund},
-        Request, Response,
+        Request, Response, first_id,
     },
 };
 use crate::{
@@ -29,7 +35,7 @@ use crate::{
     recorder::Recorder,
 };
 
-/// Also the most requests in a burst.
+/// How many instances serve the bursts. Each gets at most one request of a burst.
 const INSTANCES_COUNT: u64 = 4;
 const BURSTS_COUNT: usize = 3;
 
@@ -48,34 +54,39 @@ const MIXES: &[&[Operation]] = &[
     &Operation::ALL,
 ];
 
-/// How many requests are repeated, and how many of a burst lose their instance.
+/// The share of the requests that are repeated.
 const REPEATED_PERCENT: u64 = 20;
-const KILLED_PERCENT: u64 = 10;
+/// A burst repeats only one of this many latest requests, which may still be in progress.
+const REPEATABLE_COUNT: usize = 3;
+/// The share of a burst's requests whose instance crashes.
+const CRASHED_PERCENT: u64 = 10;
 
-/// The wallets of the rounds with streams: above the attacker's, which takes its victims from the bursts.
+/// The wallets of the rounds with streams. They are above the attacker's wallets, so the attacker doesn't target them.
 const STREAM_WALLETS: Range<u128> = 2_000_000..2_000_005;
 /// The first instance refunds, and each of the others sends a stream.
 const STREAM_INSTANCES: Range<u64> = 11..14;
-/// One after the other, they outlast the three reads of a refund.
+/// This many payments, one after the other, outlast the three reads of a refund.
 const STREAM_PAYMENTS_COUNT: u64 = 6;
 
+/// The requests for one wallet.
 struct Round<'a> {
     instances: &'a [Instance<'a>],
     rng: Rng,
     wallet: u128,
-    /// Won.
+    /// The size of a unit, in won.
     unit: u128,
     /// The units that the preparation leaves below the cap or the limit.
     room: u64,
     sent: Vec<Request>,
 }
 
-/// Plays rounds until the load ends.
+/// Runs both kinds of rounds until the load ends.
 pub(super) async fn run(platform: &Platform) {
     let unit = holding_cap(&platform.scheme) / u128::from(UNITS_IN_CAP);
     join(run_bursts(platform, unit), run_streams(platform, unit)).await;
 }
 
+/// Runs rounds with bursts of competing requests, each on a new wallet, until the load ends.
 async fn run_bursts(platform: &Platform, unit: u128) {
     let instances: Vec<Instance> = (1..=INSTANCES_COUNT).map(|number| Instance::new(platform, number)).collect();
     for wallet in (1u128..).take_while(|_| platform.is_running()) {
@@ -90,6 +101,7 @@ async fn run_bursts(platform: &Platform, unit: u128) {
     }
 }
 
+/// Runs the few rounds that send streams of payments during a refund.
 async fn run_streams(platform: &Platform, unit: u128) {
     let instances: Vec<Instance> = STREAM_INSTANCES.map(|number| Instance::new(platform, number)).collect();
     for wallet in STREAM_WALLETS.take_while(|_| platform.is_running()) {
@@ -100,15 +112,19 @@ async fn run_streams(platform: &Platform, unit: u128) {
 }
 
 impl Round<'_> {
-    /// Refunds the oldest lot while small payments take from it. It is used far enough to stay refundable after each of
-    /// them.
+    /// Refunds the oldest lot while streams of small payments spend from it.
     async fn pay_during_refund(&mut self) {
-        let refund = self.request(Refund, self.new_id(), 0);
+        let purchase_id = self.new_id();
+        let refund = self.request(Refund, purchase_id, 0);
+
+        // Enough of the purchase is spent for its rest to be refundable. The compensation is the newer lot.
         for (operation, units) in [(Purchase, 5), (Pay, 4), (Compensate, 1)] {
-            if self.send_alone(operation, units).await == 0 {
+            let moved_units = self.send_alone(operation, units).await;
+            if moved_units == 0 {
                 return;
             }
         }
+
         let payment = Request::new(Pay, self.new_id(), self.wallet, MERCHANT, self.unit / 100);
         let streams = self.instances[1..].iter().map(|instance| async move {
             for turn in 0..STREAM_PAYMENTS_COUNT {
@@ -119,46 +135,64 @@ impl Round<'_> {
         join(send_and_mark(&self.instances[0], refund), join_all(streams)).await;
     }
 
+    /// Gives the wallet one or two lots, may spend from them, and mostly fills the wallet until only `room` is left.
     async fn prepare(&mut self) {
         let mut bought = 0;
         for _ in 0..self.rng.range(1, 2) {
             let units = self.rng.range(2, 6);
             bought += self.send_alone(Purchase, units).await;
         }
-        let (operation, units) = (*self.rng.pick(&[Pay, Pay, Hold]), self.rng.range(1, 4));
-        let spent = if self.rng.percent(50) { self.send_alone(operation, units).await } else { 0 };
+
+        let operation = *self.rng.pick(&[Pay, Pay, Hold]);
+        let units = self.rng.range(1, 4);
+        let spends = self.rng.percent(50);
+        let spent = if spends { self.send_alone(operation, units).await } else { 0 };
+
         let missing = UNITS_IN_CAP - self.room - bought;
         match self.rng.below(5) {
-            0 => 0,
-            1 => self.send_alone(Purchase, missing).await,
-            _ => self.send_alone(Compensate, missing + spent).await,
-        };
+            0 => {}
+            // The purchases approach the monthly limit, whatever was spent.
+            1 => {
+                self.send_alone(Purchase, missing).await;
+            }
+            // The balance approaches the holding cap.
+            _ => {
+                self.send_alone(Compensate, missing + spent).await;
+            }
+        }
     }
 
-    /// Returns the units that have entered or left the wallet.
+    /// Sends a new request, and waits for its response. Returns the units that have entered or left the wallet.
     async fn send_alone(&mut self, operation: Operation, units: u64) -> u64 {
         let request = self.request(operation, self.new_id(), units);
         self.sent.push(request);
-        match self.rng.pick(self.instances).send_until_answered(request).await {
+        let instance = self.rng.pick(self.instances);
+        match instance.send_until_answered(request).await {
             Response::Done | Response::Payment(PaymentState::Paid) => units,
             _ => 0,
         }
     }
 
+    /// Sends requests of one mix at about the same time, each to another instance. Some of the instances crash.
     async fn burst(&mut self) {
-        let (mix, count) = (*self.rng.pick(MIXES), self.rng.range(2, INSTANCES_COUNT) as usize);
-        let (instances, mut sending) = (self.instances, Vec::new());
+        let mix = *self.rng.pick(MIXES);
+        let count = self.rng.range(2, INSTANCES_COUNT) as usize;
+        let instances = self.instances;
+
+        let mut sending = Vec::new();
         for instance in &instances[..count] {
-            let request = self.draw(mix);
+            let request = self.draw_request(mix);
             self.sent.push(request);
             let delay = Duration::from_millis(self.rng.below(30));
-            let lifetime = self.rng.percent(KILLED_PERCENT).then(|| Duration::from_millis(self.rng.below(60)));
+            let crashes = self.rng.percent(CRASHED_PERCENT);
+            let lifetime = if crashes { Some(Duration::from_millis(self.rng.below(60))) } else { None };
             sending.push(async move {
                 sleep(delay).await;
-                match lifetime {
-                    // Nothing is left of it but what is in the ledger and at the bank.
-                    Some(lifetime) => drop(timeout(lifetime, instance.send(request)).await),
-                    None => send_and_mark(instance, request).await,
+                if let Some(lifetime) = lifetime {
+                    // The timeout is the crash: only what has reached the ledger or the bank remains.
+                    let _ = timeout(lifetime, instance.send(request)).await;
+                } else {
+                    send_and_mark(instance, request).await;
                 }
             });
         }
@@ -174,75 +208,127 @@ impl Round<'_> {
         }
     }
 
-    fn draw(&mut self, mix: &[Operation]) -> Request {
+    /// Draws a request of a burst: a repetition, or one of the operations of `mix`.
+    fn draw_request(&mut self, mix: &[Operation]) -> Request {
         if self.rng.percent(REPEATED_PERCENT) {
-            // One of the latest, which may still be in progress.
-            let earlier = *self.rng.pick(&self.sent[self.sent.len().saturating_sub(3)..]);
-            return Request { amount: earlier.amount + u128::from(self.rng.percent(20)), ..earlier };
+            return self.draw_repetition();
         }
+
         let operation = *self.rng.pick(mix);
-        let (id, units) = match operation {
-            // Each fits into the room, and often no two do.
-            Purchase | Compensate => (self.new_id(), self.rng.range(1, self.room)),
-            Pay | Hold => (self.new_id(), self.rng.range(1, 4)),
-            Refund => (self.earlier_id(&[Purchase]), 0),
-            Capture => (self.earlier_id(&[Hold]), 0),
-            Cancel => (self.earlier_id(&[Pay, Hold]), 0),
+        let id = match operation {
+            Purchase | Compensate | Pay | Hold => self.new_id(),
+            Refund => self.earlier_id(&[Purchase]),
+            Capture => self.earlier_id(&[Hold]),
+            Cancel => self.earlier_id(&[Pay, Hold]),
         };
-        let request = self.request(operation, id, units);
-        let is_by_operator = matches!(operation, Capture | Cancel) && self.rng.percent(20);
-        if is_by_operator { Request { actor: Actor::Operator, ..request } } else { request }
+        let units = match operation {
+            // Each credit fits into the room by itself, but two credits often don't.
+            Purchase | Compensate => self.rng.range(1, self.room),
+            Pay | Hold => self.rng.range(1, 4),
+            Refund | Capture | Cancel => 0,
+        };
+
+        let mut request = self.request(operation, id, units);
+        if matches!(operation, Capture | Cancel) && self.rng.percent(20) {
+            request.actor = Actor::Operator;
+        }
+        request
+    }
+
+    /// Draws one of the latest requests again, sometimes with a conflicting amount.
+    fn draw_repetition(&mut self) -> Request {
+        let first_index = self.sent.len().saturating_sub(REPEATABLE_COUNT);
+        let mut request = *self.rng.pick(&self.sent[first_index..]);
+        if self.rng.percent(20) {
+            request.amount += 1;
+        }
+        request
     }
 
     fn request(&self, operation: Operation, id: u128, units: u64) -> Request {
         Request::new(operation, id, self.wallet, MERCHANT, u128::from(units) * self.unit)
     }
 
-    /// Ids count up, so the attacker can predict them.
+    /// Returns the id for the request that is sent next. Ids count up, so that the attacker can predict them.
     fn new_id(&self) -> u128 {
-        (self.wallet << 32) + self.sent.len() as u128
+        first_id(self.wallet) + self.sent.len() as u128
     }
 
-    /// The id of an earlier request with one of these operations; if there is none, that of the next request.
+    /// Draws the id of an earlier request with one of these operations. If there is none, returns the id of the
+    /// following request, so that a cancel, for example, can overtake its payment.
     fn earlier_id(&mut self, operations: &[Operation]) -> u128 {
-        let ids: Vec<u128> =
-            self.sent.iter().filter(|request| operations.contains(&request.operation)).map(|it| it.id).collect();
-        if ids.is_empty() { self.new_id() + 1 } else { *self.rng.pick(&ids) }
+        let earlier = Vec::from_iter(self.sent.iter().filter(|request| operations.contains(&request.operation)));
+        if earlier.is_empty() {
+            return self.new_id() + 1;
+        }
+        self.rng.pick(&earlier).id
     }
 }
 
-/// Sends a request, and records the races that it has met.
+/// Sends a request, and records the coverage marks of its response and of the races that it has lost.
 async fn send_and_mark(instance: &Instance<'_>, request: Request) {
     let recorder = &instance.platform.recorder;
-    let first = recorder.data().history.len();
+    let first_call = recorder.data().history.len();
     let response = instance.send_until_answered(request).await;
-    let own = client_number(instance.number);
-    let refused: Vec<(Transfer, u32)> =
-        recorder.data().history[first..].iter().filter(|call| call.client == own).filter_map(chain_failure).collect();
+
+    match response {
+        Response::Done if request.operation == Purchase => recorder.mark(&marks::BOUGHT),
+        Response::Refunded(_) => recorder.mark(&marks::REFUNDED),
+        _ => {}
+    }
+
+    // A chain fails at its transfer from this account if another chain has changed the wallet since the read.
     let marks_account = instance.platform.chart().marks.0;
-    let lost_mark = refused.iter().any(|(transfer, _)| transfer.debit_account_id == marks_account);
-    let lost_money =
-        refused.iter().any(|(it, status)| (it.code, *status) == (code::CHECK, codes::transfer::EXCEEDS_CREDITS));
-    let reached = [
-        (&marks::BOUGHT, request.operation == Purchase && response == Response::Done),
-        (&marks::REFUNDED, matches!(response, Response::Refunded(_))),
-        (&marks::RACE_AT_CAP, lost_mark && response == Response::Refused(HOLDING_CAP.reason)),
-        (&marks::CANCEL_RACED, lost_mark && request.operation == Cancel),
-        (&marks::REFUND_RACED, lost_mark && request.operation == Refund),
-        (&marks::PAID_DURING_REFUND, lost_money),
-    ];
-    reached.into_iter().filter(|(_, is_reached)| *is_reached).for_each(|(mark, _)| recorder.mark(mark));
+    let failures = chain_failures_since(instance, first_call);
+    if failures.iter().any(|failure| failure.transfer.debit_account_id == marks_account) {
+        if response == Response::Refused(HOLDING_CAP.reason) {
+            recorder.mark(&marks::RACE_AT_CAP);
+        }
+        match request.operation {
+            Cancel => recorder.mark(&marks::CANCEL_RACED),
+            Refund => recorder.mark(&marks::REFUND_RACED),
+            _ => {}
+        }
+    }
+    if failures.iter().any(ChainFailure::is_failed_balance_check) {
+        recorder.mark(&marks::PAID_DURING_REFUND);
+    }
 }
 
-/// The transfer for which a call's chain was refused, and its status.
-fn chain_failure(call: &Call) -> Option<(Transfer, u32)> {
-    let (Op::CreateTransfers(transfers), Answer::Written { results, .. }) = (&call.op, &call.answer) else {
-        return None;
-    };
-    let mut statuses = transfers.iter().copied().zip(results.iter().map(|result| result.status));
-    statuses.find(|(_, status)| ![CREATED, codes::transfer::LINKED_EVENT_FAILED].contains(status))
+/// Returns why the ledger refused chains of an instance, in the history from the index `first_call` on.
+fn chain_failures_since(instance: &Instance<'_>, first_call: usize) -> Vec<ChainFailure> {
+    let client = client_number(instance.number);
+    let data = instance.platform.recorder.data();
+    let own_calls = data.history[first_call..].iter().filter(|call| call.client == client);
+    own_calls.filter_map(ChainFailure::of).collect()
 }
 
+/// The transfer for which a chain was refused, with its status.
+struct ChainFailure {
+    transfer: Transfer,
+    status: u32,
+}
+
+impl ChainFailure {
+    /// Returns the first transfer of a call that was refused for a reason of its own.
+    fn of(call: &Call) -> Option<ChainFailure> {
+        let Op::CreateTransfers(transfers) = &call.op else { return None };
+        let Answer::Written { results, .. } = &call.answer else { return None };
+        for (transfer, result) in transfers.iter().zip(results) {
+            if !matches!(result.status, CREATED | codes::transfer::LINKED_EVENT_FAILED) {
+                return Some(ChainFailure { transfer: *transfer, status: result.status });
+            }
+        }
+        None
+    }
+
+    /// Returns whether a refund found less money in the wallet than it had read.
+    fn is_failed_balance_check(&self) -> bool {
+        self.transfer.code == code::CHECK && self.status == codes::transfer::EXCEEDS_CREDITS
+    }
+}
+
+/// Records a coverage mark for each cancelled payment whose money lifted its wallet above the holding cap.
 pub(super) fn mark_cancels_above_cap(events: &[ChangeEvent], scheme: &Scheme, recorder: &Recorder) {
     for ChangeEvent { transfer, credit_account: wallet, .. } in events {
         if transfer.code == code::RETURN && transfer.amount > 0 && holding(wallet) > holding_cap(scheme) {

@@ -2,15 +2,13 @@
 //!
 //! Not here: which requests are sent (`races.rs`, `attacker.rs`), how responses are checked (`responses.rs`).
 
-use std::time::Duration;
-
 use jangbu_vouchers::{
     actor::Actor,
     service::{Failure, Payment, PaymentState},
 };
 use tokio::time::sleep;
 
-use super::{Platform, Service, is_transient};
+use super::{Platform, RETRY_PAUSE, Service, is_transient};
 use crate::{auditor::records::Answer, time::now_ns};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,10 +20,11 @@ pub(super) enum Operation {
     Hold,
     Capture,
     Cancel,
+    /// A credit to a wallet from the public budget.
     Compensate,
 }
 
-/// An operation ignores the fields that it has no use for.
+/// A request for any operation. An operation ignores the fields that it doesn't need.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Request {
     pub(super) actor: Actor,
@@ -38,26 +37,28 @@ pub(super) struct Request {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Response {
-    /// Of a purchase or a compensation.
+    /// A purchase, a compensation or the redemption of a note has succeeded.
     Done,
-    /// With what the person gets back.
+    /// A refund has succeeded, and the person gets this amount back.
     Refunded(u128),
     Payment(PaymentState),
     Refused(&'static str),
     Conflict,
     NotFound,
     Forbidden,
-    /// A transient failure, or the instance has ended.
+    /// The failure was transient, or the instance has crashed.
     Unknown,
     /// A failure that no request may cause.
     Broken(String),
 }
 
+/// A request with its response and its times.
 #[derive(Debug, Clone)]
 pub(super) struct Exchange {
     pub(super) request: Request,
     pub(super) response: Response,
     pub(super) invoked_ns: u64,
+    /// The time of the response, or `u64::MAX` while there is none.
     pub(super) answered_ns: u64,
     /// The log time of a write that was acknowledged before the request was sent.
     pub(super) log_time_before: u64,
@@ -71,7 +72,7 @@ impl Operation {
 }
 
 impl Request {
-    /// A request by the actor who usually makes it.
+    /// Creates a request by the actor who usually makes it.
     pub(super) fn new(operation: Operation, id: u128, wallet: u128, merchant: u128, amount: u128) -> Request {
         let actor = match operation {
             Operation::Purchase | Operation::Refund | Operation::Pay | Operation::Hold => Actor::Person(wallet),
@@ -81,12 +82,20 @@ impl Request {
         Request { actor, operation, id, wallet, merchant, amount }
     }
 
+    /// Returns whether the actor may make this request. Besides the usual actor, the operator may act for a merchant.
     pub(super) fn is_authorized(&self) -> bool {
         let usual = Request::new(self.operation, self.id, self.wallet, self.merchant, self.amount).actor;
-        self.actor == usual || matches!((self.actor, usual), (Actor::Operator, Actor::Merchant(_)))
+        let acts_for_merchant = self.actor == Actor::Operator && matches!(usual, Actor::Merchant(_));
+        self.actor == usual || acts_for_merchant
     }
 }
 
+/// Returns the id of a wallet's first request. The ids of different wallets are too far apart to collide.
+pub(super) fn first_id(wallet: u128) -> u128 {
+    wallet << 32
+}
+
+/// An instance of the service whose requests are recorded.
 pub(super) struct Instance<'a> {
     pub(super) platform: &'a Platform,
     pub(super) number: u64,
@@ -102,7 +111,7 @@ impl<'a> Instance<'a> {
     pub(super) async fn send_until_answered(&self, request: Request) -> Response {
         while self.platform.is_running() {
             match self.send(request).await {
-                Response::Unknown => sleep(Duration::from_millis(100)).await,
+                Response::Unknown => sleep(RETRY_PAUSE).await,
                 response => return response,
             }
         }
@@ -112,52 +121,78 @@ impl<'a> Instance<'a> {
     /// Sends a request once. If the future is dropped, its response stays unknown.
     pub(super) async fn send(&self, request: Request) -> Response {
         let index = self.begin(request);
-        // Boxed: the futures of all operations together are large.
+        // The future is boxed, because it contains the futures of all operations.
         let response = Box::pin(self.execute(request)).await.unwrap_or_else(response_of);
         self.platform.recorder.line("vouchers", "answered", format!("{request:?} -> {response:?}"));
+
         let exchange = &mut self.platform.exchanges.borrow_mut()[index];
-        (exchange.response, exchange.answered_ns) = (response.clone(), now_ns());
+        exchange.response = response.clone();
+        exchange.answered_ns = now_ns();
         response
     }
 
     /// Records a request, and returns the index of its exchange.
     fn begin(&self, request: Request) -> usize {
-        let written = self.platform.recorder.data().history.iter().rev().find_map(|call| match call.answer {
-            Answer::Written { timestamp, .. } => Some(timestamp),
-            _ => None,
-        });
         let mut exchanges = self.platform.exchanges.borrow_mut();
         exchanges.push(Exchange {
             request,
             response: Response::Unknown,
             invoked_ns: now_ns(),
             answered_ns: u64::MAX,
-            log_time_before: written.unwrap_or(0),
+            log_time_before: self.last_acknowledged_log_time(),
             may_repeat_calls: self.platform.has_duplicates || self.platform.retries(self.number),
         });
         exchanges.len() - 1
     }
 
-    async fn execute(&self, request: Request) -> Result<Response, Failure> {
-        let (service, Request { actor, operation, id, wallet, merchant, amount }) = (&self.service, request);
-        let payment = Payment { id, wallet, merchant, amount, is_by_card: operation == Operation::Hold };
-        Ok(match operation {
-            Operation::Purchase => service.purchase(actor, id, wallet, amount).await.map(|_| Response::Done)?,
-            Operation::Refund => Response::Refunded(service.refund(actor, id).await?.amount),
-            Operation::Pay | Operation::Hold => Response::Payment(service.pay(actor, &payment).await?.1),
-            Operation::Capture => Response::Payment(service.capture(actor, payment.key()).await?.state),
-            Operation::Cancel => {
-                service.cancel_payment(actor, payment.key()).await?;
-                Response::Payment(PaymentState::Cancelled)
+    /// Returns the log time of the write that was last acknowledged to any client, or 0 if there is none.
+    fn last_acknowledged_log_time(&self) -> u64 {
+        let data = self.platform.recorder.data();
+        for call in data.history.iter().rev() {
+            if let Answer::Written { timestamp, .. } = call.answer {
+                return timestamp;
             }
-            Operation::Compensate => match service.compensate(actor, id, &[wallet], amount).await?.first() {
-                Some((_, refusal)) => Response::Refused(refusal.reason),
-                None => Response::Done,
-            },
-        })
+        }
+        0
+    }
+
+    /// Calls the service's method for the request's operation.
+    async fn execute(&self, request: Request) -> Result<Response, Failure> {
+        let Request { actor, operation, id, wallet, merchant, amount } = request;
+        let payment = Payment { id, wallet, merchant, amount, is_by_card: operation == Operation::Hold };
+        match operation {
+            Operation::Purchase => {
+                self.service.purchase(actor, id, wallet, amount).await?;
+                Ok(Response::Done)
+            }
+            Operation::Refund => {
+                let refund = self.service.refund(actor, id).await?;
+                Ok(Response::Refunded(refund.amount))
+            }
+            Operation::Pay | Operation::Hold => {
+                let (_made, state) = self.service.pay(actor, &payment).await?;
+                Ok(Response::Payment(state))
+            }
+            Operation::Capture => {
+                let captured = self.service.capture(actor, payment.key()).await?;
+                Ok(Response::Payment(captured.state))
+            }
+            Operation::Cancel => {
+                self.service.cancel_payment(actor, payment.key()).await?;
+                Ok(Response::Payment(PaymentState::Cancelled))
+            }
+            Operation::Compensate => {
+                let refused_wallets = self.service.compensate(actor, id, &[wallet], amount).await?;
+                match refused_wallets.first() {
+                    Some((_wallet, refusal)) => Ok(Response::Refused(refusal.reason)),
+                    None => Ok(Response::Done),
+                }
+            }
+        }
     }
 }
 
+/// Returns the response that stands for a failure of the service.
 pub(super) fn response_of(failure: Failure) -> Response {
     match failure {
         Failure::Refused(refusal) => Response::Refused(refusal.reason),
@@ -165,7 +200,7 @@ pub(super) fn response_of(failure: Failure) -> Response {
         Failure::NotFound => Response::NotFound,
         Failure::Forbidden(_) => Response::Forbidden,
         _ if is_transient(&failure) => Response::Unknown,
-        // Also `Contended`: no wallet here changes often enough for that.
+        // This includes `Contended`, because no wallet here changes often enough for that.
         _ => Response::Broken(failure.to_string()),
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! * Money moves only at the request of an actor who may move it, and once for each id.
 //! * What was confirmed is in the ledger; a purchase or payment that was refused never is.
-//! * A cancelled payment doesn't stand, and is never reported as standing afterwards.
-//! * A cancel is refused only to a merchant that was paid out, and only the operator's is advanced.
-//! * No refusal is without a reason: so no actor can block another's operation.
+//! * A cancelled payment is reversed, and is never reported as held or paid afterwards.
+//! * A cancel is refused only to a merchant that was paid out, and only the operator may advance the money then.
+//! * Each refusal has a cause in the wallet's history, so no actor can block another's operation.
 //!
 //! Transfers are matched with requests by wallet and caller's id, not by the service's derivation of ids.
 
@@ -14,7 +14,7 @@ use jangbu_vouchers::{
     actor::Actor,
     chart::{Kind, code},
     rules::{HOLDING_CAP, NOT_REFUNDABLE},
-    service::PaymentState::{Cancelled, Held, Paid},
+    service::PaymentState::{self, Cancelled, Held, Paid},
     terms::Scheme,
 };
 
@@ -30,148 +30,211 @@ use super::{
 };
 use crate::auditor::records::{ChangeEvent, EXPIRED, Transfer, transfer_flags};
 
+const NOT_IN_LEDGER: &str = "it isn't in the ledger";
+
 /// The transfer by which an operation took effect.
 #[derive(Debug)]
 struct Effect {
     operation: Operation,
-    /// Of a payment.
+    /// The merchant of a payment, a capture or a cancel.
     merchant: Option<u128>,
-    /// Of a cancel: the money is the merchant's debt.
+    /// Whether the operator has advanced the money of a cancel, which the merchant then owes.
     is_advanced: bool,
     transfer: Transfer,
 }
 
 /// All that happened to one wallet.
 #[derive(Default)]
-struct Past<'a> {
+struct WalletHistory<'a> {
     exchanges: Vec<&'a Exchange>,
     effects: Vec<Effect>,
-    /// The log time of each change, and what the wallet held after it.
-    holdings: Vec<(u64, u128)>,
+    /// What the wallet held after each change, oldest first.
+    holdings: Vec<Holding>,
+}
+
+struct Holding {
+    log_time: u64,
+    amount: u128,
 }
 
 /// Describes each false response, and each transfer that no request explains.
 pub(super) fn check(exchanges: &[Exchange], events: &[ChangeEvent], bank: &BankBooks, scheme: &Scheme) -> Vec<String> {
-    let mut wallets = BTreeMap::<u128, Past>::new();
+    let payouts = events.iter().filter(|event| is_payout(event));
+    let paid_out_merchants: BTreeSet<u128> = payouts.map(|payout| payout.debit_account.user_data_128).collect();
+
+    let mut violations = Vec::new();
+    for (wallet, history) in histories_by_wallet(exchanges, events) {
+        for effect in &history.effects {
+            if let Err(why) = history.check_effect(effect) {
+                violations.push(format!("{why}: wallet {wallet}, {effect:?}"));
+            }
+        }
+        for exchange in &history.exchanges {
+            if is_cancel_refused_after_payout(exchange, &paid_out_merchants) {
+                continue;
+            }
+            if let Err(why) = history.check_response(exchange, bank, holding_cap(scheme)) {
+                violations.push(format!("{why}: {exchange:?}"));
+            }
+        }
+    }
+    violations
+}
+
+/// Groups the requests and the change events by the number of their wallet.
+fn histories_by_wallet<'a>(exchanges: &'a [Exchange], events: &[ChangeEvent]) -> BTreeMap<u128, WalletHistory<'a>> {
+    let mut histories = BTreeMap::<u128, WalletHistory<'a>>::new();
     for exchange in exchanges {
-        wallets.entry(exchange.request.wallet).or_default().exchanges.push(exchange);
+        histories.entry(exchange.request.wallet).or_default().exchanges.push(exchange);
     }
     for event in events {
-        if let Some(wallet) = [&event.debit_account, &event.credit_account].into_iter().find(|it| is_wallet(it)) {
-            let past = wallets.entry(wallet.user_data_128).or_default();
-            past.holdings.push((event.timestamp, holding(wallet)));
-            past.effects.extend(Effect::of(event));
-        }
+        let accounts = [&event.debit_account, &event.credit_account];
+        let Some(wallet) = accounts.into_iter().find(|account| is_wallet(account)) else { continue };
+        let history = histories.entry(wallet.user_data_128).or_default();
+        history.holdings.push(Holding { log_time: event.timestamp, amount: holding(wallet) });
+        history.effects.extend(Effect::of(event));
     }
-    let paid_out: BTreeSet<u128> =
-        events.iter().filter(|it| is_payout(it)).map(|it| it.debit_account.user_data_128).collect();
-    let is_short = |Exchange { request, response, .. }: &Exchange| {
-        (request.operation, request.actor) == (Cancel, Actor::Merchant(request.merchant))
-            && *response == Response::Refused("merchant_balance")
-            && paid_out.contains(&request.merchant)
-    };
-    let mut found = Vec::new();
-    for (wallet, past) in &wallets {
-        for effect in &past.effects {
-            found.extend(past.check_effect(effect).err().map(|why| format!("{why}: wallet {wallet}, {effect:?}")));
-        }
-        for exchange in past.exchanges.iter().copied().filter(|it| !is_short(it)) {
-            let checked = past.check_response(exchange, bank, holding_cap(scheme));
-            found.extend(checked.err().map(|why| format!("{why}: {exchange:?}")));
-        }
-    }
-    found
+    histories
+}
+
+/// Returns whether this is the only valid refusal of a cancel: the merchant was paid out, and so lacks the money.
+fn is_cancel_refused_after_payout(exchange: &Exchange, paid_out_merchants: &BTreeSet<u128>) -> bool {
+    let request = &exchange.request;
+    request.operation == Cancel
+        && request.actor == Actor::Merchant(request.merchant)
+        && exchange.response == Response::Refused("merchant_balance")
+        && paid_out_merchants.contains(&request.merchant)
 }
 
 impl Effect {
+    /// Returns the effect that an event of a wallet records, or `None` if the event completes no operation.
     fn of(event: &ChangeEvent) -> Option<Effect> {
         let ChangeEvent { transfer, debit_account, credit_account, .. } = event;
+        // Transfers of 0 are the service's concurrency control. Only incomplete purchases expire, because no run lasts
+        // as long as a card payment's timeout.
+        if transfer.amount == 0 || event.kind == EXPIRED {
+            return None;
+        }
+
         let phase = transfer.flags & (transfer_flags::PENDING | transfer_flags::POST | transfer_flags::VOID);
-        let payee = Some(credit_account.user_data_128);
-        let (operation, merchant) = match (transfer.code, phase) {
-            // Marks move nothing. Only purchases expire: no run lasts as long as a card payment's timeout.
-            _ if transfer.amount == 0 || event.kind == EXPIRED => return None,
-            (code::PURCHASE, transfer_flags::POST) => (Purchase, None),
-            (code::REFUND, _) => (Refund, None),
-            (code::COMPENSATION, _) => (Compensate, None),
-            (code::PAYMENT, transfer_flags::PENDING) => (Hold, payee),
-            (code::PAYMENT, transfer_flags::POST) => (Capture, payee),
-            (code::PAYMENT, transfer_flags::VOID) => (Cancel, payee),
-            (code::PAYMENT, _) => (Pay, payee),
-            (code::RETURN, _) => (Cancel, Some(debit_account.user_data_128)),
+        let operation = match (transfer.code, phase) {
+            (code::PURCHASE, transfer_flags::POST) => Purchase,
+            (code::REFUND, _) => Refund,
+            (code::COMPENSATION, _) => Compensate,
+            (code::PAYMENT, transfer_flags::PENDING) => Hold,
+            (code::PAYMENT, transfer_flags::POST) => Capture,
+            (code::PAYMENT, transfer_flags::VOID) | (code::RETURN, _) => Cancel,
+            (code::PAYMENT, _) => Pay,
             _ => return None,
+        };
+        let merchant = match transfer.code {
+            code::PAYMENT => Some(credit_account.user_data_128),
+            code::RETURN => Some(debit_account.user_data_128),
+            _ => None,
         };
         let is_advanced = debit_account.code == Kind::MerchantDebt as u16;
         Some(Effect { operation, merchant, is_advanced, transfer: *transfer })
     }
 
-    /// Whether this is what the request asks for.
+    /// Returns the id that the caller gave the operation. The service stores it in the transfer's user data.
+    fn request_id(&self) -> u128 {
+        self.transfer.user_data_128
+    }
+
+    /// Returns whether this effect is what the request asks for.
     fn fulfils(&self, request: &Request) -> bool {
-        let names_amount = matches!(self.operation, Purchase | Pay | Hold | Compensate);
-        (self.operation, self.transfer.user_data_128) == (request.operation, request.id)
-            && self.merchant.is_none_or(|merchant| merchant == request.merchant)
-            && (!self.is_advanced || request.actor == Actor::Operator)
-            && (!names_amount || self.transfer.amount == request.amount)
+        let is_same_operation = self.operation == request.operation && self.request_id() == request.id;
+        let is_same_merchant = self.merchant.is_none_or(|merchant| merchant == request.merchant);
+        let is_same_amount = match self.operation {
+            Purchase | Pay | Hold | Compensate => self.transfer.amount == request.amount,
+            // These requests name no amount.
+            Refund | Capture | Cancel => true,
+        };
+        let is_wrongly_advanced = self.is_advanced && request.actor != Actor::Operator;
+        is_same_operation && is_same_merchant && is_same_amount && !is_wrongly_advanced
     }
 }
 
-impl Past<'_> {
+impl WalletHistory<'_> {
+    /// Checks that an effect was requested and happened once, and that a cancel reverses a matching payment.
     fn check_effect(&self, effect: &Effect) -> Checked {
         let may_have_caused = |exchange: &&Exchange| {
             let is_denied = matches!(exchange.response, Response::Refused(_) | Response::Conflict | Response::NotFound);
             exchange.request.is_authorized() && effect.fulfils(&exchange.request) && !is_denied
         };
         require(self.exchanges.iter().any(may_have_caused), "no authorized request can have caused it")?;
-        let id = effect.transfer.user_data_128;
+
+        let id = effect.request_id();
         require(self.effects(&[effect.operation], id).count() == 1, "an operation took effect twice")?;
-        let reverses =
-            |payment: &Effect| (payment.merchant, payment.transfer.amount) == (effect.merchant, effect.transfer.amount);
-        require(effect.operation != Cancel || self.effects(&[Pay, Hold], id).any(reverses), "it reverses no payment")
+
+        if effect.operation == Cancel {
+            let is_reversed = |payment: &Effect| {
+                payment.merchant == effect.merchant && payment.transfer.amount == effect.transfer.amount
+            };
+            require(self.effects(&[Pay, Hold], id).any(is_reversed), "it reverses no payment")?;
+        }
+        Ok(())
     }
 
+    /// Checks a response against the ledger, the bank and the earlier responses. `cap` is the holding cap.
     fn check_response(&self, exchange: &Exchange, bank: &BankBooks, cap: u128) -> Checked {
         let Exchange { request, response, .. } = exchange;
         if !request.is_authorized() {
             return require(*response == Response::Forbidden, "an unauthorized request wasn't forbidden");
         }
-        let effect = self.effects.iter().find(|effect| effect.fulfils(request));
         match response {
             Response::Unknown => Ok(()),
             Response::Forbidden | Response::Broken(_) => Err("a valid request failed"),
-            Response::Done => require(effect.is_some(), "it isn't in the ledger"),
-            Response::Refunded(amount) => {
-                let refund = effect.map(|effect| effect.transfer).filter(|refund| refund.amount == *amount);
-                let refund = refund.ok_or("it isn't in the ledger")?;
-                require(bank.paid_out.contains_key(&refund.id), "the bank has never paid it out")
-            }
+            Response::Done => require(self.effect_of(request).is_some(), NOT_IN_LEDGER),
+            Response::Refunded(amount) => self.check_refunded(request, *amount, bank),
             Response::Payment(Cancelled) => self.check_cancelled(request),
-            Response::Payment(state @ (Held | Paid)) => {
-                require(effect.is_some() || request.operation == Capture, "it isn't in the ledger")?;
-                let transfers: &[Operation] = if *state == Held { &[Hold] } else { &[Pay, Capture] };
-                require(self.has_payment(transfers, request), "it isn't in the ledger")?;
-                let is_cancelled = self.before(exchange).any(|earlier| {
-                    earlier.request.merchant == request.merchant && earlier.response == Response::Payment(Cancelled)
-                });
-                require(!is_cancelled, "it was reported as cancelled before")
-            }
+            Response::Payment(state @ (Held | Paid)) => self.check_held_or_paid(exchange, state),
             Response::Refused(reason) => self.check_refusal(exchange, reason, cap),
-            Response::Conflict => {
-                let same_id = self.exchanges.iter().filter(|it| it.request.id == request.id);
-                let is_used = same_id.filter(|it| it.request.is_authorized()).count() > 1;
-                require(is_used || exchange.may_repeat_calls, "no other request used its id for this wallet")
-            }
+            Response::Conflict => self.check_conflict(exchange),
             Response::NotFound => require(!self.was_confirmed(exchange), "it was confirmed before"),
         }
     }
 
-    fn check_cancelled(&self, request: &Request) -> Checked {
-        let is_its_cancel = |it: &Request| {
-            (it.operation, it.id, it.merchant) == (Cancel, request.id, request.merchant) && it.is_authorized()
-        };
-        require(self.exchanges.iter().any(|it| is_its_cancel(&it.request)), "no authorized request cancelled it")?;
-        require(self.has_payment(&[Pay, Hold], request) == self.has_payment(&[Cancel], request), "the payment stands")
+    /// Checks that the ledger has a refund of the reported amount, and that the bank has paid it out.
+    fn check_refunded(&self, request: &Request, amount: u128, bank: &BankBooks) -> Checked {
+        let refund = self.effect_of(request).ok_or(NOT_IN_LEDGER)?;
+        require(refund.transfer.amount == amount, NOT_IN_LEDGER)?;
+        require(bank.paid_out.contains_key(&refund.transfer.id), "the bank has never paid it out")
     }
 
+    /// Checks that a payment has reached the reported state, and that no earlier response reported it as cancelled.
+    fn check_held_or_paid(&self, exchange: &Exchange, state: &PaymentState) -> Checked {
+        let request = &exchange.request;
+        // The capture of a payment that was never held has no transfer of its own.
+        if request.operation != Capture {
+            require(self.effect_of(request).is_some(), NOT_IN_LEDGER)?;
+        }
+        let operations: &[Operation] = if *state == Held { &[Hold] } else { &[Pay, Capture] };
+        require(self.has_payment(operations, request), NOT_IN_LEDGER)?;
+
+        let was_cancelled = self.before(exchange).any(|earlier| {
+            earlier.request.merchant == request.merchant && earlier.response == Response::Payment(Cancelled)
+        });
+        require(!was_cancelled, "it was reported as cancelled before")
+    }
+
+    /// Checks that a conflict has a cause: another request with the same id, or a repeated call of this request.
+    fn check_conflict(&self, exchange: &Exchange) -> Checked {
+        let uses_count = self.authorized_requests(exchange.request.id).count();
+        require(uses_count > 1 || exchange.may_repeat_calls, "no other request used its id for this wallet")
+    }
+
+    /// Checks that a cancel was requested, and that the payment was either reversed or never made.
+    fn check_cancelled(&self, request: &Request) -> Checked {
+        let is_its_cancel = |other: Request| other.operation == Cancel && other.merchant == request.merchant;
+        require(self.authorized_requests(request.id).any(is_its_cancel), "no authorized request cancelled it")?;
+
+        let was_made = self.has_payment(&[Pay, Hold], request);
+        let was_reversed = self.has_payment(&[Cancel], request);
+        require(was_made == was_reversed, "the payment stands")
+    }
+
+    /// Checks that a refused purchase or payment was never made, and that the refusal's reason was true at some time.
     fn check_refusal(&self, exchange: &Exchange, reason: &str, cap: u128) -> Checked {
         let Request { operation, id, amount, .. } = exchange.request;
         match operation {
@@ -180,20 +243,36 @@ impl Past<'_> {
             Pay | Hold => require(self.effects(&[Pay, Hold], id).count() == 0, "it was made nevertheless")?,
             Refund | Compensate => {}
         }
+
         if reason == HOLDING_CAP.reason {
-            let next = self.holdings.partition_point(|(at, _)| *at <= exchange.log_time_before);
-            let most = self.holdings[next.saturating_sub(1)..].iter().map(|(_, holding)| *holding).max();
-            require(most.unwrap_or(0) + amount > cap, "the wallet had room for it all the time")?;
+            let holding_max = self.holding_max_since(exchange.log_time_before);
+            require(holding_max + amount > cap, "the wallet had room for it all the time")?;
         }
         if reason == NOT_REFUNDABLE.reason && self.was_confirmed(exchange) {
-            let refunded_at = self.effects(&[Refund], id).next().map_or(u64::MAX, |refund| refund.transfer.timestamp);
-            let is_use = |it: &Effect| matches!(it.operation, Pay | Hold) && it.transfer.timestamp < refunded_at;
-            require(self.effects.iter().any(is_use), "the purchase was unused or refunded all the time")?;
+            require(self.has_spent_before_refund(id), "the purchase was unused or refunded all the time")?;
         }
         Ok(())
     }
 
-    /// Whether the purchase or payment that a refund or capture names was confirmed before that was sent.
+    /// Returns the most that the wallet has held at this log time or later.
+    fn holding_max_since(&self, log_time: u64) -> u128 {
+        let earlier_count = self.holdings.partition_point(|change| change.log_time <= log_time);
+        // The last of the earlier changes says what the wallet held at that time.
+        let changes = &self.holdings[earlier_count.saturating_sub(1)..];
+        changes.iter().map(|change| change.amount).max().unwrap_or(0)
+    }
+
+    /// Returns whether the wallet made any payment while this purchase wasn't refunded.
+    fn has_spent_before_refund(&self, purchase_id: u128) -> bool {
+        let refunded_at = match self.effects(&[Refund], purchase_id).next() {
+            Some(refund) => refund.transfer.timestamp,
+            None => u64::MAX,
+        };
+        let mut payments = self.effects.iter().filter(|effect| matches!(effect.operation, Pay | Hold));
+        payments.any(|payment| payment.transfer.timestamp < refunded_at)
+    }
+
+    /// Returns whether a refund's purchase, or a capture's payment, had been confirmed when the request was sent.
     fn was_confirmed(&self, exchange: &Exchange) -> bool {
         self.before(exchange).any(|earlier| match (exchange.request.operation, &earlier.response) {
             (Refund, Response::Done) => earlier.request.operation == Purchase,
@@ -202,22 +281,34 @@ impl Past<'_> {
         })
     }
 
-    /// The exchanges with the same id that had ended when this one began.
+    /// Returns the exchanges with the same id that had ended when this exchange began.
     fn before(&self, exchange: &Exchange) -> impl Iterator<Item = &Exchange> {
-        let (id, invoked_ns) = (exchange.request.id, exchange.invoked_ns);
-        self.exchanges.iter().copied().filter(move |it| it.request.id == id && it.answered_ns < invoked_ns)
+        let id = exchange.request.id;
+        let invoked_ns = exchange.invoked_ns;
+        self.exchanges.iter().copied().filter(move |other| other.request.id == id && other.answered_ns < invoked_ns)
     }
 
+    fn authorized_requests(&self, id: u128) -> impl Iterator<Item = Request> {
+        let requests = self.exchanges.iter().map(|exchange| exchange.request);
+        requests.filter(move |request| request.id == id && request.is_authorized())
+    }
+
+    fn effect_of(&self, request: &Request) -> Option<&Effect> {
+        self.effects.iter().find(|effect| effect.fulfils(request))
+    }
+
+    /// Returns whether one of the operations took effect with the request's id and merchant.
     fn has_payment(&self, operations: &[Operation], request: &Request) -> bool {
         self.effects(operations, request.id).any(|effect| effect.merchant == Some(request.merchant))
     }
 
+    /// Returns the effects of these operations that have this caller's id.
     fn effects(&self, operations: &[Operation], id: u128) -> impl Iterator<Item = &Effect> {
-        self.effects.iter().filter(move |it| it.transfer.user_data_128 == id && operations.contains(&it.operation))
+        self.effects.iter().filter(move |effect| effect.request_id() == id && operations.contains(&effect.operation))
     }
 }
 
-/// What is wrong.
+/// The result of a check. The error says what is wrong.
 pub(super) type Checked = Result<(), &'static str>;
 
 pub(super) fn require(holds: bool, otherwise: &'static str) -> Checked {

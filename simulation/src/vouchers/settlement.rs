@@ -9,23 +9,33 @@ use jangbu_vouchers::{actor::Actor, bank::file::PayoutFile, chart::code, service
 use tokio::time::sleep;
 
 use super::{
-    Platform, QUIET_MERCHANT, Service, is_transient, repeat,
-    requests::{Instance, Operation, Request, Response},
+    Platform, QUIET_MERCHANT, Service, is_transient,
+    requests::{Instance, Operation, Request, Response, first_id},
+    retry,
 };
 use crate::{auditor::records::ChangeEvent, marks, random::Rng};
 
+pub(super) const INVARIANT: &str = "a_day_has_one_payout_file";
+
 const INSTANCES: [u64; 2] = [31, 32];
-/// Above the wallets of the other workloads.
+
+/// The paying wallet's number is above those of the other workloads.
 const WALLET: u128 = 4_000_000;
 
-/// Returns the file of each run that has finished.
+/// What the wallet receives and then pays, in won.
+const AMOUNT: u128 = 10_000;
+
+/// Pays a merchant, settles the day on two instances at once, and cancels the payment. Returns the payout file of each
+/// settlement that has finished.
 pub(super) async fn run(platform: &Platform) -> Vec<PayoutFile> {
     let instances = INSTANCES.map(|number| Instance::new(platform, number));
-    let request = |operation| Request::new(operation, WALLET << 32, WALLET, QUIET_MERCHANT, 10_000);
+    let request = |operation| Request::new(operation, first_id(WALLET), WALLET, QUIET_MERCHANT, AMOUNT);
     for operation in [Operation::Compensate, Operation::Pay] {
         instances[0].send_until_answered(request(operation)).await;
     }
-    sleep(Duration::from_millis(Rng::new(platform.seed, "settlement").below(6_000))).await;
+
+    let delay_ms = Rng::new(platform.seed, "settlement").below(6_000);
+    sleep(Duration::from_millis(delay_ms)).await;
     let day = instances[0].service.today();
     let mut files = Vec::new();
     for run in join_all(instances.iter().map(|instance| settle(&instance.service, day))).await {
@@ -34,11 +44,13 @@ pub(super) async fn run(platform: &Platform) -> Vec<PayoutFile> {
             // Faults of the nodes' clocks have moved log time to another day.
             Err(Failure::Declined(_)) => {}
             Err(failure) if is_transient(&failure) => {}
-            Err(failure) => platform.recorder.violation("a_day_has_one_payout_file", failure.to_string()),
+            Err(failure) => platform.recorder.violation(INVARIANT, failure.to_string()),
         }
     }
+
     let cancel = request(Operation::Cancel);
-    if let Response::Refused(_) = instances[0].send_until_answered(cancel).await {
+    let response = instances[0].send_until_answered(cancel).await;
+    if matches!(response, Response::Refused(_)) {
         platform.recorder.mark(&marks::CANCEL_AFTER_PAYOUT);
         instances[1].send_until_answered(Request { actor: Actor::Operator, ..cancel }).await;
     }
@@ -46,18 +58,21 @@ pub(super) async fn run(platform: &Platform) -> Vec<PayoutFile> {
 }
 
 async fn settle(service: &Service, day: Day) -> Result<PayoutFile, Failure> {
-    repeat(async || service.settle(day, |_| {}).await).await
+    retry(async || service.settle(day, |_| {}).await).await
 }
 
-/// Describes a file that hasn't exactly the payouts of the ledger.
+/// Checks that a file has exactly the payouts of the ledger, in their order. Returns the violation, if there is one.
 pub(super) fn check(file: &PayoutFile, events: &[ChangeEvent]) -> Option<String> {
-    let payouts = events.iter().filter(|it| is_payout(it));
-    let payouts =
-        Vec::from_iter(payouts.map(|it| (it.transfer.id, it.debit_account.user_data_128, it.transfer.amount)));
     let rows = Vec::from_iter(file.rows.iter().map(|row| (row.id, row.merchant, row.amount)));
+    let mut payouts = Vec::new();
+    for payout in events.iter().filter(|event| is_payout(event)) {
+        let merchant = payout.debit_account.user_data_128;
+        payouts.push((payout.transfer.id, merchant, payout.transfer.amount));
+    }
     (rows != payouts).then(|| format!("a file has the rows {rows:?}, the ledger the payouts {payouts:?}"))
 }
 
+/// Returns whether an event pays money out to a merchant.
 pub(super) fn is_payout(event: &ChangeEvent) -> bool {
     event.transfer.code == code::PAYOUT && event.transfer.amount > 0
 }
