@@ -38,7 +38,7 @@ use crate::{
 /// The shipped terms of the voucher service.
 pub const TERMS: &str = include_str!("../../services/vouchers/terms.toml");
 
-/// One run, complete.
+/// Everything that determines one run.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
@@ -85,13 +85,13 @@ pub struct Plan {
     /// From this time of the load on, an operator asks for arbitrary changes of members.
     #[serde(default)]
     pub changes_members_from_ms: Option<u64>,
-    /// How many leaders may be elected, the first included; `None`: any number.
+    /// How many leaders may be elected, including the first. `None` allows any number.
     #[serde(default)]
     pub leaders_max: Option<usize>,
     /// The terms of the vouchers as TOML, if people use that service as well.
     #[serde(with = "spelling::terms")]
     pub vouchers: Option<String>,
-    /// How they use it; `None`: a few people whose requests race, and a hostile customer.
+    /// The load on the voucher service. Without a crowd, the service gets racing requests and a hostile customer.
     #[serde(default)]
     pub crowd: Option<Crowd>,
     /// The marks without which the run hasn't tested what it is for.
@@ -106,7 +106,7 @@ pub enum Engine {
     Rocks,
 }
 
-/// Sizes small enough that what is rare in production happens every few seconds.
+/// Sizes and limits, set so low that what is rare in production happens every few seconds.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct Tuning {
@@ -116,7 +116,7 @@ pub struct Tuning {
     pub log_entries_kept: u64,
     pub flush_events: usize,
     pub deadline_ms: u64,
-    /// Accounts with a small balance, from which clients pay.
+    /// How many accounts with a small balance the clients pay from.
     pub wallets: u64,
     /// How many accounts one flush writes, a multiple of 32. `None`: as many as in production, so each flush writes
     /// all.
@@ -153,6 +153,7 @@ impl ClientPlan {
         ClientPlan { habits: vec![Habit::Transact], think_ms, events_max: 4, data_center: None }
     }
 
+    /// Returns whether `Race` is this client's only habit.
     pub fn only_races(&self) -> bool {
         self.habits.iter().all(|habit| *habit == Habit::Race)
     }
@@ -176,9 +177,13 @@ pub enum Habit {
     TwoPhase,
     /// Makes pending transfers that expire after a second or two, or posts them at the last moment.
     Expire,
+    /// Sends chains of linked transfers.
     Chain,
+    /// Sends balancing transfers, which move as much as the balance allows.
     Balance,
+    /// Closes accounts.
     Close,
+    /// Imports events with timestamps of its own.
     Import,
     /// Creates accounts, and uses some before they exist.
     Open,
@@ -205,6 +210,7 @@ pub enum Habit {
 }
 
 impl Habit {
+    /// Returns whether the habit sends steps of transactions.
     pub fn sends_steps(self) -> bool {
         matches!(self, Habit::Transact | Habit::Link | Habit::Race)
     }
@@ -255,7 +261,7 @@ pub struct Fault {
 }
 
 impl Plan {
-    /// A plan without faults, as the basis of scenarios.
+    /// Returns a plan with three ordinary clients and no faults. It has the defaults of scenario files.
     pub fn quiet(seed: u64, nodes: usize, duration_ms: u64) -> Plan {
         let client =
             |habits: &[Habit]| ClientPlan { habits: habits.into(), think_ms: 30, events_max: 5, data_center: None };
@@ -327,31 +333,34 @@ impl Plan {
         self.clients.iter().any(|client| client.habits.contains(&Habit::Link))
     }
 
-    /// A plan with one kind of fault, three times; once if it makes a node lose synced data.
+    /// Returns the plan of the scenario `only-NAME`, which has one kind of fault three times. A fault that may change
+    /// the members happens only once.
     pub fn alone(seed: u64, name: &str) -> Plan {
         let mut rng = Rng::new(seed, "alone");
-        // A bridge needs two nodes on either side, and a ring of three is fully connected.
+        // These faults need five nodes. For example, a ring of three nodes would be fully connected.
         let nodes = if matches!(name, "bridge" | "ring" | "data-center-lost" | "leader-deposed") { 5 } else { 3 };
         let mut plan = Plan::quiet(seed, nodes, 12_000);
         plan.tuning.log_entries_kept = 0;
         plan.tuning.segment_bytes = 32 << 10;
-        // So that a replica which was away is served from the disk.
+        // With a small cache, a replica that was away is served from the leader's disk.
         plan.tuning.cache_bytes = 8 << 10;
         plan.clients.push(ClientPlan::linking(80));
+
         for at_ms in [1_000, 4_500, 8_000] {
             let kind = Kind::draw(name, nodes, &mut rng);
-            let again = !(kind.loses_memory() || matches!(kind, Kind::Replace { .. }) || kind.grows());
+            let happens_once = kind.may_change_members();
             plan = plan.with(at_ms, 2_000, kind);
-            if !again {
+            if happens_once {
                 break;
             }
         }
         fit_faults(&mut plan.faults, nodes, plan.duration_ms);
+
         if plan.faults[0].kind == Kind::EntrySkipped {
             plan = plan.reaching(&marks::SKIPPED_RETRIED);
         }
         if plan.faults.iter().any(|fault| fault.kind.is_about_versions()) {
-            plan.older = generate::older(nodes, &mut rng);
+            plan.older = generate::draw_older_nodes(nodes, &mut rng);
         }
         plan
     }
@@ -364,23 +373,21 @@ impl Plan {
     /// Returns whether the faults allow arbitrary changes of members. No fault may change the members itself, write to
     /// the logs, or destroy a node's data, which a cluster of one or two voters doesn't survive.
     pub fn allows_member_changes(&self) -> bool {
-        let interferes = |kind: &Kind| {
-            kind.loses_memory() || kind.grows() || matches!(kind, Kind::Replace { .. } | Kind::EntrySkipped)
-        };
-        !self.faults.iter().any(|fault| interferes(&fault.kind))
+        !self.faults.iter().any(|fault| fault.kind.may_change_members() || fault.kind == Kind::EntrySkipped)
     }
 
-    /// Whether messages must pass through a relay.
+    /// Returns whether a fault needs messages to pass through a relay, which can drop, change or repeat them.
     pub fn needs_relay(&self) -> bool {
         self.faults.iter().any(|fault| fault.kind.needs_relay())
     }
 
+    /// Makes the run fail unless it reaches this coverage mark.
     pub fn reaching(mut self, mark: &Mark) -> Plan {
         self.must_reach.push(mark.name.into());
         self
     }
 
-    /// Whether all its faults are of one kind, and an election is enough to recover from that kind.
+    /// Returns whether all faults are of one kind, and an election is enough to recover from that kind.
     pub fn needs_only_an_election(&self) -> bool {
         let is_one_kind = self.faults.windows(2).all(|pair| pair[0].kind.name() == pair[1].kind.name());
         let loses_entries = self
@@ -390,16 +397,7 @@ impl Plan {
         is_one_kind && !loses_entries
     }
 
-    /// Adds a power failure right after a node has next synced its log's directory. Mostly, that sync makes a reused
-    /// file the newest segment. The faults stay in the order of their times.
-    pub fn with_crash_at_new_segment(mut self, at_ms: u64, node: Target) -> Plan {
-        let step = Step { act: Act::SyncDirectory, place: Place::Log, skip: 0, before: false };
-        let kind = Kind::CrashAtStep { node, step, survival: Survival::Nothing };
-        self.faults.push(Fault { at_ms, for_ms: 100, kind });
-        self.faults.sort_by_key(|fault| fault.at_ms);
-        self
-    }
-
+    /// Appends a fault. The caller keeps the faults in the order of their times.
     pub fn with(mut self, at_ms: u64, for_ms: u64, kind: Kind) -> Plan {
         self.faults.push(Fault { at_ms, for_ms, kind });
         self

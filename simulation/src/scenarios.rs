@@ -19,12 +19,12 @@ use crate::{
 
 pub struct Scenario {
     pub name: String,
-    /// What went wrong, the sequence that leads there, what must hold.
+    /// The description: what went wrong, the sequence that leads there, and what must hold.
     pub story: String,
     plan: Box<dyn Fn(u64) -> Plan>,
 }
 
-struct Story {
+struct SeededScenario {
     name: &'static str,
     story: &'static str,
     plan: fn(seed: u64) -> Plan,
@@ -43,58 +43,74 @@ const DRILL_FIELDS: &[&str] = &["title", "about", "terms", "people", "requests",
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
 
 /// The scenarios whose plan depends on the seed, so that no file can hold it.
-const STORIES: &[Story] = &[
-    Story {
+const SEEDED: &[SeededScenario] = &[
+    SeededScenario {
         name: "stalls-with-one-dead",
         story: "One of three nodes is dead, and the disks of the other two hang at random, one or both, for 0.1 to 10 \
                 seconds. No node can do better than the leader, so the leadership must not swing: it changes at most \
                 once for each long stall, and not for short ones. After each stall payments go on.",
-        plan: |seed| {
-            let mut rng = Rng::new(seed, "stalls");
-            let mut plan = Plan::quiet(seed, 3, 50_000).with(500, 49_500, Kind::Kill { node: Target::Node(2) });
-            let (mut at_ms, mut long_count) = (2_500, 0);
-            while at_ms < 35_000 {
-                let longest_ms = *rng.pick(&[1_000, 3_000, 10_000, 10_000]);
-                let stall_ms = rng.range(100, longest_ms);
-                for node in rng.pick(&[0..1, 1..2, 0..2]).clone() {
-                    plan = plan.with(at_ms, stall_ms, Kind::DiskHangs { node: Target::Node(node) });
-                }
-                long_count += usize::from(stall_ms > 3_000);
-                at_ms += stall_ms + rng.range(300, 3_000);
-            }
-            Plan { leaders_max: Some(1 + long_count), ..plan }
-        },
+        plan: stalls_with_one_dead,
     },
-    Story {
+    SeededScenario {
         name: "purged-under-a-paused-follower",
         story: "A follower is paused for two seconds while the log that it needs is purged, and its connections \
                 survive. A replication command from before the purge must neither reach the follower with \
                 a gap nor keep the leader busy for ever.",
-        plan: |seed| {
-            let mut plan = Plan::quiet(seed, 3, 12_000);
-            plan.tuning.snapshot_after_log_bytes = 64 << 10;
-            plan.tuning.log_entries_kept = [0, 10, 200][seed as usize % 3];
-            for client in &mut plan.clients {
-                client.habits.push(Habit::Pay);
-                client.think_ms = 5;
-                client.events_max = 20;
-            }
-            (0..3).fold(plan, |plan, index| {
-                plan.with(1_000 + 3_500 * index, 2_200, Kind::Pause { node: Target::Follower(index as usize % 2) })
-            })
-        },
+        plan: purged_under_a_paused_follower,
     },
 ];
 
-/// Returns the built-in scenarios: the files, the stories, the drills, then each fault by itself.
+/// A disk that hangs for longer than this may cost its node the leadership.
+const LONG_STALL_MS: u64 = 3_000;
+
+/// Kills the third node, and then hangs the disks of the other nodes again and again.
+fn stalls_with_one_dead(seed: u64) -> Plan {
+    let mut rng = Rng::new(seed, "stalls");
+    let mut plan = Plan::quiet(seed, 3, 50_000).with(500, 49_500, Kind::Kill { node: Target::Node(2) });
+    let mut leaders_max = 1;
+    let mut at_ms = 2_500;
+    while at_ms < 35_000 {
+        let longest_ms = *rng.pick(&[1_000, 3_000, 10_000, 10_000]);
+        let stall_ms = rng.range(100, longest_ms);
+        let stalled_nodes = rng.pick(&[0..1, 1..2, 0..2]).clone();
+        for node in stalled_nodes {
+            plan = plan.with(at_ms, stall_ms, Kind::DiskHangs { node: Target::Node(node) });
+        }
+
+        if stall_ms > LONG_STALL_MS {
+            leaders_max += 1;
+        }
+        at_ms += stall_ms + rng.range(300, 3_000);
+    }
+    Plan { leaders_max: Some(leaders_max), ..plan }
+}
+
+/// Pauses the followers in turn, under so much load that the log is purged during a pause.
+fn purged_under_a_paused_follower(seed: u64) -> Plan {
+    let mut plan = Plan::quiet(seed, 3, 12_000);
+    plan.tuning.snapshot_after_log_bytes = 64 << 10;
+    plan.tuning.log_entries_kept = [0, 10, 200][seed as usize % 3];
+    for client in &mut plan.clients {
+        client.habits.push(Habit::Pay);
+        client.think_ms = 5;
+        client.events_max = 20;
+    }
+
+    for (turn, at_ms) in [1_000, 4_500, 8_000].into_iter().enumerate() {
+        plan = plan.with(at_ms, 2_200, Kind::Pause { node: Target::Follower(turn % 2) });
+    }
+    plan
+}
+
+/// Returns the built-in scenarios: the files, those that depend on the seed, the drills, then each fault by itself.
 pub fn all() -> Vec<Scenario> {
     let files = FILES.iter().map(|(name, text)| {
         Scenario::parse(name, text).unwrap_or_else(|error| panic!("simulation/scenarios/{name}.toml: {error}"))
     });
-    let told = STORIES.iter().map(|story| Scenario {
-        name: story.name.into(),
-        story: story.story.into(),
-        plan: Box::new(story.plan),
+    let seeded = SEEDED.iter().map(|scenario| Scenario {
+        name: scenario.name.into(),
+        story: scenario.story.into(),
+        plan: Box::new(scenario.plan),
     });
     let alone = KINDS.iter().map(|kind| Scenario {
         name: format!("only-{}", kind.name),
@@ -104,7 +120,7 @@ pub fn all() -> Vec<Scenario> {
     let drills = DRILLS.iter().map(|(name, text)| {
         Scenario::of_drill(name, Drill::parse(text).expect("a shipped plan is right"), TERMS.into())
     });
-    files.chain(told).chain(drills).chain(alone).collect()
+    files.chain(seeded).chain(drills).chain(alone).collect()
 }
 
 pub fn find(name: &str) -> Option<Scenario> {
@@ -128,6 +144,7 @@ impl Scenario {
         Scenario::parse(path, &text).with_context(|| path.to_owned())
     }
 
+    /// Parses the text of a scenario file, and joins its story into one line.
     fn parse(name: &str, text: &str) -> anyhow::Result<Scenario> {
         let parsed = file::parse(text)?;
         let story = Vec::from_iter(parsed.story.split_whitespace()).join(" ");

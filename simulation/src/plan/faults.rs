@@ -8,7 +8,7 @@ use super::{Extent, SecondCrash, Target, Tear};
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub enum Survival {
-    /// The process crashed, the machine did not: all of it, still without being durable.
+    /// All writes survive, but still aren't durable: only the process crashed.
     All,
     /// The power failed before anything was written back.
     Nothing,
@@ -21,11 +21,11 @@ pub enum Survival {
 #[serde(deny_unknown_fields)]
 pub struct Step {
     pub act: Act,
-    /// What it is done to.
+    /// The part of the data directory that the operation changes.
     pub place: Place,
     /// How many such operations pass first.
     pub skip: u64,
-    /// The power fails before the operation has any effect; otherwise right after it.
+    /// Whether the power fails before the operation has any effect, and not right after it.
     pub before: bool,
 }
 
@@ -55,7 +55,7 @@ pub enum Place {
     Identity,
 }
 
-/// An end of a transfer.
+/// One end of a snapshot's transfer.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub enum End {
@@ -67,12 +67,13 @@ pub enum End {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum GrowthStage {
-    /// Before their promotion. It reaches both.
+    /// The new nodes are still learners, and the leader reaches both.
     Learners,
-    /// When it has just proposed their promotion. It reaches both: in its joint configuration it has a majority of the
-    /// new voters only.
+    /// The leader has just proposed the promotion, and reaches both new nodes. In its joint configuration, it has a
+    /// majority of the new voters only.
     Joint,
-    /// So long after their promotion began. It reaches one old voter, and so a majority of the old voters only.
+    /// The promotion began `after_ms` ago. The leader reaches one old voter, and so has a majority of the old voters
+    /// only.
     Promoting { after_ms: u64 },
 }
 
@@ -143,7 +144,7 @@ pub enum Kind {
     /// The leader and the largest minority are cut off, with connections reset and refused, so that the majority elects
     /// within the old leader's lease. Clients read from that minority (`actors/deposition.rs`).
     LeaderDeposed,
-    /// The same while two nodes join.
+    /// The leader is deposed as in `LeaderDeposed`, while two nodes join.
     LeaderDeposedGrowing {
         stage: GrowthStage,
     },
@@ -266,7 +267,7 @@ pub enum Kind {
     /// A node that comes back needs a snapshot, and one end of the transfer crashes in the middle.
     SnapshotCut {
         end: End,
-        /// Messages that pass before.
+        /// How many messages of the transfer pass before the crash.
         after: u64,
     },
     /// A node that comes back needs a snapshot, and it is damaged: in transit, or on the sender's disk.
@@ -333,16 +334,19 @@ pub enum Kind {
 pub struct Description {
     pub name: &'static str,
     pub about: &'static str,
-    /// 0: not drawn with the others; only in scenarios, or by a rule of its own (`generate.rs`).
+    /// How often the fault is drawn, relative to the others. With 0, only scenarios and special rules in `generate.rs`
+    /// use the fault.
     pub weight: u64,
     /// Messages must pass through a relay (`environment/relay.rs`).
     pub needs_relay: bool,
 }
 
+/// Describes a fault that needs no relay.
 const fn plain(name: &'static str, about: &'static str, weight: u64) -> Description {
     Description { name, about, weight, needs_relay: false }
 }
 
+/// Describes a fault that acts on single messages, and so needs a relay.
 const fn relayed(name: &'static str, about: &'static str, weight: u64) -> Description {
     Description { name, about, weight, needs_relay: true }
 }
@@ -410,6 +414,7 @@ pub const KINDS: &[Description] = &[
 ];
 
 impl Kind {
+    /// Returns the name that the fault has in [`KINDS`] and in scenario files.
     pub fn name(&self) -> &'static str {
         match self {
             Kind::Kill { .. } => "kill",
@@ -475,19 +480,29 @@ impl Kind {
         KINDS.iter().any(|kind| kind.name == self.name() && kind.needs_relay)
     }
 
-    /// Whether two nodes join.
+    /// Returns whether the fault adds nodes, or may lead to the replacement of a node.
+    pub(super) fn may_change_members(&self) -> bool {
+        self.grows() || self.may_replace_node()
+    }
+
+    /// Returns whether the fault replaces a node, or damages a node so that it must be replaced.
+    pub(super) fn may_replace_node(&self) -> bool {
+        self.loses_synced_data() || matches!(self, Kind::Replace { .. })
+    }
+
+    /// Returns whether two nodes join.
     pub(super) fn grows(&self) -> bool {
         matches!(self, Kind::Grow | Kind::LeaderDeposedGrowing { .. })
     }
 
-    /// Whether it concerns the cluster's version.
+    /// Returns whether the fault changes the nodes' binaries or the cluster's version.
     pub(super) fn is_about_versions(&self) -> bool {
         matches!(self, Kind::RollingUpgrade { .. } | Kind::Finalize)
     }
 
-    /// Whether a node may lose synced data. Two such nodes may take a quorum's data with them, which no protocol
-    /// survives.
-    pub(super) fn loses_memory(&self) -> bool {
+    /// Returns whether a node may lose synced data. Two such nodes may lose all copies of a committed entry, which no
+    /// protocol survives.
+    pub(super) fn loses_synced_data(&self) -> bool {
         matches!(
             self,
             Kind::BitRot { .. }

@@ -38,6 +38,7 @@ pub fn parse(text: &str) -> Result<ScenarioFile> {
         let known = Vec::from_iter(fields.keys().map(String::as_str));
         bail!("{unknown}: unknown field, expected one of {}", known.join(", "));
     }
+
     if let Some(clients) = given.get_mut("client") {
         convert_tables("client", clients, complete_client)?;
     }
@@ -45,6 +46,7 @@ pub fn parse(text: &str) -> Result<ScenarioFile> {
         convert_tables("fault", faults, nest_fault)?;
     }
     overlay(&mut fields, given);
+
     let Some(Value::String(story)) = fields.remove("story") else { bail!("story: expected a string") };
     fields.insert("seed".into(), json!(0));
     let mut plan: Plan = deserialize(Value::Object(fields))?;
@@ -56,6 +58,7 @@ pub fn parse(text: &str) -> Result<ScenarioFile> {
 
 /// Returns the text of the scenario file of a plan.
 pub fn write(story: &str, plan: &Plan) -> String {
+    // In TOML, all plain values must come before the first table.
     let mut head = Fields::new();
     head.insert("story".into(), json!(story));
     let mut tables = String::new();
@@ -66,12 +69,15 @@ pub fn write(story: &str, plan: &Plan) -> String {
             head.insert(name, value);
         }
     }
+
+    // A file that doesn't mention clients gets the default clients.
     if plan.clients.is_empty() {
         head.insert("client".into(), json!([]));
     }
     if plan.clients != default_plan().clients {
         for client in &plan.clients {
-            tables.push_str(&table("[[client]]", &difference(fields_of(client), &client_defaults())));
+            let fields = difference(fields_of(client), &client_defaults());
+            tables.push_str(&table("[[client]]", &fields));
         }
     }
     for fault in &plan.faults {
@@ -107,7 +113,9 @@ pub fn fields_of(value: &impl Serialize) -> Fields {
 
 /// Returns the fields that a file has beside `kind`.
 pub fn kind_fields(kind: &Kind) -> Fields {
-    fields_of(&fields_of(kind).get(kind.name()))
+    // Serde puts the fields of a variant into an object under the variant's name.
+    let tagged = fields_of(kind);
+    fields_of(&tagged.get(kind.name()))
 }
 
 /// Returns `name = value` for each field that is set.
@@ -123,10 +131,12 @@ pub fn name_of(variant: &impl Serialize) -> String {
     json!(variant).as_str().unwrap_or_default().to_owned()
 }
 
+/// Returns the plan of an empty scenario file.
 fn default_plan() -> Plan {
     Plan::quiet(0, 3, 8_000)
 }
 
+/// Returns the defaults of a `[[client]]`. Its habits have no default.
 fn client_defaults() -> Fields {
     let mut fields = fields_of(&default_plan().clients[0]);
     fields.remove("habits");
@@ -141,6 +151,7 @@ fn plan_fields(plan: &Plan) -> Fields {
     fields
 }
 
+/// Returns the fields of a fault as a file has them, all in one table.
 fn fault_fields(fault: &Fault) -> Fields {
     let mut fields = kind_fields(&fault.kind);
     fields.insert("kind".into(), json!(fault.kind.name()));
@@ -161,6 +172,7 @@ fn convert_tables(name: &str, list: &mut Value, convert: fn(Fields) -> Result<Va
     Ok(())
 }
 
+/// Adds the defaults to the fields that a file gives for a client.
 fn complete_client(given: Fields) -> Result<Value> {
     ensure!(given.contains_key("habits"), "habits: missing field");
     let mut fields = client_defaults();
@@ -174,6 +186,7 @@ fn nest_fault(mut fields: Fields) -> Result<Value> {
     ensure!(KINDS.iter().any(|kind| kind.name == name), "kind: there is no fault `{name}`; `list` names them");
     let at_ms = fields.remove("at_ms");
     let for_ms = fields.remove("for_ms").unwrap_or(json!(0));
+
     let known = kind_fields(&Kind::example(&name));
     if let Some(unknown) = fields.keys().find(|field| !known.contains_key(field.as_str())) {
         let mut names = vec!["at_ms", "for_ms"];
@@ -181,13 +194,17 @@ fn nest_fault(mut fields: Fields) -> Result<Value> {
         bail!("{unknown}: unknown field, `{name}` has {}", names.join(", "));
     }
     ensure!(at_ms.is_some(), "at_ms: missing field");
-    let kind = match known.is_empty() {
-        true => Value::String(name),
-        false => Value::Object(Fields::from_iter([(name, Value::Object(fields))])),
+
+    // Serde expects a variant without fields as a string, and any other variant as an object under its name.
+    let kind = if known.is_empty() {
+        Value::String(name)
+    } else {
+        Value::Object(Fields::from_iter([(name, Value::Object(fields))]))
     };
     Ok(json!({ "at_ms": at_ms, "for_ms": for_ms, "kind": kind }))
 }
 
+/// Converts a tree of values to its type. An error begins with the wrong field, as a file spells it.
 fn deserialize<T: DeserializeOwned>(tree: Value) -> Result<T> {
     serde_path_to_error::deserialize(tree).map_err(|error| {
         let path = error.path().to_string();
@@ -228,6 +245,7 @@ fn table(header: &str, fields: &Fields) -> String {
     format!("\n{header}\n{}\n", assignments(fields).join("\n"))
 }
 
+/// Returns a value in TOML, as it stands to the right of `=`.
 fn inline(value: &Value) -> String {
     match value {
         Value::String(text) => toml::Value::String(text.clone()).to_string(),

@@ -1,48 +1,37 @@
 //! Generates a random plan from a seed.
+//!
+//! The random stream `plan` draws the basis: the cluster, its tuning, its clients, and faults by their weights. Each
+//! `add_…` step then draws from a stream of its own, so that a new step doesn't shift the draws of the others.
+//!
+//! The percentages and ranges only decide how often a situation occurs. The coverage marks (`marks.rs`) show whether it
+//! occurs often enough.
 
 mod read_replicas;
 
 use super::{
     Act, ClientPlan, DataCenter, Description, End, Engine, Extent, Fault, GrowthStage, HABITS, Habit, KINDS, Kind,
     Network, PendingsQuota, Place, Plan, QuotaScope, RoomFor, STEPS, SecondCrash, Step, Survival, TERMS, Target, Tear,
-    Tuning,
+    Tuning, validate::keep_only_first,
 };
 use crate::random::Rng;
 
 /// The time for the cluster to recover from its last faults, for two nodes to catch up, and for a deposition.
 const GROWTH_MS: u64 = 3_500;
 
+/// One seed in this many runs on RocksDB, which is slower and uses real files.
+const ROCKS_ONE_IN: u64 = 12;
+
+/// These habits make the transfers of other habits fail, so fewer seeds and clients have them.
+const RARE_HABITS: [Habit; 2] = [Habit::Control, Habit::Refund];
+
+/// A leader that is cut off for this long becomes too stale to serve a backup.
+const STALE_LEADER_MS: u64 = 8_000;
+
 impl Plan {
-    /// The plan of a seed.
+    /// Returns the random plan of a seed.
     pub fn of_seed(seed: u64) -> Plan {
-        let mut rng = Rng::new(seed, "plan");
-        let nodes = if rng.percent(70) { 3 } else { 5 };
-        let duration_ms = rng.range(8, 25) * 1_000;
-        let tuning = Tuning {
-            segment_bytes: *rng.pick(&[32 << 10, 128 << 10, 1 << 20]),
-            cache_bytes: *rng.pick(&[8 << 10, 256 << 10, 8 << 20]),
-            snapshot_after_log_bytes: *rng.pick(&[64 << 10, 512 << 10, 64 << 20]),
-            log_entries_kept: *rng.pick(&[0, 10, 1_000]),
-            flush_events: *rng.pick(&[1, 20, 300, 100_000]),
-            deadline_ms: *rng.pick(&[500, 2_000, 5_000]),
-            wallets: *rng.pick(&[3, 12, 60]),
-            accounts_per_stripe: Rng::new(seed, "stripes").percent(50).then_some(32),
-            page_text_bytes_max: None,
-            expiries_per_entry_max: None,
-            cached_pendings_max: None,
-        };
-        let clients = clients(seed, &mut rng);
-        let mut faults = faults(nodes, duration_ms, &mut rng);
-        faults.extend(frequent_faults(seed, duration_ms));
-        faults.extend(torn_logs(seed, nodes, duration_ms, tuning.segment_bytes));
-        faults.sort_by_key(|fault| fault.at_ms);
-        // RocksDB is slower and its files are real: one seed in twelve.
-        let engine = if rng.below(12) == 0 { Engine::Rocks } else { Engine::Memory };
-        let older = match faults.iter().any(|fault| fault.kind.is_about_versions()) {
-            true => older(nodes, &mut rng),
-            false => 0,
-        };
-        let mut plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
+        let mut plan = Plan::draw_basis(seed);
+        // The order matters, because a step looks at what the earlier steps have added.
         plan.add_complete_upgrade();
         plan.add_read_replicas();
         plan.add_backup();
@@ -50,14 +39,40 @@ impl Plan {
         plan.narrow_limits_of_holds();
         plan.add_racers();
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
-        plan.with_short_pages()
-            .with_further_callers()
-            .with_pendings_quota()
-            .with_low_disks()
-            .with_forger()
-            .with_depositions()
-            .with_places()
-            .with_member_changes()
+        plan.add_short_pages();
+        plan.add_further_callers();
+        plan.add_pendings_quota();
+        plan.add_low_disks();
+        plan.add_forger();
+        plan.add_depositions();
+        plan.add_places();
+        plan.add_member_changes();
+        plan
+    }
+
+    /// Draws what every plan has: the cluster, its tuning, the ordinary clients, and faults.
+    fn draw_basis(seed: u64) -> Plan {
+        let mut rng = Rng::new(seed, "plan");
+        let nodes = if rng.percent(70) { 3 } else { 5 };
+        let duration_ms = rng.range(8, 25) * 1_000;
+        let tuning = draw_tuning(seed, &mut rng);
+        let clients = draw_clients(seed, &mut rng);
+
+        let mut faults = draw_faults(nodes, duration_ms, &mut rng);
+        faults.extend(draw_frequent_faults(seed, duration_ms));
+        faults.extend(draw_torn_logs(seed, nodes, duration_ms, tuning.segment_bytes));
+        faults.sort_by_key(|fault| fault.at_ms);
+
+        let engine = if rng.below(ROCKS_ONE_IN) == 0 { Engine::Rocks } else { Engine::Memory };
+        let changes_versions = faults.iter().any(|fault| fault.kind.is_about_versions());
+        let older = if changes_versions { draw_older_nodes(nodes, &mut rng) } else { 0 };
+        Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) }
+    }
+
+    /// Adds a fault, and keeps the faults in the order of their times.
+    fn insert_fault(&mut self, fault: Fault) {
+        self.faults.push(fault);
+        self.faults.sort_by_key(|fault| fault.at_ms);
     }
 
     /// Replaces the drawn faults about versions by a complete upgrade, in some seeds. The newer version is requested
@@ -67,8 +82,12 @@ impl Plan {
         if !rng.percent(15) {
             return;
         }
+
         let nodes_count = self.nodes as u64;
-        self.older = 1 << rng.below(nodes_count);
+        let old_node = rng.below(nodes_count);
+        self.older = 1 << old_node;
+
+        // Above 100 percent, the version is requested after the last node has restarted.
         let upgrade = Kind::RollingUpgrade { back: false, finalize_percent: Some(170) };
         let downgrade = Kind::RollingUpgrade { back: true, finalize_percent: None };
         self.faults.retain(|fault| !fault.kind.is_about_versions());
@@ -100,6 +119,7 @@ impl Plan {
         if rng.percent(75) {
             self.tuning.cached_pendings_max = Some(rng.range(3, 20) as usize);
         }
+
         // Small entries work off a backlog slowly, and the final checks wait only a limited time for an expiry.
         let makes_backlog = |client: &ClientPlan| {
             let sets_timeouts = |habit: &Habit| matches!(habit, Habit::Expire | Habit::TwoPhase | Habit::Close);
@@ -119,8 +139,8 @@ impl Plan {
         }
     }
 
-    /// RocksDB doesn't compact here, so each flush slows all later reads: the more the clients send, the larger a flush
-    /// must be.
+    /// Returns the fewest events that one flush may write. RocksDB doesn't compact here, so each flush slows all later
+    /// reads: the more the clients send, the larger a flush must be.
     pub fn flush_events_min(&self) -> usize {
         match self.engine {
             Engine::Rocks => self.events_in_100_ms().max(50),
@@ -136,246 +156,321 @@ impl Plan {
 
     /// Lets a little text end a page of change events, in some seeds. The final checks read all events in a limited
     /// time, so the more the clients send, the larger a page must be.
-    fn with_short_pages(mut self) -> Plan {
+    fn add_short_pages(&mut self) {
         if Rng::new(self.seed, "short pages").percent(30) {
             let text_bytes = 8 * self.events_in_100_ms();
             self.tuning.page_text_bytes_max = Some(text_bytes.max(1 << 10));
         }
-        self
     }
 
-    fn with_further_callers(self) -> Plan {
+    /// Adds each workload that runs beside the plan's clients, in some seeds.
+    fn add_further_callers(&mut self) {
         let mut rng = Rng::new(self.seed, "further callers");
-        let callers_sharing = if rng.percent(35) { rng.range(4, 12) as u32 } else { 0 };
-        let vouchers = Rng::new(self.seed, "uses vouchers").percent(35).then(|| TERMS.into());
-        let reaches_quota = Rng::new(self.seed, "reaches a quota").percent(25);
-        Plan { callers_sharing, repeats_chains: rng.percent(35), reaches_quota, vouchers, ..self }
+        if rng.percent(35) {
+            self.callers_sharing = rng.range(4, 12) as u32;
+        }
+        self.repeats_chains = rng.percent(35);
+        self.reaches_quota = Rng::new(self.seed, "reaches a quota").percent(25);
+        if Rng::new(self.seed, "uses vouchers").percent(35) {
+            self.vouchers = Some(TERMS.into());
+        }
     }
 
-    /// Adds a quota of pending transfers, in some seeds. It spares the voucher service, which could sell nothing.
-    fn with_pendings_quota(self) -> Plan {
+    /// Adds a quota of pending transfers, in some seeds. The quota never covers the vouchers' ledger, because the
+    /// service could then sell nothing.
+    fn add_pendings_quota(&mut self) {
         let mut rng = Rng::new(self.seed, "quota of pending transfers");
         let quota = match rng.below(3) {
             0 if self.vouchers.is_none() => PendingsQuota { scope: QuotaScope::Cluster, max: rng.range(20, 60) },
             1 if self.vouchers.is_none() => PendingsQuota { scope: QuotaScope::EachLedger, max: rng.range(8, 24) },
             _ => PendingsQuota { scope: QuotaScope::OneLedger, max: rng.range(8, 24) },
         };
-        Plan { pendings_quota: rng.percent(45).then_some(quota), ..self }
+        if rng.percent(45) {
+            self.pendings_quota = Some(quota);
+        }
     }
 
-    /// Adds low disks, in some seeds with transactions. They begin when holds are open, and last for several reports.
-    fn with_low_disks(mut self) -> Plan {
+    /// Adds the fault `disk-low`, in some seeds with transactions. It begins when holds are open, and lasts until the
+    /// nodes have reported their free space several times.
+    fn add_low_disks(&mut self) {
         let mut rng = Rng::new(self.seed, "low disks");
         if self.links_steps() && rng.percent(55) {
             // This client opens enough holds for some to be ended while the disks are low.
             self.clients.push(ClientPlan::transacting(30));
             let for_ms = rng.range(2_500, 4_000);
             let at_ms = rng.range(2_000, self.duration_ms - for_ms);
-            self.faults.push(Fault { at_ms, for_ms, kind: Kind::draw("disk-low", self.nodes, &mut rng) });
-            self.faults.sort_by_key(|fault| fault.at_ms);
+            let kind = Kind::draw("disk-low", self.nodes, &mut rng);
+            self.insert_fault(Fault { at_ms, for_ms, kind });
         }
-        self
     }
 
     /// Adds a backup, in a third of the seeds. Some of those cut a leader off until it is too stale to serve its log.
     fn add_backup(&mut self) {
         let mut rng = Rng::new(self.seed, "takes backups");
         self.takes_backups = rng.percent(33);
-        let for_ms = 8_000;
-        if self.takes_backups && self.duration_ms > for_ms + 2_000 && rng.percent(40) {
-            let at_ms = rng.range(2_000, self.duration_ms - for_ms);
-            self.faults.push(Fault { at_ms, for_ms, kind: Kind::LeaderAlone });
-            self.faults.sort_by_key(|fault| fault.at_ms);
+
+        let earliest_ms = 2_000;
+        let has_time = self.duration_ms > earliest_ms + STALE_LEADER_MS;
+        if self.takes_backups && has_time && rng.percent(40) {
+            let at_ms = rng.range(earliest_ms, self.duration_ms - STALE_LEADER_MS);
+            self.insert_fault(Fault { at_ms, for_ms: STALE_LEADER_MS, kind: Kind::LeaderAlone });
         }
     }
 
-    /// Adds the forger, and the crashes that it waits for, to the plans whose logs reuse their files soonest.
-    fn with_forger(mut self) -> Plan {
+    /// Adds the caller whose transfers have the bytes of log records (`actors/forger.rs`), to the plans whose logs
+    /// reuse their files soonest. Two nodes then crash, so that their recovery searches a reused file.
+    fn add_forger(&mut self) {
         let reuses_files_soon =
             self.tuning.segment_bytes <= 32 << 10 && self.tuning.snapshot_after_log_bytes <= 64 << 10;
         if !reuses_files_soon {
-            return self;
+            return;
         }
         self.forges_records = true;
+
         let mut rng = Rng::new(self.seed, "crashes for the forger");
-        for node in 0..2 {
+        for node in [Target::Node(0), Target::Node(1)] {
             let at_ms = rng.range(self.duration_ms / 3, self.duration_ms - 1_000);
-            self = self.with_crash_at_new_segment(at_ms, Target::Node(node));
+            // The next sync of the log's directory mostly makes a reused file the newest segment.
+            let step = Step { act: Act::SyncDirectory, place: Place::Log, skip: 0, before: false };
+            let kind = Kind::CrashAtStep { node, step, survival: Survival::Nothing };
+            self.insert_fault(Fault { at_ms, for_ms: 100, kind });
         }
-        self
     }
 
     /// Places the clients, and spreads the data centres over a continent in about a quarter of all seeds.
-    fn with_places(mut self) -> Plan {
+    fn add_places(&mut self) {
         let mut rng = Rng::new(self.seed, "places");
         for client in &mut self.clients {
             client.data_center = Some(*rng.pick(&DataCenter::ALL));
         }
+
         // The races of the voucher service, and the cuts during a promotion, are timed for short round trips.
         let needs_metro = self.vouchers.is_some() || self.faults.iter().any(|fault| fault.kind.grows());
-        if needs_metro || !rng.percent(55) {
-            return self;
+        if !needs_metro && rng.percent(55) {
+            self.spread_over_continent(&mut rng);
         }
+    }
+
+    /// Selects the network with long round trips, and lengthens faults to suit its longer leader lease.
+    fn spread_over_continent(&mut self, rng: &mut Rng) {
         self.network = Network::Continent;
         // With long round trips, small entries would fall behind the expiries.
         self.tuning.expiries_per_entry_max = None;
+
         let lease_ms = self.network.setting().timings().election_max.as_millis() as u64;
         for fault in &mut self.faults {
-            match fault.kind {
-                Kind::LeaderDeposed => fault.for_ms += lease_ms / 2,
+            let is_cut = matches!(fault.kind, Kind::DataCenterLost { .. } | Kind::Partition { .. } | Kind::LeaderAlone);
+            if fault.kind == Kind::LeaderDeposed {
+                fault.for_ms += lease_ms / 2;
+            } else if is_cut && rng.percent(50) {
                 // Few cuts would otherwise outlast the lease and the election timeout.
-                Kind::DataCenterLost { .. } | Kind::Partition { .. } | Kind::LeaderAlone if rng.percent(50) => {
-                    fault.for_ms += 2 * lease_ms;
-                }
-                _ => {}
+                fault.for_ms += 2 * lease_ms;
             }
         }
-        self
     }
 
     /// Lets an operator change the members in two thirds of the plans whose faults allow that. The changes come late,
     /// so that a deposition and the early faults meet as many nodes as they were drawn for.
-    fn with_member_changes(mut self) -> Plan {
+    fn add_member_changes(&mut self) {
         if self.allows_member_changes() && Rng::new(self.seed, "changes members").percent(66) {
             let for_ms = Rng::new(self.seed, "time for changes of members").range(8_000, 12_000);
             self.changes_members_from_ms = Some(self.duration_ms.saturating_sub(for_ms).max(2_500));
         }
-        self
     }
 
-    /// A deposition needs a healthy cluster, so it comes before most other faults; and growth comes after all of them,
-    /// so that they meet as many nodes as they were drawn for.
-    fn with_depositions(mut self) -> Plan {
+    /// Adds faults that replace a leader within its lease: one at the start, and one while the cluster grows.
+    ///
+    /// A deposition needs a healthy cluster, so the first comes before most other faults, and the second after all.
+    fn add_depositions(&mut self) {
         let mut rng = Rng::new(self.seed, "depositions");
-        if rng.percent(if self.nodes == 5 { 70 } else { 20 }) {
-            let fault = Fault { at_ms: rng.below(1_000), for_ms: rng.range(500, 1_500), kind: Kind::LeaderDeposed };
-            self.faults.insert(self.faults.partition_point(|other| other.at_ms <= fault.at_ms), fault);
+        let early_percent = if self.nodes == 5 { 70 } else { 20 };
+        if rng.percent(early_percent) {
+            let at_ms = rng.below(1_000);
+            let for_ms = rng.range(500, 1_500);
+            self.insert_fault(Fault { at_ms, for_ms, kind: Kind::LeaderDeposed });
         }
-        let may_replace = |fault: &Fault| fault.kind.loses_memory() || matches!(fault.kind, Kind::Replace { .. });
+
         let growth = Kind::draw("leader-deposed-growing", 3, &mut rng);
-        // Growth makes a run slower. A wrong quorum shows least often in a joint configuration, so only the other
-        // stages are halved.
+        // Growth makes a run slower, so half of these faults are dropped. Those in a joint configuration are all kept,
+        // because a wrong quorum shows least often there.
         let is_joint = growth == Kind::LeaderDeposedGrowing { stage: GrowthStage::Joint };
-        let is_wanted = is_joint || rng.percent(50);
-        if !is_wanted || self.nodes != 3 || self.faults.iter().any(may_replace) {
-            return self;
+        let is_kept = is_joint || rng.percent(50);
+        let may_replace_node = self.faults.iter().any(|fault| fault.kind.may_replace_node());
+        if is_kept && self.nodes == 3 && !may_replace_node {
+            self.append_growth(growth);
         }
+    }
+
+    /// Extends the load by a period in which the cluster grows. The other faults end before that period, so that they
+    /// meet as many nodes as they were drawn for.
+    fn append_growth(&mut self, growth: Kind) {
         let end_ms = self.duration_ms;
-        // Of these two, `for_ms` is the time between nodes.
-        let is_rolling = |fault: &Fault| matches!(fault.kind, Kind::RollingRestart | Kind::RollingUpgrade { .. });
-        for fault in self.faults.iter_mut().filter(|fault| !is_rolling(fault)) {
-            fault.for_ms = fault.for_ms.min(end_ms - fault.at_ms);
+        for fault in &mut self.faults {
+            // The `for_ms` of a rolling fault is the time between two nodes, and not its duration.
+            let is_rolling = matches!(fault.kind, Kind::RollingRestart | Kind::RollingUpgrade { .. });
+            if !is_rolling {
+                fault.for_ms = fault.for_ms.min(end_ms - fault.at_ms);
+            }
         }
         self.duration_ms += GROWTH_MS;
-        self.with(end_ms, 600, growth)
+        self.faults.push(Fault { at_ms: end_ms, for_ms: 600, kind: growth });
     }
 }
 
-/// Which nodes begin as an older binary: mostly all, as before an upgrade, or some, as after an interrupted one.
-pub(super) fn older(nodes: usize, rng: &mut Rng) -> u32 {
+/// Draws the bit mask of the nodes that begin as an older binary: mostly all, as before an upgrade, and otherwise some,
+/// as after an interrupted upgrade.
+pub(super) fn draw_older_nodes(nodes: usize, rng: &mut Rng) -> u32 {
     let all = (1 << nodes) - 1;
     if rng.percent(60) { all } else { rng.range(1, u64::from(all)) as u32 }
 }
 
-fn clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
-    // These make the transfers of other habits fail, so fewer seeds and clients have them.
-    let (rare, mut rare_rng) = ([Habit::Control, Habit::Refund], Rng::new(seed, "rare habits"));
-    let rare_on: Vec<Habit> = rare.into_iter().filter(|_| rare_rng.percent(50)).collect();
-    let common = HABITS.iter().copied().filter(|habit| !rare.contains(habit) && !habit.sends_steps());
-    let mut on: Vec<Habit> = common.filter(|_| rng.percent(60)).collect();
-    // Without transfers there is nothing to lose.
-    for needed in [Habit::Pay, Habit::Lookup] {
-        if !on.contains(&needed) {
-            on.push(needed);
-        }
+fn draw_tuning(seed: u64, rng: &mut Rng) -> Tuning {
+    Tuning {
+        segment_bytes: *rng.pick(&[32 << 10, 128 << 10, 1 << 20]),
+        cache_bytes: *rng.pick(&[8 << 10, 256 << 10, 8 << 20]),
+        snapshot_after_log_bytes: *rng.pick(&[64 << 10, 512 << 10, 64 << 20]),
+        log_entries_kept: *rng.pick(&[0, 10, 1_000]),
+        flush_events: *rng.pick(&[1, 20, 300, 100_000]),
+        deadline_ms: *rng.pick(&[500, 2_000, 5_000]),
+        wallets: *rng.pick(&[3, 12, 60]),
+        accounts_per_stripe: Rng::new(seed, "stripes").percent(50).then_some(32),
+        page_text_bytes_max: None,
+        expiries_per_entry_max: None,
+        cached_pendings_max: None,
     }
-    let heavy = rng.percent(15);
-    (0..rng.range(2, 6))
-        .map(|index| {
-            let mut habits: Vec<Habit> = on.iter().copied().filter(|_| rng.percent(60)).collect();
-            habits.push(if index % 2 == 0 { Habit::Pay } else { *rng.pick(&on) });
-            habits.extend(rare_on.iter().filter(|_| rare_rng.percent(50)));
-            ClientPlan {
-                habits,
-                think_ms: *rng.pick(&[5, 20, 50, 200]),
-                events_max: if heavy && index == 0 { 400 } else { *rng.pick(&[1, 4, 20]) },
-                data_center: None,
-            }
-        })
-        .collect()
 }
 
-fn faults(nodes: usize, duration_ms: u64, rng: &mut Rng) -> Vec<Fault> {
-    // A relay on all links doubles the time of a run: one seed in four.
-    let listened_to = rng.percent(25);
-    let on: Vec<&Description> =
-        KINDS.iter().filter(|kind| kind.weight > 0 && rng.percent(40) && (listened_to || !kind.needs_relay)).collect();
-    let total: u64 = on.iter().map(|kind| kind.weight).sum();
-    if total == 0 {
+/// Draws the ordinary clients. The seed enables a subset of all habits, and each client gets a subset of these.
+fn draw_clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
+    let mut rare_rng = Rng::new(seed, "rare habits");
+    let rare_habits = draw_subset(&RARE_HABITS, 50, &mut rare_rng);
+    let common_habits = draw_common_habits(rng);
+    let has_bulk_client = rng.percent(15);
+    let clients_count = rng.range(2, 6);
+
+    let mut clients = Vec::new();
+    for index in 0..clients_count {
+        let mut habits = draw_subset(&common_habits, 60, rng);
+        // Each client has at least one habit, and every other client pays.
+        habits.push(if index.is_multiple_of(2) { Habit::Pay } else { *rng.pick(&common_habits) });
+        habits.extend(draw_subset(&rare_habits, 50, &mut rare_rng));
+
+        let think_ms = *rng.pick(&[5, 20, 50, 200]);
+        let events_max = if has_bulk_client && index == 0 { 400 } else { *rng.pick(&[1, 4, 20]) };
+        clients.push(ClientPlan { habits, think_ms, events_max, data_center: None });
+    }
+    clients
+}
+
+/// Draws the habits that a seed enables, apart from the rare habits and those that get clients of their own.
+fn draw_common_habits(rng: &mut Rng) -> Vec<Habit> {
+    let mut candidates = HABITS.to_vec();
+    candidates.retain(|habit| !RARE_HABITS.contains(habit) && !habit.sends_steps());
+    let mut enabled = draw_subset(&candidates, 60, rng);
+
+    // A run without transfers and reads could show no lost write.
+    for needed in [Habit::Pay, Habit::Lookup] {
+        if !enabled.contains(&needed) {
+            enabled.push(needed);
+        }
+    }
+    enabled
+}
+
+/// Keeps each item with a probability of `percent`.
+fn draw_subset<T: Copy>(items: &[T], percent: u64, rng: &mut Rng) -> Vec<T> {
+    let mut subset = Vec::new();
+    for item in items {
+        if rng.percent(percent) {
+            subset.push(*item);
+        }
+    }
+    subset
+}
+
+/// Draws faults at random times, from the kinds that the seed enables. Returns them in the order of their times.
+fn draw_faults(nodes: usize, duration_ms: u64, rng: &mut Rng) -> Vec<Fault> {
+    let enabled = draw_enabled_kinds(rng);
+    if enabled.is_empty() {
         return Vec::new();
     }
-    // From few faults to many.
-    let count = duration_ms / *rng.pick(&[1_000, 2_000, 4_000]);
-    let mut faults: Vec<Fault> = (0..count)
-        .map(|_| {
-            let mut draw = rng.below(total);
-            let kind = on
-                .iter()
-                .find(|kind| {
-                    let found = draw < kind.weight;
-                    draw = draw.saturating_sub(kind.weight);
-                    found
-                })
-                .expect("a draw below the sum of the weights meets one of them");
-            let kind = Kind::draw(kind.name, nodes, rng);
-            let for_ms = match rng.below(4) {
-                0 => rng.range(10, 300),
-                1 | 2 => rng.range(300, 2_500),
-                _ => rng.range(2_500, 8_000),
-            };
-            Fault { at_ms: rng.below(duration_ms), for_ms, kind }
-        })
-        .collect();
+
+    let mean_interval_ms: u64 = *rng.pick(&[1_000, 2_000, 4_000]);
+    let mut faults = Vec::new();
+    for _ in 0..duration_ms / mean_interval_ms {
+        let name = draw_by_weight(&enabled, rng);
+        let kind = Kind::draw(name, nodes, rng);
+        let for_ms = match rng.below(4) {
+            0 => rng.range(10, 300),
+            1 | 2 => rng.range(300, 2_500),
+            _ => rng.range(2_500, 8_000),
+        };
+        faults.push(Fault { at_ms: rng.below(duration_ms), for_ms, kind });
+    }
+
     faults.sort_by_key(|fault| fault.at_ms);
     super::fit_faults(&mut faults, nodes, duration_ms);
-    let mut lost = 0;
-    faults.retain(|fault| {
-        let loses = fault.kind.loses_memory();
-        lost += usize::from(loses);
-        !loses || lost <= 1
-    });
+    keep_only_first(&mut faults, Kind::loses_synced_data);
     faults
 }
 
-/// Faults that are each in one seed of three, because they alone stretch a moment that is otherwise too short to
-/// observe: between a vote and its sync, and between a replica's question for the commit index and the response.
-fn frequent_faults(seed: u64, duration_ms: u64) -> impl Iterator<Item = Fault> {
+/// Draws the kinds of faults that a seed enables.
+fn draw_enabled_kinds(rng: &mut Rng) -> Vec<&'static Description> {
+    // A relay on all links doubles the time of a run, so only one seed in four may have it.
+    let allows_relay = rng.percent(25);
+    let candidates = Vec::from_iter(KINDS.iter().filter(|kind| kind.weight > 0));
+    let mut enabled = draw_subset(&candidates, 40, rng);
+    enabled.retain(|kind| allows_relay || !kind.needs_relay);
+    enabled
+}
+
+/// Draws the name of one of these kinds, with a probability in proportion to its weight.
+fn draw_by_weight(kinds: &[&Description], rng: &mut Rng) -> &'static str {
+    let total: u64 = kinds.iter().map(|kind| kind.weight).sum();
+    let mut drawn = rng.below(total);
+    for kind in kinds {
+        if drawn < kind.weight {
+            return kind.name;
+        }
+        drawn -= kind.weight;
+    }
+    unreachable!("the drawn number is below the sum of the weights")
+}
+
+/// Draws two faults that are each in one seed of three. Only they widen a window that is otherwise too short to
+/// observe: between a vote and its sync, and between a replica's request for the commit index and the response.
+fn draw_frequent_faults(seed: u64, duration_ms: u64) -> Vec<Fault> {
     let mut rng = Rng::new(seed, "frequent faults");
     let far_replica = Kind::SlowLink { a: Target::Leader, b: Target::Follower(rng.below(2) as usize), ms: 100 };
-    [(1_500, Kind::StorageHangs), (5_000, far_replica)].into_iter().filter_map(move |(for_ms, kind)| {
-        rng.percent(33).then(|| Fault { at_ms: rng.below(duration_ms - for_ms), for_ms, kind })
-    })
+    let mut faults = Vec::new();
+    for (kind, for_ms) in [(Kind::StorageHangs, 1_500), (far_replica, 5_000)] {
+        if rng.percent(33) {
+            faults.push(Fault { at_ms: rng.below(duration_ms - for_ms), for_ms, kind });
+        }
+    }
+    faults
 }
 
 /// Draws several torn logs, in two seeds of five. They spare the beginning and the end of the load, where depositions
 /// need a healthy cluster.
-fn torn_logs(seed: u64, nodes: usize, duration_ms: u64, segment_bytes: u64) -> Vec<Fault> {
+fn draw_torn_logs(seed: u64, nodes: usize, duration_ms: u64, segment_bytes: u64) -> Vec<Fault> {
     let mut rng = Rng::new(seed, "torn logs");
     if !rng.percent(40) {
         return Vec::new();
     }
     let has_small_segments = segment_bytes <= 128 << 10;
     let mut faults = Vec::new();
-    for _ in 0..2 + duration_ms / 6_000 {
-        let node = target(nodes, &mut rng);
-        let kind = torn_log(node, has_small_segments, &mut rng);
+    let count = 2 + duration_ms / 6_000;
+    for _ in 0..count {
+        let node = draw_target(nodes, &mut rng);
+        let kind = draw_torn_log(node, has_small_segments, &mut rng);
         faults.push(Fault { at_ms: rng.range(1_500, duration_ms - 2_000), for_ms: rng.range(10, 200), kind });
     }
     faults
 }
 
 /// Draws one torn log. Only with small segments does a new segment begin soon enough for a crash to wait for it.
-fn torn_log(node: Target, has_small_segments: bool, rng: &mut Rng) -> Kind {
+fn draw_torn_log(node: Target, has_small_segments: bool, rng: &mut Rng) -> Kind {
     let extent = match rng.below(10) {
         0 => Extent::All,
         1 => Extent::Majority,
@@ -398,14 +493,10 @@ fn torn_log(node: Target, has_small_segments: bool, rng: &mut Rng) -> Kind {
 }
 
 impl Kind {
-    /// Draws the details of a fault of this kind.
+    /// Draws the fields of the fault with this name, for a cluster of `nodes` voters.
     pub fn draw(name: &str, nodes: usize, rng: &mut Rng) -> Kind {
-        let node = target(nodes, rng);
-        let (a, b) = two(nodes, rng);
-        let skew_ms = |rng: &mut Rng| {
-            let size = *rng.pick(&[50, 500, 5_000, 600_000, 3_600_000]);
-            if rng.percent(50) { -size } else { size }
-        };
+        let node = draw_target(nodes, rng);
+        let [a, b] = draw_link(nodes, rng);
         match name {
             "kill" => Kind::Kill { node },
             "power-off" => Kind::PowerOff { node },
@@ -413,7 +504,10 @@ impl Kind {
             "crash-loop" => Kind::CrashLoop { node, times: rng.range(2, 6) },
             "quorum-lost" => Kind::QuorumLost,
             "data-center-lost" => Kind::DataCenterLost { of: node },
-            "partition" => Kind::Partition { first: rng.range(1, (1 << nodes) - 2) as u32 },
+            "partition" => {
+                let all_nodes_mask: u64 = (1 << nodes) - 1;
+                Kind::Partition { first: rng.range(1, all_nodes_mask - 1) as u32 }
+            }
             "one-way" => Kind::OneWay { from: a, to: b },
             "partial" => Kind::Partial { a, b },
             "bridge" => Kind::Bridge { node },
@@ -434,13 +528,10 @@ impl Kind {
             "slow-node" => Kind::SlowNode { node, ms: *rng.pick(&[10, 50, 200]) },
             "slow-cpu" => Kind::SlowCpu { node, bytes_per_ms: *rng.pick(&[10, 50, 300]) },
             "crash-at-step" => {
-                let (act, place) = *rng.pick(STEPS);
-                let often = act == Act::Write || act == Act::Sync;
-                let skip = if often && place == Place::Log { rng.below(200) } else { rng.below(2) };
-                let step = Step { act, place, skip, before: rng.percent(50) };
+                let step = draw_step(rng);
                 Kind::CrashAtStep { node, step, survival: *rng.pick(&[Survival::Nothing, Survival::Some]) }
             }
-            "torn-log" => torn_log(node, true, rng),
+            "torn-log" => draw_torn_log(node, true, rng),
             "read-fails" => Kind::ReadFails { node, percent: *rng.pick(&[1, 10, 100]) },
             "read-flips" => Kind::ReadFlips { node, percent: *rng.pick(&[1, 10, 100]), restart: rng.percent(60) },
             "rot-alive" => Kind::RotAlive { node },
@@ -456,10 +547,11 @@ impl Kind {
             "duplicate" => Kind::Duplicate { node, percent: *rng.pick(&[5, 30, 100]) },
             "replay" => Kind::Replay { node, calls: rng.range(1, 30) },
             "rolling-restart" => Kind::RollingRestart,
-            "rolling-upgrade" => Kind::RollingUpgrade {
-                back: rng.percent(35),
-                finalize_percent: rng.percent(70).then(|| rng.below(160)),
-            },
+            "rolling-upgrade" => {
+                let back = rng.percent(35);
+                let finalize_percent = if rng.percent(70) { Some(rng.below(160)) } else { None };
+                Kind::RollingUpgrade { back, finalize_percent }
+            }
             "finalize" => Kind::Finalize,
             "disk-hangs" => Kind::DiskHangs { node },
             "storage-hangs" => Kind::StorageHangs,
@@ -473,16 +565,16 @@ impl Kind {
                 Kind::DiskLow { node, count, room_for }
             }
             "bit-rot" => Kind::BitRot { node },
-            "clock-offset" => Kind::ClockOffset { node, ms: skew_ms(rng) },
-            "clocks-offset" => Kind::ClocksOffset { ms: skew_ms(rng) },
+            "clock-offset" => Kind::ClockOffset { node, ms: draw_skew_ms(rng) },
+            "clocks-offset" => Kind::ClocksOffset { ms: draw_skew_ms(rng) },
             "clock-drift" => Kind::ClockDrift { node, ppm: *rng.pick(&[-100_000, -500, 500, 100_000]) },
-            "clock-jump" => Kind::ClockJump { node, ms: skew_ms(rng) },
+            "clock-jump" => Kind::ClockJump { node, ms: draw_skew_ms(rng) },
             "snapshot" => Kind::Snapshot { node },
             "move-leader" => Kind::MoveLeader,
             "replace" => Kind::Replace { node },
             "grow" => Kind::Grow,
             "wipe" => Kind::Wipe { node },
-            "disk-restored" => Kind::DiskRestored { node: Target::Follower(rng.below(nodes as u64 - 1) as usize) },
+            "disk-restored" => Kind::DiskRestored { node: draw_follower(nodes, rng) },
             "entry-skipped" => Kind::EntrySkipped,
             "retry-storm" => Kind::RetryStorm,
             _ => unreachable!("{name} is not in the table of kinds"),
@@ -490,22 +582,42 @@ impl Kind {
     }
 }
 
-fn target(nodes: usize, rng: &mut Rng) -> Target {
+/// Draws the leader, a follower, or a node whatever its role.
+fn draw_target(nodes: usize, rng: &mut Rng) -> Target {
     match rng.below(10) {
         0..4 => Target::Leader,
-        4..7 => Target::Follower(rng.below(nodes as u64 - 1) as usize),
+        4..7 => draw_follower(nodes, rng),
         _ => Target::Node(rng.below(nodes as u64) as usize),
     }
 }
 
-/// Two different nodes.
-fn two(nodes: usize, rng: &mut Rng) -> (Target, Target) {
+/// Draws one of the leader's `nodes - 1` followers.
+fn draw_follower(nodes: usize, rng: &mut Rng) -> Target {
+    Target::Follower(rng.below(nodes as u64 - 1) as usize)
+}
+
+/// Draws the ends of a link: the leader and a follower, or any two different nodes.
+fn draw_link(nodes: usize, rng: &mut Rng) -> [Target; 2] {
     if rng.percent(50) {
-        return (Target::Leader, Target::Follower(rng.below(nodes as u64 - 1) as usize));
+        return [Target::Leader, draw_follower(nodes, rng)];
     }
-    let a = rng.below(nodes as u64) as usize;
-    let b = (a + 1 + rng.below(nodes as u64 - 1) as usize) % nodes;
-    (Target::Node(a), Target::Node(b))
+    let first = rng.below(nodes as u64) as usize;
+    let distance = rng.range(1, nodes as u64 - 1) as usize;
+    [Target::Node(first), Target::Node((first + distance) % nodes)]
+}
+
+/// Draws the error of a clock, from 50 ms to an hour, in either direction.
+fn draw_skew_ms(rng: &mut Rng) -> i64 {
+    let size: i64 = *rng.pick(&[50, 500, 5_000, 600_000, 3_600_000]);
+    if rng.percent(50) { -size } else { size }
+}
+
+/// Draws the disk operation at which the power fails. Only a frequent operation can be skipped often and still occur.
+fn draw_step(rng: &mut Rng) -> Step {
+    let (act, place) = *rng.pick(STEPS);
+    let is_frequent = place == Place::Log && matches!(act, Act::Write | Act::Sync);
+    let skip = if is_frequent { rng.below(200) } else { rng.below(2) };
+    Step { act, place, skip, before: rng.percent(50) }
 }
 
 #[cfg(test)]
@@ -564,8 +676,11 @@ mod tests {
         let mut rng = Rng::new(1, "test");
         let drawn: Vec<Kind> = (0..1_000).map(|_| Kind::draw("crash-at-step", 3, &mut rng)).collect();
         for (act, place) in STEPS {
-            let at = |kind: &Kind| matches!(kind, Kind::CrashAtStep { step, .. } if (step.act, step.place) == (*act, *place));
-            assert!(drawn.iter().any(at), "{act:?} {place:?}");
+            let is_at_step = |kind: &Kind| match kind {
+                Kind::CrashAtStep { step, .. } => step.act == *act && step.place == *place,
+                _ => false,
+            };
+            assert!(drawn.iter().any(is_at_step), "{act:?} {place:?}");
         }
     }
 }

@@ -118,6 +118,7 @@ impl Kind {
     }
 }
 
+/// Returns the description of the field `name` of the fault `kind`.
 pub(super) fn field(kind: &str, name: &str) -> Option<&'static Field> {
     FIELDS.iter().find(|field| field.name == name && (field.kind == kind || field.kind == ANY))
 }
@@ -156,7 +157,8 @@ pub fn faults() -> String {
         if let Some(about) = duration(&example) {
             lines.push(format!("      {:<26} {about}", "for_ms"));
         }
-        for field in file::kind_fields(&example).keys().filter_map(|name| field(kind.name, name)) {
+        for name in file::kind_fields(&example).keys() {
+            let Some(field) = field(kind.name, name) else { continue };
             lines.push(format!("      {:<26} {}: {}", field.name, field.about, describe(field.values)));
         }
     }
@@ -169,6 +171,7 @@ pub fn habits() -> String {
     Vec::from_iter(lines).join("\n")
 }
 
+/// Returns the text with which `list` shows the allowed values of a field.
 fn describe(values: Values) -> String {
     match values {
         Values::Node => r#""leader", "follower-1", … or "n1", …"#.into(),
@@ -204,7 +207,7 @@ mod tests {
     #[test]
     fn every_habit_is_described() {
         for habit in HABITS {
-            assert!(HABIT_TEXTS.iter().any(|row| row.0 == *habit), "HABIT_TEXTS lacks {habit:?}");
+            assert!(HABIT_TEXTS.iter().any(|(described, _)| described == habit), "HABIT_TEXTS lacks {habit:?}");
         }
     }
 }

@@ -31,6 +31,20 @@ struct Shape {
     has_replaced: bool,
 }
 
+impl Shape {
+    /// Adds the nodes that join because of a fault.
+    fn apply(&mut self, kind: &Kind) {
+        if kind.grows() {
+            self.voters_count += 2;
+            self.nodes_count += 2;
+        }
+        if matches!(kind, Kind::Replace { .. }) {
+            self.nodes_count += 1;
+            self.has_replaced = true;
+        }
+    }
+}
+
 impl Plan {
     /// Checks that the plan can run as it is written. Its faults need not be sorted.
     pub fn validate(&self) -> Result<()> {
@@ -44,11 +58,18 @@ impl Plan {
             let is_known = marks::TABLE.iter().any(|mark| mark.name == name.as_str());
             ensure!(is_known, "must_reach[{index}]: there is no mark `{name}`; `list` names them");
         }
+
         validate_tuning(&self.tuning).map_err(|error| anyhow!("tuning.{error}"))?;
         ensure!(self.clients.len() <= 100, "client: a plan has at most 100 clients");
         for (index, client) in self.clients.iter().enumerate() {
             validate_client(client).map_err(|error| anyhow!("client[{index}].{error}"))?;
         }
+        self.validate_workloads()?;
+        self.validate_faults()
+    }
+
+    /// Checks the optional workloads: the vouchers, the quota of pending transfers, and the changes of members.
+    fn validate_workloads(&self) -> Result<()> {
         if let Some(terms) = &self.vouchers {
             Scheme::parse(terms).map_err(|error| anyhow!("vouchers: expected `true` or the text of terms: {error}"))?;
         }
@@ -68,32 +89,31 @@ impl Plan {
                 "changes_members_from_ms: no fault may then add a node, skip an entry, or destroy synced data"
             );
         }
-        self.validate_faults()
+        Ok(())
     }
 
+    /// Checks the faults in the order of their times, each against the cluster that the earlier faults leave.
     fn validate_faults(&self) -> Result<()> {
         let nodes_count = self.nodes + self.read_replicas;
         let mut shape = Shape { voters_count: self.nodes, nodes_count, has_replaced: false };
         let mut order = Vec::from_iter(0..self.faults.len());
         order.sort_by_key(|index| self.faults[*index].at_ms);
+
         for index in order {
             let fault = &self.faults[index];
-            validate_fields(&fault.kind, &shape)
-                .and_then(|()| self.validate_kind(&fault.kind, &shape))
-                .and_then(|()| self.validate_times(fault, &shape))
-                .map_err(|error| anyhow!("fault[{index}].{error}"))?;
-            if fault.kind.grows() {
-                shape.voters_count += 2;
-                shape.nodes_count += 2;
-            }
-            if matches!(fault.kind, Kind::Replace { .. }) {
-                shape.nodes_count += 1;
-                shape.has_replaced = true;
-            }
+            self.validate_fault(fault, &shape).map_err(|error| anyhow!("fault[{index}].{error}"))?;
+            shape.apply(&fault.kind);
         }
         Ok(())
     }
 
+    fn validate_fault(&self, fault: &Fault, shape: &Shape) -> Result<()> {
+        validate_fields(&fault.kind, shape)?;
+        self.validate_kind(&fault.kind, shape)?;
+        self.validate_times(fault, shape)
+    }
+
+    /// Checks that a fault has a duration if it needs one, and takes all its steps before the load ends.
     fn validate_times(&self, fault: &Fault, shape: &Shape) -> Result<()> {
         let end_ms = self.duration_ms;
         ensure!(fault.at_ms < end_ms, "at_ms: {} is not before the end, as `duration_ms` is {end_ms}", fault.at_ms);
@@ -171,19 +191,24 @@ pub fn fit_faults(faults: &mut Vec<Fault>, voters_count: usize, duration_ms: u64
         }
     }
     faults.retain(|fault| !is_late(fault));
-    let mut replacements_count = 0;
-    faults.retain(|fault| match fault.kind {
-        Kind::Ring => voters_count > 3,
-        Kind::Replace { .. } => {
-            replacements_count += 1;
-            replacements_count == 1
-        }
-        _ => true,
-    });
+
+    // A ring of three nodes cuts no link.
+    faults.retain(|fault| fault.kind != Kind::Ring || voters_count > 3);
+    keep_only_first(faults, |kind| matches!(kind, Kind::Replace { .. }));
 }
 
-/// Returns when a fault takes its last step. Being lifted is no step, because the end of the load lifts all faults.
+/// Removes each fault that `is_limited` selects, except for the first.
+pub(super) fn keep_only_first(faults: &mut Vec<Fault>, is_limited: fn(&Kind) -> bool) {
+    let Some(first) = faults.iter().position(|fault| is_limited(&fault.kind)) else { return };
+    let mut later = faults.split_off(first + 1);
+    later.retain(|fault| !is_limited(&fault.kind));
+    faults.extend(later);
+}
+
+/// Returns when a fault takes its last step. Reverting a fault doesn't count, because the end of the load reverts all
+/// faults.
 fn last_step_ms(fault: &Fault, voters_count: usize) -> u64 {
+    // A rolling fault gives each voter a turn of `for_ms`.
     let all_turns_ms = fault.for_ms * voters_count as u64;
     let last_turn_ms = all_turns_ms - fault.for_ms;
     let after_ms = match fault.kind {
@@ -202,6 +227,7 @@ fn last_step_ms(fault: &Fault, voters_count: usize) -> u64 {
 fn validate_fields(kind: &Kind, shape: &Shape) -> Result<()> {
     for (name, value) in file::kind_fields(kind) {
         let Some(field) = reference::field(kind.name(), &name) else { continue };
+        // A number that is too large for `i64` is outside every range.
         let number = value.as_i64().unwrap_or(i64::MAX);
         match field.values {
             _ if value.is_null() => {}
@@ -217,6 +243,7 @@ fn validate_fields(kind: &Kind, shape: &Shape) -> Result<()> {
     Ok(())
 }
 
+/// Checks that the node or follower exists when its fault begins.
 fn validate_target(field: &str, target: Target, shape: &Shape) -> Result<()> {
     let name = String::from(target);
     let followers_count = shape.voters_count - 1;
@@ -242,7 +269,11 @@ fn validate_tuning(tuning: &Tuning) -> Result<()> {
     within("deadline_ms", tuning.deadline_ms, 10..=60_000)?;
     // The ids of more wallets would be those of the merchants.
     within("wallets", tuning.wallets, 1..=900)?;
-    let optional = |field: &str, size: Option<usize>| size.map_or(Ok(()), |size| within(field, size, 1..=10_000_000));
+
+    let optional = |field: &str, size: Option<usize>| match size {
+        Some(size) => within(field, size, 1..=10_000_000),
+        None => Ok(()),
+    };
     optional("accounts_per_stripe", tuning.accounts_per_stripe)?;
     optional("page_text_bytes_max", tuning.page_text_bytes_max)?;
     optional("expiries_per_entry_max", tuning.expiries_per_entry_max)?;

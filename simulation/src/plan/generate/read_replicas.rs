@@ -17,12 +17,13 @@ impl Plan {
         }
         // Two read replicas and one of three voters would be a majority, if all were counted.
         self.read_replicas = if self.nodes == 3 && rng.percent(50) { 2 } else { 1 };
+
         for _ in 0..self.duration_ms / FAULT_MS_MAX {
             let replica = self.nodes + rng.below(self.read_replicas as u64) as usize;
             let at_ms = rng.range(1_000, self.duration_ms - FAULT_MS_MAX);
             let for_ms = rng.range(300, FAULT_MS_MAX);
             match rng.below(10) {
-                0 => self.starve_read_replica(replica, at_ms),
+                0 => self.force_snapshot_install(replica, at_ms),
                 1 => self.share_wrong_clock(at_ms),
                 2 | 3 => self.isolate_read_replica(replica, at_ms, for_ms),
                 4 | 5 => self.leave_voter_behind(at_ms, for_ms),
@@ -35,6 +36,8 @@ impl Plan {
         self.faults.sort_by_key(|fault| fault.at_ms);
     }
 
+    /// Draws one fault of the read replica `node`. Faults of single messages are drawn only if the plan has a relay
+    /// anyway.
     fn draw_read_replica_fault(&self, node: Target, rng: &mut Rng) -> Kind {
         let mut kinds = vec![
             Kind::PowerOff { node },
@@ -66,8 +69,8 @@ impl Plan {
         self.faults.push(Fault { at_ms: at_ms + for_ms / 2, for_ms: 20, kind });
     }
 
-    /// Keeps a read replica down until a follower that has purged its log leads.
-    fn starve_read_replica(&mut self, replica: usize, at_ms: u64) {
+    /// Keeps a read replica down until a follower that has purged its log leads. The replica then needs a snapshot.
+    fn force_snapshot_install(&mut self, replica: usize, at_ms: u64) {
         self.faults.push(Fault { at_ms, for_ms: FAULT_MS_MAX, kind: Kind::PowerOff { node: Target::Node(replica) } });
         let purge_at_ms = at_ms + FAULT_MS_MAX * 2 / 3;
         for follower in 0..self.nodes - 1 {
