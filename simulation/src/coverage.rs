@@ -13,7 +13,7 @@ use crate::{
     plan::DataCenter,
 };
 
-/// Calls by fault, operation and outcome, each by its name.
+/// The number of calls, by the names of their fault, their operation and their outcome.
 pub type Coverage = BTreeMap<String, BTreeMap<String, BTreeMap<String, u64>>>;
 
 /// The name for calls and pauses during no fault.
@@ -38,6 +38,7 @@ pub struct Lasted {
 /// The outcomes, with their letters in the table.
 const OUTCOMES: &[(&str, char)] = &[("answered", 'A'), ("refused", 'R'), ("unavailable", 'U'), ("unknown", '?')];
 
+/// Returns the name of a call's outcome, as the trace and the table show it.
 pub fn outcome(answer: &Answer) -> &'static str {
     match answer {
         Answer::Written { .. } | Answer::Read { .. } => "answered",
@@ -47,63 +48,68 @@ pub fn outcome(answer: &Answer) -> &'static str {
     }
 }
 
-/// The coverage of one run.
+/// Returns the coverage of one run. A call counts once for each kind of fault that overlapped it.
 pub fn of(history: &[Call], faults: &[Lasted]) -> Coverage {
     let mut coverage = Coverage::new();
     for call in history {
-        let during = |fault: &&Lasted| fault.from_ns <= call.answered_ns && call.invoked_ns <= fault.to_ns;
-        let mut lasting: BTreeSet<&str> = faults.iter().filter(during).map(|fault| fault.fault).collect();
-        if lasting.is_empty() {
-            lasting.insert(NO_FAULT);
+        let overlaps = |fault: &&Lasted| fault.from_ns <= call.answered_ns && call.invoked_ns <= fault.to_ns;
+        let mut names: BTreeSet<&str> = faults.iter().filter(overlaps).map(|fault| fault.fault).collect();
+        if names.is_empty() {
+            names.insert(NO_FAULT);
         }
-        for fault in lasting {
-            let by_op = coverage.entry(fault.to_owned()).or_default().entry(call.op.name().to_owned()).or_default();
-            *by_op.entry(outcome(&call.answer).to_owned()).or_default() += 1;
+        for fault in names {
+            add_calls(&mut coverage, fault, call.op.name(), outcome(&call.answer), 1);
         }
     }
     coverage
 }
 
+/// Adds all counts of `from` to `into`.
 pub fn add(into: &mut Coverage, from: &Coverage) {
-    for (fault, ops) in from {
-        for (op, outcomes) in ops {
-            for (outcome, count) in outcomes {
-                *into
-                    .entry(fault.clone())
-                    .or_default()
-                    .entry(op.clone())
-                    .or_default()
-                    .entry(outcome.clone())
-                    .or_default() += count;
+    for (fault, by_op) in from {
+        for (op, by_outcome) in by_op {
+            for (outcome, count) in by_outcome {
+                add_calls(into, fault, op, outcome, *count);
             }
         }
     }
 }
 
-/// A table for people: a row per fault, a column per operation, and in it a letter for each outcome that occurred.
+fn add_calls(coverage: &mut Coverage, fault: &str, op: &str, outcome: &str, count: u64) {
+    let by_op = coverage.entry(fault.to_owned()).or_default();
+    let by_outcome = by_op.entry(op.to_owned()).or_default();
+    *by_outcome.entry(outcome.to_owned()).or_default() += count;
+}
+
+/// Returns a text table with a row for each fault and a column for each operation.
 pub fn table(coverage: &Coverage) -> String {
-    let ops: BTreeSet<&str> = coverage.values().flat_map(|ops| ops.keys().map(String::as_str)).collect();
-    let mut out = String::new();
-    let row = |out: &mut String, name: &str, cells: &mut dyn Iterator<Item = String>| {
-        let _ = write!(out, "    {name:<20}");
-        cells.for_each(|cell| {
-            let _ = write!(out, " {cell:>17}");
-        });
-        out.push('\n');
-    };
-    row(&mut out, "", &mut ops.iter().map(|op| (*op).to_owned()));
+    let ops: BTreeSet<String> = coverage.values().flat_map(|by_op| by_op.keys()).cloned().collect();
+    let mut out = row("", ops.iter().cloned());
     for (fault, by_op) in coverage {
-        let cell = |op: &&str| {
-            let met = by_op.get(*op);
-            let letter = |(name, letter): &(&str, char)| {
-                if met.is_some_and(|met| met.contains_key(*name)) { *letter } else { '.' }
-            };
-            OUTCOMES.iter().map(letter).collect()
-        };
-        row(&mut out, fault, &mut ops.iter().map(cell));
+        let cells = ops.iter().map(|op| cell(by_op.get(op)));
+        out.push_str(&row(fault, cells));
     }
     out.push_str("    A answered, R refused as malformed, U unavailable, ? outcome unknown, . never met\n");
     out
+}
+
+fn row(name: &str, cells: impl Iterator<Item = String>) -> String {
+    let mut line = format!("    {name:<20}");
+    for cell in cells {
+        let _ = write!(line, " {cell:>17}");
+    }
+    line.push('\n');
+    line
+}
+
+/// Returns a letter for each outcome that occurred and a dot for each other outcome, as in `A.U?`.
+fn cell(by_outcome: Option<&BTreeMap<String, u64>>) -> String {
+    let mut letters = String::new();
+    for &(outcome, letter) in OUTCOMES {
+        let has_occurred = by_outcome.is_some_and(|counts| counts.contains_key(outcome));
+        letters.push(if has_occurred { letter } else { '.' });
+    }
+    letters
 }
 
 #[cfg(test)]

@@ -19,13 +19,21 @@ use crate::{
 
 pub struct Mark {
     pub name: &'static str,
-    /// A run of at least this many seeds must have reached it. About eight times as many as it took on average when it
-    /// was measured, so that a run fails by chance only once in thousands.
+    /// A run of at least this many seeds must have reached the mark. The number is about eight times the measured
+    /// average, so that a run fails by chance only once in thousands.
     pub within: u64,
 }
 
-/// No run needs to have reached it.
+/// The `within` of a mark that random seeds need not reach. A scenario can still require it.
 pub const NEVER: u64 = u64::MAX;
+
+/// Two nodes count as leaders at the same time if both have reported that role within this time.
+const SAME_TIME_NS: u64 = 300_000_000;
+
+/// A read counts as stale from this replica staleness on.
+const STALE_NS_MIN: u64 = 1_000_000;
+
+const SECOND_NS: u64 = 1_000_000_000;
 
 macro_rules! marks {
     ($($id:ident = $name:literal within $within:expr;)*) => {
@@ -178,104 +186,146 @@ marks! {
     SKIPPED_RETRIED = "a step of a skipped entry was retried" within NEVER;
 }
 
-/// The marks that a node's status shows, next to its status before and the last ones of the others.
+/// Returns the marks that a node's new status shows. `before` is its previous status, and `all` has the latest status
+/// of each node.
 pub fn seen(now: &Observation, before: Option<&Observation>, all: &BTreeMap<usize, Observation>) -> Vec<&'static Mark> {
+    let others = Vec::from_iter(all.values().filter(|other| other.node != now.node));
     let mut marks = Vec::new();
-    let status = &now.status;
-    let is_shorter =
-        |before: &Observation| before.life == now.life && status.last_log_index < before.status.last_log_index;
-    if before.is_some_and(is_shorter) {
+    if before.is_some_and(|before| has_truncated_log(now, before)) {
         marks.push(&TRUNCATED);
     }
-    if status.warnings.iter().any(|warning| warning.contains("disk")) {
+    if now.status.warnings.iter().any(|warning| warning.contains("disk")) {
         marks.push(&DISK_HUNG);
     }
-    let purged_before = before.map_or(0, |before| before.status.purged_index);
-    let others = || all.values().filter(|other| other.node != now.node);
-    let lacks = |other: &Observation| (purged_before..status.purged_index).contains(&other.status.last_log_index);
-    if others().any(lacks) {
+    if has_purged_needed_entries(now, before, &others) {
         marks.push(&PURGED_UNDER);
     }
-    let knew = before.map_or(0, |before| before.status.cluster_version_max);
-    let is_known = |other: &Observation| other.status.cluster_version <= status.cluster_version_max;
-    if knew > status.cluster_version_max && all.values().all(is_known) {
+    if before.is_some_and(|before| is_downgraded(now, before, all)) {
         marks.push(&WENT_BACK);
     }
-    let leads = |observation: &Observation| observation.status.role == "Leader";
-    let was_told = before.is_some_and(leads);
-    // Both said so within the last moments.
-    let fresh = |other: &Observation| other.at_ns + 300_000_000 > now.at_ns;
-    if leads(now) && !was_told && others().any(|other| leads(other) && fresh(other)) {
+    if is_second_leader(now, before, &others) {
         marks.push(&TWO_LEADERS);
     }
     marks
 }
 
-/// The marks that the responses and the final state show. `leaders`: when each term's leader was first seen.
+/// Returns whether a node's log has become shorter without a restart.
+fn has_truncated_log(now: &Observation, before: &Observation) -> bool {
+    now.life == before.life && now.status.last_log_index < before.status.last_log_index
+}
+
+/// Returns whether a node has just purged the entry that another node needs next.
+fn has_purged_needed_entries(now: &Observation, before: Option<&Observation>, others: &[&Observation]) -> bool {
+    let purged_before = before.map_or(0, |before| before.status.purged_index);
+    let newly_purged = purged_before..now.status.purged_index;
+    others.iter().any(|other| newly_purged.contains(&other.status.last_log_index))
+}
+
+/// Returns whether a node now runs an older binary, which still supports the cluster's version.
+fn is_downgraded(now: &Observation, before: &Observation, all: &BTreeMap<usize, Observation>) -> bool {
+    let version_max = now.status.cluster_version_max;
+    let supports_cluster = all.values().all(|other| other.status.cluster_version <= version_max);
+    version_max < before.status.cluster_version_max && supports_cluster
+}
+
+/// Returns whether a node has just become leader while another node still reports that role.
+fn is_second_leader(now: &Observation, before: Option<&Observation>, others: &[&Observation]) -> bool {
+    let leads = |observation: &Observation| observation.status.role == "Leader";
+    let is_recent = |other: &Observation| other.at_ns + SAME_TIME_NS > now.at_ns;
+    let was_leader = before.is_some_and(leads);
+    leads(now) && !was_leader && others.iter().any(|other| leads(other) && is_recent(other))
+}
+
+/// Counts how often the responses and the final state show each mark. `leaders` has the time at which each term's
+/// leader was first seen.
 pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'static Mark, u64)> {
-    let status = |wanted: u32| {
-        let answered = history.iter().filter(|call| matches!(call.op, Op::CreateTransfers(_)));
-        let results = answered.flat_map(|call| match &call.answer {
-            Answer::Written { results, .. } => results.as_slice(),
-            _ => &[],
-        });
-        results.filter(|result| result.status == wanted).count() as u64
-    };
-    let in_flight = |at_ns: u64| {
-        history.iter().any(|call| call.op.is_write() && call.invoked_ns < at_ns && at_ns < call.answered_ns)
-    };
-    let deposed = leaders.iter().skip(1).filter(|at_ns| in_flight(**at_ns)).count() as u64;
-    let is_stale = |call: &&Call| {
-        matches!(call.answer, Answer::Read { staleness_ns: 1_000_000.., .. }) && call.level != Level::Linearizable
-    };
-    let refused = |words: &str| {
-        history.iter().filter(|call| matches!(&call.answer, Answer::Unavailable(why) if why.contains(words))).count()
-            as u64
-    };
-    let is_late = |call: &&Call| {
-        matches!(call.answer, Answer::Written { .. }) && call.answered_ns > call.invoked_ns + 500_000_000
-    };
-    let events = |is_so: fn(&ChangeEvent) -> bool| books.events.iter().filter(|event| is_so(event)).count() as u64;
     let mut counts = vec![
-        (&OVERLOADED, refused("overloaded")),
-        (&LIMITED, refused("more calls than this node")),
-        (&ACKNOWLEDGED_LATE, history.iter().filter(is_late).count() as u64),
-        (&LEADER_DEPOSED, deposed),
-        (&STALE_READ, history.iter().filter(is_stale).count() as u64),
-        (&POOR, status(codes::transfer::EXCEEDS_CREDITS)),
-        (&OVERDRAWN, events(|event: &ChangeEvent| is_over_limit(&Account { limit: 0, ..event.debit_account }))),
-        (&FROZEN_REFUSED, status(codes::transfer::DEBIT_ACCOUNT_FROZEN)),
-        (&POSTED_FROZEN, events(is_post_while_frozen)),
-        (&REFUND_EXCEEDED, status(codes::transfer::EXCEEDS_REFUNDABLE_AMOUNT)),
-        (&REFUND_UNDONE, history.iter().filter(|call| has_refund_in_failed_chain(call)).count() as u64),
-        (&TEXT_DIFFERED, status(codes::transfer::EXISTS_WITH_DIFFERENT_TEXT)),
-        (&REFERENCE_FOUND, history.iter().filter(|call| found_by_reference(call)).count() as u64),
-        (&PAGE_CUT, history.iter().filter(|call| is_short_page(call)).count() as u64),
-        (&CHAIN_UNDONE, status(codes::transfer::LINKED_EVENT_FAILED)),
-        (&EXPIRY_LATE, status(codes::transfer::PENDING_TRANSFER_EXPIRED)),
-        (&EXPIRY_CLOSE, posts_close_to_expiry(books)),
+        (&OVERLOADED, count_matching(history, |call| is_unavailable_with(call, "overloaded"))),
+        (&LIMITED, count_matching(history, |call| is_unavailable_with(call, "more calls than this node"))),
+        (&ACKNOWLEDGED_LATE, count_matching(history, is_acknowledged_late)),
+        (&LEADER_DEPOSED, count_leader_changes_during_writes(history, leaders)),
+        (&STALE_READ, count_matching(history, is_stale_read)),
+        (&POOR, count_transfers(history, codes::transfer::EXCEEDS_CREDITS)),
+        (&OVERDRAWN, count_matching(&books.events, draws_on_overdraft)),
+        (&FROZEN_REFUSED, count_transfers(history, codes::transfer::DEBIT_ACCOUNT_FROZEN)),
+        (&POSTED_FROZEN, count_matching(&books.events, is_post_while_frozen)),
+        (&REFUND_EXCEEDED, count_transfers(history, codes::transfer::EXCEEDS_REFUNDABLE_AMOUNT)),
+        (&REFUND_UNDONE, count_matching(history, has_refund_in_failed_chain)),
+        (&TEXT_DIFFERED, count_transfers(history, codes::transfer::EXISTS_WITH_DIFFERENT_TEXT)),
+        (&REFERENCE_FOUND, count_matching(history, found_by_reference)),
+        (&PAGE_CUT, count_matching(history, is_short_page)),
+        (&CHAIN_UNDONE, count_transfers(history, codes::transfer::LINKED_EVENT_FAILED)),
+        (&EXPIRY_LATE, count_transfers(history, codes::transfer::PENDING_TRANSFER_EXPIRED)),
+        (&EXPIRY_CLOSE, count_posts_close_to_expiry(books)),
         (&STEP_REPEATED, count_steps(history, |_, result| result.status == codes::step::EXISTS_WITH_DIFFERENT_BODY)),
         (&ATTEMPT_LATE, count_steps(history, |_, result| result.status == codes::step::ATTEMPT_ALREADY_REFUSED)),
         (&ATTEMPT_BOOKED, count_steps(history, |step, result| step.attempt > 1 && result.status == CREATED)),
         (&VOID_OVERTOOK, count_steps(history, |_, result| matches!(result.refusal, Some(Refusal::Final { .. })))),
         (&PERIOD_CLOSED, count_steps(history, |_, result| result.status == codes::step::PERIOD_CLOSED)),
-        (&HOLD_EXPIRED, events(is_expiry_of_second_leg)),
-        (&SPLIT_REFUNDED, events(is_refund_of_split)),
+        (&HOLD_EXPIRED, count_matching(&books.events, is_expiry_of_second_leg)),
+        (&SPLIT_REFUNDED, count_matching(&books.events, is_refund_of_split)),
     ];
     counts.extend(groups::look_back(history));
     counts
 }
 
-fn count_steps(history: &[Call], is_so: fn(&Step, &StepResult) -> bool) -> u64 {
+fn count_matching<T>(items: &[T], matches: impl Fn(&T) -> bool) -> u64 {
+    items.iter().filter(|item| matches(item)).count() as u64
+}
+
+/// Counts the transfers that were answered with this status.
+fn count_transfers(history: &[Call], status: u32) -> u64 {
     let mut count = 0;
     for call in history {
-        if let (Op::CreateSteps(steps), Answer::Written { steps: results, .. }) = (&call.op, &call.answer) {
-            count += steps.iter().zip(results).filter(|(step, result)| is_so(step, result)).count() as u64;
+        let Op::CreateTransfers(_) = &call.op else { continue };
+        let Answer::Written { results, .. } = &call.answer else { continue };
+        count += count_matching(results, |result| result.status == status);
+    }
+    count
+}
+
+/// Counts the answered steps of transactions that match, together with their results.
+fn count_steps(history: &[Call], matches: fn(&Step, &StepResult) -> bool) -> u64 {
+    let mut count = 0;
+    for call in history {
+        let Op::CreateSteps(steps) = &call.op else { continue };
+        let Answer::Written { steps: results, .. } = &call.answer else { continue };
+        count += steps.iter().zip(results).filter(|(step, result)| matches(step, result)).count() as u64;
+    }
+    count
+}
+
+/// Counts the leaders, apart from the first, that were first seen while a write was in flight.
+fn count_leader_changes_during_writes(history: &[Call], leaders_seen_ns: &[u64]) -> u64 {
+    let mut count = 0;
+    for &seen_ns in leaders_seen_ns.iter().skip(1) {
+        let is_in_flight = |call: &Call| call.invoked_ns < seen_ns && seen_ns < call.answered_ns;
+        if history.iter().any(|call| call.op.is_write() && is_in_flight(call)) {
+            count += 1;
         }
     }
     count
 }
 
+fn is_unavailable_with(call: &Call, words: &str) -> bool {
+    matches!(&call.answer, Answer::Unavailable(message) if message.contains(words))
+}
+
+fn is_acknowledged_late(call: &Call) -> bool {
+    matches!(call.answer, Answer::Written { .. }) && call.answered_ns > call.invoked_ns + SECOND_NS / 2
+}
+
+fn is_stale_read(call: &Call) -> bool {
+    let Answer::Read { staleness_ns, .. } = call.answer else { return false };
+    call.level != Level::Linearizable && staleness_ns >= STALE_NS_MIN
+}
+
+/// Returns whether the debited account has a balance that only its overdraft limit allows.
+fn draws_on_overdraft(event: &ChangeEvent) -> bool {
+    is_over_limit(&Account { limit: 0, ..event.debit_account })
+}
+
+/// Returns whether an event expires the second leg of a hold. Each expired hold of several legs has one such event.
 fn is_expiry_of_second_leg(event: &ChangeEvent) -> bool {
     event.kind == EXPIRED && event.transfer.leg.is_some_and(|leg| leg.index == 1)
 }
@@ -289,39 +339,48 @@ fn is_post_while_frozen(event: &ChangeEvent) -> bool {
 }
 
 fn has_refund_in_failed_chain(call: &Call) -> bool {
-    let (Op::CreateTransfers(events), Answer::Written { results, .. }) = (&call.op, &call.answer) else { return false };
+    let Op::CreateTransfers(events) = &call.op else { return false };
+    let Answer::Written { results, .. } = &call.answer else { return false };
     events.iter().zip(results).any(|(event, result)| {
         event.flags & transfer_flags::REFUND != 0 && result.status == codes::transfer::LINKED_EVENT_FAILED
     })
 }
 
+/// Returns whether a query filtered by a reference, and got at least one row.
 fn found_by_reference(call: &Call) -> bool {
     matches!(&call.op, Op::QueryAccounts(filter) | Op::QueryTransfers(filter) if filter.reference != 0)
         && matches!(&call.answer, Answer::Read { rows, .. } if rows.count() > 0)
 }
 
-/// Whether a read of change events got fewer than it asked for, although there were more.
+/// Returns whether a read of change events got fewer than it asked for, although there were more.
 fn is_short_page(call: &Call) -> bool {
     let Op::ChangeEvents(filter) = &call.op else { return false };
     let Answer::Read { rows: Rows::Events(page), .. } = &call.answer else { return false };
     page.has_more && page.events.len() < filter.limit as usize
 }
 
-fn posts_close_to_expiry(books: &Books) -> u64 {
-    let transfers = || books.events.iter().filter(|event| event.kind != EXPIRED).map(|event| &event.transfer);
-    let expires_at: BTreeMap<u128, u64> = transfers()
-        .filter(|transfer| transfer.flags & transfer_flags::PENDING != 0 && transfer.timeout > 0)
-        .map(|transfer| (transfer.id, transfer.timestamp + u64::from(transfer.timeout) * 1_000_000_000))
-        .collect();
-    let is_close = |post: &&Transfer| {
-        expires_at.get(&post.pending_id).is_some_and(|at| at.saturating_sub(post.timestamp) < 1_000_000_000)
-    };
-    transfers().filter(|transfer| transfer.flags & transfer_flags::POST != 0).filter(is_close).count() as u64
+/// Counts the posts that were booked less than a second before their pending transfer would have expired.
+fn count_posts_close_to_expiry(books: &Books) -> u64 {
+    let mut expiries = BTreeMap::<u128, u64>::new();
+    let mut count = 0;
+    for event in books.events.iter().filter(|event| event.kind != EXPIRED) {
+        let transfer = &event.transfer;
+        if transfer.flags & transfer_flags::PENDING != 0 && transfer.timeout > 0 {
+            expiries.insert(transfer.id, transfer.timestamp + u64::from(transfer.timeout) * SECOND_NS);
+        }
+        if transfer.flags & transfer_flags::POST != 0
+            && let Some(expires_at) = expiries.get(&transfer.pending_id)
+            && expires_at.saturating_sub(transfer.timestamp) < SECOND_NS
+        {
+            count += 1;
+        }
+    }
+    count
 }
 
-/// Marks that a run of this many seeds must have reached and has not.
-pub fn missing(seeds: u64, met: &BTreeMap<String, u64>) -> Vec<&'static Mark> {
-    TABLE.iter().filter(|mark| mark.within <= seeds && !met.contains_key(mark.name)).collect()
+/// Returns the marks that a run of this many seeds must have reached, and has not.
+pub fn missing(seeds: u64, reached: &BTreeMap<String, u64>) -> Vec<&'static Mark> {
+    TABLE.iter().filter(|mark| mark.within <= seeds && !reached.contains_key(mark.name)).collect()
 }
 
 #[cfg(test)]
@@ -330,10 +389,10 @@ mod tests {
 
     #[test]
     fn longer_runs_require_more_marks() {
-        let met: BTreeMap<String, u64> =
+        let reached: BTreeMap<String, u64> =
             TABLE.iter().filter(|mark| mark.within <= 100).map(|mark| (mark.name.to_owned(), 1)).collect();
-        assert!(missing(100, &met).is_empty());
-        assert!(missing(10_000, &met).iter().any(|mark| mark.name == SNAPSHOT_OVER_TORN.name));
+        assert!(missing(100, &reached).is_empty());
+        assert!(missing(10_000, &reached).iter().any(|mark| mark.name == SNAPSHOT_OVER_TORN.name));
         assert!(missing(30, &BTreeMap::new()).iter().any(|mark| mark.name == LEADER_DIED.name));
         assert!(missing(1, &BTreeMap::new()).is_empty());
     }

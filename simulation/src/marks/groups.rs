@@ -1,10 +1,12 @@
 //! Finds the marks of linked steps in the responses.
+//!
+//! A *group* is a sequence of linked steps, its *members*, which are booked together or not at all.
 
 use std::collections::BTreeSet;
 
 use super::Mark;
 use crate::{
-    auditor::{codes::step as sc, records::*},
+    auditor::{codes::step as status, records::*},
     marks,
 };
 
@@ -17,9 +19,9 @@ struct Answered<'a> {
 /// Counts how often the responses show each mark.
 pub(super) fn look_back(history: &[Call]) -> Vec<(&'static Mark, u64)> {
     let answered = answered_in(history);
-    let count = |is_so: fn(&Answered<'_>) -> bool| {
+    let count = |matches: fn(&Answered<'_>) -> bool| {
         let groups = answered.iter().filter(|group| group.members.len() > 1);
-        groups.filter(|group| is_so(group)).count() as u64
+        groups.filter(|group| matches(group)).count() as u64
     };
     vec![
         (&marks::HOLD_RAISED, count(|group| group.has_booked(&[StepKind::Void, StepKind::Hold]))),
@@ -27,14 +29,15 @@ pub(super) fn look_back(history: &[Call]) -> Vec<(&'static Mark, u64)> {
         (&marks::GROUP_IN_TWO_LEDGERS, count(|group| group.status() == CREATED && group.has_one_id_twice())),
         (&marks::GROUP_REFUNDED, count(|group| group.status() == CREATED && group.has_refund())),
         (&marks::GROUP_UNDONE, count(|group| group.is_refused_for_later_member())),
-        (&marks::GROUP_PARTLY_BOOKED, count(|group| group.status() == sc::STEP_ALREADY_BOOKED)),
-        (&marks::GROUP_ATTEMPT_LATE, count(|group| group.status() == sc::ATTEMPT_ALREADY_REFUSED)),
+        (&marks::GROUP_PARTLY_BOOKED, count(|group| group.status() == status::STEP_ALREADY_BOOKED)),
+        (&marks::GROUP_ATTEMPT_LATE, count(|group| group.status() == status::ATTEMPT_ALREADY_REFUSED)),
         (&marks::GROUP_ATTEMPT_BOOKED, count(|group| group.status() == CREATED && group.members[0].attempt > 1)),
-        (&marks::GROUP_MET_EXPIRY, count(|group| group.status() == sc::TRANSACTION_EXPIRED)),
+        (&marks::GROUP_MET_EXPIRY, count(|group| group.status() == status::TRANSACTION_EXPIRED)),
         (&marks::MEMBER_BOOKED_ALONE, count_members_booked_alone(&answered)),
     ]
 }
 
+/// Splits each answered call with steps into its groups and lone steps.
 fn answered_in(history: &[Call]) -> Vec<Answered<'_>> {
     let mut answered = Vec::new();
     for call in history {
@@ -57,7 +60,9 @@ fn count_members_booked_alone(answered: &[Answered<'_>]) -> u64 {
     let mut count = 0;
     for group in answered {
         if let [step] = group.members {
-            count += u64::from(group.status() == CREATED && in_refused_groups.contains(&step.key()));
+            if group.status() == CREATED && in_refused_groups.contains(&step.key()) {
+                count += 1;
+            }
         } else if group.results[0].refusal.is_some() {
             in_refused_groups.extend(group_key(group.members));
         }
@@ -66,14 +71,17 @@ fn count_members_booked_alone(answered: &[Answered<'_>]) -> u64 {
 }
 
 impl Answered<'_> {
+    /// Returns the status of the group, which is that of its first member.
     fn status(&self) -> u32 {
         self.results[0].status
     }
 
+    /// Returns whether the group was booked, and has exactly these kinds of steps in this order.
     fn has_booked(&self, kinds: &[StepKind]) -> bool {
         self.status() == CREATED && self.members.iter().map(Step::kind).eq(kinds.iter().copied())
     }
 
+    /// Returns whether the first two members have the same transaction id, whatever their ledgers are.
     fn has_one_id_twice(&self) -> bool {
         self.members[0].transaction.name == self.members[1].transaction.name
     }
@@ -82,9 +90,11 @@ impl Answered<'_> {
         self.members.iter().any(|member| matches!(member.kind(), StepKind::Refund(_)))
     }
 
+    /// Returns whether this call was refused because of a member after the first, so that earlier legs were rolled
+    /// back.
     fn is_refused_for_later_member(&self) -> bool {
         let names_later_member =
             matches!(self.results[0].refusal, Some(Refusal::Attempt { step_index: Some(1..), .. }));
-        names_later_member && self.status() != sc::ATTEMPT_ALREADY_REFUSED
+        names_later_member && self.status() != status::ATTEMPT_ALREADY_REFUSED
     }
 }
