@@ -1,3 +1,11 @@
+//! Deterministic simulation of a whole cluster, with its clients and faults, in one thread and from one seed.
+//!
+//! ```text
+//!     seed or scenario ─► plan ─► run: cluster, actors, workload ─► recorder ─► invariants, auditor, marks
+//! ```
+//!
+//! Begin with `plan.rs` and `run.rs`. `docs/internals/simulation.md` is the guide.
+
 pub mod actors;
 pub mod auditor;
 pub mod call_text;

@@ -56,50 +56,9 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Runs many seeds, each in its own process, and summarizes the results.
-    Run {
-        /// As A..B; B is not included.
-        #[arg(long, default_value = "0..100", value_parser = parse_seeds)]
-        seeds: std::ops::Range<u64>,
-        /// Runs a scenario with each seed, instead of random plans: a name from `list`, a scenario file, a plan file of
-        /// `jangbu-lab drill`, or `all` for every built-in scenario.
-        #[arg(long, value_name = "NAME|FILE")]
-        scenario: Option<String>,
-        /// Ends after this many minutes.
-        #[arg(long, value_parser = parse_minutes)]
-        minutes: Option<f64>,
-        /// Parallel runs.
-        #[arg(long, default_value = "2")]
-        jobs: NonZeroUsize,
-        /// Percentage of runs that are made twice, and must give the same trace.
-        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=100))]
-        twice_percent: u64,
-        /// Starts no further run once one has failed.
-        #[arg(long)]
-        until_failure: bool,
-        /// Also prints the tables: faults, transfer statuses, marks, pauses, and outcomes by fault.
-        #[arg(long)]
-        details: bool,
-        /// Prints the statistics as JSON on the last line.
-        #[arg(long)]
-        json: bool,
-    },
+    Run(RunOptions),
     /// Runs one seed and prints its trace.
-    Replay {
-        #[command(flatten)]
-        which: Which,
-        /// Prints every call, including successful ones.
-        #[arg(long)]
-        everything: bool,
-        /// Writes each call with its response and its times to a file, as lines of JSON.
-        #[arg(long, value_name = "FILE")]
-        history: Option<PathBuf>,
-        /// Saves the plan as a scenario file, which can be edited and run with `--scenario`.
-        #[arg(long, value_name = "FILE")]
-        save_scenario: Option<PathBuf>,
-        /// Prints the outcome as JSON on the last line.
-        #[arg(long)]
-        json: bool,
-    },
+    Replay(ReplayOptions),
     /// Shrinks a failing seed to the fewest faults and the least work that still fail.
     Minimize {
         #[command(flatten)]
@@ -125,6 +84,53 @@ enum Command {
     One,
 }
 
+#[derive(Args)]
+struct RunOptions {
+    /// As A..B; B is not included.
+    #[arg(long, default_value = "0..100", value_parser = parse_seeds)]
+    seeds: std::ops::Range<u64>,
+    /// Runs a scenario with each seed, instead of random plans: a name from `list`, a scenario file, a plan file of
+    /// `jangbu-lab drill`, or `all` for every built-in scenario.
+    #[arg(long, value_name = "NAME|FILE")]
+    scenario: Option<String>,
+    /// Ends after this many minutes.
+    #[arg(long, value_parser = parse_minutes)]
+    minutes: Option<f64>,
+    /// Parallel runs.
+    #[arg(long, default_value = "2")]
+    jobs: NonZeroUsize,
+    /// Percentage of runs that are made twice, and must give the same trace.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=100))]
+    twice_percent: u64,
+    /// Starts no further run once one has failed.
+    #[arg(long)]
+    until_failure: bool,
+    /// Also prints the tables: faults, transfer statuses, marks, pauses, and outcomes by fault.
+    #[arg(long)]
+    details: bool,
+    /// Prints the statistics as JSON on the last line.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args)]
+struct ReplayOptions {
+    #[command(flatten)]
+    which: Which,
+    /// Prints every call, including successful ones.
+    #[arg(long)]
+    everything: bool,
+    /// Writes each call with its response and its times to a file, as lines of JSON.
+    #[arg(long, value_name = "FILE")]
+    history: Option<PathBuf>,
+    /// Saves the plan as a scenario file, which can be edited and run with `--scenario`.
+    #[arg(long, value_name = "FILE")]
+    save_scenario: Option<PathBuf>,
+    /// Prints the outcome as JSON on the last line.
+    #[arg(long)]
+    json: bool,
+}
+
 /// One run: the random plan of a seed, or a scenario with a seed.
 #[derive(Args)]
 struct Which {
@@ -141,11 +147,6 @@ impl Which {
             Some(name) => Ok(find(name)?.plan_of(self.seed)),
             None => Ok(Plan::of_seed(self.seed)),
         }
-    }
-
-    /// The command that repeats the run.
-    fn again(&self) -> String {
-        again(self.seed, self.scenario.as_deref())
     }
 }
 
@@ -167,7 +168,7 @@ fn parse_minutes(text: &str) -> Result<f64, String> {
 }
 
 fn main() -> ExitCode {
-    match act(Arguments::parse()) {
+    match execute(Arguments::parse().command) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -177,65 +178,85 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether all invariants held.
-fn act(arguments: Arguments) -> anyhow::Result<bool> {
-    match arguments.command {
-        Command::Run { seeds, scenario, minutes, jobs, twice_percent, until_failure, details, json } => {
-            let must_meet = scenario.is_none();
-            let has_failed = Cell::new(false);
-            let plans = plans(seeds, scenario.as_deref())?.take_while(|_| !(until_failure && has_failed.get()));
-            let until = minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));
-            let totals = run_many(plans, &has_failed, jobs.get(), until, twice_percent, must_meet);
-            print!("{}", totals.table(details));
-            if json {
-                println!("{}", serde_json::to_string(&totals)?);
-            }
-            Ok(totals.is_good())
-        }
-        Command::Replay { which, everything, history, save_scenario, json } => {
-            log_if_asked();
-            let plan = which.plan()?;
-            if let Some(file) = save_scenario {
-                save(&file, &format!("The plan of {}.", origin(&plan)), &plan)?;
-            }
-            println!("{}", printer::plan(&plan));
-            fail_on_panic(&which, history.as_deref(), json)?;
-            let story = run::run(&plan, if everything { Verbosity::Full } else { Verbosity::Brief });
-            print_summary(&story.outcome, which.scenario.as_deref());
-            if let Some(file) = history {
-                std::fs::write(&file, jangbu_simulation::history::json_lines(&story.history))
-                    .with_context(|| format!("the history could not be written to {}", file.display()))?;
-            }
-            if json {
-                println!("{}", serde_json::to_string(&story.outcome)?);
-            }
-            Ok(story.outcome.violations.is_empty())
-        }
+/// Executes a command. Like the function of each command, it returns whether all invariants held.
+fn execute(command: Command) -> anyhow::Result<bool> {
+    match command {
+        Command::Run(options) => run_seeds(&options),
+        Command::Replay(options) => replay(options),
         Command::Minimize { which, out, minutes } => shrink(&which.plan()?, out, minutes),
-        Command::Report { which, out } => {
-            let plan = which.plan()?;
-            let out = out.unwrap_or_else(|| format!("seed-{}.html", which.seed).into());
-            fail_on_panic(&which, Some(out.as_path()), false)?;
-            let story = run::run(&plan, Verbosity::Silent);
-            std::fs::write(&out, report::html(&story, &runner::commit(), &which.again()))
-                .context("the report could not be written")?;
-            println!("{}", out.display());
-            Ok(story.outcome.violations.is_empty())
-        }
+        Command::Report { which, out } => write_report(&which, out),
         Command::List => {
             list();
             Ok(true)
         }
         Command::One => {
-            runner::report_time_of_panic();
-            let plan: Plan = serde_json::from_str(&std::io::read_to_string(std::io::stdin())?)?;
-            let story = run::run(&plan, Verbosity::Silent);
-            println!("{OUTCOME_MARK}{}", serde_json::to_string(&story.outcome)?);
+            run_as_child()?;
             Ok(true)
         }
     }
 }
 
+/// Runs many seeds and prints their totals. Returns whether all runs passed and reached the required marks.
+fn run_seeds(options: &RunOptions) -> anyhow::Result<bool> {
+    let plans = plans(options.seeds.clone(), options.scenario.as_deref())?;
+    let totals = run_many(plans, options);
+    print!("{}", totals.table(options.details));
+    if options.json {
+        println!("{}", serde_json::to_string(&totals)?);
+    }
+    Ok(totals.is_good())
+}
+
+/// Runs one seed in this process and prints its trace. Returns whether all invariants held.
+fn replay(options: ReplayOptions) -> anyhow::Result<bool> {
+    let ReplayOptions { which, everything, history, save_scenario, json } = options;
+    log_if_asked();
+    let plan = which.plan()?;
+    if let Some(file) = save_scenario {
+        save(&file, &format!("The plan of {}.", origin(&plan)), &plan)?;
+    }
+    println!("{}", printer::plan(&plan));
+
+    fail_on_panic(&which, history.as_deref(), json)?;
+    let verbosity = if everything { Verbosity::Full } else { Verbosity::Brief };
+    let story = run::run(&plan, verbosity);
+
+    print_summary(&story.outcome, which.scenario.as_deref());
+    if let Some(file) = history {
+        std::fs::write(&file, jangbu_simulation::history::json_lines(&story.history))
+            .with_context(|| format!("the history could not be written to {}", file.display()))?;
+    }
+    if json {
+        println!("{}", serde_json::to_string(&story.outcome)?);
+    }
+    Ok(story.outcome.violations.is_empty())
+}
+
+/// Runs one seed in this process and writes its HTML report. Returns whether all invariants held.
+fn write_report(which: &Which, out: Option<PathBuf>) -> anyhow::Result<bool> {
+    let plan = which.plan()?;
+    let out = out.unwrap_or_else(|| format!("seed-{}.html", which.seed).into());
+    fail_on_panic(which, Some(out.as_path()), false)?;
+    let story = run::run(&plan, Verbosity::Silent);
+
+    let command = replay_command(which.seed, which.scenario.as_deref());
+    let html = report::html(&story, &runner::commit(), &command);
+    std::fs::write(&out, html).context("the report could not be written")?;
+    println!("{}", out.display());
+    Ok(story.outcome.violations.is_empty())
+}
+
+/// Runs the plan on standard input, and prints its outcome for the parent process (`runner.rs`).
+fn run_as_child() -> anyhow::Result<()> {
+    runner::report_time_of_panic();
+    let input = std::io::read_to_string(std::io::stdin())?;
+    let plan: Plan = serde_json::from_str(&input)?;
+    let story = run::run(&plan, Verbosity::Silent);
+    println!("{OUTCOME_MARK}{}", serde_json::to_string(&story.outcome)?);
+    Ok(())
+}
+
+/// Returns for each seed its random plan, the plan of one scenario, or the plans of `all` scenarios.
 fn plans(seeds: std::ops::Range<u64>, scenario: Option<&str>) -> anyhow::Result<Box<dyn Iterator<Item = Plan>>> {
     Ok(match scenario {
         None => Box::new(seeds.map(Plan::of_seed)),
@@ -277,7 +298,7 @@ fn origin(plan: &Plan) -> String {
     }
 }
 
-/// For debugging: `JANGBU_SIM_LOG` is a filter for what nodes and clients log.
+/// Prints what nodes and clients log, if `JANGBU_SIM_LOG` has a filter for that.
 fn log_if_asked() {
     if let Ok(filter) = std::env::var("JANGBU_SIM_LOG") {
         use tracing_subscriber::{filter::Targets, prelude::*};
@@ -287,36 +308,28 @@ fn log_if_asked() {
     }
 }
 
-fn run_many(
-    plans: impl Iterator<Item = Plan>,
-    has_failed: &Cell<bool>,
-    jobs: usize,
-    until: Option<Instant>,
-    twice_percent: u64,
-    must_meet: bool,
-) -> Totals {
+/// Runs the plans in child processes, prints each failure when it occurs, and returns the totals.
+fn run_many(plans: impl Iterator<Item = Plan>, options: &RunOptions) -> Totals {
     let began = Instant::now();
+    let until = options.minutes.map(deadline_after);
+    let must_stop = Cell::new(false);
+    let plans = plans.take_while(|_| !must_stop.get());
+
     let mut totals = Totals::default();
-    runner::run_all(plans, jobs, until, |Finished { index, plan, mut outcome }| {
-        // The sample is spread evenly over the runs, and not over the seeds, which several scenarios may share.
-        if outcome.violations.is_empty() && index as u64 * twice_percent % 100 < twice_percent {
+    runner::run_all(plans, options.jobs.get(), until, |Finished { index, plan, mut outcome }| {
+        if outcome.violations.is_empty() && is_in_sample(index, options.twice_percent) {
             totals.twice += 1;
-            if let Some(text) = determinism::check(&plan, &outcome) {
-                outcome.violations.push(Violation {
-                    invariant: "a_seed_gives_one_trace".into(),
-                    text,
-                    at_ns: 0,
-                    call: None,
-                });
-            }
+            check_determinism(&plan, &mut outcome);
         }
-        if totals.seeds == 0 && plan.scenario.is_some() {
+        let is_first = totals.seeds == 0;
+        if is_first && plan.scenario.is_some() {
             outcome.print_race_story();
         }
         totals.add(&outcome);
-        progress(&totals, began);
+        show_progress(&totals, began);
+
         if !outcome.violations.is_empty() {
-            has_failed.set(true);
+            must_stop.set(options.until_failure);
             clear_progress();
             println!("{}", describe_failure(&outcome, plan.scenario.as_deref()));
             if let Some(name) = plan.scenario {
@@ -325,12 +338,32 @@ fn run_many(
         }
     });
     clear_progress();
+
+    let requires_marks = options.scenario.is_none();
     totals.build = describe_build(planted_bug());
-    totals.finish(runner::commit(), began.elapsed().as_secs_f64(), must_meet);
+    totals.finish(runner::commit(), began.elapsed().as_secs_f64(), requires_marks);
     totals
 }
 
-fn progress(totals: &Totals, began: Instant) {
+fn deadline_after(minutes: f64) -> Instant {
+    Instant::now() + Duration::from_secs_f64(minutes * 60.0)
+}
+
+/// Selects `percent` of all runs at even intervals: with 5, the runs 0, 20, 40 and so on. The sample goes by the run's
+/// index and not by its seed, because several scenarios may share a seed.
+fn is_in_sample(index: usize, percent: u64) -> bool {
+    (index as u64 * percent) % 100 < percent
+}
+
+/// Runs a plan again, and adds a violation to its outcome if the two traces differ.
+fn check_determinism(plan: &Plan, outcome: &mut Outcome) {
+    if let Some(text) = determinism::check(plan, outcome) {
+        outcome.violations.push(Violation { invariant: "a_seed_gives_one_trace".into(), text, at_ns: 0, call: None });
+    }
+}
+
+/// Overwrites the progress line, if standard error is a terminal.
+fn show_progress(totals: &Totals, began: Instant) {
     if std::io::stderr().is_terminal() {
         eprint!(
             "\r{} seeds, {} failed, {:.2} simulated hours, {} transfers, {:.0} s ",
@@ -368,19 +401,20 @@ fn print_summary(outcome: &Outcome, scenario: Option<&str>) {
     for (fault, count) in &outcome.faults_skipped {
         println!("Skipped {fault} ({count})");
     }
-    match outcome.violations.is_empty() {
-        true => println!("All invariants held."),
-        false => println!("{}", describe_failure(outcome, scenario)),
+    if outcome.violations.is_empty() {
+        println!("All invariants held.");
+    } else {
+        println!("{}", describe_failure(outcome, scenario));
     }
 }
 
-/// The command that repeats a run.
-fn again(seed: u64, scenario: Option<&str>) -> String {
+/// Returns the shell command that repeats a run.
+fn replay_command(seed: u64, scenario: Option<&str>) -> String {
     let scenario = scenario.map_or(String::new(), |name| format!(" --scenario {name}"));
     format!("{} replay {seed}{scenario}", invocation())
 }
 
-/// The start of a command that runs this binary as it runs now.
+/// Returns the start of a shell command that runs this binary with the same planted bug.
 fn invocation() -> String {
     command_line(planted_bug(), &std::env::args().next().unwrap_or_default())
 }
@@ -389,7 +423,7 @@ fn command_line(bug: Option<String>, binary: &str) -> String {
     bug.map_or(binary.to_owned(), |bug| format!("JANGBU_BUG={bug} {binary}"))
 }
 
-/// The bug that is on. Only the binary that `bugs.sh` builds has any; the others ignore the variable.
+/// Returns the planted bug that is enabled. Only the binary of `bugs.sh` has bugs; the others ignore the variable.
 fn planted_bug() -> Option<String> {
     let has_bugs = env!("CARGO_BIN_NAME").ends_with("-bugs");
     std::env::var("JANGBU_BUG").ok().filter(|bug| has_bugs && !bug.is_empty())
@@ -404,9 +438,10 @@ fn describe_build(bug: Option<String>) -> String {
     }
 }
 
+/// Describes a failed run: its seed, its first violations, and the command that repeats it.
 fn describe_failure(outcome: &Outcome, scenario: Option<&str>) -> String {
-    let of = scenario.map_or(String::new(), |name| format!("  scenario {name}"));
-    let mut lines = vec![format!("\nFAILED  seed {}{of}  commit {}", outcome.seed, runner::commit())];
+    let of_scenario = scenario.map_or(String::new(), |name| format!("  scenario {name}"));
+    let mut lines = vec![format!("\nFAILED  seed {}{of_scenario}  commit {}", outcome.seed, runner::commit())];
     for violation in outcome.violations.iter().take(VIOLATIONS_MAX) {
         lines.push(format!("  {} at {:.3} s", violation.invariant, violation.at_ns as f64 / 1e9));
         lines.push(format!("    {}", violation.text));
@@ -414,19 +449,20 @@ fn describe_failure(outcome: &Outcome, scenario: Option<&str>) -> String {
     if outcome.violations.len() > VIOLATIONS_MAX {
         lines.push(format!("  and {}", counted(outcome.violations.len() - VIOLATIONS_MAX, "more violation")));
     }
-    lines.push(format!("  again: {}", again(outcome.seed, scenario)));
+    lines.push(format!("  again: {}", replay_command(outcome.seed, scenario)));
     lines.join("\n")
 }
 
 /// Makes a panic end this process as a failed run. Unwinding through turmoil would end in an abort.
 ///
-/// Empties the run's output file now, so that nobody takes the file of an earlier run for the file of this run.
+/// Empties the run's output file now, so that the file of an earlier run can't be mistaken for this run's.
 fn fail_on_panic(which: &Which, output: Option<&Path>, prints_json: bool) -> anyhow::Result<()> {
     let mut note = String::new();
     if let Some(path) = output {
         std::fs::write(path, "").with_context(|| format!("{} could not be written", path.display()))?;
         note = format!("\n  {} is empty, because the run didn't finish. `replay` prints its trace.", path.display());
     }
+
     let seed = which.seed;
     let scenario = which.scenario.clone();
     let print_panic = std::panic::take_hook();
@@ -444,8 +480,9 @@ fn fail_on_panic(which: &Which, output: Option<&Path>, prints_json: bool) -> any
     Ok(())
 }
 
+/// Minimizes a failing plan, and saves the result as a scenario file. Returns false, because an invariant is violated.
 fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Result<bool> {
-    let until = minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));
+    let until = minutes.map(deadline_after);
     let mut last_size = describe_size(plan);
     let minimized = minimize::minimize(plan, until, runner::run_in_child, |tries, smaller| {
         let size = describe_size(smaller);
@@ -457,6 +494,7 @@ fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Re
     let Some(found) = minimized else {
         bail!("there is nothing to shrink: {} violates no invariant, and missed marks don't count", origin(plan));
     };
+
     let out = out.unwrap_or_else(|| format!("seed-{}-minimal.toml", plan.seed).into());
     let story = format!("Shrunk from {}, which violates {}.", origin(plan), found.invariant);
     save(&out, &story, &found.plan)?;
@@ -465,7 +503,7 @@ fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Re
     if found.unfinished {
         println!("  stopped at the time limit");
     }
-    println!("  again: {}", again(plan.seed, out.to_str()));
+    println!("  again: {}", replay_command(plan.seed, out.to_str()));
     Ok(false)
 }
 

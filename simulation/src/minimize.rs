@@ -16,6 +16,13 @@ use crate::{
     run::{Outcome, SCENARIO_HAPPENS},
 };
 
+/// The load is not halved below this duration. It also continues this long after its last fault.
+const LOAD_MS_MIN: u64 = 500;
+
+/// No fault is halved below this duration, because that would cost runs and hardly simplify the plan.
+const FAULT_MS_MIN: u64 = 50;
+
+/// The smallest failing plan that was found, with its violation.
 pub struct Minimized {
     pub plan: Plan,
     pub invariant: String,
@@ -25,95 +32,97 @@ pub struct Minimized {
     pub unfinished: bool,
 }
 
-/// Returns `None` if the plan violates no invariant.
+/// Shrinks a plan. Returns `None` if the plan violates no invariant.
 ///
-/// `run` makes a run; `progress` is called with each smaller plan.
+/// `run` executes a plan. `progress` gets the number of tries so far, and each smaller plan that still fails.
 pub fn minimize(
     plan: &Plan,
     until: Option<Instant>,
-    run: impl FnMut(&Plan) -> Outcome,
+    mut run: impl FnMut(&Plan) -> Outcome,
     progress: impl FnMut(usize, &Plan),
 ) -> Option<Minimized> {
-    let mut search = Search { run, progress, until, found: None };
     // A smaller plan need not reach the marks of its scenario.
-    search.begin(&Plan { must_reach: Vec::new(), ..plan.clone() })?;
+    let plan = Plan { must_reach: Vec::new(), ..plan.clone() };
+    let outcome = run(&plan);
+    let violation = outcome.violations.into_iter().next()?;
+    if violation.invariant == SCENARIO_HAPPENS {
+        return None;
+    }
+
+    let smallest =
+        Minimized { plan, invariant: violation.invariant, text: violation.text, tries: 1, unfinished: false };
+    let mut search = Search { run, progress, until, smallest };
+    search.end_load_at(violation.at_ns);
     loop {
         let before = search.plan().clone();
-        search.shorten();
+        search.shorten_load();
         search.shrink_faults();
         search.reset_settings();
-        search.shrink_callers();
+        search.shrink_clients();
         search.shorten_faults();
-        if *search.plan() == before || search.is_late() {
+        if *search.plan() == before || search.is_out_of_time() {
             break;
         }
     }
-    let late = search.is_late();
-    search.found.map(|found| Minimized { unfinished: late, ..found })
+    let unfinished = search.is_out_of_time();
+    Some(Minimized { unfinished, ..search.smallest })
 }
 
 struct Search<Run, Progress> {
     run: Run,
     progress: Progress,
     until: Option<Instant>,
-    found: Option<Minimized>,
+    smallest: Minimized,
 }
 
 impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Progress> {
-    fn begin(&mut self, plan: &Plan) -> Option<()> {
-        let outcome = (self.run)(plan);
-        let first = outcome.violations.first().filter(|violation| violation.invariant != SCENARIO_HAPPENS)?;
-        self.found = Some(Minimized {
-            plan: plan.clone(),
-            invariant: first.invariant.clone(),
-            text: first.text.clone(),
-            tries: 1,
-            unfinished: false,
-        });
-        // What was violated later doesn't matter. A violation found only at the end leaves the duration as it is.
-        let at_ms = first.at_ns / 1_000_000;
-        if at_ms > 0 && at_ms < plan.duration_ms {
-            self.attempt_duration(at_ms);
-        }
-        Some(())
-    }
-
     fn plan(&self) -> &Plan {
-        &self.found.as_ref().expect("it has begun").plan
+        &self.smallest.plan
     }
 
-    fn is_late(&self) -> bool {
+    fn is_out_of_time(&self) -> bool {
         self.until.is_some_and(|until| Instant::now() >= until)
     }
 
-    /// Tries a smaller plan. If it still violates the same invariant first, it becomes the current one.
+    /// Runs a smaller plan, and keeps it if it still violates the same invariant first. Returns whether it was kept.
     fn attempt(&mut self, smaller: Plan) -> bool {
-        if self.is_late() || smaller == *self.plan() || smaller.validate().is_err() {
+        if self.is_out_of_time() || smaller == *self.plan() || smaller.validate().is_err() {
             return false;
         }
-        let found = self.found.as_mut().expect("it has begun");
-        found.tries += 1;
+
+        self.smallest.tries += 1;
         let outcome = (self.run)(&smaller);
-        let Some(violation) = outcome.violations.first().filter(|violation| violation.invariant == found.invariant)
-        else {
+        let Some(violation) = outcome.violations.first() else { return false };
+        if violation.invariant != self.smallest.invariant {
             return false;
-        };
-        found.text = violation.text.clone();
-        (self.progress)(found.tries, &smaller);
-        found.plan = smaller;
+        }
+
+        (self.progress)(self.smallest.tries, &smaller);
+        self.smallest.text = violation.text.clone();
+        self.smallest.plan = smaller;
         true
     }
 
-    fn shorten(&mut self) {
+    /// Tries to end the load at the time of the violation, if that time is known and within the load.
+    fn end_load_at(&mut self, violation_ns: u64) {
+        let at_ms = violation_ns / 1_000_000;
+        if at_ms > 0 && at_ms < self.plan().duration_ms {
+            self.attempt_duration(at_ms);
+        }
+    }
+
+    /// Tries to halve the load, and to end it soon after its last fault.
+    fn shorten_load(&mut self) {
         let plan = self.plan().clone();
         let last_fault_ms = plan.faults.iter().map(|fault| fault.at_ms + fault.for_ms).max().unwrap_or(0);
-        for duration_ms in [plan.duration_ms / 2, last_fault_ms + 500] {
-            if (500..self.plan().duration_ms).contains(&duration_ms) {
+        for duration_ms in [plan.duration_ms / 2, last_fault_ms + LOAD_MS_MIN] {
+            if (LOAD_MS_MIN..self.plan().duration_ms).contains(&duration_ms) {
                 self.attempt_duration(duration_ms);
             }
         }
     }
 
+    /// Tries a shorter load, without the faults and the changes of members that no longer fit.
     fn attempt_duration(&mut self, duration_ms: u64) {
         let mut smaller = Plan { duration_ms, ..self.plan().clone() };
         smaller.changes_members_from_ms = smaller.changes_members_from_ms.filter(|from_ms| *from_ms < duration_ms);
@@ -121,6 +130,7 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
         self.attempt(smaller);
     }
 
+    /// Tries to remove each half of the faults, then each quarter, and so on down to single faults.
     fn shrink_faults(&mut self) {
         let mut chunk = self.plan().faults.len().div_ceil(2).max(1);
         loop {
@@ -129,7 +139,8 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
                 let mut smaller = self.plan().clone();
                 let end = (start + chunk).min(smaller.faults.len());
                 smaller.faults.drain(start..end);
-                if !self.attempt(smaller) {
+                let is_removed = self.attempt(smaller);
+                if !is_removed {
                     start += chunk;
                 }
             }
@@ -153,6 +164,7 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
         }
     }
 
+    /// Tries the default of the setting at a JSON pointer, unless the default is a larger number.
     fn attempt_default(&mut self, pointer: &str) {
         if let Some(smaller) = file::with_default(self.plan(), pointer)
             && !has_grown(&json!(self.plan()), &json!(smaller))
@@ -161,39 +173,45 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
         }
     }
 
-    fn shrink_callers(&mut self) {
+    /// Tries to remove each client, and shrinks the habits of each client that must stay.
+    fn shrink_clients(&mut self) {
         let mut client = 0;
         while client < self.plan().clients.len() {
             let mut smaller = self.plan().clone();
             smaller.clients.remove(client);
-            if !self.attempt(smaller) {
+            let is_removed = self.attempt(smaller);
+            if !is_removed {
                 self.shrink_habits(client);
                 client += 1;
             }
         }
     }
 
+    /// Tries to remove a client's duplicate habits, and then each habit. At least one habit stays.
     fn shrink_habits(&mut self, client: usize) {
         let mut plan = self.plan().clone();
         let habits = &mut plan.clients[client].habits;
         habits.sort();
         habits.dedup();
         self.attempt(plan);
+
         let mut habit = 0;
         while self.plan().clients[client].habits.len() > 1 && habit < self.plan().clients[client].habits.len() {
             let mut smaller = self.plan().clone();
             smaller.clients[client].habits.remove(habit);
-            if !self.attempt(smaller) {
+            let is_removed = self.attempt(smaller);
+            if !is_removed {
                 habit += 1;
             }
         }
     }
 
+    /// Tries to halve the duration of each fault.
     fn shorten_faults(&mut self) {
         for fault in 0..self.plan().faults.len() {
             let mut smaller = self.plan().clone();
             smaller.faults[fault].for_ms /= 2;
-            if smaller.faults[fault].for_ms >= 50 {
+            if smaller.faults[fault].for_ms >= FAULT_MS_MIN {
                 self.attempt(smaller);
             }
         }

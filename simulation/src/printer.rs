@@ -20,10 +20,12 @@ pub enum Verbosity {
     Full,
 }
 
-/// Prints lines, and sums up the usual ones until the second is over.
+/// Formats the lines of a trace. A brief trace only counts the routine lines, and prints the counts once per second.
 pub struct Printer {
     verbosity: Verbosity,
+    /// The simulated second that `sums` covers.
     second: u64,
+    /// How many routine lines of each kind were left out.
     sums: BTreeMap<&'static str, u64>,
 }
 
@@ -32,18 +34,20 @@ impl Printer {
         Self { verbosity, second: 0, sums: BTreeMap::new() }
     }
 
-    /// Takes a line; returns what is to be printed now.
+    /// Takes a line of the trace, and returns the text to print now, which may be empty.
     pub fn line(&mut self, at_ns: u64, lane: &str, kind: &'static str, text: &str) -> String {
         let mut out = String::new();
         if self.verbosity == Verbosity::Silent {
             return out;
         }
-        if at_ns / 1_000_000_000 != self.second {
+
+        let second = at_ns / 1_000_000_000;
+        if second != self.second {
             out.push_str(&self.sum_up());
-            self.second = at_ns / 1_000_000_000;
+            self.second = second;
         }
-        let is_usual = matches!(kind, "answered" | "refused" | "again");
-        if self.verbosity == Verbosity::Brief && is_usual {
+
+        if self.verbosity == Verbosity::Brief && is_routine(kind) {
             *self.sums.entry(kind).or_default() += 1;
             return out;
         }
@@ -59,38 +63,45 @@ impl Printer {
         self.line(call.answered_ns, lane, "in full", &call_text::full(call))
     }
 
+    /// Returns the line with the counts of the past second, if there are any, and resets the counts.
     fn sum_up(&mut self) -> String {
-        let sums: Vec<String> = std::mem::take(&mut self.sums)
-            .into_iter()
-            .map(|(kind, count)| match kind {
+        if self.sums.is_empty() {
+            return String::new();
+        }
+        let mut parts = Vec::new();
+        for (kind, count) in std::mem::take(&mut self.sums) {
+            parts.push(match kind {
                 "answered" => format!("{count} calls answered"),
                 "refused" => format!("{count} refused as malformed"),
                 _ => format!("{count} messages replayed"),
-            })
-            .collect();
-        match sums.is_empty() {
-            true => String::new(),
-            false => format!("{:>10} s  …         {}\n", self.second, sums.join(", ")),
+            });
         }
+        format!("{:>10} s  …         {}\n", self.second, parts.join(", "))
     }
+}
+
+/// Returns whether lines of this kind are so frequent that a brief trace leaves them out.
+pub(crate) fn is_routine(kind: &str) -> bool {
+    matches!(kind, "answered" | "refused" | "again")
 }
 
 /// Describes a plan in the spelling of scenario files.
 pub fn plan(plan: &Plan) -> String {
     let mut out = String::new();
-    let of = plan.scenario.as_ref().map_or(String::new(), |name| format!(", scenario {name}"));
+    let of_scenario = plan.scenario.as_ref().map_or(String::new(), |name| format!(", scenario {name}"));
     let engine = match plan.engine {
         Engine::Memory => "in memory",
         Engine::Rocks => "in RocksDB",
     };
     writeln!(
         out,
-        "Seed {}{of}: {} nodes, state {engine}, {} s of load",
+        "Seed {}{of_scenario}: {} nodes, state {engine}, {} s of load",
         plan.seed,
         plan.nodes,
         plan.duration_ms as f64 / 1e3
     )
     .expect(WRITES);
+
     let mut settings = file::settings(plan);
     settings.retain(|name, _| !matches!(name.as_str(), "nodes" | "engine" | "duration_ms"));
     for setting in file::assignments(&settings) {
@@ -100,14 +111,19 @@ pub fn plan(plan: &Plan) -> String {
         let fields = file::assignments(&file::fields_of(client));
         writeln!(out, "  c{index}: {}", fields.join(", ")).expect(WRITES);
     }
-    match plan.faults.is_empty() {
-        true => out.push_str("  no faults\n"),
-        false => out.push_str("  faults, timed from the start of the load:\n"),
+
+    if plan.faults.is_empty() {
+        out.push_str("  no faults\n");
+    } else {
+        out.push_str("  faults, timed from the start of the load:\n");
     }
-    plan.faults.iter().for_each(|fault| writeln!(out, "    {}", self::fault(fault)).expect(WRITES));
+    for planned in &plan.faults {
+        writeln!(out, "    {}", fault(planned)).expect(WRITES);
+    }
     out
 }
 
+/// Describes a fault in one line: its time, its name, its fields and its duration.
 pub fn fault(fault: &Fault) -> String {
     let mut parts = vec![fault.kind.name().to_owned()];
     parts.extend(file::assignments(&file::kind_fields(&fault.kind)));

@@ -1,5 +1,8 @@
 //! Summarizes the race for the wallets in a few lines, and counts how often both sides of a cut wanted the same money.
 //!
+//! In the race (`workload/race.rs`), clients compete to spend the last money of a few wallets at one shop. A *cut* is a
+//! network partition that has clients on its sides.
+//!
 //! Not here: any check. The auditor and `simulation/checker` judge the responses.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,11 +45,13 @@ enum Response {
 }
 
 impl<'a> Spend<'a> {
+    /// Returns the call as a spend, if it pays the shop.
     fn of(call: &'a Call) -> Option<Self> {
         let movement = Movement::of(&call.op).filter(|movement| movement.to == SHOP)?;
         Some(Spend { call, movement })
     }
 
+    /// Classifies the response to the call, which has one step or one transfer.
     fn response(&self) -> Response {
         let status = match &self.call.answer {
             Answer::Written { steps, .. } if !steps.is_empty() => Some(steps[0].status),
@@ -71,12 +76,13 @@ impl<'a> Spend<'a> {
     }
 }
 
-/// Tells the story of a run whose final state could be read.
+/// Summarizes the race during each cut, and over the whole run. `books` is the final state.
 pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> RaceStory {
     let mut story = RaceStory::default();
     if !plan.races() {
         return story;
     }
+
     let spends = Vec::from_iter(history.iter().filter_map(Spend::of));
     for fault in faults {
         let from_s = fault.from_ns as f64 / 1e9;
@@ -89,6 +95,7 @@ pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> 
             }
             continue;
         }
+
         let inside = Side::new(cut_off, &spends, fault);
         let outside = Side::new(clients_in(plan, &fault.other_side), &spends, fault);
         let races_count = inside.spends.iter().filter(|spend| is_race(spend, &outside, history, books)).count();
@@ -104,12 +111,14 @@ pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> 
             ),
         ]);
     }
+
     story.lines.push(format!("In the whole run, all callers {}", describe_spends(&spends)));
     story.lines.push(describe_unknown(&spends));
     story.lines.push(describe_money(&spends, books));
     story
 }
 
+/// Returns the indexes of the plan's clients that run in these data centres.
 fn clients_in(plan: &Plan, data_centers: &[DataCenter]) -> Vec<usize> {
     (0..plan.clients.len()).filter(|client| data_centers.contains(&plan.data_center_of_client(*client))).collect()
 }
@@ -151,6 +160,7 @@ fn balance_at(wallet: u128, at_ns: u64, history: &[Call], books: &Books) -> u128
         _ => None,
     });
     let log_time = acknowledged.max().unwrap_or(0);
+
     let newest_first = books.events.iter().rev().filter(|event| event.timestamp <= log_time);
     let mut accounts = newest_first.flat_map(|event| [&event.debit_account, &event.credit_account]);
     accounts.find(|account| account.id == wallet).map_or(0, balance)
@@ -166,6 +176,7 @@ fn total<'a, 'call: 'a>(spends: impl Iterator<Item = &'a Spend<'call>>) -> u128 
     amounts.values().sum()
 }
 
+/// Returns the ids for which at least one call got one of these responses.
 fn ids_with(spends: &[Spend<'_>], responses: &[Response]) -> BTreeSet<u128> {
     spends.iter().filter(|spend| responses.contains(&spend.response())).map(|spend| spend.movement.id).collect()
 }
@@ -184,6 +195,7 @@ fn describe_spends(spends: &[Spend<'_>]) -> String {
     )
 }
 
+/// Says how many ids had an unknown outcome, and how other calls with the same ids resolved them.
 fn describe_unknown(spends: &[Spend<'_>]) -> String {
     let unknown = ids_with(spends, &[Response::Unknown]);
     let booked = ids_with(spends, &[Response::Booked, Response::BookedBefore]);

@@ -7,42 +7,67 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use crate::{call_text, coverage, invariants, printer, recorder::Violation, run::Story, wording::counted};
+use crate::{
+    call_text, coverage, invariants, printer,
+    recorder::{Line, Violation},
+    run::Story,
+    wording::counted,
+};
 
 const STYLE: &str = include_str!("report/report.css");
 const SCRIPT: &str = include_str!("report/report.js");
 const WRITES: &str = "writing to a String can't fail";
 
-/// The whole file. `again`: the command that repeats the run.
-pub fn html(story: &Story, commit: &str, again: &str) -> String {
-    let of = story.plan.scenario.as_ref().map_or(String::new(), |name| format!(", {name}"));
-    let title = format!("Seed {}{of}", story.plan.seed);
-    let (class, verdict) = match story.outcome.violations.len() {
-        0 => ("good", "all invariants held".to_owned()),
-        1 => ("bad", "one violation".to_owned()),
-        count => ("bad", format!("{count} violations")),
+/// How many violations the timeline shows. Later violations mostly follow from the first.
+const TIMELINE_VIOLATIONS_MAX: usize = 3;
+
+/// Each bar has at least this share of the timeline's width, so that an instant is visible.
+const WIDTH_PERCENT_MIN: f64 = 0.05;
+
+/// The timeline's heading, its zoom control and its legend.
+const TIMELINE_HEAD: &str = "<h2>Timeline</h2>\n<div class=\"tools\">\
+    <label>zoom <input id=\"zoom\" type=\"range\" min=\"1\" max=\"60\" value=\"1\"></label>\
+    <span class=\"key leader\">leader</span><span class=\"key follower\">follower</span>\
+    <span class=\"key candidate\">candidate</span><span class=\"key learner\">learner</span>\
+    <span class=\"key starting\">blank: a node has no role yet, or a client has no open call</span>\
+    <span class=\"key down\">down</span><span class=\"key answered\">answered</span>\
+    <span class=\"key unavailable\">unavailable</span><span class=\"key unknown\">outcome unknown</span>\
+    <span class=\"key fault\">fault</span></div>\n";
+
+/// Returns the whole file. `replay_command` is the shell command that repeats the run.
+pub fn html(story: &Story, commit: &str, replay_command: &str) -> String {
+    let of_scenario = story.plan.scenario.as_ref().map_or(String::new(), |name| format!(", {name}"));
+    let title = format!("Seed {}{of_scenario}", story.plan.seed);
+    let class = if story.outcome.violations.is_empty() { "good" } else { "bad" };
+    let verdict = match story.outcome.violations.len() {
+        0 => "all invariants held".to_owned(),
+        1 => "one violation".to_owned(),
+        count => format!("{count} violations"),
     };
+
     let mut out = String::new();
     write!(
         out,
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width\">\n<title>{title}: {verdict}</title>\n\
-         <style>\n{STYLE}</style></head>\n<body data-end=\"{end_ns}\">\n<header><h1>{title}</h1><span class=\"badge {class}\">{verdict}</span></header>\n",
+         <style>\n{STYLE}</style></head>\n<body data-end=\"{end_ns}\">\n\
+         <header><h1>{title}</h1><span class=\"badge {class}\">{verdict}</span></header>\n",
         title = escape(&title),
         end_ns = story.outcome.simulated_ms * 1_000_000,
     )
     .expect(WRITES);
-    figures(&mut out, story, commit);
-    violations(&mut out, story, again);
-    race(&mut out, story);
-    timeline(&mut out, story);
-    plan(&mut out, story);
-    lines(&mut out, story);
+    write_summary(&mut out, story, commit);
+    write_violations(&mut out, story, replay_command);
+    write_race(&mut out, story);
+    write_timeline(&mut out, story);
+    write_plan(&mut out, story);
+    write_marks(&mut out, story);
+    write_trace(&mut out, story);
     write!(out, "<script>\n{SCRIPT}</script>\n</body></html>\n").expect(WRITES);
     out
 }
 
-fn figures(out: &mut String, story: &Story, commit: &str) {
+fn write_summary(out: &mut String, story: &Story, commit: &str) {
     let outcome = &story.outcome;
     let figures = [
         ("commit", commit.to_owned()),
@@ -61,10 +86,11 @@ fn figures(out: &mut String, story: &Story, commit: &str) {
     out.push_str("</dl>\n");
 }
 
-fn violations(out: &mut String, story: &Story, again: &str) {
+/// Writes the first violation, the later violations in a folded section, and the command that repeats the run.
+fn write_violations(out: &mut String, story: &Story, replay_command: &str) {
     let count = story.outcome.violations.len();
-    for (place, violation) in story.outcome.violations.iter().enumerate() {
-        if place == 1 {
+    for (index, violation) in story.outcome.violations.iter().enumerate() {
+        if index == 1 {
             writeln!(out, "<details><summary>{}</summary>", counted(count - 1, "more violation")).expect(WRITES);
         }
         let about = invariants::TABLE
@@ -73,9 +99,10 @@ fn violations(out: &mut String, story: &Story, again: &str) {
             .map_or("", |invariant| invariant.about);
         writeln!(
             out,
-            "<section class=\"violation\"><h2>{}<b>{}</b> <small>at <a href=\"#\" data-at=\"{}\">{:.3} s</a></small></h2>\
+            "<section class=\"violation\"><h2>{}<b>{}</b> \
+             <small>at <a href=\"#\" data-at=\"{}\">{:.3} s</a></small></h2>\
              <p>{}</p><pre>{}</pre></section>",
-            if place == 0 { "First bad response: " } else { "" },
+            if index == 0 { "First bad response: " } else { "" },
             escape(&violation.invariant),
             violation.at_ns,
             violation.at_ns as f64 / 1e9,
@@ -87,87 +114,65 @@ fn violations(out: &mut String, story: &Story, again: &str) {
     if count > 1 {
         out.push_str("</details>\n");
     }
-    writeln!(out, "<p class=\"again\">To repeat it: <code>{}</code></p>", escape(again)).expect(WRITES);
+    writeln!(out, "<p class=\"again\">To repeat it: <code>{}</code></p>", escape(replay_command)).expect(WRITES);
 }
 
-fn race(out: &mut String, story: &Story) {
+fn write_race(out: &mut String, story: &Story) {
     if !story.outcome.race_story.is_empty() {
         writeln!(out, "<h2>The race</h2>\n<pre>{}</pre>", escape(&story.outcome.race_story.join("\n"))).expect(WRITES);
     }
 }
 
-/// The time axis.
+/// The time axis, from the start of the run to its end.
 struct Axis {
-    end_ns: f64,
+    end_ns: u64,
 }
 
 impl Axis {
     fn percent(&self, ns: u64) -> f64 {
-        ns as f64 / self.end_ns * 100.0
+        ns as f64 / self.end_ns as f64 * 100.0
     }
 
-    /// A box from one time to another, wide enough to be seen.
-    fn place(&self, from_ns: u64, to_ns: u64) -> String {
-        let width = (self.percent(to_ns) - self.percent(from_ns)).max(0.05);
+    /// Returns the CSS that positions a bar between two times.
+    fn position(&self, from_ns: u64, to_ns: u64) -> String {
+        let width = (self.percent(to_ns) - self.percent(from_ns)).max(WIDTH_PERCENT_MIN);
         format!("left:{:.4}%;width:{width:.4}%", self.percent(from_ns))
+    }
+
+    /// Returns the CSS that positions the bar of a fault, which ends with the run at the latest.
+    fn position_of_fault(&self, fault: &coverage::Lasted) -> String {
+        self.position(fault.from_ns, fault.to_ns.min(self.end_ns))
     }
 }
 
-fn timeline(out: &mut String, story: &Story) {
-    let end_ns = story.outcome.simulated_ms.max(1) * 1_000_000;
-    let axis = Axis { end_ns: end_ns as f64 };
-    out.push_str(
-        "<h2>Timeline</h2>\n<div class=\"tools\"><label>zoom <input id=\"zoom\" type=\"range\" min=\"1\" max=\"60\" value=\"1\"></label>\
-         <span class=\"key leader\">leader</span><span class=\"key follower\">follower</span>\
-         <span class=\"key candidate\">candidate</span><span class=\"key learner\">learner</span>\
-         <span class=\"key starting\">blank: a node has no role yet, or a client has no open call</span>\
-         <span class=\"key down\">down</span><span class=\"key answered\">answered</span>\
-         <span class=\"key unavailable\">unavailable</span><span class=\"key unknown\">outcome unknown</span>\
-         <span class=\"key fault\">fault</span></div>\n<div class=\"scroll\"><div id=\"canvas\">\n",
-    );
-    seconds(out, &axis, end_ns);
-    for (place, lane) in fault_lanes(story).into_iter().enumerate() {
-        open_lane(out, if place == 0 { "faults" } else { "" }, "fault-lane");
-        for fault in lane {
-            let (from, to) = (fault.from_ns, fault.to_ns.min(end_ns));
-            let label = format!("{}: {}", fault.fault, fault.text);
-            let title = format!("{label}, from {:.3} s to {:.3} s", from as f64 / 1e9, to as f64 / 1e9);
-            item(out, &axis.place(from, to), "fault", from, &title, &label);
-        }
-        out.push_str("</div>\n");
+/// One box in a lane of the timeline.
+struct Bar<'a> {
+    position: String,
+    class: &'a str,
+    /// The time in the trace that the bar links to.
+    at_ns: u64,
+    tooltip: &'a str,
+    label: &'a str,
+}
+
+/// Writes the timeline: lanes for the faults, the nodes and the clients, and a vertical line at the first violations.
+fn write_timeline(out: &mut String, story: &Story) {
+    let axis = Axis { end_ns: story.outcome.simulated_ms.max(1) * 1_000_000 };
+    out.push_str(TIMELINE_HEAD);
+    out.push_str("<div class=\"scroll\"><div id=\"canvas\">\n");
+
+    write_scale(out, &axis);
+    write_fault_lanes(out, story, &axis);
+    for node in node_names(story) {
+        write_node_lane(out, story, node, &axis);
     }
-    for node in node_lanes(story) {
-        open_lane(out, &node, "node-lane");
-        node_lane(out, story, &node, &axis, end_ns);
-        faults_of_node(out, story, &node, &axis, end_ns);
-        out.push_str("</div>\n");
-    }
-    let first_bad = story.outcome.violations.iter().find_map(|violation| violation.call);
-    let mut clients = BTreeSet::from_iter(0..story.plan.clients.len());
-    clients.extend(first_bad.map(|index| story.history[index].client as usize));
-    for client in clients {
-        open_lane(out, &format!("c{client}"), "caller-lane");
-        for (index, call) in story.history.iter().enumerate().filter(|(_, call)| call.client as usize == client) {
-            let class = format!(
-                "{}{}",
-                coverage::outcome(&call.answer),
-                if first_bad == Some(index) { " first-bad" } else { "" }
-            );
-            let title = format!(
-                "call {index}, {:.3} s to {:.3} s: {}",
-                call.invoked_ns as f64 / 1e9,
-                call.answered_ns as f64 / 1e9,
-                if first_bad == Some(index) { call_text::full(call) } else { call_text::short(call) }
-            );
-            item(out, &axis.place(call.invoked_ns, call.answered_ns), &class, call.answered_ns, &title, "");
-        }
-        out.push_str("</div>\n");
-    }
-    for Violation { invariant, at_ns, .. } in story.outcome.violations.iter().take(3) {
+    write_client_lanes(out, story, &axis);
+    for Violation { invariant, at_ns, .. } in story.outcome.violations.iter().take(TIMELINE_VIOLATIONS_MAX) {
         let left = axis.percent(*at_ns);
         writeln!(out, "<i class=\"broken\" style=\"left:{left:.4}%\" title=\"{}\"></i>", escape(invariant))
             .expect(WRITES);
     }
+
     out.push_str("<i id=\"cursor\" hidden></i>\n</div></div>\n");
     out.push_str(
         "<p>A bar under a node shows a fault that struck it. A lane shows the role that its node reports, so a leader \
@@ -176,75 +181,140 @@ fn timeline(out: &mut String, story: &Story) {
     );
 }
 
-/// Underlines a node's lane during each fault that struck the node.
-fn faults_of_node(out: &mut String, story: &Story, lane: &str, axis: &Axis, end_ns: u64) {
-    for fault in &story.faults {
-        if fault.nodes.iter().any(|node| format!("n{}", node + 1) == lane) {
-            item(out, &axis.place(fault.from_ns, fault.to_ns.min(end_ns)), "struck", fault.from_ns, &fault.text, "");
-        }
+/// Writes a lane with a label for each second.
+fn write_scale(out: &mut String, axis: &Axis) {
+    open_lane(out, "", "seconds");
+    for second in 0..=axis.end_ns / 1_000_000_000 {
+        let left = axis.percent(second * 1_000_000_000);
+        write!(out, "<span style=\"left:{left:.4}%\">{second} s</span>").expect(WRITES);
     }
+    close_lane(out);
 }
 
-fn seconds(out: &mut String, axis: &Axis, end_ns: u64) {
-    out.push_str("<div class=\"lane seconds\"><b></b>");
-    for second in 0..=end_ns / 1_000_000_000 {
-        write!(out, "<span style=\"left:{:.4}%\">{second} s</span>", axis.percent(second * 1_000_000_000))
-            .expect(WRITES);
+fn write_fault_lanes(out: &mut String, story: &Story, axis: &Axis) {
+    for (index, lane) in fault_lanes(story).into_iter().enumerate() {
+        open_lane(out, if index == 0 { "faults" } else { "" }, "fault-lane");
+        for fault in lane {
+            let to_ns = fault.to_ns.min(axis.end_ns);
+            let label = format!("{}: {}", fault.fault, fault.text);
+            let tooltip = format!("{label}, from {} to {}", seconds(fault.from_ns), seconds(to_ns));
+            let position = axis.position_of_fault(fault);
+            write_bar(out, Bar { position, class: "fault", at_ns: fault.from_ns, tooltip: &tooltip, label: &label });
+        }
+        close_lane(out);
     }
-    out.push_str("</div>\n");
 }
 
 /// Distributes faults over as few lanes as possible without overlaps.
 fn fault_lanes(story: &Story) -> Vec<Vec<&coverage::Lasted>> {
     let mut lanes: Vec<Vec<&coverage::Lasted>> = Vec::new();
     for fault in &story.faults {
-        let free = |lane: &&mut Vec<&coverage::Lasted>| lane.last().is_none_or(|last| last.to_ns < fault.from_ns);
-        match lanes.iter_mut().find(free) {
-            Some(lane) => lane.push(fault),
+        let free_lane = lanes.iter().position(|lane| lane.last().is_none_or(|last| last.to_ns < fault.from_ns));
+        match free_lane {
+            Some(index) => lanes[index].push(fault),
             None => lanes.push(vec![fault]),
         }
     }
     lanes
 }
 
-fn node_lanes(story: &Story) -> Vec<String> {
-    let is_node = |lane: &str| lane.strip_prefix('n').is_some_and(|rest| rest.parse::<u32>().is_ok());
-    let mut lanes: Vec<&str> = story.lines.iter().map(|line| line.lane.as_str()).filter(|lane| is_node(lane)).collect();
-    lanes.sort_unstable_by_key(|lane| (lane.len(), *lane));
-    lanes.dedup();
-    lanes.into_iter().map(str::to_owned).collect()
+/// Returns the names of the nodes in the trace, in the order of their numbers.
+fn node_names(story: &Story) -> Vec<&str> {
+    let mut names: Vec<&str> = story.lines.iter().map(|line| line.lane.as_str()).collect();
+    names.retain(|name| name.strip_prefix('n').is_some_and(|number| number.parse::<u32>().is_ok()));
+    // Shorter names come first, so that n9 precedes n10.
+    names.sort_unstable_by_key(|name| (name.len(), *name));
+    names.dedup();
+    names
 }
 
-/// A node's roles as boxes with their terms, and its other events as marks.
-fn node_lane(out: &mut String, story: &Story, lane: &str, axis: &Axis, end_ns: u64) {
-    let told: Vec<_> = story.lines.iter().filter(|line| line.lane == lane).collect();
-    let states: Vec<_> = told.iter().filter(|line| matches!(line.kind, "role" | "stop" | "ended" | "start")).collect();
+/// Writes a node's lane: its states as bars, its other events as ticks, and an underline during each of its faults.
+fn write_node_lane(out: &mut String, story: &Story, node: &str, axis: &Axis) {
+    let lines: Vec<&Line> = story.lines.iter().filter(|line| line.lane == node).collect();
+    open_lane(out, node, "node-lane");
+
+    let mut states = lines.clone();
+    states.retain(|line| matches!(line.kind, "role" | "stop" | "ended" | "start"));
     for (index, line) in states.iter().enumerate() {
-        let to_ns = states.get(index + 1).map_or(end_ns, |next| next.at_ns);
-        let mut words = line.text.split(' ');
-        let (class, text) = match (line.kind, words.next()) {
-            ("stop" | "ended", _) => ("down", String::new()),
-            ("start", _) => ("starting", String::new()),
-            (_, Some(role)) => {
-                let term = words.nth(1).unwrap_or_default();
-                let class = match role {
-                    "Leader" => "leader",
-                    "Candidate" => "candidate",
-                    "Follower" => "follower",
-                    "Uninitialized" => "starting",
-                    _ => "learner",
-                };
-                (class, format!("term {term}"))
-            }
-            _ => ("starting", String::new()),
+        let to_ns = states.get(index + 1).map_or(axis.end_ns, |next| next.at_ns);
+        let bar = Bar {
+            position: axis.position(line.at_ns, to_ns),
+            class: state_class(line),
+            at_ns: line.at_ns,
+            tooltip: &describe_line(line),
+            label: &term_label(line),
         };
-        let title = format!("{lane} {} at {:.3} s: {}", line.kind, line.at_ns as f64 / 1e9, line.text);
-        item(out, &axis.place(line.at_ns, to_ns), class, line.at_ns, &title, &text);
+        write_bar(out, bar);
     }
-    for line in told.iter().filter(|line| line.kind != "role") {
-        let title = format!("{lane} {} at {:.3} s: {}", line.kind, line.at_ns as f64 / 1e9, line.text);
+
+    for line in lines.iter().filter(|line| line.kind != "role") {
+        let position = axis.position(line.at_ns, line.at_ns);
         let class = format!("mark {}", line.kind);
-        item(out, &axis.place(line.at_ns, line.at_ns), &class, line.at_ns, &title, "");
+        write_bar(out, Bar { position, class: &class, at_ns: line.at_ns, tooltip: &describe_line(line), label: "" });
+    }
+
+    for fault in &story.faults {
+        if fault.nodes.iter().any(|index| format!("n{}", index + 1) == node) {
+            let position = axis.position_of_fault(fault);
+            write_bar(out, Bar { position, class: "struck", at_ns: fault.from_ns, tooltip: &fault.text, label: "" });
+        }
+    }
+    close_lane(out);
+}
+
+/// Returns the CSS class of the state that a node enters with a line of the trace.
+fn state_class(line: &Line) -> &'static str {
+    match line.kind {
+        "stop" | "ended" => "down",
+        "start" => "starting",
+        // The text of a `role` line begins with the role.
+        _ => match line.text.split(' ').next().unwrap_or_default() {
+            "Leader" => "leader",
+            "Candidate" => "candidate",
+            "Follower" => "follower",
+            "Uninitialized" => "starting",
+            _ => "learner",
+        },
+    }
+}
+
+/// Returns `term 3` for a `role` line whose text begins with `Leader term 3`. Other kinds of lines have no label.
+fn term_label(line: &Line) -> String {
+    if line.kind != "role" {
+        return String::new();
+    }
+    let term = line.text.split(' ').nth(2).unwrap_or_default();
+    format!("term {term}")
+}
+
+fn describe_line(line: &Line) -> String {
+    format!("{} {} at {}: {}", line.lane, line.kind, seconds(line.at_ns), line.text)
+}
+
+/// Writes a lane of calls for each client of the plan, and for any other caller that got the first wrong response.
+fn write_client_lanes(out: &mut String, story: &Story, axis: &Axis) {
+    let first_bad = story.outcome.violations.iter().find_map(|violation| violation.call);
+    let mut clients = BTreeSet::from_iter(0..story.plan.clients.len());
+    if let Some(index) = first_bad {
+        clients.insert(story.history[index].client as usize);
+    }
+
+    for client in clients {
+        open_lane(out, &format!("c{client}"), "caller-lane");
+        for (index, call) in story.history.iter().enumerate() {
+            if call.client as usize != client {
+                continue;
+            }
+            let is_first_bad = first_bad == Some(index);
+            let outcome = coverage::outcome(&call.answer);
+            let class = if is_first_bad { format!("{outcome} first-bad") } else { outcome.to_owned() };
+            let text = if is_first_bad { call_text::full(call) } else { call_text::short(call) };
+            let tooltip =
+                format!("call {index}, {} to {}: {text}", seconds(call.invoked_ns), seconds(call.answered_ns));
+            let position = axis.position(call.invoked_ns, call.answered_ns);
+            write_bar(out, Bar { position, class: &class, at_ns: call.answered_ns, tooltip: &tooltip, label: "" });
+        }
+        close_lane(out);
     }
 }
 
@@ -252,17 +322,27 @@ fn open_lane(out: &mut String, name: &str, class: &str) {
     write!(out, "<div class=\"lane {class}\"><b>{}</b>", escape(name)).expect(WRITES);
 }
 
-fn item(out: &mut String, place: &str, class: &str, at_ns: u64, title: &str, text: &str) {
+fn close_lane(out: &mut String) {
+    out.push_str("</div>\n");
+}
+
+fn write_bar(out: &mut String, bar: Bar<'_>) {
+    let Bar { position, class, at_ns, tooltip, label } = bar;
     write!(
         out,
-        "<span class=\"{class}\" style=\"{place}\" data-at=\"{at_ns}\" title=\"{}\">{}</span>",
-        escape(title),
-        escape(text)
+        "<span class=\"{class}\" style=\"{position}\" data-at=\"{at_ns}\" title=\"{}\">{}</span>",
+        escape(tooltip),
+        escape(label)
     )
     .expect(WRITES);
 }
 
-fn plan(out: &mut String, story: &Story) {
+/// Formats a time, as in `1.500 s`.
+fn seconds(ns: u64) -> String {
+    format!("{:.3} s", ns as f64 / 1e9)
+}
+
+fn write_plan(out: &mut String, story: &Story) {
     let json = serde_json::to_string_pretty(&story.plan).expect("a plan is serializable");
     write!(
         out,
@@ -271,6 +351,9 @@ fn plan(out: &mut String, story: &Story) {
         escape(&json)
     )
     .expect(WRITES);
+}
+
+fn write_marks(out: &mut String, story: &Story) {
     out.push_str("<h2>Marks reached</h2>\n<ul class=\"marks\">");
     for (mark, count) in &story.outcome.marks {
         write!(out, "<li>{} <b>{count}</b></li>", escape(mark)).expect(WRITES);
@@ -278,16 +361,19 @@ fn plan(out: &mut String, story: &Story) {
     out.push_str("</ul>\n");
 }
 
-fn lines(out: &mut String, story: &Story) {
+/// Writes the whole trace as a table, with the controls that filter it.
+fn write_trace(out: &mut String, story: &Story) {
     out.push_str(
-        "<h2>The trace</h2>\n<div class=\"tools\"><label>only lines with <input id=\"filter\" placeholder=\"n1, unknown, …\"></label>\
-         <label><input id=\"usual\" type=\"checkbox\"> also calls that were answered</label><span id=\"shown\"></span></div>\n\
+        "<h2>The trace</h2>\n<div class=\"tools\">\
+         <label>only lines with <input id=\"filter\" placeholder=\"n1, unknown, …\"></label>\
+         <label><input id=\"usual\" type=\"checkbox\"> also calls that were answered</label>\
+         <span id=\"shown\"></span></div>\n\
          <table id=\"story\" class=\"brief\"><tbody>\n",
     );
     for line in &story.lines {
         let class = match line.kind {
             "BROKEN" => "invariant",
-            "answered" | "refused" | "again" => "usual",
+            kind if printer::is_routine(kind) => "usual",
             kind => kind,
         };
         writeln!(
@@ -314,7 +400,6 @@ mod tests {
     use crate::{
         auditor::records::*,
         plan::{Kind, Plan, Target},
-        recorder::Line,
         run::Outcome,
     };
 

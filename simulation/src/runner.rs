@@ -10,7 +10,7 @@
 use std::{
     io::{BufRead, BufReader, Read, Write},
     os::unix::process::ExitStatusExt,
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Child, ChildStdout, Command, ExitStatus, Stdio},
     sync::mpsc,
     thread,
     time::{Duration, Instant},
@@ -26,7 +26,24 @@ const PANIC_MARK: &str = "PANIC ";
 
 /// Real time after which a run is killed and has failed. A run takes seconds; this allows for a busy machine, and ends
 /// an endless loop.
-const CHILD_MAX: Duration = Duration::from_secs(1_800);
+const CHILD_TIMEOUT: Duration = Duration::from_secs(1_800);
+
+/// How many lines of a crashed child's standard error are reported. They have the place and the message of a panic.
+const ERROR_LINES_MAX: usize = 3;
+
+/// What a child has reported on its standard output.
+#[derive(Default)]
+struct ChildReport {
+    outcome: Option<Outcome>,
+    /// The simulated time of the first panic.
+    panic_ns: Option<u64>,
+}
+
+struct ChildExit {
+    status: std::io::Result<ExitStatus>,
+    /// The child's CPU time, which doesn't depend on other load.
+    cpu_us: u64,
+}
 
 /// A run that has ended.
 pub struct Finished {
@@ -39,7 +56,7 @@ pub struct Finished {
 /// Runs one plan in its own process and waits for it.
 pub fn run_in_child(plan: &Plan) -> Outcome {
     let began = Instant::now();
-    let outcome = match child(plan) {
+    let outcome = match spawn_child(plan) {
         Ok(child) => wait(child, plan.seed),
         Err(error) => failed(plan.seed, "process", format!("the run could not be started: {error}"), 0),
     };
@@ -93,6 +110,7 @@ pub fn exit_as_failed() -> ! {
     unsafe { libc::_exit(1) }
 }
 
+/// Runs a plan in the background, and sends its outcome to `sender`.
 fn start(index: usize, plan: Plan, sender: mpsc::Sender<Finished>) {
     thread::spawn(move || {
         let outcome = run_in_child(&plan);
@@ -100,7 +118,8 @@ fn start(index: usize, plan: Plan, sender: mpsc::Sender<Finished>) {
     });
 }
 
-fn child(plan: &Plan) -> std::io::Result<Child> {
+/// Starts `jangbu-sim one`, and writes the plan to its standard input.
+fn spawn_child(plan: &Plan) -> std::io::Result<Child> {
     let mut child = Command::new(std::env::current_exe()?)
         .arg("one")
         .env_remove("JANGBU_SIM_TELL")
@@ -113,61 +132,79 @@ fn child(plan: &Plan) -> std::io::Result<Child> {
     Ok(child)
 }
 
+/// Waits for a child, and returns its outcome. A child that crashes or exceeds its timeout has failed.
 fn wait(mut child: Child, seed: u64) -> Outcome {
     let id = child.id();
     let (done, is_done) = mpsc::channel::<()>();
     let watchdog = thread::spawn(move || {
-        if is_done.recv_timeout(CHILD_MAX) == Err(mpsc::RecvTimeoutError::Timeout) {
+        if is_done.recv_timeout(CHILD_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
             // The child was not waited for yet, so the id is still its own.
             let _ = Command::new("kill").args(["-KILL", &id.to_string()]).status();
         }
     });
+    // Both pipes are read at once, so that the child never blocks on a full pipe.
     let mut stderr = child.stderr.take().expect("it is piped");
     let errors = thread::spawn(move || {
         let mut text = String::new();
         let _ = stderr.read_to_string(&mut text);
         text
     });
-    let stdout = BufReader::new(child.stdout.take().expect("it is piped"));
-    let mut outcome = None;
-    let mut panic_ns: Option<u64> = None;
-    for line in stdout.lines().map_while(Result::ok) {
-        if let Some(text) = line.strip_prefix(PANIC_MARK) {
-            panic_ns = panic_ns.or(text.parse().ok());
-        }
-        if let Some(text) = line.strip_prefix(OUTCOME_MARK) {
-            outcome = serde_json::from_str::<Outcome>(text).ok();
-        }
-    }
-    let (status, cpu_us) = wait_for_end(child);
+
+    let report = read_report(child.stdout.take().expect("it is piped"));
+    let exit = wait_for_exit(child);
     let _ = done.send(());
     let _ = watchdog.join();
     let errors = errors.join().unwrap_or_default();
-    let outcome = match (outcome, status) {
-        (Some(outcome), Ok(status)) if status.success() => outcome,
-        (_, status) => {
-            let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-            let panic = errors.lines().filter(|line| !line.trim().is_empty()).take(3).collect::<Vec<_>>().join(" | ");
-            failed(seed, "the_process_lives", format!("the run ended with {status}: {panic}"), panic_ns.unwrap_or(0))
-        }
+
+    let has_succeeded = exit.status.as_ref().is_ok_and(ExitStatus::success);
+    let outcome = match report.outcome {
+        Some(outcome) if has_succeeded => outcome,
+        _ => failed(seed, "the_process_lives", describe_crash(&exit, &errors), report.panic_ns.unwrap_or(0)),
     };
-    Outcome { cpu_us, ..outcome }
+    Outcome { cpu_us: exit.cpu_us, ..outcome }
 }
 
-/// Waits for a child. Returns how it ended, and its CPU time in microseconds, which doesn't depend on other load.
-fn wait_for_end(child: Child) -> (std::io::Result<ExitStatus>, u64) {
+/// Reads a child's standard output until the child closes it.
+fn read_report(stdout: ChildStdout) -> ChildReport {
+    let mut report = ChildReport::default();
+    for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+        if let Some(text) = line.strip_prefix(PANIC_MARK)
+            && report.panic_ns.is_none()
+        {
+            report.panic_ns = text.parse().ok();
+        }
+        if let Some(text) = line.strip_prefix(OUTCOME_MARK) {
+            report.outcome = serde_json::from_str::<Outcome>(text).ok();
+        }
+    }
+    report
+}
+
+fn describe_crash(exit: &ChildExit, stderr: &str) -> String {
+    let status = match &exit.status {
+        Ok(status) => status.to_string(),
+        Err(error) => error.to_string(),
+    };
+    let lines = stderr.lines().filter(|line| !line.trim().is_empty());
+    let first_lines = Vec::from_iter(lines.take(ERROR_LINES_MAX));
+    format!("the run ended with {status}: {}", first_lines.join(" | "))
+}
+
+/// Waits until a child has ended. It uses `wait4`, because the standard library doesn't report a child's CPU time.
+fn wait_for_exit(child: Child) -> ChildExit {
     let mut status = 0;
     // SAFETY: all zeros is a `rusage`; both pointers are to values that live here. The child has not been waited for,
     // so the id is its own.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     let id = unsafe { libc::wait4(child.id() as libc::pid_t, &raw mut status, 0, &raw mut usage) };
     if id < 0 {
-        return (Err(std::io::Error::last_os_error()), 0);
+        return ChildExit { status: Err(std::io::Error::last_os_error()), cpu_us: 0 };
     }
     let us = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
-    (Ok(ExitStatus::from_raw(status)), us(usage.ru_utime) + us(usage.ru_stime))
+    ChildExit { status: Ok(ExitStatus::from_raw(status)), cpu_us: us(usage.ru_utime) + us(usage.ru_stime) }
 }
 
+/// Returns an outcome that has nothing but one violation.
 fn failed(seed: u64, invariant: &str, text: String, at_ns: u64) -> Outcome {
     let violation = Violation { invariant: invariant.into(), text, at_ns, call: None };
     Outcome { seed, violations: vec![violation], ..Outcome::default() }

@@ -1,7 +1,7 @@
 //! Totals of many runs, as text or JSON.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt::{Display, Write},
 };
 
@@ -61,6 +61,7 @@ pub struct Totals {
 }
 
 impl Totals {
+    /// Adds the outcome of one run.
     pub fn add(&mut self, outcome: &Outcome) {
         self.seeds += 1;
         self.simulated_hours += outcome.simulated_ms as f64 / 3.6e6;
@@ -74,46 +75,41 @@ impl Totals {
         self.syncs += outcome.syncs;
         self.writes_lost += outcome.writes_lost;
         self.disk_failures += outcome.disk_failures;
-        for (into, from) in [
-            (&mut self.faults, &outcome.faults),
-            (&mut self.faults_skipped, &outcome.faults_skipped),
-            (&mut self.statuses, &outcome.statuses),
-            (&mut self.marks, &outcome.marks),
-        ] {
-            for (name, count) in from {
-                *into.entry(name.clone()).or_default() += count;
-            }
-        }
+
+        add_counts(&mut self.faults, &outcome.faults);
+        add_counts(&mut self.faults_skipped, &outcome.faults_skipped);
+        add_counts(&mut self.statuses, &outcome.statuses);
+        add_counts(&mut self.marks, &outcome.marks);
         for (fault, ms) in &outcome.pauses_ms {
             let longest = self.pauses_ms.entry(fault.clone()).or_default();
             *longest = (*longest).max(*ms);
         }
         coverage::add(&mut self.coverage, &outcome.coverage);
+
         if !outcome.violations.is_empty() {
             self.failed.push(outcome.seed);
-            let mut invariants: Vec<&str> =
+            let invariants: BTreeSet<&str> =
                 outcome.violations.iter().map(|violation| violation.invariant.as_str()).collect();
-            invariants.sort_unstable();
-            invariants.dedup();
             for invariant in invariants {
                 *self.violations.entry(invariant.to_owned()).or_default() += 1;
             }
         }
     }
 
-    /// Completes the figures. `must_meet`: missing marks are a failure, as these were random seeds and no scenario.
-    pub fn finish(&mut self, commit: String, real_seconds: f64, must_meet: bool) {
+    /// Computes the ratios after the last run. With `requires_marks`, as for random plans, a missing mark is a failure.
+    pub fn finish(&mut self, commit: String, real_seconds: f64, requires_marks: bool) {
         self.commit = commit;
         self.real_seconds = real_seconds;
         self.ratio_cpu = self.simulated_hours * 3_600.0 / self.cpu_seconds.max(0.001);
         self.ratio_wall = self.simulated_hours * 3_600.0 / self.run_seconds.max(0.001);
         self.transfers_per_cpu_second = self.transfers as f64 / self.cpu_seconds.max(0.001);
         self.failed.sort_unstable();
-        if must_meet {
+        if requires_marks {
             self.marks_missing = marks::missing(self.seeds, &self.marks).into_iter().map(|mark| mark.name).collect();
         }
     }
 
+    /// Returns whether no run failed, and all required marks were reached.
     pub fn is_good(&self) -> bool {
         self.failed.is_empty() && self.marks_missing.is_empty()
     }
@@ -142,6 +138,7 @@ impl Totals {
         row("disk: syncs", &self.syncs);
         row("disk: writes torn or lost", &self.writes_lost);
         row("disk: injected failures", &self.disk_failures);
+
         if details {
             self.write_details(&mut out);
         }
@@ -160,25 +157,26 @@ impl Totals {
         out
     }
 
+    /// Writes the tables of what the runs covered, and names the optional marks that no run reached.
     fn write_details(&self, out: &mut String) {
-        for (title, counts) in [
-            ("faults", &self.faults),
-            ("transfers by status", &self.statuses),
-            ("marks reached", &self.marks),
-            ("longest write unavailability with a healthy majority, in ms, by fault", &self.pauses_ms),
-        ] {
-            write_counts(out, title, counts);
-        }
+        write_counts(out, "faults", &self.faults);
+        write_counts(out, "transfers by status", &self.statuses);
+        write_counts(out, "marks reached", &self.marks);
+        write_counts(out, "longest write unavailability with a healthy majority, in ms, by fault", &self.pauses_ms);
         let _ = writeln!(out, "  operations and their outcomes, by fault");
         out.push_str(&coverage::table(&self.coverage));
-        let yet: Vec<&str> = marks::TABLE
-            .iter()
-            .filter(|mark| !self.marks.contains_key(mark.name) && !self.marks_missing.contains(&mark.name))
-            .map(|mark| mark.name)
-            .collect();
-        if !yet.is_empty() {
-            let _ = writeln!(out, "  not reached, and not required in so few runs: {}", yet.join("; "));
+
+        let mut unreached: Vec<&str> = marks::TABLE.iter().map(|mark| mark.name).collect();
+        unreached.retain(|name| !self.marks.contains_key(*name) && !self.marks_missing.contains(name));
+        if !unreached.is_empty() {
+            let _ = writeln!(out, "  not reached, and not required in so few runs: {}", unreached.join("; "));
         }
+    }
+}
+
+fn add_counts(into: &mut BTreeMap<String, u64>, from: &BTreeMap<String, u64>) {
+    for (name, count) in from {
+        *into.entry(name.clone()).or_default() += count;
     }
 }
 
