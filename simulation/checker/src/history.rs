@@ -67,6 +67,7 @@ enum Kind {
 }
 
 impl History {
+    /// Parses a history file: a header line, and then one line of JSON for each call.
     pub fn parse(text: &str) -> Result<History> {
         let mut lines = text.lines();
         let first = lines.next().ok_or("the history is empty")?;
@@ -74,11 +75,13 @@ impl History {
         if header.format != "jangbu-history-1" {
             return Err(format!("the format {} is unknown", header.format).into());
         }
+
         let mut history = History::default();
         for (index, line) in lines.enumerate() {
             history.add_call(line).map_err(|error| format!("line {}: {error}", index + 2))?;
             history.calls_count += 1;
         }
+
         if history.calls_count != header.calls {
             return Err(format!("line 1 announces {} calls, but {} follow", header.calls, history.calls_count).into());
         }
@@ -88,6 +91,7 @@ impl History {
         Ok(history)
     }
 
+    /// Parses the line of one call, and adds its operations to their wallets.
     fn add_call(&mut self, line: &str) -> Result<()> {
         let call: Call = serde_json::from_str(line)?;
         if call.returned_ns < call.invoked_ns {
@@ -98,8 +102,15 @@ impl History {
         }
         match call.operation.as_str() {
             "create_accounts" => self.add_accounts(&call),
-            "create_transfers" => self.add_writes(&call, request(&call)?.into_iter().map(transfer).collect()),
-            "create_steps" => self.add_writes(&call, request(&call)?.into_iter().map(payment).collect::<Result<_>>()?),
+            "create_transfers" => {
+                let transfers: Vec<Transfer> = request(&call)?;
+                self.add_writes(&call, transfers.into_iter().map(write_of_transfer).collect())
+            }
+            "create_steps" => {
+                let steps: Vec<Step> = request(&call)?;
+                let writes: Result<Vec<Write>> = steps.into_iter().map(write_of_payment).collect();
+                self.add_writes(&call, writes?)
+            }
             "lookup_accounts" => self.add_reads(&call),
             other => Err(format!("the model doesn't know the operation {other}").into()),
         }
@@ -135,48 +146,54 @@ impl History {
     fn add_writes(&mut self, call: &Call, writes: Vec<Write>) -> Result<()> {
         let statuses = statuses(call, writes.len())?;
         for (index, write) in writes.iter().enumerate() {
-            let id = self.number_of(write)?;
-            let Write { kind, from, to, amount, .. } = write;
-            let is_top_up = self.unlimited_accounts.contains(from);
-            if !is_top_up && !self.unlimited_accounts.contains(to) {
-                return Err(format!("id {} is not between a wallet and an account without a limit", write.id).into());
-            }
-            let wallet = if is_top_up { to } else { from };
-            let change = if is_top_up { Change::TopUp(*amount) } else { Change::Spend(*amount) };
             let status = statuses.as_ref().map(|statuses| statuses[index]);
-            let response = match status {
-                Some(status) => meaning(*kind, status, call.may_retry)?,
-                None => Response::Unknown,
-            };
-            let is_unavailable = matches!(call.response, Reply::Unavailable { .. });
-            let failure = if is_unavailable { "unavailable" } else { "unknown" };
-            let text = format!("id {}, {amount} from {from} to {to}: {}", write.id, status.unwrap_or(failure));
-            let entry = entry(call, Operation::Write { id, change, response }, &text);
-            let has_failed = status.is_none();
-            if has_failed || call.may_retry {
-                let description = entry.description.clone();
-                let doubtful = DoubtfulWrite { invoked_ns: call.invoked_ns, change, has_failed, description };
-                self.doubtful_writes.entry(wallet.clone()).or_default().push(doubtful);
-            }
-            let entries = self.entries_of(wallet)?;
-            // "Unavailable" promises that nothing was done. If something was done, no operation will explain it.
-            if !is_unavailable {
-                entries.push(entry);
-            }
+            self.add_write(call, write, status)?;
         }
         Ok(())
     }
 
+    /// Adds one write of a call to its wallet. `status` is `None` if the call wasn't answered.
+    fn add_write(&mut self, call: &Call, write: &Write, status: Option<&str>) -> Result<()> {
+        let id = self.number_of(write)?;
+        let Write { kind, from, to, amount, .. } = write;
+        let is_top_up = self.unlimited_accounts.contains(from);
+        if !is_top_up && !self.unlimited_accounts.contains(to) {
+            return Err(format!("id {} is not between a wallet and an account without a limit", write.id).into());
+        }
+        let wallet = if is_top_up { to } else { from };
+        let change = if is_top_up { Change::TopUp(*amount) } else { Change::Spend(*amount) };
+
+        let response = match status {
+            Some(status) => meaning(*kind, status, call.may_retry)?,
+            None => Response::Unknown,
+        };
+        let is_unavailable = matches!(call.response, Reply::Unavailable { .. });
+        let failure = if is_unavailable { "unavailable" } else { "unknown" };
+        let text = format!("id {}, {amount} from {from} to {to}: {}", write.id, status.unwrap_or(failure));
+        let entry = entry(call, Operation::Write { id, change, response }, &text);
+
+        let has_failed = status.is_none();
+        if has_failed || call.may_retry {
+            let description = entry.description.clone();
+            let doubtful = DoubtfulWrite { invoked_ns: call.invoked_ns, change, has_failed, description };
+            self.doubtful_writes.entry(wallet.clone()).or_default().push(doubtful);
+        }
+
+        let entries = self.entries_of(wallet)?;
+        // "Unavailable" promises that nothing was done. If something was done, no operation will explain it.
+        if !is_unavailable {
+            entries.push(entry);
+        }
+        Ok(())
+    }
+
+    /// Adds a read to each wallet that a lookup names. A lookup without a response adds nothing.
     fn add_reads(&mut self, call: &Call) -> Result<()> {
         let wallets: Vec<String> = request(call)?;
         if let Reply::Read { rows, .. } = &call.response {
-            let mut unseen = BTreeSet::from_iter(&wallets);
-            for row in rows {
-                if !unseen.remove(&row.id) {
-                    return Err(format!("the row of account {} is repeated, or was not requested", row.id).into());
-                }
-            }
+            check_rows(rows, &wallets)?;
         }
+
         for wallet in wallets {
             let entries = self.entries_of(&wallet)?;
             let rows = match &call.response {
@@ -199,6 +216,7 @@ impl History {
         self.wallets.get_mut(wallet).ok_or_else(|| format!("account {wallet} was not created as a wallet").into())
     }
 
+    /// Returns the serial number of a write's id. Fails if an earlier write had this id with another body.
     fn number_of(&mut self, write: &Write) -> Result<Id> {
         check_spelling(&write.id)?;
         let number = Id::try_from(self.known_ids.len())?;
@@ -210,7 +228,19 @@ impl History {
     }
 }
 
-/// Ids are compared as text, so each number must have only one spelling.
+/// Checks that a lookup returned only requested accounts, and each at most once.
+fn check_rows(rows: &[Account], requested: &[String]) -> Result<()> {
+    let mut unseen = BTreeSet::from_iter(requested);
+    for row in rows {
+        let was_expected = unseen.remove(&row.id);
+        if !was_expected {
+            return Err(format!("the row of account {} is repeated, or was not requested", row.id).into());
+        }
+    }
+    Ok(())
+}
+
+/// Checks that an id is a canonical decimal number. Ids are compared as text, so each must have only one spelling.
 fn check_spelling(id: &str) -> Result<()> {
     match id.parse::<u128>() {
         Ok(number) if number.to_string() == id => Ok(()),
@@ -233,6 +263,7 @@ fn meaning(kind: Kind, status: &str, may_retry: bool) -> Result<Response> {
     }
 }
 
+/// Parses the list of events or ids that a call has sent.
 fn request<T: DeserializeOwned>(call: &Call) -> Result<Vec<T>> {
     Ok(serde_json::from_value(call.request.clone())?)
 }
@@ -248,12 +279,12 @@ fn statuses(call: &Call, count: usize) -> Result<Option<Vec<&str>>> {
     }
 }
 
-fn transfer(transfer: Transfer) -> Write {
+fn write_of_transfer(transfer: Transfer) -> Write {
     let Transfer { id, debit_account_id, credit_account_id, amount, .. } = transfer;
     Write { kind: Kind::Transfer, id, from: debit_account_id, to: credit_account_id, amount: amount.0 }
 }
 
-fn payment(step: Step) -> Result<Write> {
+fn write_of_payment(step: Step) -> Result<Write> {
     if step.attempt != 1 {
         return Err("the model knows only attempt 1 of a payment".into());
     }
@@ -262,6 +293,7 @@ fn payment(step: Step) -> Result<Write> {
     Ok(Write { kind: Kind::Payment, id: step.id, from: source.account_id, to: item.to, amount: item.amount.0 })
 }
 
+/// Returns an operation with the times of its call, and with the description that a rejection prints.
 fn entry(call: &Call, operation: Operation, text: &str) -> Entry {
     let description = format!(
         "call {} of {}, {:.3} s to {:.3} s: {} [{text}]",

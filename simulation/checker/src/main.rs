@@ -35,6 +35,13 @@ struct Report {
     text: String,
 }
 
+/// Why one wallet's history is not linearizable. Rejections sort by their time.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rejection {
+    at_ns: i64,
+    text: String,
+}
+
 fn main() -> ExitCode {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     match run(&arguments) {
@@ -49,6 +56,7 @@ fn main() -> ExitCode {
     }
 }
 
+/// Parses the arguments, and checks the history file that they name.
 fn run(arguments: &[String]) -> Result<Report, Box<dyn Error>> {
     let timeout = match arguments {
         [option] if option == "--help" => return Ok(Report { exit: Exit::Success, text: USAGE.into() }),
@@ -66,6 +74,7 @@ fn run(arguments: &[String]) -> Result<Report, Box<dyn Error>> {
     Ok(judge(&history, timeout))
 }
 
+/// Checks each wallet by itself. The report begins with the earliest rejection, and a rejection outranks a timeout.
 fn judge(history: &History, timeout: Duration) -> Report {
     let mut rejections = Vec::new();
     let mut timeouts = Vec::new();
@@ -74,19 +83,22 @@ fn judge(history: &History, timeout: Duration) -> Report {
         match search::check(entries, doubtful, timeout) {
             Verdict::Linearizable => {}
             Verdict::NotLinearizable { at_ns, explanation } => {
-                rejections.push((at_ns, format!("NOT LINEARIZABLE: wallet {wallet}\n{explanation}")));
+                let text = format!("NOT LINEARIZABLE: wallet {wallet}\n{explanation}");
+                rejections.push(Rejection { at_ns, text });
             }
             Verdict::TimedOut => timeouts.push(format!(
                 "UNDECIDED: wallet {wallet} took more than {timeout:?}. Use fewer clients, or --timeout-seconds."
             )),
         }
     }
+
     if rejections.is_empty() && timeouts.is_empty() {
         let text = format!("Linearizable: {} calls, {} wallets.", history.calls_count, history.wallets.len());
         return Report { exit: Exit::Success, text };
     }
     let exit = if rejections.is_empty() { Exit::TimedOut } else { Exit::NotLinearizable };
     rejections.sort();
-    let paragraphs = Vec::from_iter(rejections.into_iter().map(|(_, text)| text).chain(timeouts));
+    let mut paragraphs = Vec::from_iter(rejections.into_iter().map(|rejection| rejection.text));
+    paragraphs.extend(timeouts);
     Report { exit, text: paragraphs.join("\n") }
 }

@@ -78,6 +78,7 @@ impl Wallet {
         }
     }
 
+    /// Books a change, unless it would overdraw the wallet.
     fn decide(&mut self, change: Change) -> Decision {
         let balance = self.totals.received - self.totals.spent;
         match change {

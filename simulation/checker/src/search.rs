@@ -18,6 +18,7 @@ pub enum Verdict {
     TimedOut,
 }
 
+/// Decides whether one wallet's operations are linearizable. `doubtful` only serves to explain a rejection.
 pub fn check(recorded: &[Entry], doubtful: &[DoubtfulWrite], timeout: Duration) -> Verdict {
     if timeout.is_zero() {
         return Verdict::TimedOut;
@@ -30,13 +31,14 @@ pub fn check(recorded: &[Entry], doubtful: &[DoubtfulWrite], timeout: Duration) 
         op: entry.operation,
         metadata: None,
     }));
+
     // `check_operations_info_timeout` of porcupine-rs 0.3.0 reports a timeout as `Illegal`. So the verdict comes from
     // a search without details, and only a search that is known to end is repeated with details.
     match porcupine_rs::check_operations_timeout(&operations, timeout) {
         CheckResult::Ok => Verdict::Linearizable,
         CheckResult::Unknown => Verdict::TimedOut,
         CheckResult::Illegal => {
-            let details = porcupine_rs::check_operations_info(&operations).1;
+            let (_result, details) = porcupine_rs::check_operations_info(&operations);
             let orders = details.partial_linearizations.into_iter().flatten();
             let furthest = orders.max_by_key(|order| (first_missing(&entries, order).returned_ns, order.len()));
             explain(recorded, doubtful, &entries, &furthest.unwrap_or_default())
@@ -54,15 +56,24 @@ fn with_unknown_writes_extended(recorded: &[Entry]) -> Vec<Entry> {
     let mut entries = Vec::from_iter(recorded.iter().filter(|entry| !is_unknown(entry)).cloned());
     let mut unknown = Vec::from_iter(recorded.iter().filter(|entry| is_unknown(entry)).cloned());
     unknown.sort_by_key(|entry| entry.invoked_ns);
+
     let mut seen_ids = BTreeSet::new();
-    unknown.retain(|entry| seen_ids.insert(id_of(entry)));
     for mut entry in unknown {
+        let is_earliest = seen_ids.insert(id_of(&entry));
+        if !is_earliest {
+            continue;
+        }
+
         let answered = recorded.iter().filter(|other| id_of(other) == id_of(&entry) && !is_unknown(other));
         let first_answered = answered.min_by_key(|other| other.returned_ns);
         entry.returned_ns = first_answered.map_or(i64::MAX, |other| other.returned_ns);
         if let Operation::Write { response, .. } = &mut entry.operation {
-            *response = first_answered.and_then(decision_of).map_or(Response::Unknown, Response::Decided);
+            *response = match first_answered.and_then(decision_of) {
+                Some(decision) => Response::Decided(decision),
+                None => Response::Unknown,
+            };
         }
+        // A write that began after its id was decided can have no effect.
         if entry.invoked_ns <= entry.returned_ns {
             entries.push(entry);
         }
@@ -96,11 +107,14 @@ fn first_missing<'a>(entries: &'a [Entry], order: &[usize]) -> &'a Entry {
     missing.min_by_key(|entry| entry.returned_ns).expect("no valid order of an illegal history is complete")
 }
 
+/// Describes the operation at which the search is stuck, and the wallet's state before it. `order` is the valid order
+/// that gets furthest, as indexes into `entries`. `recorded` has the same calls with their original times.
 fn explain(recorded: &[Entry], doubtful: &[DoubtfulWrite], entries: &[Entry], order: &[usize]) -> Verdict {
     let mut wallet = Wallet::default();
     for &index in order {
         wallet.execute(entries[index].operation);
     }
+
     let stuck = first_missing(entries, order);
     let Totals { received, spent } = wallet.totals;
     let mut lines = vec![
@@ -125,6 +139,7 @@ fn explain_read(seen: Totals, expected: Totals, returned_ns: i64, doubtful: &[Do
 
     let matching = [Change::TopUp(received.unsigned_abs()), Change::Spend(spent.unsigned_abs())];
     let mut candidates = Vec::from_iter(doubtful.iter().filter(|write| write.invoked_ns <= returned_ns));
+    // The likeliest cause comes last: first by a matching amount, then by a failed call, then by the latest time.
     candidates.sort_by_key(|write| (matching.contains(&write.change), write.has_failed, write.invoked_ns));
     if !candidates.is_empty() {
         lines.push("  Candidates, among the earlier writes that failed or may have been retried:".into());

@@ -36,11 +36,13 @@ fn payment(time: Range<i64>, id: &str, amount: u32, status: &str) -> Value {
     call(time, "create_steps", request, response(status))
 }
 
+/// Returns a lookup of wallet 7 that sees 10 units received, and `spent` units spent.
 fn read(time: Range<i64>, spent: u32) -> Value {
     let row = json!({ "id": "7", "credits_posted": "10", "debits_posted": spent.to_string() });
     call(time, "lookup_accounts", json!("7"), json!({ "outcome": "read", "rows": [row] }))
 }
 
+/// Returns a history that creates the unlimited account 1 and wallet 7, tops the wallet up, and then has `calls`.
 fn file(calls: &[Value]) -> String {
     let setup = [
         json!({ "format": "jangbu-history-1", "calls": calls.len() + 3 }),
@@ -129,15 +131,18 @@ fn only_a_call_that_may_retry_can_find_its_own_write() {
 fn input_that_the_model_does_not_cover_is_refused() {
     let good = file(&[transfer(4..5, "101", 3, "exists"), read(6..7, 3)]);
     assert!(History::parse(&good).is_ok());
+    let without_last_line = good[..good.rfind('\n').unwrap()].to_owned();
+    let without_last_byte = good[..good.len() - 1].to_owned();
+    let one_id_with_two_bodies = good.replace("100", "101");
     for bad in [
         String::new(),
-        good[..good.rfind('\n').unwrap()].to_owned(),
-        good[..good.len() - 1].to_owned(),
+        without_last_line,
+        without_last_byte,
         good.replace("lookup_accounts", "query_accounts"),
         good.replace("exists", "debit_account_frozen"),
         good.replace("linearizable", "local"),
         good.replace("\"amount\"", "\"flags\":2,\"amount\""),
-        good.replace("100", "101"),
+        one_id_with_two_bodies,
     ] {
         assert!(History::parse(&bad).is_err(), "{bad}");
     }
@@ -145,6 +150,7 @@ fn input_that_the_model_does_not_cover_is_refused() {
 
 #[test]
 fn a_timeout_is_neither_a_pass_nor_a_rejection() {
+    // No order explains the read, and the search would have to try subsets of 60 open writes to learn that.
     let mut calls = Vec::from_iter((0..60).map(|id| transfer(4..5, &id.to_string(), 1, "unknown")));
     calls.push(read(6..7, 11));
     let history = History::parse(&file(&calls)).unwrap();
