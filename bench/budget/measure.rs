@@ -57,7 +57,8 @@ pub(crate) fn per_transfer(stage: Stage) -> Result<Cost> {
 
 /// The cost of one more transfer, from two measurements.
 fn difference(rounds: u64, measure: impl Fn(u64) -> Result<(u64, u64)>) -> Result<(f64, f64)> {
-    let (once, twice) = (measure(rounds)?, measure(2 * rounds)?);
+    let once = measure(rounds)?;
+    let twice = measure(2 * rounds)?;
     let transfers = (rounds * TRANSFERS_PER_ROUND) as f64;
     let per_transfer = |once: u64, twice: u64| (twice as f64 - once as f64).max(0.0) / transfers;
     Ok((round(per_transfer(once.0, twice.0)), round(per_transfer(once.1, twice.1))))
@@ -93,7 +94,8 @@ fn counted(stage: Stage, rounds: u64) -> Result<u64> {
 
 /// Runs a stage here, and counts allocations and bytes written.
 pub(crate) fn in_this_process(stage: Stage, rounds: u64) -> String {
-    let (allocations, bytes) = (allocations::count(), bytes_written());
+    let allocations = allocations::count();
+    let bytes = bytes_written();
     stage.run(rounds);
     format!("{} {}", allocations::count() - allocations, bytes_written() - bytes)
 }

@@ -160,7 +160,8 @@ fn apply(rounds: u64, transfers: impl Fn(u64) -> Vec<Transfer>) {
         let time = books.head().last_timestamp + accounts.len() as u64;
         books.create_accounts(time, accounts, &mut Vec::new());
     }
-    let (mut unresolved, mut results) = (Vec::new(), Vec::new());
+    let mut unresolved = Vec::new();
+    let mut results = Vec::new();
     for round in 0..rounds {
         let transfers = transfers(round);
         unresolved.clear();

@@ -198,7 +198,9 @@ impl Arguments {
         announce: &dyn Fn(&str),
         note: &dyn Fn(&Outcome),
     ) -> Result<()> {
-        let (name, seed, times) = (system.name(), u64::from(round) << 8, self.times());
+        let name = system.name();
+        let seed = u64::from(round) << 8;
+        let times = self.times();
         for rows in groups {
             let row = rows[0];
             let outcome = match self.quick {

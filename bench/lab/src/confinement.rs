@@ -94,7 +94,8 @@ struct Quota(PathBuf);
 
 impl Quota {
     fn new(name: &str, cpu: u32) -> io::Result<Quota> {
-        let (root, version_1) = (Path::new("/sys/fs/cgroup"), Path::new("/sys/fs/cgroup/cpu"));
+        let root = Path::new("/sys/fs/cgroup");
+        let version_1 = Path::new("/sys/fs/cgroup/cpu");
         let is_version_1 = version_1.join("tasks").exists();
         if !is_version_1 {
             fs::write(root.join("cgroup.subtree_control"), "+cpu")?;

@@ -128,7 +128,8 @@ impl Arguments {
             let lasts = plan.lasts().as_secs();
             return output::line(&format!("{} can be carried out, and lasts {lasts} s", self.plan.display()));
         }
-        let (jangbud, vouchers) = (dev::jangbud(self.jangbud.as_deref())?, vouchers()?);
+        let jangbud = dev::jangbud(self.jangbud.as_deref())?;
+        let vouchers = vouchers()?;
         let has_tools = ["ip", "nft"].iter().all(|tool| Command::new(tool).arg("-V").output().is_ok());
         if has_tools && let Err(error) = network::leave_the_host() {
             output::note(format!("no network namespace can be made, so all nodes use loopback: {error}"));
@@ -178,8 +179,10 @@ impl Arguments {
         ));
 
         let steps = plan.phase.iter().map(|phase| Step { per_second: phase.load * whole, lasts: phase.lasts });
-        let (steps, began): (Vec<Step>, _) = (steps.collect(), Instant::now());
-        let (timeline, services) = (Timeline::new(began, plan.lasts()), stage.services());
+        let steps: Vec<Step> = steps.collect();
+        let began = Instant::now();
+        let timeline = Timeline::new(began, plan.lasts());
+        let services = stage.services();
         let probe = timeline.clone();
         let come = move |people: People| async move { probe.probe_generator(people.come(&steps, began)).await };
         let people = crowd(&stage, &plan, come);
@@ -211,7 +214,8 @@ impl Arguments {
             happened,
             problems,
         };
-        let (path, html) = (&self.report, report::html(&outcome));
+        let path = &self.report;
+        let html = report::html(&outcome);
         std::fs::write(path, html).during(|| path.display().to_string())?;
         let verdict = outcome.verdict();
         if !verdict.good {
@@ -233,7 +237,8 @@ fn vouchers() -> Result<PathBuf, Failure> {
 
 /// The most answers a second, of each kind; and the payments that were made to find it.
 async fn capacity(stage: &Stage<'_>, plan: &Plan) -> Result<(ByAsk<f64>, Vec<people::Payment>), Failure> {
-    let (mut best, mut payments) = (ByAsk::<f64>::default(), Vec::new());
+    let mut best = ByAsk::<f64>::default();
+    let mut payments = Vec::new();
     for in_flight in IN_FLIGHT {
         let saturated = move |people: People| async move { people.saturate(in_flight, SATURATED).await };
         let mut experience = crowd(stage, plan, saturated).await?;
@@ -263,7 +268,10 @@ async fn crowd<F: Future<Output = Experience> + 'static>(
     plan: &Plan,
     act: impl FnOnce(People) -> F + Send + 'static,
 ) -> Result<Experience, Failure> {
-    let (services, token, requests, count) = (stage.services(), stage.gateway_token()?, plan.requests, plan.people);
+    let services = stage.services();
+    let token = stage.gateway_token()?;
+    let requests = plan.requests;
+    let count = plan.people;
     driver::on_thread(move || act(People::new(&services, token, requests, count))).await
 }
 

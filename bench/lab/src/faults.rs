@@ -96,7 +96,8 @@ impl Arguments {
     }
 
     async fn measure(&self) -> Table {
-        let (mut faults, mut distances) = (FAULTS.to_vec(), DISTANCES.to_vec());
+        let mut faults = FAULTS.to_vec();
+        let mut distances = DISTANCES.to_vec();
         faults.retain(|fault| self.words.is_empty() || self.words.iter().any(|word| fault.name.contains(word)));
         distances.retain(|distance| self.network.as_deref().is_none_or(|wanted| wanted == *distance));
         let mut disks = disk::make(distances.len() * NODES_COUNT);

@@ -90,7 +90,8 @@ impl Network {
 
     /// Adds the bridge that [`Network::move_away`] needs.
     pub(crate) fn with_far_bridge(self) -> Network {
-        let (near, far) = (Arc::new(tap("near-end")), Arc::new(tap("far-end")));
+        let near = Arc::new(tap("near-end"));
+        let far = Arc::new(tap("far-end"));
         ip("link add far address 02:00:00:00:00:02 type bridge
             link set near-end master near up
             link set far-end master far up
@@ -109,7 +110,8 @@ impl Network {
     pub(crate) fn lose(&self, packets: Packets, paths: &[Path]) {
         let addresses = |ids: &[u64]| ids.iter().map(|id| address(*id)).collect::<Vec<_>>().join(", ");
         let rule = |path: &Path| {
-            let (from, to) = (addresses(&path.from), addresses(&path.to));
+            let from = addresses(&path.from);
+            let to = addresses(&path.to);
             format!("ip saddr {{ {from} }} ip daddr {{ {to} }} {} drop\n", packets.filter())
         };
         let rules: String = paths.iter().map(rule).collect();

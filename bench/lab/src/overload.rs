@@ -292,7 +292,8 @@ impl Experiment<'_> {
     ) -> StepResult {
         let seconds = self.arguments.seconds as usize;
         let at = |second: usize| tally.began + Duration::from_secs(second as u64);
-        let (from, until) = (index * seconds, (index + 1) * seconds);
+        let from = index * seconds;
+        let until = (index + 1) * seconds;
         // The bystander begins while the others prepare.
         let lead = tally.began.saturating_duration_since(bystander.began).as_secs_f64().round() as usize;
         StepResult {
@@ -345,7 +346,8 @@ impl Experiment<'_> {
     }
 
     fn offer(&self, run: &Arc<Run>, steps: &[Step]) -> Load {
-        let (endpoints, transport) = (self.endpoints(), self.observer.transport.clone());
+        let endpoints = self.endpoints();
+        let transport = self.observer.transport.clone();
         Load { run: run.clone(), steps: steps.to_vec(), in_flight_max: IN_FLIGHT_MAX, endpoints, transport }
     }
 

@@ -61,7 +61,8 @@ type Ended = (Tally, Box<dyn Caller>);
 
 impl Load {
     pub fn begin(callers: Vec<Box<dyn Caller>>, row: &Row, seed: u64, pace: Pace) -> Load {
-        let (began, lasts) = (Instant::now(), pace.warm_up + pace.measured);
+        let began = Instant::now();
+        let lasts = pace.warm_up + pace.measured;
         let slots = pace.rate.map(|rate| Slots::start(began, began + lasts, rate, callers.len()));
         let mut tasks = JoinSet::new();
         for (number, caller) in callers.into_iter().enumerate() {
@@ -76,14 +77,16 @@ impl Load {
 
     /// Waits for all callers. Returns the answers in the measured time.
     pub async fn finish(self) -> Result<Answers> {
-        let (from, until) = (self.measured_from, self.until);
+        let from = self.measured_from;
+        let until = self.until;
         let all = self.tally().await?.answers(|_| true);
         Ok(all.between(from, until.min(all.until)))
     }
 
     /// Waits for all callers. Returns the answers to requests that were due in the measured time, however late.
     pub async fn finish_due(self) -> Result<Answers> {
-        let (from, until) = (self.measured_from, self.until);
+        let from = self.measured_from;
+        let until = self.until;
         let due = self.tally().await?.answers(|answer| (from..until).contains(&(answer.at - answer.latency)));
         Ok(Answers { from, until, answers: due.answers })
     }
@@ -100,8 +103,10 @@ impl Load {
 /// Drives one caller. Its first error ends it.
 async fn work(caller: Box<dyn Caller>, requests: Requests, pace: driver::Pace) -> Result<Ended> {
     let class = caller.place();
-    let (state, first_error) = (Mutex::new((caller, requests)), OnceLock::<anyhow::Error>::new());
-    let (shared, error) = (&state, &first_error);
+    let state = Mutex::new((caller, requests));
+    let first_error = OnceLock::<anyhow::Error>::new();
+    let shared = &state;
+    let error = &first_error;
     let next = move |_: Instant| {
         let outcome = async move {
             let mut state = shared.lock().await;
@@ -152,7 +157,8 @@ impl Slots {
 fn release(slots: &Weak<Slots>, callers_count: usize) {
     let mut next = 0;
     while let Some(slots) = slots.upgrade() {
-        let (now, first) = (Instant::now(), next);
+        let now = Instant::now();
+        let first = next;
         while slots.at(next) <= now.min(slots.until) {
             next += 1;
         }

@@ -83,7 +83,8 @@ impl Times {
 
 /// Measures the highest rate of a workload, and the latency below it.
 pub async fn rate_and_latency(system: &dyn System, row: &'static Row, seed: u64, times: Times) -> Result<Outcome> {
-    let (per_request, closed) = (f64::from(row.per_request()), times.closed_loop());
+    let per_request = f64::from(row.per_request());
+    let closed = times.closed_loop();
     let outcome = highest_rate(system, row, seed, times).await?;
 
     let rate = (outcome.per_second / per_request * OPEN_LOOP_SHARE).max(1.0);

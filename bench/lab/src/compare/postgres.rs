@@ -360,7 +360,8 @@ impl PostgresCaller {
 
     async fn one(&mut self, payment: &Payment) -> Result<()> {
         let id = self.ids(1)[0];
-        let (debit, credit) = (payment.debit as i64, payment.credit as i64);
+        let debit = payment.debit as i64;
+        let credit = payment.credit as i64;
         let Connection { client, statements } = &*self.connection;
         let row = client.query_one(&statements[0], &[&id, &debit, &credit, &i64::from(payment.amount)]).await?;
         all_done(i64::from(row.get::<_, bool>(0)), 1)

@@ -144,7 +144,8 @@ impl Report {
                 self.figure(row, system, |outcome| quantile(&outcome.open.unwrap_or(outcome.closed)))
                     .map(|spread| short(spread.median))
             };
-            let (p50, p99) = (at(|quantiles| quantiles.p50_ms)?, at(|quantiles| quantiles.p99_ms)?);
+            let p50 = at(|quantiles| quantiles.p50_ms)?;
+            let p99 = at(|quantiles| quantiles.p99_ms)?;
             Some(format!("{p50} / {p99} / {}", at(|quantiles| quantiles.p999_ms)?))
         };
         self.table(&[], cell, |_| vec![])
@@ -175,7 +176,8 @@ impl Report {
             let places = self.rounds_of(row, system).flat_map(|outcome| &outcome.places);
             Some(short(Spread::of(places.filter(|measured| measured.place == place).map(figure))?.median))
         };
-        let (rate, p50) = (figure(|place| place.per_second)?, figure(|place| place.closed.p50_ms)?);
+        let rate = figure(|place| place.per_second)?;
+        let p50 = figure(|place| place.closed.p50_ms)?;
         Some(format!("{rate}, {p50} / {}", figure(|place| place.closed.p99_ms)?))
     }
 

@@ -68,7 +68,8 @@ impl TigerBeetle {
             let output = command.current_dir(directory).kill_on_drop(true).output().await?;
             ensure!(output.status.success(), "tigerbeetle format: {}", String::from_utf8_lossy(&output.stderr).trim());
         }
-        let (client, directory) = (Arc::new(Client::new(1, &addresses)?), directory.to_owned());
+        let client = Arc::new(Client::new(1, &addresses)?);
+        let directory = directory.to_owned();
         let mut system = Self { program, directory, addresses, client, processes: [None; 3], accounts_count: 0.into() };
         system.revive().await?;
         Ok(system)
@@ -151,7 +152,8 @@ impl System for TigerBeetle {
         async move {
             for replica in 0..3 {
                 if self.processes[replica].is_none() {
-                    let (addresses, log) = (format!("--addresses={}", self.addresses), self.log(replica));
+                    let addresses = format!("--addresses={}", self.addresses);
+                    let log = self.log(replica);
                     fs::write(&log, "")?;
                     let arguments = ["start", &addresses, &file(replica)];
                     self.processes[replica] =

@@ -281,7 +281,8 @@ mod tests {
     #[test]
     fn every_system_is_asked_for_the_same() {
         for row in ROWS {
-            let (mut one, mut other) = (Requests::new(*row, 1), Requests::new(*row, 1));
+            let mut one = Requests::new(*row, 1);
+            let mut other = Requests::new(*row, 1);
             assert!((0..4).all(|_| one.draw() == other.draw()), "{}", row.name);
         }
     }

@@ -69,12 +69,17 @@ pub fn write(
     let mut transfers = String::from("id,debit_account_id,credit_account_id,amount,ledger,code,user_data_32\n");
     let mut planted = Planted::default();
     for (&Wallet { number, account, trust_account, opening_transfer }, index) in wallets.iter().zip(0..) {
-        let (mut id, mut amount, mut recorded) = (opening_transfer, BALANCE.to_string(), BALANCE);
+        let mut id = opening_transfer;
+        let mut amount = BALANCE.to_string();
+        let mut recorded = BALANCE;
         match index {
             2 if has_errors => amount = format!("-{BALANCE}"),
             3 if has_errors => amount = "300.000".into(),
             5 if has_errors => id = wallets[0].opening_transfer,
-            7 if has_errors => (recorded, planted.balance) = (BALANCE + 1, Some(account)),
+            7 if has_errors => {
+                recorded = BALANCE + 1;
+                planted.balance = Some(account);
+            }
             _ => {}
         }
         if has_errors && matches!(index, 2 | 3 | 5) {

@@ -38,7 +38,8 @@ pub struct Books {
 impl Books {
     /// Reads all events of the ledger.
     pub async fn check(client: &Client, payments: &[Payment], offers: &[Offer]) -> Result<Books, Failure> {
-        let (mut comparison, mut redemptions) = (Comparison::new(payments), Vec::new());
+        let mut comparison = Comparison::new(payments);
+        let mut redemptions = Vec::new();
         let each_page = |events: &[ChangeEvent]| {
             for event in events {
                 comparison.event(event);
@@ -102,7 +103,8 @@ mod tests {
         let amount = Amount(payment.amount.into());
         let transfer = Transfer { user_data_128: payment.id, amount, ..Transfer::default() };
         let account = |code, number: u64| Account { code, user_data_128: number.into(), ..Account::default() };
-        let (debit_account, credit_account) = (account(1, payment.wallet), account(MERCHANT_CODE, payment.merchant));
+        let debit_account = account(1, payment.wallet);
+        let credit_account = account(MERCHANT_CODE, payment.merchant);
         ChangeEvent {
             number: 0,
             timestamp: 1,

@@ -99,7 +99,8 @@ impl People {
     }
 
     async fn drive(self, pace: Pace) -> Experience {
-        let (people, mut random) = (&self, SmallRng::seed_from_u64(1));
+        let people = &self;
+        let mut random = SmallRng::seed_from_u64(1);
         let next = move |due: Instant| {
             let (ask, payment) = people.draw(&mut random);
             Some(Call { class: ask as usize, may_skip: false, outcome: people.call(ask, payment, due) })

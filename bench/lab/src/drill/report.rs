@@ -22,7 +22,8 @@ pub fn html(outcome: &Outcome) -> String {
     let title = escaped(&outcome.plan.title);
     let defence = if outcome.has_overload_control { "" } else { " (without overload control)" };
     let is_good = outcome.verdict().good;
-    let (class, summary) = (if is_good { "" } else { "bad " }, escaped(&summary(outcome)));
+    let class = if is_good { "" } else { "bad " };
+    let summary = escaped(&summary(outcome));
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" content=\"width=device-width\">\n\
          <title>{title}</title>\n<style>\n{STYLE}</style>\n<h1>{title}{defence}</h1>\n<p class=\"quiet\">A drill on real servers. {}</p>\n\
@@ -168,7 +169,8 @@ fn moments(outcome: &Outcome) -> String {
     let bottom = top + ROW * (people.len() + shops.len()) as f64;
     let mut chart = svg::head(bottom + 20.0);
     for (row, happened) in outcome.happened.iter().enumerate() {
-        let (from, until) = (x(outcome, happened.from.as_secs_f64()), x(outcome, happened.until.as_secs_f64()));
+        let from = x(outcome, happened.from.as_secs_f64());
+        let until = x(outcome, happened.until.as_secs_f64());
         let y = 22.0 + 14.0 * row as f64;
         svg::rectangle(&mut chart, (from, y), ((until - from).max(2.0), 9.0), "#777");
         // Beside the bar, where there is room.
@@ -183,7 +185,8 @@ fn moments(outcome: &Outcome) -> String {
             let until = (from + width).min(outcome.seconds());
             let summary = tally.summary(class, from..until);
             let fared = Fared::of(summary.offered, summary.answered, possible * (until - from) as f64);
-            let (left, right) = (x(outcome, from as f64), x(outcome, until as f64));
+            let left = x(outcome, from as f64);
+            let right = x(outcome, until as f64);
             svg::rectangle(&mut chart, (left, y), (right - left + 0.3, ROW - 5.0), fared.colour());
         }
     }
@@ -206,7 +209,8 @@ fn states(outcome: &Outcome) -> String {
         let y = TOP + ROW * row as f64;
         svg::text(&mut chart, LEFT - 10.0, y + 15.0, "end", &sentence(function));
         for (second, sample) in outcome.timeline.iter().enumerate() {
-            let (left, right) = (x(outcome, second as f64), x(outcome, second as f64 + 1.0));
+            let left = x(outcome, second as f64);
+            let right = x(outcome, second as f64 + 1.0);
             svg::rectangle(&mut chart, (left, y), (right - left + 0.3, ROW - 5.0), colour(sample.status[row]));
         }
     }
@@ -224,7 +228,8 @@ fn states(outcome: &Outcome) -> String {
 /// The load above a chart, and the time below it.
 fn phases(chart: &mut String, outcome: &Outcome, top: f64, bottom: f64) {
     for (phase, seconds) in outcome.phases() {
-        let (from, until) = (x(outcome, seconds.start as f64), x(outcome, seconds.end as f64));
+        let from = x(outcome, seconds.start as f64);
+        let until = x(outcome, seconds.end as f64);
         svg::line(chart, (from, top - 10.0), (from, bottom));
         let time = format!("{}:{:02}", seconds.start / 60, seconds.start % 60);
         svg::text(chart, from, bottom + 14.0, "middle", &time);
@@ -283,7 +288,8 @@ fn events(outcome: &Outcome) -> String {
         let (Ok(message) | Err(message)) = &happened.result;
         let failed = if happened.result.is_err() { "<b>Failed:</b> " } else { "" };
         let felt = |ask| format!("{:.1} s", outcome.felt(ask, happened).as_secs_f64());
-        let (at, what) = (happened.from.as_secs(), escaped(&sentence(message)));
+        let at = happened.from.as_secs();
+        let what = escaped(&sentence(message));
         [format!("{}:{:02}", at / 60, at % 60), format!("{failed}{what}"), felt(Ask::Payment), felt(Ask::Balance)]
     };
     let heading = ["At", "What", "Nobody could pay for", "Nobody saw a balance for"];

@@ -57,8 +57,10 @@ struct Shops<'a> {
 /// order.
 pub async fn trade(addresses: &[String], token: &str, codes: &[String], began: Instant) -> (Tally, Vec<Offer>) {
     let due = |note: u64| began + Duration::from_millis(1_000 * note / NOTES_PER_SECOND);
-    let (tally, deadline) = (RefCell::new(Tally::new(began)), due(codes.len() as u64) + DRAIN_TIMEOUT);
-    let (shops, mut offers) = (Shops { instances: pools(addresses), token, tally, deadline }, Vec::new());
+    let tally = RefCell::new(Tally::new(began));
+    let deadline = due(codes.len() as u64) + DRAIN_TIMEOUT;
+    let shops = Shops { instances: pools(addresses), token, tally, deadline };
+    let mut offers = Vec::new();
     for (note, code) in (0u64..).zip(codes) {
         // Neighbouring numbers use different instances.
         for merchant in note..=note + u64::from(note.is_multiple_of(COPIED_EVERY)) {
@@ -72,7 +74,8 @@ pub async fn trade(addresses: &[String], token: &str, codes: &[String], began: I
 impl Shops<'_> {
     async fn offer(&self, note: u64, code: &str, merchant: u64, due: Instant) -> Offer {
         sleep_until(due.into()).await;
-        let (id, fields) = (id().0, fields(self.token, format!("merchant:{merchant}")));
+        let id = id().0;
+        let fields = fields(self.token, format!("merchant:{merchant}"));
         let check = request_with("POST", "/v1/notes/check", &fields, &json!({"code": code}).to_string());
         self.call(CHECK, merchant, &check).await;
         let body = json!({"merchant": merchant.to_string(), "code": code}).to_string();
@@ -118,7 +121,8 @@ pub struct Notes {
 impl Notes {
     /// `made`: the redemptions in the ledger.
     pub fn compare(offers: &[Offer], made: &[Redemption]) -> Notes {
-        let (mut notes, found) = (Notes::default(), made.iter().collect::<HashSet<_>>());
+        let mut notes = Notes::default();
+        let found = made.iter().collect::<HashSet<_>>();
         let is_made = |offer: &Offer| found.contains(&offer.redemption);
         notes.doubled = made.len() as u64;
         for offers in offers.chunk_by(|one, other| one.note == other.note) {
@@ -146,7 +150,8 @@ mod tests {
 
     #[test]
     fn a_note_that_is_paid_twice_lost_or_wrongly_refused_is_found() {
-        let (paid, refused) = (Some(true), Some(false));
+        let paid = Some(true);
+        let refused = Some(false);
         let told = [(1, paid), (1, refused), (2, paid), (2, paid), (3, paid), (4, refused), (5, None)];
         let offers: Vec<Offer> =
             (0..).zip(told).map(|(id, (note, is_paid))| Offer { note, redemption: [id, 1, 10], is_paid }).collect();

@@ -138,8 +138,9 @@ impl<'a> Stage<'a> {
         let address = |port| format!("127.0.0.1:{port}");
         let ports = free_ports(2 + SERVICES_COUNT).during(|| "looking for free ports".into())?;
         let service = |port: &u16| Service { address: address(*port), process: Cell::new(None) };
-        let (bank, counter, services) =
-            (address(ports[0]), address(ports[1]), ports[2..].iter().map(service).collect());
+        let bank = address(ports[0]);
+        let counter = address(ports[1]);
+        let services = ports[2..].iter().map(service).collect();
         let stage = Stage { setting, cluster, network, confinement, services, bank, counter, writer, reader, global };
 
         stage.start_nodes(&stage.cluster.nodes[..FOUNDERS_COUNT])?;
@@ -189,7 +190,8 @@ impl Stage<'_> {
 
     async fn start_service(&self, number: usize) -> Result<(), Failure> {
         let service = &self.services[number];
-        let (options, token) = (self.options(&self.writer, number), self.path(GATEWAY_TOKEN));
+        let options = self.options(&self.writer, number);
+        let token = self.path(GATEWAY_TOKEN);
         let mut arguments = vec!["serve", "--listen", &service.address, "--gateway-token-file", &token];
         arguments.extend(["--bank", &self.bank]);
         let operator_token = self.path(OPERATOR_TOKEN);
@@ -219,7 +221,8 @@ impl Stage<'_> {
         let mut endpoints = self.global.endpoints.clone();
         endpoints.rotate_left(first);
         let Credentials { ca, cert, key, .. } = credentials.clone();
-        let (terms, secret) = (Some(self.setting.dir.join(TERMS)), Some(self.setting.dir.join(SECRET)));
+        let terms = Some(self.setting.dir.join(TERMS));
+        let secret = Some(self.setting.dir.join(SECRET));
         let files = [("ca", ca), ("cert", cert), ("key", key), ("terms", terms), ("secret-file", secret)];
         let files = files.into_iter().filter_map(|(option, file)| Some(format!("--{option}={}", file?.display())));
         files.chain([format!("--endpoints={}", endpoints.join(","))]).collect()
@@ -306,7 +309,8 @@ impl Stage<'_> {
 
     /// Writes a file with the numbers from 1 to `count`, and returns its path.
     fn write_numbers(&self, name: &str, count: u64) -> Result<String, Failure> {
-        let (path, numbers): (_, String) = (self.path(name), (1..=count).map(|number| format!("{number}\n")).collect());
+        let path = self.path(name);
+        let numbers: String = (1..=count).map(|number| format!("{number}\n")).collect();
         std::fs::write(&path, numbers).during(|| path.clone())?;
         Ok(path)
     }

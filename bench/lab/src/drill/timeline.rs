@@ -72,7 +72,8 @@ impl Timeline {
                 let before = [0, 1].map(cpu_ticks);
                 sleep_until((at + Duration::from_secs(1)).into()).await;
                 [0, 1].map(|cpu| {
-                    let ((idle, all), (idle_before, all_before)) = (cpu_ticks(cpu), before[cpu]);
+                    let (idle, all) = cpu_ticks(cpu);
+                    let (idle_before, all_before) = before[cpu];
                     100 - (100 * idle.saturating_sub(idle_before) / all.saturating_sub(all_before).max(1)).min(100)
                 })
             };
@@ -92,7 +93,8 @@ impl Timeline {
 
 /// Returns a CPU's idle ticks and all its ticks.
 fn cpu_ticks(cpu: usize) -> (u64, u64) {
-    let (text, name) = (fs::read_to_string("/proc/stat").unwrap_or_default(), format!("cpu{cpu} "));
+    let text = fs::read_to_string("/proc/stat").unwrap_or_default();
+    let name = format!("cpu{cpu} ");
     let line = text.lines().find_map(|line| line.strip_prefix(&name)).unwrap_or_default();
     // user, nice, system, idle, iowait, irq, softirq, steal
     let ticks: Vec<u64> = line.split_whitespace().take(8).filter_map(|ticks| ticks.parse().ok()).collect();

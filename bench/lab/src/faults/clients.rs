@@ -39,7 +39,8 @@ impl PlainClients {
         let shared = Shared { history: history.clone(), newest: Arc::default() };
         let mut clients = PlainClients { answer_times: BTreeMap::new(), tasks: JoinSet::new() };
         for id in cluster.ids() {
-            let (client, answer_times) = (cluster.client(id), Arc::<AnswerTimes>::default());
+            let client = cluster.client(id);
+            let answer_times = Arc::<AnswerTimes>::default();
             clients.tasks.spawn(shared.clone().pay(client.clone(), answer_times.clone()));
             clients.tasks.spawn(shared.clone().read(client.clone()));
             clients.answer_times.insert(id, answer_times);

@@ -225,7 +225,8 @@ impl<'a> FaultyCluster<'a> {
     /// Ends every fault.
     pub(crate) fn repair(&mut self) {
         self.network.repair();
-        (self.frozen, self.stopped) = (None, None);
+        self.frozen = None;
+        self.stopped = None;
         if let Some(id) = self.killed.take() {
             self.restart(&[id]);
         }

@@ -36,8 +36,8 @@ pub(crate) fn make(count: usize) -> Vec<File> {
 /// Formats a disk and mounts it.
 pub(crate) fn mount(disk: &File, directory: &Path) {
     fs::create_dir_all(directory).expect("the test's directory takes more");
-    let (disk, directory) =
-        (format!("/proc/{}/fd/{}", std::process::id(), disk.as_raw_fd()), directory.display().to_string());
+    let disk = format!("/proc/{}/fd/{}", std::process::id(), disk.as_raw_fd());
+    let directory = directory.display().to_string();
     // Few inodes, written at once: otherwise the kernel writes them in the background, while waits are measured.
     run("mkfs.ext4", &["-q", "-F", "-N", "4096", "-E", "lazy_itable_init=0,lazy_journal_init=0", &disk], "");
     run("mount", &["-o", "loop", &disk, &directory], "");

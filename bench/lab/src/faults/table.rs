@@ -25,7 +25,8 @@ impl Table {
         let [plain, library] = [0, 1].map(|clients: usize| {
             let mut sorted: Vec<f64> = waits.iter().map(|waits| waits[clients]).collect();
             sorted.sort_by(f64::total_cmp);
-            let (median, worst) = (sorted[sorted.len() / 2], sorted[sorted.len() - 1]);
+            let median = sorted[sorted.len() / 2];
+            let worst = sorted[sorted.len() - 1];
             // The worst may take twice as long, as one vote may be split.
             let is_late = median > bound_ms || worst > 2.0 * bound_ms;
             let is_broken = worst.is_infinite() || (is_late && sorted.len() >= JUDGED_COUNT);

@@ -139,7 +139,8 @@ async fn replace(cluster: &mut Cluster, accounts_count: u64, report: &mut Report
     cluster.node_mut(lost).kill();
     cluster.detach(lost).wipe();
 
-    let (began, survivors) = (Instant::now(), cluster.ids());
+    let began = Instant::now();
+    let survivors = cluster.ids();
     cluster.new_node(REPLACEMENT_ID).start();
     until("the new node answers", async || cluster.client(REPLACEMENT_ID).status().await.ok()).await;
     let peer_address = cluster.node(REPLACEMENT_ID).addresses.peer.clone();
@@ -252,11 +253,13 @@ async fn begin_load(
 /// Waits until so many transfers are acknowledged. If none is for twice the clients' retry timeout, it stops the load,
 /// which then reports why.
 async fn until_acknowledged(run: &Run, workers: &Workers, count: u64) {
-    let (mut last, mut moved) = (run.acknowledged(), Instant::now());
+    let mut last = run.acknowledged();
+    let mut moved = Instant::now();
     while last < count && !workers.iter().all(|(_, worker)| worker.is_finished()) {
         sleep(POLL_INTERVAL).await;
         if run.acknowledged() > last {
-            (last, moved) = (run.acknowledged(), Instant::now());
+            last = run.acknowledged();
+            moved = Instant::now();
         } else if moved.elapsed() > 2 * TIMEOUT {
             run.stop();
         }

@@ -35,7 +35,8 @@ pub async fn measure() -> Vec<Figure> {
     let endpoints: Vec<String> = ids.iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
     let config = ClientConfig { transport: cluster.transport(), ..ClientConfig::default() };
     let client = |_| Client::connect(&endpoints, config.clone()).expect("the harness made these addresses");
-    let (clients, history): (Vec<Client>, _) = ((0..CLIENTS_COUNT).map(client).collect(), History::default());
+    let clients: Vec<Client> = (0..CLIENTS_COUNT).map(client).collect();
+    let history = History::default();
     for clients in clients.chunks(OPENING_COUNT) {
         pay(clients, &history, Instant::now()).await;
     }
@@ -54,7 +55,8 @@ pub async fn measure() -> Vec<Figure> {
 async fn pay(clients: &[Client], history: &History, since: Instant) -> Vec<Duration> {
     let mut payments = JoinSet::new();
     for client in clients {
-        let (client, transfer) = (client.clone(), payment(1));
+        let client = client.clone();
+        let transfer = payment(1);
         history.asked(&transfer);
         payments.spawn(async move {
             loop {

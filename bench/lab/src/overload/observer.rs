@@ -51,7 +51,9 @@ struct Seen {
 
 impl Observer {
     pub async fn start(cluster: LocalCluster) -> Result<Observer, Failure> {
-        let (transport, seen, mut tasks) = (cluster.transport()?, Arc::new(Seen::default()), JoinSet::new());
+        let transport = cluster.transport()?;
+        let seen = Arc::new(Seen::default());
+        let mut tasks = JoinSet::new();
         tasks.spawn(sample_cpu(pids(&cluster), seen.clone()));
         tasks.spawn(import(connection::client(&cluster.client_addresses(), None, TIMEOUT, &transport)?, seen.clone()));
         for node in &cluster.nodes {

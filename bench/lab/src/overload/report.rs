@@ -93,7 +93,8 @@ pub fn keeps_latency_bound(summary: &Summary) -> bool {
 /// After how many seconds enough payments are answered, and remain so.
 pub fn recovered_after(seconds: impl Iterator<Item = Summary>) -> Option<usize> {
     results::recovered_after(seconds.map(|second| {
-        let (pay, finish) = (second.classes.pay, second.classes.finish);
+        let pay = second.classes.pay;
+        let finish = second.classes.finish;
         (pay.answered + finish.answered, pay.offered + finish.offered)
     }))
 }

@@ -56,7 +56,8 @@ impl Transport for CountingTransport {
     }
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
-        let (connecting, counts) = (self.inner.connect(address), self.counts.clone());
+        let connecting = self.inner.connect(address);
+        let counts = self.counts.clone();
         Box::pin(async move {
             let mut frames = Frames::default();
             let count = move |written: &[u8]| counts.add(frames.requests_in(written));

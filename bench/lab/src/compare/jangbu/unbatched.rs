@@ -26,7 +26,8 @@ use crate::compare::{
 /// Callers that are spread over the nodes, which are in the order of [`PLACES`].
 pub async fn callers(row: &Row, nodes: &[Node]) -> Result<Vec<Box<dyn Caller>>> {
     let Work::Lookup(freshness) = row.work else { bail!("only lookups are sent without the library") };
-    let (mut clients, mut addresses) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut addresses = Vec::new();
     for node in nodes {
         match row.access {
             Access::Http => addresses.push(node.api.clone().context("a node has no HTTP API")?),
