@@ -403,11 +403,15 @@ impl Node {
     /// A page of at most one event.
     fn event_after(&self, cursor: Cursor) -> ChangeEvents {
         let guard = self.books.lock().unwrap();
-        let (number, end) = (cursor.next_number(), guard.books.head().next_event.0);
+        let number = cursor.next_number();
+        let end = guard.books.head().next_event.0;
         let event = (number < end).then(|| {
             let event = guard.books.recent_event(EventNumber(number)).expect("all are in memory");
-            let (timestamp, kind, transfer) = (event.timestamp, event.kind, event.transfer.clone());
-            let (debit_account, credit_account) = (Account::default(), Account::default());
+            let timestamp = event.timestamp;
+            let kind = event.kind;
+            let transfer = event.transfer.clone();
+            let debit_account = Account::default();
+            let credit_account = Account::default();
             ChangeEvent {
                 number,
                 timestamp,

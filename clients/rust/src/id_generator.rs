@@ -72,7 +72,8 @@ mod tests {
     use super::*;
 
     fn ids(now: &Arc<AtomicU64>) -> IdGenerator {
-        let (now, state) = (now.clone(), AtomicU64::new(1));
+        let now = now.clone();
+        let state = AtomicU64::new(1);
         let entropy = move || state.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed).rotate_left(31);
         IdGenerator::new(Arc::new(move || now.load(Ordering::Relaxed)), Arc::new(entropy))
     }
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn ids_of_the_process_rise() {
-        let (first, second) = (id(), id());
+        let first = id();
+        let second = id();
         assert!(second > first);
     }
 }

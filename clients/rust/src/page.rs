@@ -99,7 +99,8 @@ mod tests {
         let mut account = AccountFilter { timestamp_min, timestamp_max, limit: 2, ..AccountFilter::default() };
         let mut query = QueryFilter { timestamp_min, timestamp_max, limit: 2, ..QueryFilter::default() };
         if is_reversed {
-            (account.flags, query.flags) = (AccountFilterFlags::REVERSED, QueryFilterFlags::REVERSED);
+            account.flags = AccountFilterFlags::REVERSED;
+            query.flags = QueryFilterFlags::REVERSED;
         }
         let range = page.next_account_filter(&account).map(|it| (it.timestamp_min, it.timestamp_max));
         assert_eq!(page.next_query_filter(&query).map(|it| (it.timestamp_min, it.timestamp_max)), range);

@@ -59,7 +59,8 @@ async fn a_call_fails_over_from_a_leaderless_node() {
 async fn a_deadline_that_passes_before_a_retry_reports_the_last_error() {
     let cluster = Cluster::start(1).await;
     cluster.nodes[0].script([Act::Fail(jangbu_proto::reason::overloaded("full", Duration::from_millis(500)))]);
-    let (client, transfers) = (unbatched(&cluster), [payment(1, 1)]);
+    let client = unbatched(&cluster);
+    let transfers = [payment(1, 1)];
     let oversleep = async {
         sleep(Duration::from_millis(100)).await;
         tokio::time::advance(Duration::from_secs(600)).await;
@@ -71,7 +72,8 @@ async fn a_deadline_that_passes_before_a_retry_reports_the_last_error() {
 #[tokio::test(start_paused = true)]
 async fn a_deadline_that_passes_during_a_retry_reports_the_earlier_error_too() {
     let cluster = Cluster::start(1).await;
-    let (client, mut first) = (cluster.client(), Some(no_leader()));
+    let client = cluster.client();
+    let mut first = Some(no_leader());
     let outcome = client.retrier().call::<(), _>(client.retry_policy(), Kind::Read, |_, _| {
         let failure = first.take();
         async move {
@@ -176,7 +178,8 @@ async fn a_payment_across_a_one_way_partition_moves_money_once() {
     let longest = pay(&client, 21..=40).await;
     assert!(longest < Duration::from_millis(110), "{longest:?}");
     assert_eq!(cluster.moved(), Amount(40));
-    let (first, second) = (&cluster.nodes[0].received()[20], &cluster.nodes[1].received()[0]);
+    let first = &cluster.nodes[0].received()[20];
+    let second = &cluster.nodes[1].received()[0];
     assert_eq!(first.packed, second.packed, "byte for byte the same");
 }
 
@@ -290,7 +293,8 @@ async fn a_node_that_answers_other_calls_is_not_avoided_for_a_late_reply() {
 async fn a_node_that_flaps_delays_few_calls() {
     let cluster = Cluster::start(3).await;
     let client = experienced(&cluster).await;
-    let (mut late_count, mut id) = (0, 21);
+    let mut late_count = 0;
+    let mut id = 21;
     for second in 0..120 {
         cluster.nodes[0].set_silent(second % 30 < 10);
         for _ in 0..50 {
@@ -314,7 +318,8 @@ async fn a_payment_whose_reply_was_lost_moves_money_once() {
     let created = cluster.client().create_transfers(&[payment(1, 15), payment(2, 1)]).await.unwrap();
     assert_eq!(statuses(&created), [CreateTransferStatus::Exists; 2]);
     assert_eq!(cluster.moved(), Amount(16));
-    let (first, second) = (&cluster.nodes[0].received()[0], &cluster.nodes[1].received()[0]);
+    let first = &cluster.nodes[0].received()[0];
+    let second = &cluster.nodes[1].received()[0];
     assert_eq!(first.packed, second.packed, "byte for byte the same");
 }
 
@@ -505,7 +510,9 @@ async fn a_client_with_few_calls_sends_only_posts_during_the_retry_delay() {
 /// as not done never is.
 #[tokio::test(start_paused = true)]
 async fn outcomes_are_correct_under_random_faults() {
-    let (mut done_count, mut not_done_count, mut unknown_count) = (0, 0, 0);
+    let mut done_count = 0;
+    let mut not_done_count = 0;
+    let mut unknown_count = 0;
     for seed in 0..300 {
         let cluster = Cluster::start(3).await;
         for (node, seed) in cluster.nodes.iter().zip(seed * 3..) {

@@ -136,7 +136,8 @@ async fn a_call_that_is_queued_again_after_a_refusal_keeps_its_deadline() {
         sleep(5 * ANSWER + ANSWER / 2).await;
         patient.create_transfers(&[payment(3, 1)]).await
     });
-    let (calls, started) = ([[payment(1, 1)], [payment(2, 1)]], Instant::now());
+    let calls = [[payment(1, 1)], [payment(2, 1)]];
+    let started = Instant::now();
     let outcomes = join_all(calls.iter().map(|transfers| client.create_transfers(transfers))).await;
     assert!(started.elapsed() < deadline + ANSWER, "{:?}", started.elapsed());
     assert!(matches!(outcomes[..], [Ok(_), Err(ClientError::Overloaded { .. })]), "{outcomes:?}");
@@ -200,7 +201,9 @@ async fn a_cancelled_call_is_dropped_from_its_batch() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     take_slots(&cluster, &client).await;
-    let (dropped, impatient, patient) = ([payment(100, 1)], [payment(101, 1)], [payment(102, 1)]);
+    let dropped = [payment(100, 1)];
+    let impatient = [payment(101, 1)];
+    let patient = [payment(102, 1)];
     let hurried = client.with_deadline(Duration::from_millis(10));
     let (dropped, impatient, patient) = tokio::join!(
         timeout(Duration::from_millis(1), client.create_transfers(&dropped)),
@@ -327,7 +330,8 @@ async fn each_lookup_gets_its_own_accounts() {
 #[tokio::test(start_paused = true)]
 async fn lookups_of_different_consistency_are_not_batched() {
     let cluster = Cluster::start(1).await;
-    let (client, ids) = (cluster.client(), [AccountId(1)]);
+    let client = cluster.client();
+    let ids = [AccountId(1)];
     let local = client.with_consistency(Consistency::Local);
     for found in join_all([&client, &local, &client].map(|client| client.lookup_accounts(&ids))).await {
         assert_eq!(found.unwrap().value.len(), 1);
