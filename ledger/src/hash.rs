@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn ids_that_share_a_bucket_under_one_key_are_spread_under_another() {
         let bucket = |key: HashKey, id: u128| key.hash(id).0 % 1_024;
-        let (known, secret) = (HashKey::new([0; 16]), HashKey::new([1; 16]));
+        let known = HashKey::new([0; 16]);
+        let secret = HashKey::new([1; 16]);
         let colliding: Vec<u128> = (0..).filter(|id| bucket(known, *id) == 0).take(100).collect();
         let buckets: BTreeSet<u64> = colliding.iter().map(|id| bucket(secret, *id)).collect();
         assert!(buckets.len() > 85, "{} buckets for 100 ids", buckets.len());

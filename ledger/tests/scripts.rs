@@ -327,7 +327,9 @@ impl Script {
                 EventKind::Expired => "two_phase_expired",
             };
             let JournalEvent { timestamp, transfer, .. } = event;
-            let (id, amount, at) = (name(transfer.id.0), amount_name(transfer.amount), show_time(*timestamp));
+            let id = name(transfer.id.0);
+            let amount = amount_name(transfer.amount);
+            let at = show_time(*timestamp);
             writeln!(output, "{} {kind} {id} {amount} at {at}", self.events_shown)?;
             self.events_shown += 1;
         }
@@ -575,7 +577,8 @@ fn show_account(word: &str, account: &Account) -> String {
 }
 
 fn show_transfer(word: &str, transfer: &Transfer) -> String {
-    let (debit, credit) = (name(transfer.debit_account_id.0), name(transfer.credit_account_id.0));
+    let debit = name(transfer.debit_account_id.0);
+    let credit = name(transfer.credit_account_id.0);
     let mut line = format!("{word} {debit} to {credit} {}", amount_name(transfer.amount));
     let shared = transfer.shared_fields();
     if shared.pending_id != TransferId::ZERO {

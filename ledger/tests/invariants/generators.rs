@@ -134,7 +134,8 @@ enum TimestampChoice {
 
 impl TimestampChoice {
     fn make(&self, world: &World, time: u64, place: usize, last: u64) -> u64 {
-        let (accounts, transfers) = (&world.model.accounts, &world.model.transfers);
+        let accounts = &world.model.accounts;
+        let transfers = &world.model.transfers;
         match self {
             TimestampChoice::Next(more) => last + 1 + 3 * place as u64 + more,
             TimestampChoice::OfAnAccount(index, offset) => index.get(accounts).timestamp.saturating_add_signed(*offset),

@@ -324,9 +324,11 @@ impl Model {
     /// Also for control transfers, and for refunds once their own checks have passed.
     fn move_or_reserve(&mut self, event: &Transfer, recorded: u64, at: u64) -> Result<(), &'static str> {
         let flags = event.flags.0;
-        let (debit_id, credit_id) = (event.debit_account_id.0, event.credit_account_id.0);
+        let debit_id = event.debit_account_id.0;
+        let credit_id = event.credit_account_id.0;
         let is_pending = flags & PENDING != 0;
-        let (is_control, sets_limit) = (flags & CONTROL != 0, flags & SETTING_LIMIT != 0);
+        let is_control = flags & CONTROL != 0;
+        let sets_limit = flags & SETTING_LIMIT != 0;
         let refusals = [
             (debit_id == 0, "debit_account_id_must_not_be_zero"),
             (debit_id == u128::MAX, "debit_account_id_must_not_be_int_max"),
@@ -433,7 +435,8 @@ impl Model {
         let fate = self.fates.get(&pending.id.0).copied();
         let is_late = expiry(&pending).is_some_and(|expires_at| u128::from(at) >= expires_at);
         let imported = flags & TRANSFER_IMPORTED != 0;
-        let (debit_id, credit_id) = (pending.debit_account_id.0, pending.credit_account_id.0);
+        let debit_id = pending.debit_account_id.0;
+        let credit_id = pending.credit_account_id.0;
         let is_closed = |id: u128| posts && self.flags_of(id) & CLOSED != 0;
         let refusals = [
             (is_other(event.ledger.into(), pending.ledger.into()), "pending_transfer_has_different_ledger"),
@@ -505,7 +508,8 @@ impl Model {
         let is_pending = |happened: &Happened| Some(happened.transfer.id) == pending.map(|pending| pending.id);
         let pending = self.happened.iter().position(is_pending);
         let after = |id: u128| After { flags: self.flags_of(id), sums: self.sums_of(id), limit: self.limit_of(id) };
-        let (debit, credit) = (after(transfer.debit_account_id.0), after(transfer.credit_account_id.0));
+        let debit = after(transfer.debit_account_id.0);
+        let credit = after(transfer.credit_account_id.0);
         self.happened.push(Happened { timestamp, kind, transfer, pending, debit, credit });
     }
 
@@ -564,7 +568,8 @@ impl Model {
                 Some(Fate::Posted(amount)) => Some(*amount),
                 Some(Fate::Voided | Fate::Expired) => continue,
             };
-            let (side, other) = (transfer.debit_account_id.0, transfer.credit_account_id.0);
+            let side = transfer.debit_account_id.0;
+            let other = transfer.credit_account_id.0;
             match (posted, side == id, other == id) {
                 (None, true, _) => add(0, transfer.amount.0),
                 (Some(amount), true, _) => add(1, amount),
@@ -612,7 +617,8 @@ fn completed(event: &Transfer, named: &Transfer, amount: u128, recorded: u64) ->
 }
 
 pub(crate) fn reversed(transfer: &Transfer) -> Transfer {
-    let (debit_account_id, credit_account_id) = (transfer.credit_account_id, transfer.debit_account_id);
+    let debit_account_id = transfer.credit_account_id;
+    let credit_account_id = transfer.debit_account_id;
     Transfer { debit_account_id, credit_account_id, ..transfer.clone() }
 }
 
