@@ -448,7 +448,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         authorities(dir, "demo", 3_650).unwrap();
-        let (own, other) = (Files::client_authority(dir).certificate, Files::peer_authority(dir).certificate);
+        let own = Files::client_authority(dir).certificate;
+        let other = Files::peer_authority(dir).certificate;
         let both = [fs::read(&other).unwrap(), fs::read(&own).unwrap()];
         fs::write(&own, &both[0]).unwrap();
         assert!(client(dir, shop(), YEAR).unwrap_err().message.contains("no certificate of the key"));
@@ -483,7 +484,8 @@ mod tests {
         let dir = directory("kept");
         authorities(&dir, "demo", 3_650).unwrap();
         let files = client(&dir, shop(), YEAR).unwrap();
-        let (before, authority) = (fs::read(&files.key).unwrap(), fs::read(Files::client_authority(&dir).key).unwrap());
+        let before = fs::read(&files.key).unwrap();
+        let authority = fs::read(Files::client_authority(&dir).key).unwrap();
         assert_eq!(client(&dir, shop(), YEAR).unwrap_err().kind, Kind::Conflict);
         assert_eq!(authorities(&dir, "demo", 3_650).unwrap_err().kind, Kind::Conflict);
         assert_eq!(fs::read(&files.key).unwrap(), before);

@@ -86,7 +86,8 @@ mod tests {
     use super::*;
 
     fn transfer(amount: Amount, flags: TransferFlags) -> Transfer {
-        let (debit_account_id, credit_account_id) = (AccountId(1), AccountId(2));
+        let debit_account_id = AccountId(1);
+        let credit_account_id = AccountId(2);
         Transfer { debit_account_id, credit_account_id, amount, flags, ..Transfer::default() }
     }
 

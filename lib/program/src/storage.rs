@@ -261,7 +261,8 @@ mod tests {
     #[tokio::test]
     async fn no_name_leads_out_of_a_directory() {
         let directory = tempfile::tempdir().unwrap();
-        let (root, outside) = (directory.path().join("root"), directory.path().join("outside"));
+        let root = directory.path().join("root");
+        let outside = directory.path().join("outside");
         let storage = Storage::Directory(root.clone());
         assert!(storage.put("files/kept", "kept".into()).await.is_err(), "only `create` creates the root");
         storage.create().await.unwrap();

@@ -153,7 +153,8 @@ mod tests {
 
     #[test]
     fn an_allocation_counts_for_its_first_owner_until_any_thread_frees_it() {
-        let (owner, other) = (Arc::<Owner>::default(), Arc::<Owner>::default());
+        let owner = Arc::<Owner>::default();
+        let other = Arc::<Owner>::default();
         let mut block = with_owner(&owner, || black_box(vec![7_u8; 1_001]));
         let _unowned = black_box(vec![0_u8; 50]);
         assert_eq!(owner.bytes(), 1_001);
@@ -169,7 +170,8 @@ mod tests {
     #[test]
     fn an_owner_lives_as_long_as_its_last_allocation() {
         let owner = Arc::<Owner>::default();
-        let (block, weak) = (with_owner(&owner, || black_box(vec![0_u8; 9])), Arc::downgrade(&owner));
+        let block = with_owner(&owner, || black_box(vec![0_u8; 9]));
+        let weak = Arc::downgrade(&owner);
         drop(owner);
         assert_eq!((weak.strong_count(), &block[..]), (1, &[0; 9][..]));
         drop(block);

@@ -233,7 +233,8 @@ mod tests {
     use crate::{Http2Settings, connection_limit::ConnectionLimit};
 
     fn accepted(io: Io) -> Connection {
-        let (incoming, settings) = (Incoming::from(io), Http2Settings::default());
+        let incoming = Incoming::from(io);
+        let settings = Http2Settings::default();
         let starting = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
         let permit = ConnectionLimit::new(&settings).acquire(&incoming.info).unwrap();
         Connection::new(incoming, starting, permit, Arc::default(), settings.stall_timeout)
@@ -243,7 +244,8 @@ mod tests {
     async fn a_connection_is_closed_on_request() {
         let (socket, mut client) = duplex(1 << 16);
         client.write_all(&[0; PREFACE_BYTES]).await.unwrap();
-        let (mut connection, mut read) = (accepted(Box::new(socket)), Vec::new());
+        let mut connection = accepted(Box::new(socket));
+        let mut read = Vec::new();
         timeout(connection.stall_timeout, connection.read_to_end(&mut read)).await.expect_err("it stays open");
         connection.info().close_soon();
         timeout(connection.stall_timeout, connection.read_to_end(&mut read)).await.unwrap().expect_err("it is closed");

@@ -47,7 +47,9 @@ impl tower::Service<http::Request<tonic::body::Body>> for Echo {
                 sleep(Duration::from_secs(1)).await;
                 kept.reserve(1 << 20);
             }
-            let (_unread, _kept, _go) = (request, std::hint::black_box(kept), hold.acquire().await);
+            let _unread = request;
+            let _kept = std::hint::black_box(kept);
+            let _permit = hold.acquire().await;
             Ok(Status::new(Code::Aborted, "echo").into_http())
         })
     }
@@ -340,7 +342,8 @@ async fn whatever_http2_keeps_for_a_client_counts_as_its_memory() {
         let settings = Http2Settings { connections_bytes_max: 2 << 20, keepalive_interval, ..Default::default() };
         let served = served(settings, Duration::ZERO);
         let _held = served.hold.clone().acquire_many_owned(1_000).await.unwrap();
-        let (mut connection, mut is_open) = (raw(&served, &preface()).await, true);
+        let mut connection = raw(&served, &preface()).await;
+        let mut is_open = true;
         for round in 0..100 {
             is_open &= connection.write_all(&[call(round), attack(round)].concat()).await.is_ok();
             sleep(Duration::from_secs(1)).await;
@@ -454,7 +457,8 @@ async fn tcp_listens_at_a_free_port_and_takes_it_again() {
     let address = listener.address.clone();
     assert_ne!(address, "127.0.0.1:0");
     let (here, there) = tokio::join!(TcpTransport.connect(address.clone()), listener.incoming.next());
-    let (mut here, mut there) = (here.unwrap(), there.unwrap().io);
+    let mut here = here.unwrap();
+    let mut there = there.unwrap().io;
     here.write_all(b"hello").await.unwrap();
     let mut heard = [0; 5];
     there.read_exact(&mut heard).await.unwrap();

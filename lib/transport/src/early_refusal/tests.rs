@@ -472,7 +472,8 @@ fn frames_may_be_cut_anywhere() {
             gate.response.write(&mut responses, 9);
         }
         let mut ends = Ends::established(&gate);
-        let (first, second) = (ends.send(&sent[..cut]), ends.send(&sent[cut..]));
+        let first = ends.send(&sent[..cut]);
+        let second = ends.send(&sent[cut..]);
         assert_eq!([first.0, second.0].concat(), expected, "cut at {cut}");
         assert_eq!([first.1, second.1].concat(), responses, "cut at {cut}");
     }
@@ -627,7 +628,8 @@ fn whatever_a_client_sends_its_frames_and_those_of_hyper_stay_whole() {
         let gate = Gate::new(true, 1 + random.below(4));
         let mut ends = Ends::established(&gate);
         let pings: Vec<u8> = (0..200u64).flat_map(|number| frame(6, 0, 0, &number.to_be_bytes())).collect();
-        let (mut unsent, mut received) = (&pings[..], Vec::new());
+        let mut unsent = &pings[..];
+        let mut received = Vec::new();
         while !unsent.is_empty() {
             gate.is_on.store(random.below(4) > 0, Relaxed);
             let frame = random.frame();
@@ -661,7 +663,8 @@ fn bytes_pass_unchanged_if_nothing_is_refused() {
         let mut random = Random(seed);
         let gate = Gate::new(false, 1);
         let mut ends = Ends::new(&gate);
-        let (mut sent, mut seen) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut seen = Vec::new();
         for _ in 0..50 {
             gate.is_on.store(random.below(2) > 0, Relaxed);
             let frame = random.frame();
@@ -727,7 +730,9 @@ fn the_cost_of_a_refusal() {
                 // Six insertions: the table has them in reverse order.
                 let indexed = [block(PATH), (62..68).rev().map(|index| 0x80 | index).collect()].concat();
                 let mut started = Instant::now();
-                let (mut stream, mut position, mut bytes) = (1, Position::new(0), Vec::with_capacity(1 << 16));
+                let mut stream = 1;
+                let mut position = Position::new(0);
+                let mut bytes = Vec::with_capacity(1 << 16);
                 for round in 0..1_100 {
                     if round == 100 {
                         started = Instant::now();
@@ -745,7 +750,8 @@ fn the_cost_of_a_refusal() {
                         stream += 2;
                     }
                     client.write_all(&batch).await.expect("it is open");
-                    let (mut responses, mut settings) = (0, 0);
+                    let mut responses = 0;
+                    let mut settings = 0;
                     while responses < calls {
                         bytes.clear();
                         client.read_buf(&mut bytes).await.expect("it is open");

@@ -44,7 +44,8 @@ fn authority(name: &str) -> Authority {
 /// Certificate and key for a host, valid for the given years.
 fn certificate(issuer: &Authority, host: &str, years: std::ops::Range<i32>) -> (String, String) {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
-    (params.not_before, params.not_after) = (date_time_ymd(years.start, 1, 1), date_time_ymd(years.end, 1, 1));
+    params.not_before = date_time_ymd(years.start, 1, 1);
+    params.not_after = date_time_ymd(years.end, 1, 1);
     let key = KeyPair::generate().unwrap();
     (params.signed_by(&key, issuer).unwrap().pem(), key.serialize_pem())
 }
@@ -102,7 +103,8 @@ fn refusal(credentials: &TlsCredentials) -> String {
 
 #[test]
 fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
-    let (root, other) = (authority("root"), authority("other"));
+    let root = authority("root");
+    let other = authority("other");
     let good = certificate(&root, HOST, 2026..2027);
     let files = Files::new(&root.pem(), &good);
     let credentials = files.open();
@@ -155,7 +157,8 @@ fn a_certificate_is_not_used_before_it_is_valid() {
 #[test]
 fn a_certificate_with_a_fault_is_opened_and_named_and_its_successor_may_have_the_same() {
     // The clients know this authority, and the node doesn't.
-    let (clients, public) = (authority("clients"), authority("public"));
+    let clients = authority("clients");
+    let public = authority("public");
     let files = Files::new(&clients.pem(), &certificate(&public, HOST, 2025..2026));
     let credentials = files.open();
     let faults: Vec<String> = credentials.faults(now()).iter().map(ToString::to_string).collect();
@@ -171,7 +174,8 @@ fn a_certificate_with_a_fault_is_opened_and_named_and_its_successor_may_have_the
 
 #[test]
 fn a_server_can_change_to_an_authority_that_only_its_clients_trust() {
-    let (clients, company) = (authority("clients"), authority("company"));
+    let clients = authority("clients");
+    let company = authority("company");
     let files = Files::new(&clients.pem(), &certificate(&clients, HOST, 2026..2027));
     files.put("trusted by clients", &(clients.pem() + &company.pem()));
     let credentials = files.open_verified_by(Some(files.path("trusted by clients")));
@@ -194,7 +198,8 @@ fn a_renewal_is_overdue_in_the_last_tenth_of_the_lifetime_but_at_most_for_a_week
     assert!(yearly.is_renewal_overdue(day(2026, 12, 26)));
 
     let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
-    (params.not_before, params.not_after) = (date_time_ymd(2026, 1, 1), date_time_ymd(2026, 1, 2));
+    params.not_before = date_time_ymd(2026, 1, 1);
+    params.not_after = date_time_ymd(2026, 1, 2);
     let key = KeyPair::generate().unwrap();
     let daily = Files::new(&root.pem(), &(params.signed_by(&key, &root).unwrap().pem(), key.serialize_pem())).open();
     assert!(!daily.is_renewal_overdue(day(2026, 1, 1) + Duration::from_hours(21)));
@@ -243,12 +248,14 @@ async fn the_key_exchange_is_post_quantum_if_the_client_offers_that() {
 
 #[tokio::test]
 async fn removing_an_authority_closes_only_its_connections_whichever_end_has_opened_them() {
-    let (old, new) = (authority("old"), authority("new"));
+    let old = authority("old");
+    let new = authority("new");
     let both = [old.pem(), new.pem()].concat();
     let files_of = |issuer: &Authority| Files::new(&both, &certificate(issuer, "127.0.0.1", 2020..2100));
     for (issuer, stays) in [(&old, false), (&new, true)] {
         let files = files_of(&new);
-        let (here, there) = (files.open(), files_of(issuer).open());
+        let here = files.open();
+        let there = files_of(issuer).open();
         let (opened, mut its_server) = ends(&here, &there).await;
         let (mut its_client, accepted) = ends(&there, &here).await;
         for other_end in [&mut its_server, &mut its_client] {
