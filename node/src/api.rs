@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn a_verification_may_take_longer_than_other_calls() {
-        let (mut metadata, limits) = (MetadataMap::new(), Limits::default());
+        let mut metadata = MetadataMap::new();
+        let limits = Limits::default();
         metadata.insert("grpc-timeout", "2H".parse().unwrap());
         assert!(verification_deadline(&metadata, &limits) > deadline(&metadata, &limits) + Duration::from_secs(3_600));
     }

@@ -185,7 +185,8 @@ mod tests {
 
     #[test]
     fn frequent_entries_do_not_change_the_rate_of_log_time() {
-        let (mut often, mut once) = (confirmed(), confirmed());
+        let mut often = confirmed();
+        let mut once = confirmed();
         for log_time in [&mut often, &mut once] {
             log_time.reach(START + HOUR, clock(0, 0));
         }

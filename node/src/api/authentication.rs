@@ -349,7 +349,8 @@ mod tests {
     #[test]
     fn a_health_check_does_not_change_the_tenant_of_its_connection() {
         let authorizer = ClientAuthorizer::new(Some(credentials(Token { ledgers: vec![700], ..known() }, 0, 0)), 0);
-        let (client, mut headers) = (ConnectionInfo::default(), HeaderMap::new());
+        let client = ConnectionInfo::default();
+        let mut headers = HeaderMap::new();
         headers.insert(AUTHORIZATION, format!("Bearer {}", bearer().to_secret().reveal()).parse().unwrap());
         for path in ["/jangbu.v1.Ledger/CreateTransfers", "/grpc.health.v1.Health/Check"] {
             Authorizer::authorize(&authorizer, &client, path, &headers, &mut Extensions::new()).unwrap();

@@ -213,7 +213,8 @@ mod tests {
     #[test]
     fn a_call_without_its_message_is_refused_only_on_a_full_connection() {
         let limit = ConcurrencyLimit::new(None, crate::Environment::production().entropy, metrics::Metrics::new(1));
-        let (refusal, client) = (LedgerRefusal::new(limit), &connection(700));
+        let refusal = LedgerRefusal::new(limit);
+        let client = &connection(700);
         for (is_connection_full, is_message_missing) in [(false, true), (true, false), (true, true)] {
             let call =
                 EarlyCall { client, path: 0, message: None, is_message_missing, is_late: false, is_connection_full };

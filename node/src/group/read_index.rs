@@ -526,7 +526,8 @@ mod tests {
             commits_stalled: Duration::ZERO,
         };
         let asked = |last, at_admission, log_index| newest_covered(last, at_admission, log_index).map(|it| it.asked);
-        let (older, newer) = (confirmed(90, 2_550), confirmed(6, 2_562));
+        let older = confirmed(90, 2_550);
+        let newer = confirmed(6, 2_562);
         assert_eq!(asked(Some(newer), Some(older), 2_555), Some(older.asked));
         assert_eq!(asked(Some(newer), Some(older), 2_562), Some(newer.asked));
         assert_eq!(asked(Some(newer), None, 2_555), None);

@@ -222,7 +222,9 @@ mod tests {
 
     /// How long the leader was silent in `seconds`, and how often it began to be.
     fn silence(commits: &mut Commits, start: Instant, seconds: u32, seen: impl Fn(u32) -> Observation) -> (u32, u32) {
-        let (mut silent_ticks, mut silences, mut was_silent) = (0, 0, false);
+        let mut silent_ticks = 0;
+        let mut silences = 0;
+        let mut was_silent = false;
         for tick in 0..seconds * 100 {
             let is_silent = commits.observe(start + Duration::from_millis(10) * tick, seen(tick));
             silences += u32::from(is_silent && !was_silent);

@@ -156,7 +156,8 @@ mod tests {
     #[test]
     fn few_queries_hold_rows_at_once_whoever_asks() {
         let begun_count = |queue_of: fn(u32) -> ReadQueue| {
-            let (reads, begun) = (TenantReads::new(1_000, Metrics::new(1)), Cell::new(0));
+            let reads = TenantReads::new(1_000, Metrics::new(1));
+            let begun = Cell::new(0);
             let slow = async || {
                 begun.set(begun.get() + 1);
                 pending::<()>().await;

@@ -107,7 +107,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn recounts_beyond_a_burst_are_an_interval_apart() {
-        let (budget, began) = (Budget::new(), Instant::now());
+        let budget = Budget::new();
+        let began = Instant::now();
         let mut seconds = Vec::new();
         for _ in 0..6 {
             budget.take_turn(SECOND).await;

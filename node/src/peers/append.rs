@@ -287,7 +287,8 @@ mod tests {
     async fn a_commit_goes_with_the_next_entries_or_alone_when_it_is_wanted_or_due() {
         for (is_wanted, delay) in [(false, NOTICE_DELAY), (true, Duration::ZERO)] {
             let input = stream::iter([request(Some(7), &[]), request(Some(7), &[8]), request(Some(8), &[])]);
-            let (wanted, began) = (Arc::new(Notify::new()), Instant::now());
+            let wanted = Arc::new(Notify::new());
+            let began = Instant::now();
             let mut output = Box::pin(piggyback_commits(input.chain(stream::pending()), wanted.clone()));
             assert_eq!((output.next().await.unwrap().entries.len(), began.elapsed()), (1, Duration::ZERO));
             if is_wanted {

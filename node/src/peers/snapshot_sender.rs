@@ -309,7 +309,8 @@ mod tests {
     async fn the_log_behind_a_snapshot_is_retained_for_its_receiver() {
         let snapshots = OutgoingSnapshots::default();
         assert!(!snapshots.need_log(Instant::now()));
-        let (first, second) = (snapshots.begin(), snapshots.begin());
+        let first = snapshots.begin();
+        let second = snapshots.begin();
         drop(first);
         tokio::time::advance(CATCH_UP_LIMIT * 2).await;
         assert!(snapshots.need_log(Instant::now()), "another is in progress");
@@ -346,7 +347,8 @@ mod tests {
 
     #[test]
     fn a_receiver_has_time_to_read_a_terabyte_twice() {
-        let (bytes, disk_bytes_per_second) = (1 << 40, 50 << 20);
+        let bytes = 1 << 40;
+        let disk_bytes_per_second = 50 << 20;
         assert!(verification_limit(bytes).as_secs() > 2 * bytes / disk_bytes_per_second);
     }
 }

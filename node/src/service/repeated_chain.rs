@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn only_events_after_an_existing_id_of_their_chain_are_looked_up() {
-        let (linked, last) = (TransferFlags::LINKED, TransferFlags::NONE);
+        let linked = TransferFlags::LINKED;
+        let last = TransferFlags::NONE;
         let chains: [&[_]; 5] = [
             &[(linked, Exists), (linked, LinkedEventFailed), (last, LinkedEventFailed)],
             &[(last, Exists)],
@@ -196,7 +197,8 @@ mod tests {
             &[(linked, ExceedsCredits), (last, LinkedEventFailed)],
             &[(linked, ExistsWithDifferentAmount), (linked, LinkedEventFailed), (linked, LinkedEventChainOpen)],
         ];
-        let (mut transfers, mut results) = (Vec::new(), Vec::new());
+        let mut transfers = Vec::new();
+        let mut results = Vec::new();
         for (id, (flags, status)) in (1..).zip(chains.concat()) {
             transfers.push(Transfer { id: TransferId(id), flags, ..Transfer::default() });
             results.push(EventResult { status: status.code(), timestamp: 1 });
@@ -242,7 +244,9 @@ mod tests {
             timestamp: 5,
             ..Transfer::default()
         };
-        let (id, pending_id, flags) = (TransferId(2), TransferId(1), TransferFlags::POST_PENDING_TRANSFER);
+        let id = TransferId(2);
+        let pending_id = TransferId(1);
+        let flags = TransferFlags::POST_PENDING_TRANSFER;
         let posted = Transfer { id, pending_id, flags, timestamp: 6, ..held.clone() };
         let refund = Transfer {
             id: TransferId(4),

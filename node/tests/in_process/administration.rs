@@ -100,7 +100,8 @@ async fn malformed_refused_and_concurrently_repeated_commands_leave_no_record() 
     let operator = cluster.operator(1).await;
     let create = async |token: Token| operator.clone().create_token(CreateTokenRequest { token: Some(token) }).await;
     let revoke = async |id: &str| operator.clone().revoke_token(RevokeTokenRequest { token_id: id.into() }).await;
-    let (secret_hash, role) = (vec![7; 32].into(), Role::Writer.into());
+    let secret_hash = vec![7; 32].into();
+    let role = Role::Writer.into();
     let token = Token { token_id: "shop".into(), secret_hash, role, ..Token::default() };
     for malformed in [
         create(Token { token_id: "x".repeat(9_000), ..token.clone() }).await,
@@ -178,7 +179,8 @@ async fn a_leader_drains_without_errors_and_can_lead_after_an_undrain() {
     let done = CancellationToken::new();
     let mut paying = Vec::new();
     for through in 1..=3 {
-        let (mut ledger, stop) = (cluster.ledger(through).await, done.clone());
+        let mut ledger = cluster.ledger(through).await;
+        let stop = done.clone();
         paying.push(tokio::spawn(async move {
             let mut paid = 0;
             while !stop.is_cancelled() {
@@ -229,7 +231,8 @@ async fn drained_nodes_pause_before_they_pass_the_leadership_on_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn actions_on_one_node_are_audited_with_the_callers_address() {
     let cluster = Cluster::of(3).await;
-    let (follower, leader) = (cluster.a_follower().await, cluster.leader(1).await);
+    let follower = cluster.a_follower().await;
+    let leader = cluster.leader(1).await;
     cluster.operator(follower).await.drain(DrainRequest { undrain: false }).await.unwrap();
     cluster.operator(follower).await.drain(DrainRequest { undrain: true }).await.unwrap();
     cluster.operator(follower).await.take_snapshot(TakeSnapshotRequest {}).await.unwrap();

@@ -30,8 +30,10 @@ async fn a_cursor_of_another_history_is_refused_but_a_stale_replica_does_not_jud
     cluster.pay(1, 2, 5).await;
     let ledger = cluster.ledger(1).await;
     let page = read(ledger.clone(), Cursor::START, Consistency::Linearizable, 0).await.expect("a page");
-    let (first, last) = (page.events[0].cursor(), page.cursor);
-    let (replaced, lost) = (Cursor { number: 1, ..first }, Cursor { number: 2, timestamp: last.timestamp + 1 });
+    let first = page.events[0].cursor();
+    let last = page.cursor;
+    let replaced = Cursor { number: 1, ..first };
+    let lost = Cursor { number: 2, timestamp: last.timestamp + 1 };
     let changed = (Code::FailedPrecondition, 409, reason::HISTORY_CHANGED);
     for (cursor, (consistency, name), (code, http_status, why), last_common) in [
         (replaced, (Consistency::Local, "local"), changed, Some(first)),

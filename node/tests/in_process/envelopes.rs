@@ -17,7 +17,8 @@ impl Cluster {
     /// What node `from` would say to node `to`.
     async fn envelope(&self, from: u64, to: u64) -> Envelope {
         let identify = async |id: u64| self.operator(id).await.identify(IdentifyRequest {}).await.unwrap().into_inner();
-        let (sender, receiver) = (identify(from).await, identify(to).await);
+        let sender = identify(from).await;
+        let receiver = identify(to).await;
         Envelope {
             cluster_id: sender.cluster_id,
             from_node: from,
@@ -133,7 +134,8 @@ async fn a_node_of_another_cluster_is_not_added() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_has_voted_for_another_confirms_no_read() {
     let mut cluster = Cluster::adjusted(3, long_leases).await;
-    let (leader, follower) = (cluster.leader(1).await, cluster.a_follower().await);
+    let leader = cluster.leader(1).await;
+    let follower = cluster.a_follower().await;
     let envelope = Some(cluster.envelope(follower, leader).await);
     let term = cluster.status(leader).await.expect("it runs").term;
     for id in (1..=3).filter(|id| *id != leader) {

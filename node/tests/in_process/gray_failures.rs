@@ -84,7 +84,8 @@ impl Transport for Network {
             let (mut from_peer, mut to_peer) = split(TcpTransport.connect(address.clone()).await?);
             let (near, far) = duplex(1 << 20);
             let (mut from_node, mut to_node) = split(far);
-            let (mut delayed, peer) = (faults.delayed.subscribe(), address.clone());
+            let mut delayed = faults.delayed.subscribe();
+            let peer = address.clone();
             tokio::spawn(async move {
                 let mut bytes = vec![0; 64 << 10];
                 while let Ok(count @ 1..) = from_peer.read(&mut bytes).await {
@@ -327,10 +328,12 @@ async fn a_leader_with_a_stalled_disk_reports_it_and_steps_down() {
 async fn a_leader_is_moved_without_an_unknown_outcome_although_the_disks_are_slow() {
     let (cluster, faults) = adjusted(long_leases).await;
     let leader = cluster.leader(1).await;
-    let (successor, follower) = (others(leader)[0], others(leader)[1]);
+    let successor = others(leader)[0];
+    let follower = others(leader)[1];
     cluster.until_equal().await;
     faults.iter().for_each(|faults| faults.is_disk_slow.store(true, Ordering::Relaxed));
-    let (mut ledger, mut operator) = (cluster.ledger(follower).await, cluster.operator(leader).await);
+    let mut ledger = cluster.ledger(follower).await;
+    let mut operator = cluster.operator(leader).await;
     let moving = tokio::spawn(async move { operator.move_leader(MoveLeaderRequest { node_id: successor }).await });
     let mut paid = 0;
     while !moving.is_finished() {

@@ -61,7 +61,9 @@ impl Cluster {
 }
 
 fn transfer(from: u32, to: u32, amount: u32) -> Value {
-    let (from, to, amount) = (from.to_string(), to.to_string(), amount.to_string());
+    let from = from.to_string();
+    let to = to.to_string();
+    let amount = amount.to_string();
     json!({"debit_account_id": from, "credit_account_id": to, "amount": amount, "ledger": 700, "code": 1})
 }
 
@@ -75,7 +77,8 @@ fn with(mut object: Value, field: &str, value: Value) -> Value {
 async fn a_payment_by_put_is_made_once_and_distinguished_from_another_one() {
     let cluster = Cluster::of(1).await;
     cluster.open_two_accounts().await;
-    let (path, payment) = ("/v1/transfers/0x7", transfer(1, 2, 50));
+    let path = "/v1/transfers/0x7";
+    let payment = transfer(1, 2, 50);
     let made = cluster.http(1, "PUT", path, Some(&payment)).await;
     assert_eq!((made.status, &made.body["status"], &made.body["amount"]), (201, &json!("created"), &json!("50")));
     let again = cluster.http(1, "PUT", "/v1/transfers/7", Some(&payment)).await;

@@ -55,7 +55,8 @@ async fn a_node_is_added_promoted_and_takes_the_place_of_a_dead_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_is_never_used_again() {
     let mut cluster = Cluster::adjusted(3, long_leases).await;
-    let (leader, follower) = (cluster.leader(1).await, cluster.a_follower().await);
+    let leader = cluster.leader(1).await;
+    let follower = cluster.a_follower().await;
     let mut operator = cluster.operator(leader).await;
     operator.remove_member(RemoveMemberRequest { node_id: follower, force: true }).await.unwrap();
     cluster.kill(follower).await;

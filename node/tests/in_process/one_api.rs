@@ -16,7 +16,8 @@ use crate::harness::{Cluster, number, uint};
 #[tokio::test(flavor = "multi_thread")]
 async fn grpc_and_http_give_the_same_responses() {
     let (cluster, other) = tokio::join!(Cluster::of(1), Cluster::of(1));
-    let (mut by_grpc, mut by_http) = (Vec::new(), Vec::new());
+    let mut by_grpc = Vec::new();
+    let mut by_http = Vec::new();
     for (path, body) in writes() {
         by_grpc.extend(write_by_grpc(&cluster, path, &body).await);
         let answer = other.http(1, "POST", path, Some(&body)).await.body;
@@ -87,7 +88,8 @@ async fn grpc_and_http_give_the_same_responses() {
 
     // Account 2 has no flag `history`. The last time is after the idle cluster's last event.
     let time_of = |result: usize| by_grpc[result].1.parse::<u64>().expect("a timestamp");
-    let (opened, paid) = (time_of(1), time_of(4));
+    let opened = time_of(1);
+    let paid = time_of(4);
     let of_time = |at| v1::GetBalanceAtRequest { account_id: uint(2), at, read: None };
     let idle = ok(grpc.get_balance_at(of_time(opened)).await).read_at.expect("a position").timestamp + 1;
     for (at, credits) in [(opened, 0), (paid - 1, 0), (paid, 10), (hold.timestamp, 30), (by.timestamp, 35), (idle, 35)]
@@ -111,7 +113,8 @@ async fn grpc_and_http_give_the_same_responses() {
     let reply = grpc.query_transfers(v1::QueryTransfersRequest { filter, read: None }).await;
     same("/v1/transfers?ledger=700", transfers(&ok(reply).transfers)).await;
 
-    let (held, end) = (Cursor { number: 2, timestamp: hold.timestamp }, Cursor { number: 3, timestamp: by.timestamp });
+    let held = Cursor { number: 2, timestamp: hold.timestamp };
+    let end = Cursor { number: 3, timestamp: by.timestamp };
     let all = ChangeEventsFilter::after(Cursor::START);
     for (query, filter, expected) in [
         ("ledger=700".to_owned(), ChangeEventsFilter { ledger: 700, ..all }, (4, end, false)),
@@ -210,7 +213,8 @@ fn writes() -> Vec<(&'static str, Value)> {
             "ledger": 700, "code": 1, "flags": flags, "reference": format!("order-{id}"),
         })
     };
-    let (there, back) = (("1", "2"), ("2", "1"));
+    let there = ("1", "2");
+    let back = ("2", "1");
     let accounts = json!({"accounts": [
         {"id": "1", "ledger": 700, "code": 1, "flags": ["history"], "reference": "bank", "memo": "은행"},
         {"id": "2", "ledger": 700, "code": 1, "flags": ["debits_must_not_exceed_credits"]},
@@ -231,7 +235,8 @@ fn writes() -> Vec<(&'static str, Value)> {
 
 /// The status and the timestamp of each event.
 async fn write_by_grpc(cluster: &Cluster, path: &str, body: &Value) -> Vec<(String, String)> {
-    let (mut grpc, body) = (cluster.ledger(1).await, body.to_string());
+    let mut grpc = cluster.ledger(1).await;
+    let body = body.to_string();
     if path == "/v1/accounts" {
         let accounts: Vec<_> = json::read_accounts(body.as_bytes()).expect("accounts").packed.accounts().collect();
         let reply = ok(grpc.create_accounts(convert::accounts_to_wire(&accounts)).await);

@@ -193,7 +193,8 @@ async fn a_lagging_follower_does_not_refuse_an_id_that_exists() {
         intercepted(Environment::production(), move |lane, work| hold_back(&held, lane, work))
     };
     let cluster = Cluster::in_world(3, slow_elections, world).await;
-    let (leader, follower) = (cluster.leader(1).await, cluster.a_follower().await);
+    let leader = cluster.leader(1).await;
+    let follower = cluster.a_follower().await;
     cluster.open_accounts().await;
     cluster.pay(leader, 1, 1).await;
     cluster.until_equal().await;

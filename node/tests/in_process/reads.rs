@@ -72,7 +72,8 @@ async fn an_uninitialized_node_reports_unbounded_staleness() {
 async fn a_follower_and_its_leader_are_no_quorum_of_four() {
     let mut cluster = Cluster::adjusted(4, long_leases).await;
     cluster.open_accounts().await;
-    let (leader, follower) = (cluster.leader(1).await, cluster.a_follower().await);
+    let leader = cluster.leader(1).await;
+    let follower = cluster.a_follower().await;
     assert_eq!(cluster.paid(follower, None).await.unwrap(), 0);
     for id in (1..=4).filter(|id| ![leader, follower].contains(id)) {
         cluster.kill(id).await;

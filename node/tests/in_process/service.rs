@@ -78,7 +78,8 @@ pub async fn group_with(
         read_replica: false,
     };
     let identity = Identity::new(1, info.clone(), store.directory.clone(), environment.store.blocking.clone());
-    let ((notify, notices), (end, _)) = (mpsc::channel(1), mpsc::unbounded_channel());
+    let (notify, notices) = mpsc::channel(1);
+    let (end, _) = mpsc::unbounded_channel();
     let process = Arc::new(Process::new(config, environment, identity, None, notify, end));
     let group = Group::open(&process, store, notices).await.expect("it opens");
     group.raft.run();
@@ -120,17 +121,20 @@ async fn the_service_pays_holds_and_reads_without_a_server() {
         let status: CreateAccountStatus = create(&service, Operation::CreateAccounts, record).await;
         assert_eq!(status, CreateAccountStatus::Created);
     }
-    let (paid, held) = (TransferFlags::NONE, TransferFlags::PENDING);
+    let paid = TransferFlags::NONE;
+    let held = TransferFlags::PENDING;
     for (id, amount, flags) in [(1, 70, paid), (2, 30, held)] {
         let mut record = [0; RECORD_BYTES];
-        let (debit_account_id, credit_account_id) = (AccountId(1), AccountId(2));
+        let debit_account_id = AccountId(1);
+        let credit_account_id = AccountId(2);
         let transfer = Transfer { debit_account_id, credit_account_id, ledger: 700, code: 1, ..Transfer::default() };
         Transfer { id: TransferId(id), amount: Amount(amount), flags, ..transfer }.encode(&mut record);
         let status: CreateTransferStatus = create(&service, Operation::CreateTransfers, record).await;
         assert_eq!(status, CreateTransferStatus::Created);
     }
 
-    let (call, fresh) = (call(), Consistency::Linearizable);
+    let call = call();
+    let fresh = Consistency::Linearizable;
     let (at, accounts) = service.lookup_accounts(&call, fresh, vec![AccountId(1)]).await.expect("it is read");
     assert_eq!((accounts[0].debits_posted, accounts[0].debits_pending), (Amount(70), Amount(30)));
     assert_eq!(at.staleness_ns, 0);
@@ -174,7 +178,8 @@ async fn a_balance_as_of_a_time_follows_imported_timestamps() {
     for (id, timestamp, flags) in
         [(1, 20, TransferFlags::IMPORTED), (2, 30, TransferFlags::IMPORTED), (3, 0, TransferFlags::NONE)]
     {
-        let (debit_account_id, credit_account_id) = (AccountId(1), AccountId(2));
+        let debit_account_id = AccountId(1);
+        let credit_account_id = AccountId(2);
         let transfer = Transfer { debit_account_id, credit_account_id, ledger: 700, code: 1, ..Transfer::default() };
         Transfer { id: TransferId(id), amount: Amount(5), flags, timestamp, ..transfer }.encode(&mut record);
         let status: CreateTransferStatus = create(&service, Operation::CreateTransfers, record).await;

@@ -111,7 +111,8 @@ async fn log_retention_behind_a_snapshot_is_bounded_by_bytes() {
 async fn the_next_snapshot_is_postponed_while_a_backup_reads_one_but_not_for_ever() {
     let cluster = Cluster::adjusted(1, |config| config.storage.snapshot_after_log_bytes = 16 << 10).await;
     cluster.open_accounts().await;
-    let (mut operator, mut ledger) = (cluster.operator(1).await, cluster.ledger(1).await);
+    let mut operator = cluster.operator(1).await;
+    let mut ledger = cluster.ledger(1).await;
     let read = operator.take_snapshot(TakeSnapshotRequest {}).await.unwrap().into_inner().log_index;
     let _reading = operator.read_snapshot(tokio_stream::pending::<ReadSnapshotRequest>()).await.unwrap();
     let mut ids = 1..;
@@ -128,7 +129,8 @@ async fn a_snapshot_requested_during_another_is_taken_too() {
     let cluster = Cluster::with_accounts(1).await;
     for round in 0..10 {
         cluster.pay(1, 1 + 2 * round, 1).await;
-        let (mut first, mut second) = (cluster.operator(1).await, cluster.operator(1).await);
+        let mut first = cluster.operator(1).await;
+        let mut second = cluster.operator(1).await;
         let before = tokio::spawn(async move { first.take_snapshot(TakeSnapshotRequest {}).await });
         cluster.pay(1, 2 + 2 * round, 1).await;
         let applied = cluster.status(1).await.expect("it answers").applied_index;

@@ -116,7 +116,8 @@ async fn a_ride_is_held_captured_and_refunded_through_a_follower_by_both_protoco
 #[tokio::test(flavor = "multi_thread")]
 async fn a_problem_names_the_state_and_advises_only_an_attempt_that_can_succeed() {
     let cluster = Cluster::with_accounts(1).await;
-    let (payment, all) = (legs_of_one(1), json!({"all": true}));
+    let payment = legs_of_one(1);
+    let all = json!({"all": true});
     let says = async |route: &str, body: &Value, text: &str| {
         let problem = cluster.http(1, "PUT", &format!("{RIDE}{route}"), Some(body)).await.body;
         problem["detail"].as_str().expect("it is a problem").contains(text)

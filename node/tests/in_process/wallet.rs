@@ -34,7 +34,8 @@ impl Cluster {
 async fn a_full_request_with_full_text_is_forwarded_replicated_and_found_by_reference() {
     let cluster = Cluster::with_accounts(3).await;
     let mut ledger = cluster.ledger(cluster.a_follower().await).await;
-    let (reference, memo) = (|id: u128| format!("{id:064}"), "m".repeat(Text::MEMO_BYTES_MAX));
+    let reference = |id: u128| format!("{id:064}");
+    let memo = "m".repeat(Text::MEMO_BYTES_MAX);
     let transfers = (1..=EVENTS_MAX as u128).map(|id| with_text(id, &reference(id), &memo)).collect();
     let mut request = tonic::Request::new(CreateTransfersRequest { transfers });
     request.set_timeout(PATIENCE);
@@ -59,7 +60,8 @@ async fn a_repeated_chain_is_compared_with_its_text_and_with_the_originals_of_it
     assert!(matches!(replies.message().await.unwrap().unwrap().outcome, Some(Outcome::Applied(_))));
 
     let chain = |memo: &str| {
-        let (flags, memo) = (TransferFlags::REFUND.0.into(), memo.to_owned());
+        let flags = TransferFlags::REFUND.0.into();
+        let memo = memo.to_owned();
         let refund = Transfer {
             id: uint(3),
             original_id: uint(1).map(Box::new),
@@ -86,8 +88,10 @@ async fn a_wallet_is_overdrawn_frozen_and_refunded_over_http() {
     let wallet = json!({"ledger": 1, "code": 1, "flags": ["debits_must_not_exceed_credits"], "reference": "wallet:3"});
     assert_eq!(cluster.http(1, "PUT", "/v1/accounts/3", Some(&wallet)).await.status, 201);
     let debit = |mut fields: Value| {
-        (fields["debit_account_id"], fields["credit_account_id"]) = (json!("3"), json!("1"));
-        (fields["ledger"], fields["code"]) = (json!(1), json!(1));
+        fields["debit_account_id"] = json!("3");
+        fields["credit_account_id"] = json!("1");
+        fields["ledger"] = json!(1);
+        fields["code"] = json!(1);
         fields
     };
     let limit = debit(json!({"flags": ["setting_limit"], "limit": "100"}));

@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn a_batch_lingers_for_the_callers_of_the_previous_one() {
-        let (mut linger, now) = (Linger::default(), Instant::now());
+        let mut linger = Linger::default();
+        let now = Instant::now();
         linger.answered(16, 2, now + TAKES);
         assert_eq!(linger.wait_until(3, now), Some(now + TAKES));
         assert_eq!(linger.wait_until(17, now), Some(now + TAKES));
@@ -88,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_lone_caller_is_not_delayed() {
-        let (mut linger, now) = (Linger::default(), Instant::now());
+        let mut linger = Linger::default();
+        let now = Instant::now();
         for _ in 0..100 {
             linger.answered(1, 0, now + TAKES);
             assert_eq!(linger.wait_until(1, now), None);
@@ -97,7 +99,8 @@ mod tests {
 
     #[test]
     fn lingering_backs_off_after_a_useless_delay() {
-        let (mut linger, now) = (Linger::default(), Instant::now());
+        let mut linger = Linger::default();
+        let now = Instant::now();
         let mut waited = |now| {
             linger.answered(2, 1, now + TAKES);
             let waits = linger.wait_until(1, now).is_some();

@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn addresses_that_connect_in_a_loop_leave_handshakes_to_others() {
         for hosts_count in [1, 20] {
-            let (mut handshakes, mut flood_count) = (HandshakeBucket::new(), 0);
+            let mut handshakes = HandshakeBucket::new();
+            let mut flood_count = 0;
             for _ in 0..100 {
                 handshakes.refill(0, 1.0);
                 flood_count += (0..hosts_count).map(|host| admitted_count(&mut handshakes, host)).sum::<usize>();

@@ -200,14 +200,16 @@ async fn made_up_ledgers_do_not_lift_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_voids_leaves_a_share_to_other_ledgers() {
-    let (limit, void) = (learned_limit(), |ledger| transfer(ledger, TransferFlags::VOID_PENDING_TRANSFER));
+    let limit = learned_limit();
+    let void = |ledger| transfer(ledger, TransferFlags::VOID_PENDING_TRANSFER);
     let started = [1, 2].map(|ledger| (0..1_000).flat_map(|_| limit.start(void(ledger))).collect::<Vec<_>>());
     assert_eq!(started.each_ref().map(Vec::len), [400, 200]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn reads_admitted_before_the_limit_fell_leave_a_share_to_other_ledgers() {
-    let (limit, read) = (limit(), |ledger| Demand::read(Consistency::Linearizable, Scope::from_key(ledger), 1));
+    let limit = limit();
+    let read = |ledger| Demand::read(Consistency::Linearizable, Scope::from_key(ledger), 1);
     let _burst: Vec<_> = (0..900).map(|_| limit.start(read(1)).expect("no limit yet")).collect();
     limit.lock().expect("it is on").limit = 1.0;
     assert!(limit.start(read(1)).is_err() && limit.start(read(2)).is_ok());
@@ -258,7 +260,8 @@ async fn pauses_and_retry_delays_grow_with_the_refusal_rate() {
 
 #[tokio::test(start_paused = true)]
 async fn calls_that_may_wait_start_in_order_or_are_refused_in_time() {
-    let (limit, began) = (learned_limit(), Instant::now());
+    let limit = learned_limit();
+    let began = Instant::now();
     let like_them = payment(1).waiting().expect("it is small");
     let mut started: Vec<_> = std::iter::from_fn(|| limit.start(like_them).ok()).collect();
     let wait = |ms| limit.start_or_wait(payment(1), began + Duration::from_millis(ms));
