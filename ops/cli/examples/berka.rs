@@ -488,7 +488,8 @@ mod tests {
             let mut rows = Vec::new();
             for date in 0..3 {
                 for _ in 0..1 + random(4) {
-                    let (change, balance) = (random(5) as i64 - 2, random(4) as i64);
+                    let change = random(5) as i64 - 2;
+                    let balance = random(4) as i64;
                     rows.push(Row { date, change, balance, ..Row::default() });
                 }
             }

@@ -270,7 +270,8 @@ mod tests {
     /// An event that debits account 1 and credits account 2 with 5, after which each has `posted`.
     fn event(kind: EventKind, log_time: u64, timestamp: u64, posted: u128) -> ChangeEvent {
         let transfer = Transfer { timestamp, amount: Amount(5), ..Transfer::default() };
-        let (debit_account, credit_account) = (account(1, posted, 0), account(2, 0, posted));
+        let debit_account = account(1, posted, 0);
+        let credit_account = account(2, 0, posted);
         ChangeEvent {
             number: 0,
             timestamp: log_time,

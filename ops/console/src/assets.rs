@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn both_languages_have_the_same_keys() {
-        let (english, korean) = (messages("en.js"), messages("ko.js"));
+        let english = messages("en.js");
+        let korean = messages("ko.js");
         assert_eq!(english.keys().collect::<BTreeSet<_>>(), korean.keys().collect::<BTreeSet<_>>());
         for (key, message) in &english {
             assert_eq!(blanks(message), blanks(&korean[key]), "{key}");

@@ -350,7 +350,8 @@ mod tests {
             nodes[0].node = gone("a:7400");
             nodes[2].node = gone("c:7400");
             let leader = nodes[1].node.status.as_mut().unwrap();
-            (leader.ready, leader.staleness_ns) = (false, "9000000000".into());
+            leader.ready = false;
+            leader.staleness_ns = "9000000000".into();
         });
         assert_eq!(found[0].0, "no_leader", "{found:?}");
         let silent = |endpoint: &str| NodeSample { node: gone(endpoint), metrics: None };

@@ -425,7 +425,9 @@ mod tests {
     fn a_drained_voter_that_is_cut_off_does_not_count_for_the_quorum() {
         let mut nodes = nodes(3, &[]);
         let status = nodes[2].status.as_mut().unwrap();
-        (status.ready, status.draining, status.staleness_ns) = (false, true, "9000000000".into());
+        status.ready = false;
+        status.draining = true;
+        status.staleness_ns = "9000000000".into();
         Plan::new(&nodes, 2, vec![Step::Remove], None).unwrap().check(true).unwrap_err();
     }
 

@@ -761,7 +761,8 @@ mod tests {
     #[test]
     fn the_last_log_message_is_the_whole_error_of_the_last_start() {
         let path = std::env::temp_dir().join(format!("jangbu-last-message-{}", std::process::id()));
-        let (error, record) = ("jangbud: invalid type\nin `network`", "2026-01-01T00:00:00Z  INFO started");
+        let error = "jangbud: invalid type\nin `network`";
+        let record = "2026-01-01T00:00:00Z  INFO started";
         for (log, expected) in [
             (format!("{record}\njangbud: earlier\n{error}\n\n"), error),
             (format!("{error}\n{record}\n"), record),

@@ -517,7 +517,8 @@ mod tests {
     #[test]
     fn the_output_reports_the_effect_on_the_amount() {
         let of = |amount, flags| Transfer { amount: Amount(amount), flags, ..Transfer::default() };
-        let (pending, post) = (|| of(50, TransferFlags::PENDING), TransferFlags::POST_PENDING_TRANSFER);
+        let pending = || of(50, TransferFlags::PENDING);
+        let post = TransferFlags::POST_PENDING_TRANSFER;
         assert_eq!(effect(&[of(50, TransferFlags::NONE)]), "  50 transferred");
         assert_eq!(effect(&[pending()]), "  50 reserved");
         assert_eq!(effect(&[of(0, post), pending()]), "  0 posted, 50 released");

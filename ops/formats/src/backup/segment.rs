@@ -297,7 +297,8 @@ mod tests {
     #[test]
     fn truncation_gaps_and_renaming_are_detected() {
         let builder = built();
-        let (bytes, span) = (builder.encode(), builder.span());
+        let bytes = builder.encode();
+        let span = builder.span();
         for length in 0..bytes.len() {
             assert!(Segment::parse(bytes[..length].to_vec(), span).is_err(), "cut to {length}");
         }

@@ -171,7 +171,8 @@ mod tests {
     fn the_digest_of_balances_matches_sha256sum() {
         let mut tally = Tally::default();
         for id in 1..=2u128 {
-            let (debits_posted, credits_posted) = (Amount(id), Amount(3 - id));
+            let debits_posted = Amount(id);
+            let credits_posted = Amount(3 - id);
             let account = Account { id: AccountId(id), ledger: 7, debits_posted, credits_posted, ..Account::default() };
             tally.account(&account);
         }

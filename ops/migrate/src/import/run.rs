@@ -292,7 +292,8 @@ mod tests {
     #[test]
     fn requests_are_full_and_never_split_a_chain() {
         let split = |events: &str, batch: usize| {
-            let (mut requests, mut texts) = (Requests::new(events.chars().map(Ok), batch), Vec::new());
+            let mut requests = Requests::new(events.chars().map(Ok), batch);
+            let mut texts = Vec::new();
             while let Some(request) = requests.next(|event| event.is_uppercase())? {
                 texts.push(String::from_iter(request));
             }

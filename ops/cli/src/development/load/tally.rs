@@ -244,7 +244,8 @@ mod tests {
     #[test]
     fn each_request_counts_in_the_second_in_which_it_was_due() {
         let began = Instant::now();
-        let (mut tally, mut other) = (answered(began, 1..=50), answered(began, 51..=100));
+        let mut tally = answered(began, 1..=50);
+        let mut other = answered(began, 51..=100);
         other.record(0, began + 2_500 * MS, MS, Outcome::NotSent);
         other.record(1, began + 2_500 * MS, MS, Outcome::Refused);
         tally.add(other);
@@ -266,7 +267,8 @@ mod tests {
     #[test]
     fn an_outage_that_lasts_to_the_end_is_a_pause_and_lowers_the_rate() {
         let began = Instant::now();
-        let (mut tally, mut other) = (answered(began, [100, 200]), Tally::new(began));
+        let mut tally = answered(began, [100, 200]);
+        let mut other = Tally::new(began);
         other.record(0, began + 1_000 * MS, 1_000 * MS, Outcome::failed("unavailable"));
         tally.add(other);
         let answers = tally.answers(|_| true);

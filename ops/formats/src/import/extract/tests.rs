@@ -107,7 +107,8 @@ fn text_is_read_by_name_but_from_a_statement_only_by_a_map() {
     assert_eq!(text(&file, Reading::default()), Text::new("A-17", "a, b").unwrap());
     let long = from_files(&file.replace("A-17", &"r".repeat(65)), None, &Reading::default());
     assert_eq!(reasons(&long), [(2, "reference: must not be longer than 64 bytes of UTF-8, and has 65")]);
-    let (statement, mut reading) = (STATEMENT.replace("적요", "Memo"), statement_reading());
+    let statement = STATEMENT.replace("적요", "Memo");
+    let mut reading = statement_reading();
     assert_eq!(text(&statement, reading.clone()), Text::NONE);
     reading.map.insert("memo".into(), "Memo".into());
     assert_eq!(text(&statement, reading).memo(), "coffee");
@@ -353,7 +354,9 @@ fn reading_of(map: &[(&str, &str)]) -> Reading {
 fn equal_rows_are_all_loaded_and_keep_their_ids_in_a_longer_statement() {
     let reading = Reading { newest_first: true, ..reading_of(&[("signed_amount", "Fare")]) };
     let read = |rows: &str| from_files(&format!("Text,Fare\n{rows}"), None, &reading);
-    let (one, two, three) = (read("a,-3\n"), read("b,-3\na,-3\n"), read("c,-3\nb,-3\na,-3\n"));
+    let one = read("a,-3\n");
+    let two = read("b,-3\na,-3\n");
+    let three = read("c,-3\nb,-3\na,-3\n");
     assert_eq!(reasons(&three), []);
     assert_eq!(ids(&three)[..1], ids(&one));
     assert_eq!(ids(&three)[..2], ids(&two));
