@@ -301,7 +301,10 @@ mod tests {
     fn the_layout_of_an_entry_is_fixed() {
         let entry = Entry { term: 1, node_id: 2, index: 3, payload: Payload::Command(Bytes::from_static(b"body")) };
         let mut expected = [0; 36];
-        (expected[0], expected[8], expected[16], expected[24]) = (1, 2, 3, 1);
+        expected[0] = 1;
+        expected[8] = 2;
+        expected[16] = 3;
+        expected[24] = 1;
         expected[32..].copy_from_slice(b"body");
         assert_eq!(entry.encode()[..], expected);
     }

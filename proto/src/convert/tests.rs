@@ -467,7 +467,9 @@ fn an_amount_of_zero_in_the_reply_of_an_older_node_is_zero() {
 #[test]
 fn conversion_leaves_validation_to_the_ledgers_rules() {
     let strange = |transfer: &mut v1::Transfer| {
-        (transfer.flags, transfer.timestamp, transfer.limit) = (0xffff, u64::MAX, u128_to_wire(1).map(Box::new));
+        transfer.flags = 0xffff;
+        transfer.timestamp = u64::MAX;
+        transfer.limit = u128_to_wire(1).map(Box::new);
         transfer.closed_until = Some(u64::MAX);
     };
     assert!(pack_transfers(&three_transfers(strange)).is_ok());
@@ -617,7 +619,8 @@ fn an_incomplete_change_event_is_refused() {
         ..Default::default()
     };
     let check = |alter: fn(&mut v1::ChangeEvent)| {
-        let (events, cursor) = (vec![whole.clone()], Some(v1::Cursor::default()));
+        let events = vec![whole.clone()];
+        let cursor = Some(v1::Cursor::default());
         let mut reply = v1::GetChangeEventsReply { events, cursor, ..Default::default() };
         assert!(change_events(&reply).is_ok());
         alter(&mut reply.events[0]);

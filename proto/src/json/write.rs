@@ -289,7 +289,9 @@ mod tests {
     fn an_account_has_its_limit_except_in_a_change_event() {
         let account = Account::default();
         assert_eq!(serde_json::to_value(AccountView::from(&account)).unwrap()["limit"], "0");
-        let (transfer, debit_account, credit_account) = (Transfer::default(), account.clone(), account);
+        let transfer = Transfer::default();
+        let debit_account = account.clone();
+        let credit_account = account;
         let event = ChangeEvent {
             number: 0,
             timestamp: 1,
