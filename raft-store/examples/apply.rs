@@ -119,8 +119,11 @@ impl Setup {
 
     /// Creates these transfers, and prints their line.
     async fn fill(&self, store: &mut Store, transfers: Range<u64>) -> std::io::Result<()> {
-        let (mut making, mut pauses) = (Duration::ZERO, Vec::new());
-        let (cpu_before, written_before, started) = (cpu(), io("write_bytes:"), Instant::now());
+        let mut making = Duration::ZERO;
+        let mut pauses = Vec::new();
+        let cpu_before = cpu();
+        let written_before = io("write_bytes:");
+        let started = Instant::now();
         let reads_before = store.reader.filter_usage().page_reads;
         for first in transfers.clone().step_by(EVENTS as usize) {
             let made = cpu_of(libc::CLOCK_THREAD_CPUTIME_ID);
@@ -131,7 +134,8 @@ impl Setup {
             pauses.push(began.elapsed());
         }
         pauses.sort();
-        let (count, filters) = ((transfers.end - transfers.start) as f64, store.reader.filter_usage());
+        let count = (transfers.end - transfers.start) as f64;
+        let filters = store.reader.filter_usage();
         println!(
             "{:>7} M  {:>6.2}  {:>7.2}  {:>6.0}  {:>6.0}  {:>7}  {:>4} of {:>3}  {:>12.3}  {:>9.0}  {:>6}",
             transfers.end / 1_000_000,
@@ -232,7 +236,8 @@ async fn measure_queries(what: &str, query: impl AsyncFn(u64)) {
         }
         query(mixed(n << 32)).await;
     }
-    let (us, reads) = (ms(cpu() - before.0) * 1e3 / QUERIES as f64, (io("syscr:") - before.1) as f64 / QUERIES as f64);
+    let us = ms(cpu() - before.0) * 1e3 / QUERIES as f64;
+    let reads = (io("syscr:") - before.1) as f64 / QUERIES as f64;
     println!("  {what}: {us:.0} µs of CPU, {reads:.1} reads");
 }
 
@@ -249,7 +254,8 @@ async fn measure_searches(store: &Store, what: &str, exists: bool, reference: im
         assert_ne!(found.value.items.is_empty(), exists);
     }
     times.sort();
-    let (median, max) = (ms(times[times.len() / 2]), ms(times[times.len() - 1]));
+    let median = ms(times[times.len() / 2]);
+    let max = ms(times[times.len() - 1]);
     println!("  search by reference, {what}: median {median:.2} ms, max {max:.2} ms");
 }
 

@@ -138,7 +138,8 @@ mod tests {
     #[test]
     fn a_chain_is_found_from_each_of_its_transfers_also_after_a_retry() {
         let mut refusals = Refusals::default();
-        let (linked, last) = (TransferFlags::LINKED, TransferFlags::NONE);
+        let linked = TransferFlags::LINKED;
+        let last = TransferFlags::NONE;
         let sent = [(1, linked), (2, linked), (3, last), (4, last), (5, linked), (5, last)];
         let sent = sent.map(|(id, flags)| Transfer { id: TransferId(id), flags, ..Transfer::default() });
         for (timestamp, cause) in [(1, Status::ExceedsCredits), (9, Status::IdAlreadyFailed)] {

@@ -236,7 +236,8 @@ mod tests {
         let run = write(engine.as_ref(), 5, RunKind::History, &pairs);
         write(engine.as_ref(), 6, RunKind::History, &[pair(0, 0), pair(9_999, 0)]);
         for (from, to) in [(0, 10_000), (0, 0), (300, 600), (301, 302), (1_283, 1_290), (5_000, 6_000), (7, 3)] {
-            let (from, to) = (pair(from, 0), pair(to, u64::MAX));
+            let from = pair(from, 0);
+            let to = pair(to, u64::MAX);
             let expected: Vec<Pair> = pairs.iter().copied().filter(|pair| (from..=to).contains(pair)).collect();
             assert_eq!(forward(engine.as_ref(), &run, from, to), expected, "{from:?} to {to:?}");
             assert_eq!(backward(engine.as_ref(), &run, from, to), expected, "{from:?} to {to:?}");
@@ -253,7 +254,8 @@ mod tests {
             let step = if is_descending { Cursor::next_back } else { Cursor::next };
             let all =
                 |mut cursor| std::iter::from_fn(|| step(&mut cursor, engine.as_ref()).unwrap()).collect::<Vec<_>>();
-            let (mut neighbour, mut cursor) = (of(key - 1), of(key));
+            let mut neighbour = of(key - 1);
+            let mut cursor = of(key);
             step(&mut neighbour, engine.as_ref()).unwrap();
             cursor.share_page(&neighbour, is_descending);
             assert_eq!(all(cursor), all(of(key)), "key {key}");
@@ -278,7 +280,8 @@ mod tests {
 
     /// The values of these hashes, ascending, and the pages of the filter that were read.
     fn find(engine: &dyn Engine, run: &Run, keys: impl Iterator<Item = u64>) -> Result<(Vec<u64>, u64), StoreError> {
-        let (mut keys, mut found) = (Vec::from_iter(keys), Vec::new());
+        let mut keys = Vec::from_iter(keys);
+        let mut found = Vec::new();
         keys.sort_unstable();
         let reads = run.filter.retain(engine, &mut keys)?;
         run.find_hashes(engine, &keys, &mut found)?;
@@ -331,7 +334,9 @@ mod tests {
         let run = write(engine.as_ref(), 0, RunKind::Ids, &pairs);
         let (values, _) = find(engine.as_ref(), &run, [0, 2_499, 2_500, 1 << 63, u64::MAX].into_iter()).unwrap();
         assert_eq!(values, [0, 1, 4_998, 4_999, BURNT, BURNT]);
-        let (mut pages, mut page, mut all) = (Pages::of(run.info.clone()), Vec::new(), Vec::new());
+        let mut pages = Pages::of(run.info.clone());
+        let mut page = Vec::new();
+        let mut all = Vec::new();
         while all.is_empty() || !page.is_empty() {
             pages.next(pages.rows(engine.as_ref()).as_mut(), &mut page).unwrap();
             all.extend_from_slice(&page);

@@ -426,7 +426,8 @@ mod tests {
     use super::*;
 
     fn command(command: Command) -> Vec<u8> {
-        let (actor, address) = ("kim".into(), "127.0.0.1:9".into());
+        let actor = "kim".into();
+        let address = "127.0.0.1:9".into();
         AdminCommand { actor, address, node_id: 1, forwarded_by: 0, command: Some(command) }.encode_to_vec()
     }
 

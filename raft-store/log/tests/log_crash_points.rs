@@ -189,7 +189,8 @@ impl Subject {
         let (done, durable) = TypeConfig::oneshot();
         let appended =
             self.log.append(entries.iter().map(|(id, size)| entry(*id, *size)), IOFlushed::signal(done)).await;
-        let (acknowledged, count) = (self.acknowledged.clone(), self.changes.len());
+        let acknowledged = self.acknowledged.clone();
+        let count = self.changes.len();
         tokio::spawn(async move {
             if let Ok(Ok(())) = durable.await {
                 let mut acknowledged = acknowledged.lock().unwrap();
@@ -268,7 +269,8 @@ impl Subject {
 
 /// Runs the workload until operation `die_at`; returns the disk at that moment, and the operations.
 async fn run(seed: u64, steps: usize, die_at: u64) -> Option<Subject> {
-    let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
+    let disk = CrashVfs::default();
+    let lanes = ManualLanes::default();
     disk.die_at(die_at);
     let log = open(&disk, &lanes).await.ok()?;
     let mut subject = Subject::new(disk, lanes, log, Contents::default(), 1);
@@ -305,7 +307,8 @@ async fn crash_everywhere(seed: u64, steps: usize) {
                 None => {
                     // It died before it was open; the next start must not care. The disk is made again to die the same
                     // way.
-                    let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
+                    let disk = CrashVfs::default();
+                    let lanes = ManualLanes::default();
                     disk.die_at(die_at);
                     assert!(open(&disk, &lanes).await.is_err());
                     let lanes = ManualLanes::default();
@@ -324,7 +327,8 @@ fn acknowledges(change: &Change) -> bool {
 /// Opens the log after the crash, checks it, goes on, crashes again, and checks again.
 async fn reopen(crashed: &Subject, survival: Survival, story: &str) {
     let mut dice = Dice(crashed.disk.operations() ^ 0xfeed);
-    let (disk, lanes) = (crashed.disk.restart(survival), ManualLanes::default());
+    let disk = crashed.disk.restart(survival);
+    let lanes = ManualLanes::default();
     let seen = inspect(&disk, Path::new(DIR), 0).expect(story);
     let log = open(&disk, &lanes).await.expect(story);
     let found = contents(&log, &lanes).await;
@@ -373,7 +377,8 @@ fn forged_headers_in_bodies_do_not_change_what_is_recovered() {
 
 /// A few segments of entries and votes; all acknowledged, and the lanes at rest.
 async fn small_log() -> (CrashVfs, Contents) {
-    let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
+    let disk = CrashVfs::default();
+    let lanes = ManualLanes::default();
     let log = open(&disk, &lanes).await.unwrap();
     let mut subject = Subject::new(disk, lanes, log, Contents::default(), 1);
     assert!(subject.save_vote(&mut Dice(1)).await);
@@ -424,7 +429,8 @@ async fn a_transient_read_error_discards_no_data() {
             disk.lie_at(read, seed);
             // It may refuse to start; it may not start with wrong contents.
             drop(open(&disk, &ManualLanes::default()).await);
-            let (disk, lanes) = (disk.restart(Survival::Kept), ManualLanes::default());
+            let disk = disk.restart(Survival::Kept);
+            let lanes = ManualLanes::default();
             let log = open(&disk, &lanes).await.unwrap();
             assert_eq!(contents(&log, &lanes).await, whole, "read {read}, seed {seed}");
         }
@@ -457,7 +463,9 @@ async fn a_missing_log_is_not_recreated() {
 #[tokio::test]
 async fn after_the_first_failure_nothing_is_written_and_every_caller_gets_the_error() {
     for fail_at in 0..12 {
-        let (disk, lanes, fatal) = (CrashVfs::default(), ManualLanes::default(), Fatal::default());
+        let disk = CrashVfs::default();
+        let lanes = ManualLanes::default();
+        let fatal = Fatal::default();
         let setup = LogSetup {
             dir: DIR.into(),
             group: 0,
@@ -523,7 +531,8 @@ async fn a_torn_tail_stays_cut_off_after_a_failed_recovery() {
 
 #[tokio::test]
 async fn queued_writes_share_one_sync() {
-    let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
+    let disk = CrashVfs::default();
+    let lanes = ManualLanes::default();
     let mut log = open_with(LogConfig { spares_max: 0, ..config() }, &disk, &lanes).await.unwrap();
     lanes.drain();
     let syncs = disk.syncs();
@@ -542,7 +551,8 @@ async fn queued_writes_share_one_sync() {
 
 #[tokio::test]
 async fn a_segment_that_is_being_read_is_not_reused() {
-    let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
+    let disk = CrashVfs::default();
+    let lanes = ManualLanes::default();
     let mut log = open_with(LogConfig { spares_max: 4, ..config() }, &disk, &lanes).await.unwrap();
     let append = async |log: &mut LogStore, index| {
         log.append([entry(log_id(1, 1, index), 900)], IOFlushed::noop()).await.unwrap();

@@ -51,7 +51,8 @@ fn membership(term: u64, index: u64) -> Entry {
 
 /// One of everything, over several segments, the first of them purged.
 async fn write() -> CrashVfs {
-    let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
+    let disk = CrashVfs::default();
+    let lanes = ManualLanes::default();
     let config = LogConfig { segment_bytes: 1024, cache_bytes: 0, append_bytes_max: 1, spares_max: 0 };
     let setup =
         LogSetup { dir: DIR.into(), group: GROUP, config, must_exist: false, new_key: ChecksumKey::new([1; 16]) };

@@ -296,7 +296,8 @@ mod tests {
     fn merges_keep_all_pairs_and_at_most_seven_runs_per_level() {
         let dir = tempfile::tempdir().unwrap();
         let engine = MemoryEngines::new(Arc::new(StdVfs)).open(dir.path()).unwrap();
-        let (mut catalogue, mut merges) = (Catalogue::default(), Merges::default());
+        let mut catalogue = Catalogue::default();
+        let mut merges = Merges::default();
         let flushes = 150;
         for flush in 0..flushes {
             flush_and_step(engine.as_ref(), &mut catalogue, &mut merges, flush * FLUSHED);

@@ -42,9 +42,14 @@ fn list(replica: &mut Replica, since: u64, until: u64) -> Vec<u128> {
 /// The ids of the wanted transfers in a range of time (0: open), which must be the same in both directions.
 fn search(replica: &mut Replica, reference: &str, since: u64, until: u64) -> Vec<u128> {
     let [forward, mut backward] = [QueryFilterFlags::NONE, QueryFilterFlags::REVERSED].map(|flags| {
-        let (timestamp_min, timestamp_max) = (since, until);
-        let mut filter =
-            QueryFilter { code: WANTED, timestamp_min, timestamp_max, limit: 100, flags, ..Default::default() };
+        let mut filter = QueryFilter {
+            code: WANTED,
+            timestamp_min: since,
+            timestamp_max: until,
+            limit: 100,
+            flags,
+            ..Default::default()
+        };
         filter.reference = reference.into();
         let mut ids = Vec::new();
         loop {
@@ -88,7 +93,8 @@ fn a_list_continues_over_any_number_of_expiries() {
 #[test]
 fn a_search_continues_over_any_number_of_transfers_with_its_reference() {
     let replica = &mut replica(&[account(1), account(2)]);
-    let (last, shared) = (10 + MANY, text("shared", ""));
+    let last = 10 + MANY;
+    let shared = text("shared", "");
     create(replica, 2 * SECOND, 10..last + 1, |id| {
         let transfer = if id == 10 || id == last { wanted(id) } else { transfer(id, 1, 2, 1) };
         Transfer { text: shared.clone(), ..transfer }
@@ -103,7 +109,8 @@ fn a_search_continues_over_any_number_of_transfers_with_its_reference() {
 fn a_list_of_imported_transfers_continues_at_their_own_timestamps() {
     let imported = |id| Account { flags: AccountFlags::IMPORTED, timestamp: id as u64, ..account(id) };
     let replica = &mut replica(&[imported(1), imported(2)]);
-    let (first, last) = (10, 10 + MANY);
+    let first = 10;
+    let last = 10 + MANY;
     create(replica, 2 * SECOND, first..last + 1, |id| {
         let transfer = if id == first || id == last { wanted(id) } else { transfer(id, 1, 2, 1) };
         Transfer { flags: TransferFlags::IMPORTED, timestamp: id as u64, ..transfer }
@@ -119,11 +126,13 @@ fn a_list_of_imported_transfers_continues_at_their_own_timestamps() {
 #[test]
 fn a_history_includes_imported_transfers_that_are_dated_after_their_events() {
     let replica = &mut replica(&[account(1), account(2)]);
-    let (time, flags) = (2 * SECOND, TransferFlags::IMPORTED);
+    let time = 2 * SECOND;
+    let flags = TransferFlags::IMPORTED;
     // The first three get the log times `time` to `time + 2`. The others are refused: they don't precede the request.
     create(replica, time, 1..11, |id| Transfer { flags, timestamp: time + 5 + id as u64, ..wanted(id) });
     for place in ["in memory", "on disk"] {
-        let (flags, timestamp_min) = (AccountFilterFlags::DEBITS, time + 7);
+        let flags = AccountFilterFlags::DEBITS;
+        let timestamp_min = time + 7;
         let filter = AccountFilter { account_id: AccountId(1), timestamp_min, limit: 10, flags, ..Default::default() };
         let page = now(replica.store().reader.get_account_transfers(filter)).unwrap().value;
         assert_eq!(Vec::from_iter(page.items.iter().map(|transfer| transfer.id.0)), [2, 3], "{place}");
@@ -217,7 +226,8 @@ fn a_scan_of_recent_transfers_yields_and_finds_what_was_flushed_meanwhile() {
 #[test]
 fn the_search_for_a_post_yields_and_finds_it_if_it_was_flushed_meanwhile() {
     let replica = &mut replica(&[account(1), account(2)]);
-    let (pending_id, flags) = (TransferId(1), TransferFlags::POST_PENDING_TRANSFER);
+    let pending_id = TransferId(1);
+    let flags = TransferFlags::POST_PENDING_TRANSFER;
     create(replica, 2 * SECOND, 1..5_000, |id| match id {
         1 => Transfer { flags: TransferFlags::PENDING, ..transfer(id, 1, 2, 1) },
         2 => Transfer { pending_id, flags, ..transfer(id, 1, 2, 1) },

@@ -159,7 +159,8 @@ fn a_flipped_byte_in_a_table_is_found() {
     replica.store = None;
     let tables: Vec<PathBuf> = files(&replica.dir.path().join("group-0/state-0"), ".sst");
     assert!(tables.len() > 3);
-    let (mut flips, mut meaningless) = (0, 0);
+    let mut flips = 0;
+    let mut meaningless = 0;
     for table in tables {
         let bytes = std::fs::read(&table).unwrap();
         // A walk over the file that meets its first and last bytes.

@@ -41,7 +41,8 @@ fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
-        let (path, to) = (entry.path(), to.join(&name));
+        let path = entry.path();
+        let to = to.join(&name);
         if path.is_dir() {
             copy(&path, &to);
         } else if !["LOG", "LOCK", "lock", "OPTIONS", "spare"].iter().any(|start| name.starts_with(start)) {

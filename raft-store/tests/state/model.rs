@@ -38,12 +38,14 @@ impl Model {
         for (time, request) in batch.stamped(self.books.head().last_timestamp) {
             match request.operation {
                 Operation::CreateAccounts => {
-                    let (events, mut results): (Vec<Account>, _) = (request.packed.accounts().collect(), Vec::new());
+                    let events: Vec<Account> = request.packed.accounts().collect();
+                    let mut results = Vec::new();
                     self.books.create_accounts(time, &events, &mut results);
                     replies.push(time, results.iter().map(event_result));
                 }
                 Operation::CreateTransfers => {
-                    let (events, mut results): (Vec<Transfer>, _) = (request.packed.transfers().collect(), Vec::new());
+                    let events: Vec<Transfer> = request.packed.transfers().collect();
+                    let mut results = Vec::new();
                     self.books.create_transfers(time, &events, &mut results);
                     replies.push(time, results.iter().map(event_result));
                 }
@@ -161,7 +163,8 @@ impl Workload {
     fn plain(&mut self) -> Transfer {
         let id = self.new_id();
         let accounts = self.accounts as u64 + 1;
-        let (debit, near) = (1 + self.dice.below(accounts) as u128, 1 + self.dice.below(accounts) as u128);
+        let debit = 1 + self.dice.below(accounts) as u128;
+        let near = 1 + self.dice.below(accounts) as u128;
         let ledger = ledger_of(debit);
         let credit = (1..=near).rfind(|id| ledger_of(*id) == ledger).unwrap_or(near);
         let amount = self.dice.below(1_000) as u128;
@@ -212,7 +215,9 @@ impl Workload {
             8 => {
                 transfer.flags = [TransferFlags::FREEZING, TransferFlags::UNFREEZING][self.dice.below(2) as usize];
                 transfer.debit_account_id = AccountId(1 + self.dice.below(3) as u128);
-                (transfer.credit_account_id, transfer.ledger, transfer.amount) = (AccountId(4), 1, Amount::ZERO);
+                transfer.credit_account_id = AccountId(4);
+                transfer.ledger = 1;
+                transfer.amount = Amount::ZERO;
             }
             9 if !self.sent.is_empty() => {
                 transfer = self.sent[self.dice.below(self.sent.len() as u64) as usize].clone();
@@ -329,7 +334,8 @@ impl Trial {
         let mut fresh = Replica::new(kind, self.replica.config.clone());
         self.replica.apply(membership(&[1, 2, 3]));
         transfer_and_install(&self.replica.snapshot(), fresh.store()).unwrap();
-        (fresh.log, fresh.replies) = (self.replica.log.clone(), self.replica.replies.clone());
+        fresh.log = self.replica.log.clone();
+        fresh.replies = self.replica.replies.clone();
         // The old store ends before its directory is removed.
         self.replica.store = None;
         self.replica = fresh;
@@ -386,7 +392,8 @@ impl Trial {
     }
 
     fn some_range(&mut self) -> (u64, u64) {
-        let (min, max) = (self.some_time(), self.some_time());
+        let min = self.some_time();
+        let max = self.some_time();
         if max == 0 { (min, max) } else { (min.min(max), min.max(max)) }
     }
 
@@ -528,7 +535,8 @@ impl Trial {
             (1, _) => EventsStart::Number(start_at as u64),
             _ => EventsStart::After(cursor_before(&events, start_at)),
         };
-        let (ledger, limit) = (dice.below(3) as u32, 1 + dice.below(300) as usize);
+        let ledger = dice.below(3) as u32;
+        let limit = 1 + dice.below(300) as usize;
         let filter = ChangeEventsFilter { start, timestamp_min, timestamp_max, ledger, limit: limit as u32 };
         let reader = self.replica.store().reader.clone();
         compare_missing_starts(&reader, &events, &mut dice);

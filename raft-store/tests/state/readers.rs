@@ -62,7 +62,8 @@ async fn a_query_is_consistent_at_one_index_under_concurrent_changes() {
         let blocking = Arc::new(Lanes::new("readers"));
         let env = StoreEnv { log_vfs: vfs.clone(), state_vfs: vfs, engines: engines(kind), blocking };
         let mut store = jangbu_raft_store::open(store_config(dir.path(), tiny()), env).await.unwrap();
-        let (done, answers) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let done = Arc::new(AtomicBool::new(false));
+        let answers = Arc::new(AtomicU64::new(0));
         let readers: Vec<_> =
             (0..2).map(|_| tokio::spawn(read_until(done.clone(), store.reader.clone(), answers.clone()))).collect();
 
@@ -110,7 +111,8 @@ impl Blocking for Counted {
 /// Every thread of the Read lane is blocked, and more queries wait: applying looks up an old id all the same.
 #[tokio::test]
 async fn queries_that_keep_all_readers_busy_delay_no_payment() {
-    let (dir, vfs) = (tempfile::tempdir().unwrap(), Arc::new(StdVfs));
+    let dir = tempfile::tempdir().unwrap();
+    let vfs = Arc::new(StdVfs);
     let lanes = Arc::new(Counted { lanes: Lanes::new("test"), asked: AtomicU64::new(0) });
     let engines = engines(Kind::Rocks);
     let env = StoreEnv { log_vfs: vfs.clone(), state_vfs: vfs, engines, blocking: lanes.clone() };

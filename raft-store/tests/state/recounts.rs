@@ -27,7 +27,9 @@ impl Blocking for Stalled {
 
 #[test]
 fn cancelled_verifications_leave_one_piece_of_work_in_each_lane() {
-    let (dir, vfs, lanes) = (tempfile::tempdir().unwrap(), Arc::new(StdVfs), Arc::new(Stalled::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let vfs = Arc::new(StdVfs);
+    let lanes = Arc::new(Stalled::default());
     let env =
         StoreEnv { log_vfs: vfs.clone(), state_vfs: vfs, engines: engines(Kind::Memory), blocking: lanes.clone() };
     let store = now(jangbu_raft_store::open(store_config(dir.path(), tiny()), env)).unwrap();
@@ -40,7 +42,9 @@ fn cancelled_verifications_leave_one_piece_of_work_in_each_lane() {
 
 #[test]
 fn a_cancelled_query_leaves_no_work_that_holds_the_state() {
-    let (dir, vfs, lanes) = (tempfile::tempdir().unwrap(), Arc::new(StdVfs), Arc::new(Stalled::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let vfs = Arc::new(StdVfs);
+    let lanes = Arc::new(Stalled::default());
     let env = StoreEnv { log_vfs: vfs.clone(), state_vfs: vfs, engines: engines(Kind::Rocks), blocking: lanes.clone() };
     let store = now(jangbu_raft_store::open(store_config(dir.path(), tiny()), env)).unwrap();
     assert!(store.reader.audit(1, 1).now_or_never().is_none());

@@ -160,7 +160,8 @@ fn imported_accounts_share_one_search_for_transfers_with_their_timestamps() {
     let (mut replica, rows) = counting_replica();
     let pages = 100 * 50 / 32;
     (0..100).for_each(|entry| plain_entry(&mut replica, entry));
-    let (first, last) = (SECOND + 1, replica.store().reader.applied().timestamp);
+    let first = SECOND + 1;
+    let last = replica.store().reader.applied().timestamp;
     replica.snapshot();
     replica.crash_and_replay();
     rows.store(0, Ordering::Relaxed);
@@ -288,7 +289,8 @@ fn pending_transfers_beyond_the_cache_are_posted_from_the_disk_and_expire_after_
     replica.snapshot();
     let mut rows_to_post = |pending| {
         rows.store(0, Ordering::Relaxed);
-        let (flags, pending_id) = (TransferFlags::POST_PENDING_TRANSFER, TransferId(pending));
+        let flags = TransferFlags::POST_PENDING_TRANSFER;
+        let pending_id = TransferId(pending);
         let post = Transfer { flags, pending_id, ..transfer(COUNT + pending, 1, 2, 1) };
         replica.apply_body(transfers_body(SECOND, &[post]));
         rows.load(Ordering::Relaxed)
@@ -327,7 +329,8 @@ fn accounts_of_several_stripes_are_found_with_their_balances_limits_and_text_aft
     let mut accounts: Vec<_> = (1..=count).map(account).collect();
     let wallets = || (1_000..count).step_by(1_000);
     for id in wallets() {
-        let (flags, text) = (AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS, text(&format!("wallet:{id}"), ""));
+        let flags = AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS;
+        let text = text(&format!("wallet:{id}"), "");
         accounts[id as usize - 1] = Account { flags, text, ..account(id) };
     }
     for accounts in accounts.chunks(EVENTS_MAX) {
@@ -378,7 +381,8 @@ fn the_rows_read_at_start_do_not_grow_with_history() {
 
 #[tokio::test]
 async fn no_state_is_durable_before_the_log_that_it_follows_from() {
-    let (dir, lanes) = (tempfile::tempdir().unwrap(), ManualLanes::default());
+    let dir = tempfile::tempdir().unwrap();
+    let lanes = ManualLanes::default();
     let vfs = Arc::new(StdVfs);
     let env = StoreEnv {
         log_vfs: vfs.clone(),
@@ -409,7 +413,8 @@ fn a_restart_opens_the_last_flush_and_the_log_brings_the_rest() {
         replica.apply_body(accounts_body(SECOND, &accounts));
         for entry in 0..30 {
             plain_entry(&mut replica, entry);
-            let (digest, flushed) = (replica.digest(), replica.store().reader.flushed_index());
+            let digest = replica.digest();
+            let flushed = replica.store().reader.flushed_index();
             replica.store = None;
             replica.store = Some(replica.try_open().unwrap());
             assert!(replica.applied_index() >= flushed, "a flush that was taken over was durable");

@@ -85,7 +85,8 @@ pub(crate) fn transfer_and_install(snapshot: &Snapshot, to: &mut Store) -> Resul
 }
 
 fn same_answers(one: &mut Replica, other: &mut Replica) {
-    let (one, other) = (one.store().reader.clone(), other.store().reader.clone());
+    let one = one.store().reader.clone();
+    let other = other.store().reader.clone();
     assert_eq!(one.applied(), other.applied());
     assert_eq!(one.head(), other.head());
     for id in 1..=10 {
@@ -121,7 +122,8 @@ fn replicas_with_different_hash_keys_have_different_runs_and_the_same_results() 
     }
     assert_eq!(one.replies, other.replies);
     same_answers(&mut one, &mut other);
-    let (one, other) = (key_and_runs(&mut one, "state-0"), key_and_runs(&mut other, "state-0"));
+    let one = key_and_runs(&mut one, "state-0");
+    let other = key_and_runs(&mut other, "state-0");
     assert!(one.0 != other.0 && one.1 != other.1);
 }
 
@@ -141,7 +143,8 @@ fn the_hash_key_travels_with_a_snapshot() {
 #[test]
 fn a_snapshot_brings_an_empty_replica_to_the_same_state() {
     for kind in KINDS {
-        let (mut leader, mut fresh) = (Replica::new(kind, tiny()), Replica::new(kind, tiny()));
+        let mut leader = Replica::new(kind, tiny());
+        let mut fresh = Replica::new(kind, tiny());
         join(&mut leader, 5);
         join(&mut fresh, 5);
         work(&mut leader, 1, 40);
@@ -152,7 +155,8 @@ fn a_snapshot_brings_an_empty_replica_to_the_same_state() {
         assert_eq!(current.meta, snapshot.meta, "it can be sent on");
 
         // More entries follow, over crashes and further snapshots, retries included.
-        (fresh.log, fresh.replies) = (leader.log.clone(), leader.replies.clone());
+        fresh.log = leader.log.clone();
+        fresh.replies = leader.replies.clone();
         for round in 0..3 {
             for replica in [&mut leader, &mut fresh] {
                 work(replica, 700 + round * 100, 10);
@@ -168,7 +172,8 @@ fn a_snapshot_brings_an_empty_replica_to_the_same_state() {
 #[test]
 fn a_snapshot_replaces_the_state_of_a_replica_that_fell_behind() {
     for kind in KINDS {
-        let (mut leader, mut behind) = (Replica::new(kind, tiny()), Replica::new(kind, tiny()));
+        let mut leader = Replica::new(kind, tiny());
+        let mut behind = Replica::new(kind, tiny());
         for replica in [&mut leader, &mut behind] {
             join(replica, 5);
             work(replica, 1, 12);
@@ -201,7 +206,8 @@ fn a_snapshot_covers_the_entries_applied_at_its_request() {
 #[test]
 fn an_interrupted_transfer_resumes() {
     for kind in KINDS {
-        let (mut leader, mut fresh) = (Replica::new(kind, tiny()), Replica::new(kind, tiny()));
+        let mut leader = Replica::new(kind, tiny());
+        let mut fresh = Replica::new(kind, tiny());
         join(&mut leader, 5);
         join(&mut fresh, 5);
         work(&mut leader, 1, 60);
@@ -243,7 +249,8 @@ fn sent_bytes(snapshot: &Snapshot, chunks: u64) -> u64 {
 
 #[test]
 fn a_mismatch_is_refused_and_costs_one_file() {
-    let (mut leader, mut fresh) = (Replica::new(Kind::Rocks, tiny()), Replica::new(Kind::Rocks, tiny()));
+    let mut leader = Replica::new(Kind::Rocks, tiny());
+    let mut fresh = Replica::new(Kind::Rocks, tiny());
     join(&mut leader, 5);
     join(&mut fresh, 5);
     work(&mut leader, 1, 20);
@@ -285,7 +292,8 @@ fn a_damaged_part_of_full_length_is_wanted_from_its_start() {
 
 #[test]
 fn an_incomplete_snapshot_is_not_finished() {
-    let (mut leader, mut fresh) = (Replica::new(Kind::Memory, tiny()), Replica::new(Kind::Memory, tiny()));
+    let mut leader = Replica::new(Kind::Memory, tiny());
+    let mut fresh = Replica::new(Kind::Memory, tiny());
     work(&mut leader, 1, 20);
     let snapshot = leader.snapshot();
     let mut incoming = begin(fresh.store(), snapshot.snapshot.manifest()).unwrap();
@@ -311,7 +319,8 @@ fn a_snapshot_of_what_is_applied_need_not_be_sent_once_that_is_durable() {
 
 #[test]
 fn foreign_and_damaged_snapshots_are_refused() {
-    let (mut leader, mut other) = (Replica::new(Kind::Memory, tiny()), Replica::new(Kind::Memory, tiny()));
+    let mut leader = Replica::new(Kind::Memory, tiny());
+    let mut other = Replica::new(Kind::Memory, tiny());
     join(&mut leader, 5);
     join(&mut other, 6);
     work(&mut leader, 1, 5);
@@ -459,7 +468,8 @@ fn offer(snapshot: &Snapshot, manifest: &Manifest, to: &mut Store) -> Result<Sna
 fn a_snapshot_damaged_before_its_checksum_is_refused_without_stopping_the_replica() {
     let mut harmed = Vec::new();
     for (kind, file) in [(Kind::Rocks, ".sst"), (Kind::Rocks, "MANIFEST"), (Kind::Memory, "state.image")] {
-        let (mut leader, mut behind) = (Replica::new(kind, tiny()), Replica::new(kind, tiny()));
+        let mut leader = Replica::new(kind, tiny());
+        let mut behind = Replica::new(kind, tiny());
         work(&mut leader, 1, 40);
         work(&mut behind, 1, 3);
         let before = behind.digest();
@@ -490,7 +500,8 @@ fn a_snapshot_damaged_before_its_checksum_is_refused_without_stopping_the_replic
 #[test]
 fn a_snapshot_whose_manifest_describes_another_state_is_refused() {
     for kind in KINDS {
-        let (mut leader, mut fresh) = (Replica::new(kind, tiny()), Replica::new(kind, tiny()));
+        let mut leader = Replica::new(kind, tiny());
+        let mut fresh = Replica::new(kind, tiny());
         work(&mut leader, 1, 10);
         let snapshot = leader.snapshot();
         let mut manifest = snapshot.snapshot.description().clone();
@@ -636,7 +647,8 @@ fn backup_is_done(timestamp: u64) -> Bytes {
 #[test]
 fn every_replica_has_the_time_of_the_newest_backup_after_crashes_restarts_and_snapshots() {
     for kind in KINDS {
-        let (mut leader, mut fresh) = (Replica::new(kind, tiny()), Replica::new(kind, tiny()));
+        let mut leader = Replica::new(kind, tiny());
+        let mut fresh = Replica::new(kind, tiny());
         join(&mut leader, 5);
         join(&mut fresh, 5);
         let knows = |replica: &mut Replica, at: u64| assert_eq!(replica.store().reader.backed_up_at(), at, "{kind:?}");
@@ -665,7 +677,8 @@ fn every_replica_has_the_time_of_the_newest_backup_after_crashes_restarts_and_sn
 #[test]
 fn a_snapshot_of_an_unsupported_version_stops_the_replica_and_changes_nothing() {
     let older = StateConfig { version_max: VERSION_MAX - 1, ..tiny() };
-    let (mut leader, mut old) = (Replica::new(Kind::Memory, tiny()), Replica::new(Kind::Memory, older));
+    let mut leader = Replica::new(Kind::Memory, tiny());
+    let mut old = Replica::new(Kind::Memory, older);
     join(&mut leader, 5);
     join(&mut old, 5);
     work(&mut leader, 1, 10);
@@ -701,7 +714,8 @@ fn a_new_snapshot_covers_the_purged_log_after_the_newest_was_lost() {
         join(&mut replica, 5);
         work(&mut replica, 1, 10);
         drop(replica.snapshot());
-        let (entries, purged) = (replica.log.clone(), log_id(1, 1, replica.applied_index()));
+        let entries = replica.log.clone();
+        let purged = log_id(1, 1, replica.applied_index());
         now(replica.store().log.append(entries, IOFlushed::noop())).unwrap();
         now(replica.store().log.purge(purged)).unwrap();
         replica.store = None;

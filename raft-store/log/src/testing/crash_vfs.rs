@@ -493,7 +493,8 @@ mod tests {
     #[test]
     fn a_name_survives_once_its_directory_is_synced() {
         let disk = CrashVfs::default();
-        let (old, new) = (Path::new("/d/old"), Path::new("/d/new"));
+        let old = Path::new("/d/old");
+        let new = Path::new("/d/new");
         disk.create_dir_all(Path::new("/d")).unwrap();
         disk.open(old, OpenMode::Create).unwrap();
         assert!(!disk.restart(Survival::Lost).exists(old));

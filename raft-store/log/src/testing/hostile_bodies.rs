@@ -80,10 +80,13 @@ struct Crashed {
 impl Script<'_> {
     /// The same disk operations each time, whatever the pieces are.
     async fn run(&self, piece: impl Fn(u64) -> Piece) -> Crashed {
-        let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
+        let disk = CrashVfs::default();
+        let lanes = ManualLanes::default();
         let mut log = open(self.key, &disk, &lanes).await.expect("the disk is sound so far");
         disk.die_at(disk.operations() + self.die_at);
-        let (mut appended, mut acknowledged_count, mut numbers) = (Vec::<Entry>::new(), 0, 0..);
+        let mut appended = Vec::<Entry>::new();
+        let mut acknowledged_count = 0;
+        let mut numbers = 0..;
         for (step, index) in self.steps.iter().zip(0..) {
             // Failures show in `synced`.
             if let Some(last) = appended.last().filter(|_| step & 0x10 == 0) {
