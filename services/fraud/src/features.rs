@@ -512,7 +512,8 @@ mod tests {
 
     #[test]
     fn features_have_the_values_that_are_computed_by_hand() {
-        let (mut ledger, noon) = (Ledger::new(), 10 * DAY + 12 * HOUR);
+        let mut ledger = Ledger::new();
+        let noon = 10 * DAY + 12 * HOUR;
         ledger.pay(DAY, [WALLET + 1, SHOP], 400);
         ledger.pay(8 * DAY, [WALLET + 1, SHOP], 400);
         ledger.pay(noon - 2 * HOUR, [WALLET, SHOP + 1], 50);

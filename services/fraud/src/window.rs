@@ -249,11 +249,15 @@ mod tests {
             last_moment.move_to(time, &zone);
             last_moment
         };
-        let (mut series, mut payments, mut now, mut random) = (Series::default(), Vec::new(), 20_000 * DAY, 1_u64);
+        let mut series = Series::default();
+        let mut payments = Vec::new();
+        let mut now = 20_000 * DAY;
+        let mut random = 1_u64;
         for round in 0..12_000 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             now += (random >> 33) % if round < 11_000 { 600 } else { 3 * DAY };
-            let (amount, is_marked) = (random >> 50, random >> 63 == 1);
+            let amount = random >> 50;
+            let is_marked = random >> 63 == 1;
             series.add(&moment(now), amount);
             series.move_signals(SignalTimes::default(), [None, is_marked.then_some(now), None, None]);
             payments.push((now, amount, is_marked));

@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_verdict_rests_on_the_results_and_the_probes_of_one_round() {
-        let (status, healthy) = (Status::default(), Probes { quorum: true, replica: true, bank: true });
+        let status = Status::default();
+        let healthy = Probes { quorum: true, replica: true, bank: true };
         assert_eq!(status.report().payment, Down);
         assert_eq!(round(&status, [95, 5, 0], healthy), [Ok; 4]);
         assert_eq!(round(&status, [50, 50, 0], healthy), [Degraded, Ok, Ok, Ok]);

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn the_limit_is_per_actor_and_wallet_and_entries_end_with_their_calls() {
-        let (limit, shop) = (WalletLimit::default(), Actor::Merchant(12));
+        let limit = WalletLimit::default();
+        let shop = Actor::Merchant(12);
         let mut permits: Vec<_> = (0..CALLS_MAX).map(|_| limit.admit(shop, 7).unwrap()).collect();
         let Err(problem) = limit.admit(shop, 7) else { panic!("a call beyond the limit was admitted") };
         let refusal = problem.into_response();

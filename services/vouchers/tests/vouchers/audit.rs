@@ -13,7 +13,8 @@ use crate::world::{MORNING, Service, World, audit, note, signed};
 /// Makes each kind of transfer of paper and settlement.
 async fn history() -> (World, Service) {
     let world = World::new(0);
-    let (service, ann) = (world.service().await, Actor::Person(7));
+    let service = world.service().await;
+    let ann = Actor::Person(7);
     let payment = |id| Payment { id, wallet: 7, merchant: 1, amount: 1_000 * id, is_by_card: false };
     let settle = async |day: Day, is_rejected: bool| {
         world.wait_for(day);
@@ -78,11 +79,14 @@ async fn the_audit_reports_each_breach_of_the_rules_for_paper_and_payouts() {
 #[tokio::test(start_paused = true)]
 async fn the_audit_reports_money_that_is_moved_or_held_without_the_secret() {
     let (world, service) = history().await;
-    let (chart, wallet, merchant) = (&service.chart, service.chart.wallet(7), service.chart.merchant(1));
+    let chart = &service.chart;
+    let wallet = service.chart.wallet(7);
+    let merchant = service.chart.merchant(1);
     // Each code between any two accounts, whose ids a writer can read.
     let accounts =
         [chart.trust, chart.subsidy, chart.payable, chart.paper, chart.settling, chart.marks, wallet, merchant];
-    let (honest, id) = (world.all_transfers(), TransferId(1));
+    let honest = world.all_transfers();
+    let id = TransferId(1);
     for (from, to) in accounts.into_iter().flat_map(|from| accounts.map(|to| (from, to))) {
         for code in code::PURCHASE..=code::REPAYMENT {
             for flags in [TransferFlags::NONE, TransferFlags::PENDING] {

@@ -98,7 +98,8 @@ async fn an_actor_accesses_only_its_own_resources() {
 #[tokio::test(start_paused = true)]
 async fn a_merchant_sees_the_amount_and_time_that_the_payer_authorized() {
     let (world, service) = world().await;
-    let (held, before) = (Payment { amount: 1, is_by_card: true, ..PAYMENT }, world.now());
+    let held = Payment { amount: 1, is_by_card: true, ..PAYMENT };
+    let before = world.now();
     assert!(matches!(service.receipt(SHOP, held.key()).await, Err(Failure::NotFound)));
     service.pay(ANN, &held).await.expect("it is her wallet");
     let read = service.receipt(SHOP, held.key()).await.expect("it is a payment to this merchant");
@@ -131,8 +132,10 @@ async fn no_actor_occupies_burns_or_probes_the_id_of_another() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_who_knows_the_ids_in_the_ledger_can_neither_steal_nor_block() {
     let (world, service) = world().await;
-    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
-    let (purchase, payment) = (chart.purchase_id(wallet, PAYMENT.id), chart.payment_id(wallet, PAYMENT.id));
+    let chart = &service.chart;
+    let wallet = service.chart.wallet(7);
+    let purchase = chart.purchase_id(wallet, PAYMENT.id);
+    let payment = chart.payment_id(wallet, PAYMENT.id);
     let derived = [
         chart.refund_id(TransferId(PAYMENT.id)),
         chart.refund_id(purchase),
@@ -193,7 +196,8 @@ async fn another_secret_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_foreign_transfer_under_a_derived_id_stops_the_operation() {
     let (world, service) = world().await;
-    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let chart = &service.chart;
+    let wallet = service.chart.wallet(7);
     service.pay(ANN, &PAYMENT).await.expect("she has the money");
     let refund = chart.refund_id(chart.purchase_id(wallet, 1));
     let returned = chart.return_id(chart.payment_id(wallet, PAYMENT.id));
@@ -223,7 +227,8 @@ async fn an_imported_wallet_without_its_limit_or_its_number_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn the_audit_finds_a_forged_refund_without_the_bank() {
     let (world, service) = world().await;
-    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let chart = &service.chart;
+    let wallet = service.chart.wallet(7);
     // The ledger refuses the payout of a forged refund while nothing else is owed. Then the payment is its only trace.
     let forged = chart.refund_id(chart.purchase_id(wallet, 100));
     plant(&world, chart.transfer(forged, wallet, chart.merchant(1), 1_000, code::PAYMENT)).await;
@@ -242,7 +247,8 @@ async fn the_audit_finds_a_forged_refund_without_the_bank() {
 #[tokio::test(start_paused = true)]
 async fn a_frozen_wallet_refuses_new_payments_and_refunds_until_it_is_unfrozen() {
     let (world, service) = world().await;
-    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let chart = &service.chart;
+    let wallet = service.chart.wallet(7);
     let held = Payment { id: 99, is_by_card: true, ..PAYMENT };
     service.pay(ANN, &held).await.expect("she has the money");
     plant(&world, control(chart, 1, wallet, chart.trust, TransferFlags::FREEZING)).await;
@@ -272,7 +278,8 @@ async fn closing_and_reopening_is_no_breach_only_for_a_merchants_sales_and_paper
         (chart.wallet(7), sales, TransferFlags::CLOSING_DEBIT, false),
     ];
     for ((from, to, closes, is_allowed), id) in cases.into_iter().zip(1_u128..) {
-        let (pending_id, flags) = (TransferId(id), TransferFlags::PENDING.with(closes));
+        let pending_id = TransferId(id);
+        let flags = TransferFlags::PENDING.with(closes);
         plant(&world, Transfer { flags, ..chart.transfer(pending_id, from, to, 0, code::CLOSING) }).await;
         let flags = TransferFlags::VOID_PENDING_TRANSFER;
         plant(&world, Transfer { id: TransferId(100 + id), pending_id, flags, ..Transfer::default() }).await;
@@ -285,7 +292,8 @@ async fn closing_and_reopening_is_no_breach_only_for_a_merchants_sales_and_paper
 #[tokio::test(start_paused = true)]
 async fn a_control_transfer_is_neither_a_mark_nor_a_cursor() {
     let (world, service) = world().await;
-    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let chart = &service.chart;
+    let wallet = service.chart.wallet(7);
     for (id, account) in [(1, chart.marks), (2, chart.cursor)] {
         let limit = control(chart, id, account, wallet, TransferFlags::SETTING_LIMIT);
         plant(&world, Transfer { user_data_64: u64::MAX, user_data_32: 9, ..limit }).await;
@@ -382,7 +390,8 @@ async fn a_burnt_id_of_a_compensation_gets_a_final_response() {
 #[tokio::test(start_paused = true)]
 async fn control_transfers_that_credit_a_wallet_hide_nothing_and_are_reported() {
     let (world, service) = world().await;
-    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let chart = &service.chart;
+    let wallet = service.chart.wallet(7);
     let merchant = chart.merchant(1);
     for id in 1..=5_000 {
         plant(&world, control(chart, 2 * id, merchant, wallet, TransferFlags::FREEZING)).await;
@@ -396,7 +405,8 @@ async fn control_transfers_that_credit_a_wallet_hide_nothing_and_are_reported() 
 #[tokio::test(start_paused = true)]
 async fn an_overdrawn_wallet_is_empty_and_its_next_purchase_pays_the_debt() {
     let (world, service) = world().await;
-    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let chart = &service.chart;
+    let wallet = service.chart.wallet(7);
     let limit = control(chart, 1, wallet, chart.trust, TransferFlags::SETTING_LIMIT);
     plant(&world, Transfer { user_data_128: 5_000, ..limit }).await;
     assert_eq!(refusal(service.refund(ANN, 1).await), Some("overdraft_limit"));
@@ -414,7 +424,9 @@ async fn a_refund_past_the_service_is_no_lot_and_is_reported_once() {
     let (world, service) = world().await;
     service.pay(ANN, &PAYMENT).await.expect("she has the money");
     let pending_id = service.chart.payment_id(service.chart.wallet(7), PAYMENT.id);
-    let (id, amount, flags) = (TransferId(1), Amount::MAX, TransferFlags::REFUND);
+    let id = TransferId(1);
+    let amount = Amount::MAX;
+    let flags = TransferFlags::REFUND;
     plant(&world, Transfer { id, pending_id, amount, flags, ..Transfer::default() }).await;
     assert_eq!(history(&service).await, [("correction", 3_000), ("payment", 3_000), ("purchase", 50_000)]);
     assert_eq!(service.refund(ANN, 1).await.ok().map(|refunded| refunded.amount), Some(45_000), "it is unused");

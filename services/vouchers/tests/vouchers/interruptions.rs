@@ -31,7 +31,9 @@ enum Operation {
 
 impl Operation {
     async fn run(self, service: &Service) -> Result<(), Failure> {
-        let (wallet, holder, shop) = (WALLETS[0], Actor::Person(WALLETS[0]), Actor::Merchant(1));
+        let wallet = WALLETS[0];
+        let holder = Actor::Person(WALLETS[0]);
+        let shop = Actor::Merchant(1);
         let payment = |id, is_by_card| Payment { id, wallet, merchant: 1, amount: 35_000, is_by_card };
         match self {
             Operation::Purchase => service.purchase(holder, PURCHASE, wallet, 50_000).await.map(drop),
@@ -146,7 +148,8 @@ async fn an_interrupted_operation_that_no_one_repeats_is_finished_or_reversed() 
 async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
     let world = World::new(1);
     let service = world.service().await;
-    let (wallet, holder) = (WALLETS[0], Actor::Person(WALLETS[0]));
+    let wallet = WALLETS[0];
+    let holder = Actor::Person(WALLETS[0]);
     // Each response is lost: the bank's as well.
     world.behave(Manners { bank_is_silent: true, ..Manners::default() });
     let bought = service.purchase(holder, PURCHASE, wallet, 50_000).await;
@@ -172,7 +175,8 @@ async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
 async fn a_refund_that_the_bank_keeps_refusing_is_retried_without_reading_later_marks_again() {
     let world = World::new(1);
     let service = world.service().await;
-    let (wallet, holder) = (WALLETS[0], Actor::Person(WALLETS[0]));
+    let wallet = WALLETS[0];
+    let holder = Actor::Person(WALLETS[0]);
     // The bank has another order under the refund's id.
     let refund = service.chart.refund_id(service.chart.purchase_id(service.chart.wallet(wallet), PURCHASE));
     jangbu_vouchers::bank::Bank::pay_out(&world, refund.0, wallet, 1).await.expect("it answers");
@@ -214,7 +218,8 @@ async fn more_waiting_purchases_than_an_instance_remembers_are_all_reversed() {
 async fn a_withdrawal_that_the_ledger_has_lost_pays_for_no_larger_purchase() {
     let world = World::new(1);
     let service = world.service().await;
-    let (wallet, holder) = (WALLETS[0], Actor::Person(WALLETS[0]));
+    let wallet = WALLETS[0];
+    let holder = Actor::Person(WALLETS[0]);
     let id = service.chart.purchase_id(service.chart.wallet(wallet), PURCHASE);
     jangbu_vouchers::bank::Bank::take(&world, id.0, wallet, 9_000).await.expect("it answers");
     let bought = service.purchase(holder, PURCHASE, wallet, 50_000).await;

@@ -21,7 +21,8 @@ async fn lots_are_written_oldest_first_and_those_without_a_purchase_are_counted(
     let import = read(&service, &["7,1,30,100,10,2025-02-01", "7,2,20,100,15,2025-01-15", "7,3,5,,,"]).unwrap();
     let (_, summary) = import.summary();
     assert!(summary.contains("lots: 3 (55 won)\nnot refundable") && summary.ends_with(": 1 (5 won)"), "{summary}");
-    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let chart = &service.chart;
+    let wallet = service.chart.wallet(7);
     let row = |lot: u128, amount: u32, details: &str| {
         format!("{},{},{wallet},{amount},410,6,{lot},{details}", chart.purchase_id(wallet, lot), chart.trust)
     };

@@ -95,7 +95,8 @@ async fn only_the_operator_sells_a_note_and_only_the_payee_redeems_it() {
 #[tokio::test(start_paused = true)]
 async fn ten_wrong_short_codes_block_the_short_codes_of_one_merchant_for_the_hour() {
     let (world, service) = world(0).await;
-    let (right, wrong) = (code(&note(1).short_code(&service.chart)), code(&wrong_short_code()));
+    let right = code(&note(1).short_code(&service.chart));
+    let wrong = code(&wrong_short_code());
     for _ in 0..10 {
         service.check_note(SHOP, &right).await.expect("a right code doesn't count");
         assert_eq!(refusal(service.check_note(SHOP, &wrong).await), Some("note_not_genuine"));
@@ -176,7 +177,8 @@ async fn concurrent_redemptions_and_a_cancel_end_a_note_once() {
 #[tokio::test(start_paused = true)]
 async fn notes_are_expired_by_the_clusters_clock() {
     let (world, service) = world(0).await;
-    let (day, secret) = (Day(20310301), Secret::new([1; 32]));
+    let day = Day(20310301);
+    let secret = Secret::new([1; 32]);
     let ahead = Service::new(
         world.clone(),
         world.clone(),

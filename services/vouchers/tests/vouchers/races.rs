@@ -33,7 +33,8 @@ pub(crate) async fn retry<T>(operation: impl AsyncFn() -> Result<T, Failure>) ->
 
 /// A client that does this and that, also with what others have bought. Returns how many refunds it got.
 async fn client(world: &World, service: &Service, number: u64, by_card: bool, bought: &RefCell<Vec<u128>>) -> usize {
-    let (wallet, shop) = (WALLET, Actor::Merchant(1));
+    let wallet = WALLET;
+    let shop = Actor::Merchant(1);
     let id = |turn: u64| u128::from(number * 1_000 + turn);
     let mut refunds = 0;
     for turn in 1..=12 {
@@ -64,7 +65,8 @@ async fn client(world: &World, service: &Service, number: u64, by_card: bool, bo
 
 #[test]
 fn five_clients_at_once_break_no_rule() {
-    let (mut purchases, mut refunds) = (0, 0);
+    let mut purchases = 0;
+    let mut refunds = 0;
     for seed in 0..SEEDS {
         simulate(async {
             let world = World::new(seed);
@@ -142,7 +144,8 @@ fn a_cancelled_payment_never_stands_whatever_races_with_the_cancel() {
             service.purchase(HOLDER, 1, WALLET, 50_000).await.expect("nothing disturbs it");
             world.behave(Manners { delay_ms: 5, lost_percent: 3, ..Manners::default() });
             let payment = Payment { id: 2, wallet: WALLET, merchant: 1, amount: 3_000, is_by_card: seed % 2 == 0 };
-            let (shop, key) = (Actor::Merchant(1), payment.key());
+            let shop = Actor::Merchant(1);
+            let key = payment.key();
             let cancel = async |after_ms: u64| {
                 sleep(Duration::from_millis(world.random(0..after_ms))).await;
                 retry(async || service.cancel_payment(shop, key).await).await.expect("a cancel is never refused");

@@ -59,7 +59,9 @@ impl Script {
         let output = match command.name.as_str() {
             // buy P1 ann 50000
             "buy" => {
-                let (id, wallet, amount) = (name(&mut words)?, name(&mut words)?, number(&mut words)?);
+                let id = name(&mut words)?;
+                let wallet = name(&mut words)?;
+                let amount = number(&mut words)?;
                 let bought = self.service.purchase(Actor::Person(wallet), id, wallet, amount).await;
                 told(bought.map(|(made, purchase)| match purchase.is_refunded {
                     true => format!("{}refunded", again(made)),
@@ -69,13 +71,18 @@ impl Script {
             // import L1 ann 40000
             // With its purchase's amount, subsidy and day: import L1 ann 40000 100000 15000 20250115
             "import" => {
-                let (lot, wallet, remaining) = (name(&mut words)?, name(&mut words)?, number(&mut words)?);
+                let lot = name(&mut words)?;
+                let wallet = name(&mut words)?;
+                let remaining = number(&mut words)?;
                 let mut purchase = ",,".to_string();
                 if command.args.len() > 3 {
-                    let (amount, subsidy, day) = (number(&mut words)?, number(&mut words)?, number(&mut words)?);
+                    let amount = number(&mut words)?;
+                    let subsidy = number(&mut words)?;
+                    let day = number(&mut words)?;
                     purchase = format!("{amount},{subsidy},{}-{:02}-{:02}", day / 10_000, day / 100 % 100, day % 100);
                 }
-                let (csv, service) = (format!("{HEADER}\n{wallet},{lot},{remaining},{purchase}"), &self.service);
+                let csv = format!("{HEADER}\n{wallet},{lot},{remaining},{purchase}");
+                let service = &self.service;
                 let import = Import::read(&csv, &service.chart, &service.scheme, service.today());
                 let import = import.map_err(|problems| problems.concat())?;
                 self.world.create_accounts(&import.accounts).await?;
@@ -83,7 +90,9 @@ impl Script {
             }
             // pay T1 ann 3000; card T1 ann 3000
             "pay" | "card" => {
-                let (id, wallet, amount) = (name(&mut words)?, name(&mut words)?, number(&mut words)?);
+                let id = name(&mut words)?;
+                let wallet = name(&mut words)?;
+                let amount = number(&mut words)?;
                 let payment = Payment { id, wallet, merchant: SHOP, amount, is_by_card: command.name == "card" };
                 let made = self.service.pay(Actor::Person(wallet), &payment).await;
                 told(made.map(|(made, state)| format!("{}{}", again(made), state.name())))
@@ -104,7 +113,8 @@ impl Script {
             }
             // refund P1 ann
             "refund" => {
-                let (id, wallet) = (name(&mut words)?, name(&mut words)?);
+                let id = name(&mut words)?;
+                let wallet = name(&mut words)?;
                 let refunded = self.service.refund(Actor::Person(wallet), id).await;
                 told(refunded.map(|refunded| {
                     format!("{} {}", refunded.amount, if refunded.is_paid_out { "paid out" } else { "owed" })
@@ -112,7 +122,8 @@ impl Script {
             }
             // compensate C1 10000 ann bob
             "compensate" => {
-                let (campaign, amount) = (name(&mut words)?, number(&mut words)?);
+                let campaign = name(&mut words)?;
+                let amount = number(&mut words)?;
                 let mut wallets = Vec::new();
                 while let Some(word) = words.next_pos() {
                     wallets.push(id(word));
@@ -136,13 +147,15 @@ impl Script {
             }
             // history ann 20: up to so many lines
             "history" => {
-                let (wallet, limit) = (name(&mut words)?, number(&mut words)? as u32);
+                let wallet = name(&mut words)?;
+                let limit = number(&mut words)? as u32;
                 lines(&self.service.history(Actor::Person(wallet), wallet, limit, None).await?.value)
             }
             // bank refuses; bank silent; bank answers
             "bank" => {
                 let manner = words.next_pos().ok_or("how?")?;
-                let (bank_refuses, bank_is_silent) = (manner == "refuses", manner == "silent");
+                let bank_refuses = manner == "refuses";
+                let bank_is_silent = manner == "silent";
                 self.world.behave(Manners { bank_refuses, bank_is_silent, ..Manners::default() });
                 String::new()
             }
@@ -169,11 +182,14 @@ impl Script {
 
     /// The commands for paper and settlement.
     async fn shop_command(&self, command: &str, words: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
-        let (service, shop) = (&self.service, Actor::Merchant(SHOP));
+        let service = &self.service;
+        let shop = Actor::Merchant(SHOP);
         Ok(match command {
             // sell S1 ann A-10000-0000001 A-50000-0000001
             "sell" => {
-                let (id, wallet, mut serials) = (name(words)?, name(words)?, Vec::<Serial>::new());
+                let id = name(words)?;
+                let wallet = name(words)?;
+                let mut serials = Vec::<Serial>::new();
                 while let Some(serial) = words.next_pos() {
                     serials.push(serial.parse()?);
                 }
@@ -188,7 +204,8 @@ impl Script {
             }
             // redeem R1 A-10000-0000001; by merchant 2: redeem R1 A-10000-0000001 2
             "redeem" => {
-                let (id, code) = (name(words)?, signed(word(words)?.parse()?));
+                let id = name(words)?;
+                let code = signed(word(words)?.parse()?);
                 let merchant = words.next_pos().map_or(Ok(SHOP), str::parse)?;
                 let redeemed = service.redeem(Actor::Merchant(merchant), id, merchant, &code).await;
                 told(redeemed.map(|(made, _)| format!("{}paid", again(made))))
@@ -229,7 +246,9 @@ impl Script {
             // books: sums of the audit
             "books" => {
                 let report = self.world.clean_audit(service);
-                let (notes, payouts, budget) = (report.owed_by_notes, report.owed_by_payouts, report.left_of_budgets);
+                let notes = report.owed_by_notes;
+                let payouts = report.owed_by_payouts;
+                let budget = report.left_of_budgets;
                 format!("notes {notes}, unanswered {payouts}, budget {budget}")
             }
             unknown => return Err(format!("no command {unknown}").into()),
@@ -238,11 +257,14 @@ impl Script {
 
     /// Changes the terms: `terms paper_payout_cap 60000`; `terms extend_paper 10 2030-03-04`, by days from a date on.
     fn amend(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
-        let (scheme, mut words) = (&mut self.service.scheme, command.consume_args());
+        let scheme = &mut self.service.scheme;
+        let mut words = command.consume_args();
         match (word(&mut words)?, number(&mut words)?) {
             ("paper_payout_cap", cap) => scheme.terms.iter_mut().for_each(|it| it.paper_payout_cap = cap as u64),
             ("extend_paper", days) => {
-                let (from, days, vouchers) = (word(&mut words)?.parse()?, days as u16, Form::Paper);
+                let from = word(&mut words)?.parse()?;
+                let days = days as u16;
+                let vouchers = Form::Paper;
                 scheme.extensions.push(Extension { from, days, vouchers, bought_from: None, bought_until: None });
             }
             (unknown, _) => return Err(format!("no term {unknown}").into()),

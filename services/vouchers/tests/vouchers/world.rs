@@ -87,7 +87,8 @@ impl World {
 
     /// A new instance of the service that hasn't touched the ledger yet.
     pub(crate) fn instance(&self, secret: &Secret) -> Service {
-        let (clock, entropy) = (self.clone(), self.clone());
+        let clock = self.clone();
+        let entropy = self.clone();
         let mut scheme = Scheme::parse(include_str!("../../terms.toml")).expect("the terms are right");
         scheme.paper_keys.push(printer().public_key());
         // Tests find the edges of other rules with payments of 1 won.
@@ -187,7 +188,8 @@ impl World {
     /// The books, after all that has expired by now.
     fn books(&self) -> std::sync::MutexGuard<'_, Books> {
         let mut books = self.0.books.lock().unwrap();
-        let (now, mut due) = (self.now().max(books.head().last_timestamp + 1), Vec::new());
+        let now = self.now().max(books.head().last_timestamp + 1);
+        let mut due = Vec::new();
         books.due(now, usize::MAX, &mut due);
         if !due.is_empty() {
             books.expire(now + due.len() as u64, due.len());
