@@ -252,7 +252,8 @@ pub(crate) fn bearer(name: &str) -> BearerToken {
 
 pub(crate) async fn create(admin: &NodeClient, token: &BearerToken, role: &str, ledgers: Vec<u32>, expires_at: u64) {
     let role = cluster::Role::from_str_name(&format!("ROLE_{}", role.to_uppercase())).expect("a role").into();
-    let (token_id, secret_hash) = (token.id().to_owned(), token.hash().to_vec().into());
+    let token_id = token.id().to_owned();
+    let secret_hash = token.hash().to_vec().into();
     let token = cluster::Token { token_id, secret_hash, role, ledgers, expires_at, ..Default::default() };
     let request = cluster::CreateTokenRequest { token: Some(token) };
     admin.operator().create_token(request).await.expect("an admin makes tokens");
@@ -266,7 +267,9 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
     let authority = certs.dir.join("client-authority.crt");
     let admin = certs.client("boss", "admin", "all");
     let path = |path: &std::path::Path| path.to_str().expect("plain letters").to_owned();
-    let (ca, cert, key) = (path(&authority), path(&admin.certificate), path(&admin.key));
+    let ca = path(&authority);
+    let cert = path(&admin.certificate);
+    let key = path(&admin.key);
     let as_admin = ["--ca", &ca, "--cert", &cert, "--key", &key];
     let file = path(&certs.dir.join("shop.token"));
     let ledger = LEDGER.to_string();
@@ -401,7 +404,8 @@ async fn a_node_that_has_just_started_admits_no_change_by_a_token_that_was_revok
     let admin = certs.transport(Some(certs.client("boss", "admin", "all")));
     let admin = NodeClient::new(admin, &cluster.node(leader).addresses.client);
     let others = [leader, cluster.other_than(&[leader, away])];
-    let (token, patience) = (bearer("shop"), Duration::from_secs(20));
+    let token = bearer("shop");
+    let patience = Duration::from_secs(20);
     create(&admin, &bearer("ops"), "admin", vec![], 0).await;
     create(&admin, &token, "writer", vec![], 0).await;
     let shop = NodeClient::new(certs.transport_with_token(&token), &cluster.node(away).addresses.client);
@@ -421,8 +425,8 @@ async fn a_node_that_has_just_started_admits_no_change_by_a_token_that_was_revok
     let status = async || ops.operator().status(cluster::StatusRequest {}).await;
     until("the status needs no quorum", async || status().await.ok()).await;
     // One call that the node does itself, and one that it forwards to the leader.
-    let (mut drain, mut move_leader) =
-        (Request::new(cluster::DrainRequest::default()), Request::new(cluster::MoveLeaderRequest::default()));
+    let mut drain = Request::new(cluster::DrainRequest::default());
+    let mut move_leader = Request::new(cluster::MoveLeaderRequest::default());
     drain.set_timeout(patience);
     move_leader.set_timeout(patience);
     let resume = async {
@@ -634,7 +638,8 @@ async fn certificates_are_replaced_under_load_without_a_dropped_request() {
         .ids()
         .into_iter()
         .map(|id| {
-            let (client, stopped) = (cluster.client(id).clone(), stopped.clone());
+            let client = cluster.client(id).clone();
+            let stopped = stopped.clone();
             tokio::spawn(async move {
                 let mut answered: u64 = 0;
                 while !*stopped.borrow() {

@@ -89,7 +89,8 @@ fn ask(environment: &[(&str, String)], expected: i32, more: &[(&str, &str)], arg
     let mut command = Command::new(jangbu());
     command.args(arguments).envs(environment.iter().map(|(name, value)| (name, value))).envs(more.iter().copied());
     let output = tokio::task::block_in_place(|| command.output()).expect("the command starts");
-    let (said, complained) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let said = String::from_utf8_lossy(&output.stdout);
+    let complained = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(expected), "jangbu {}:\n{said}\n{complained}", arguments.join(" "));
     (serde_json::from_str(&said).unwrap_or_default(), complained.into_owned())
 }
@@ -127,7 +128,8 @@ fn run(arguments: &[&str]) -> Output {
 
 pub(crate) fn code(expected: i32, arguments: &[&str]) -> (String, String) {
     let output = run(arguments);
-    let (said, complained) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let said = String::from_utf8_lossy(&output.stdout);
+    let complained = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(expected), "jangbu {}:\n{said}\n{complained}", arguments.join(" "));
     (said.into_owned(), complained.into_owned())
 }
@@ -165,7 +167,8 @@ pub(crate) async fn restored(bank: &Bank) -> Cluster {
 }
 
 fn restore_to(bank: &Bank, node: &Node) {
-    let (into, addresses) = (node.data.display().to_string(), &node.addresses);
+    let into = node.data.display().to_string();
+    let addresses = &node.addresses;
     let place = bank.place();
     let told = json(&[
         "backup",
@@ -311,14 +314,16 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     workload.until_progress(300, "so that there is something to lose").await;
     let key = bank.place.with_file_name("backup.key");
     fs::write(&key, "5a".repeat(32)).expect("a key");
-    let (place, key) = (bank.place(), key.display().to_string());
+    let place = bank.place();
+    let key = key.display().to_string();
     let back_up = ["backup", "run", &place, "--key-file", &key];
     exits(WELL, &bank.cluster, &back_up);
     workload.until_progress(300, "so that there is a log").await;
     workload.stop().await;
     let full = exits(WELL, &bank.cluster, &[&back_up[..], &["-o", "json"]].concat());
     let full: Value = serde_json::from_slice(&full.stdout).expect("JSON");
-    let (bytes, new) = (&full["bytes"], &full["bytes_new"]);
+    let bytes = &full["bytes"];
+    let new = &full["bytes_new"];
     let number = |text: &Value| text.as_str().and_then(|text| text.parse::<u64>().ok()).expect("a number");
     assert!(number(new) < number(bytes), "what was there already wasn't sent again: {full}");
     let legible = contents(&bank.place).windows(9).any(|window| window == b"manifest\"");
@@ -509,7 +514,8 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     workload.stop().await;
     ask(WELL, &[], &run);
     // Interrupted while the first removal is under way, and again.
-    let (before, prune) = (storage.objects_count(), ["backup", "prune", place, "--keep", "1", "-o", "json"]);
+    let before = storage.objects_count();
+    let prune = ["backup", "prune", place, "--keep", "1", "-o", "json"];
     let unanswered = storage.unanswered_count();
     storage.silent_at(Some(("DELETE", 0)));
     let half = Process::start_in(&environment, None, &jangbu(), &prune, &log);
@@ -619,7 +625,8 @@ async fn backup_errors_give_the_cause_and_advice() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_record_blocks_nothing() {
     let bank = Bank::open(1).await;
-    let (place, workload) = (bank.place(), Workload::start(&bank.cluster).await);
+    let place = bank.place();
+    let workload = Workload::start(&bank.cluster).await;
     exits(WELL, &bank.cluster, &["backup", "run", &place]);
     workload.until_progress(20, "between two full backups").await;
     let follower = bank.follow("archiver.log");
@@ -636,7 +643,8 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
         files.sort();
         files
     };
-    let (fulls, segments) = (sorted("full"), sorted("log"));
+    let fulls = sorted("full");
+    let segments = sorted("log");
     let into = bank.place.with_file_name("into").display().to_string();
     let aside = bank.place.with_file_name("aside");
     exits(WELL, &bank.cluster, &["backup", "verify", &place]);
@@ -713,7 +721,8 @@ async fn following_keeps_up_with_a_log_that_grows_faster_than_the_rate_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn following_fails_when_the_directory_has_vanished() {
     let bank = Bank::open(1).await;
-    let (busy, gone) = (bank.follow("busy.log"), bank.place.with_file_name("gone"));
+    let busy = bank.follow("busy.log");
+    let gone = bank.place.with_file_name("gone");
     until("it follows", async || busy.output().contains("archived_to").then_some(())).await;
     fs::rename(&bank.place, &gone).expect("it is there");
     exits(WELL, &bank.cluster, &["account", "create", "--ledger", "1", "--code", "1"]);
@@ -765,7 +774,8 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     bank.cluster.node_mut(3).start();
     bank.cluster.until_serving().await;
 
-    let (old, new) = (bank.place(), format!("{}-new", bank.place()));
+    let old = bank.place();
+    let new = format!("{}-new", bank.place());
     exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &old]);
     exits(UNHEALTHY, &bank.cluster, &["backup", "test-restore", &old]);
     exits(CONFLICT, &bank.cluster, &["backup", "run", &old]);
@@ -819,7 +829,8 @@ async fn a_full_backup_replaces_stored_pieces_that_are_not_those_of_their_file()
 #[tokio::test(flavor = "multi_thread")]
 async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
     let bank = Bank::backed_up().await;
-    let (place, victim) = (bank.place(), bank.place.with_file_name("victim"));
+    let place = bank.place();
+    let victim = bank.place.with_file_name("victim");
     let prune = ["backup", "prune", &place, "--keep", "1"];
     let plant = |file: &Path| {
         fs::create_dir_all(file.parent().expect("a directory")).expect("it can be made");
@@ -844,11 +855,13 @@ async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
     let bank = Bank::backed_up().await;
-    let (place, out) = (bank.place(), bank.place.with_file_name("out").display().to_string());
+    let place = bank.place();
+    let out = bank.place.with_file_name("out").display().to_string();
     for (suffix, command) in
         [("restoring", restore(&place, &out, &[])), ("exporting", vec!["export", &out, "--from", &place])]
     {
-        let (work, elsewhere) = (format!("{out}.{suffix}"), bank.place.with_file_name(suffix));
+        let work = format!("{out}.{suffix}");
+        let elsewhere = bank.place.with_file_name(suffix);
         fs::create_dir(&work).expect("a directory");
         fs::set_permissions(&work, fs::Permissions::from_mode(0o777)).expect("it is there");
         let (_, refused) = code(USAGE, &command);
@@ -870,7 +883,8 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_link_or_a_mount_point_is_refused_as_a_target_before_any_work() {
     let bank = Bank::backed_up().await;
-    let (place, link) = (bank.place(), bank.place.with_file_name("link").display().to_string());
+    let place = bank.place();
+    let link = bank.place.with_file_name("link").display().to_string();
     let empty = bank.place.with_file_name("empty");
     fs::create_dir(&empty).expect("a directory");
     symlink(&empty, &link).expect("a link");
@@ -888,7 +902,8 @@ async fn a_link_or_a_mount_point_is_refused_as_a_target_before_any_work() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forged_piece_of_the_wrong_length_is_refused_by_name() {
     let bank = Bank::backed_up().await;
-    let (place, into) = (bank.place(), bank.place.with_file_name("into").display().to_string());
+    let place = bank.place();
+    let into = bank.place.with_file_name("into").display().to_string();
     let repository = Place::at(&place, None).expect("a directory").existing().await.expect("it has a backup");
     let name = repository.list("files").await.expect("it can be listed").into_keys().next().expect("a piece");
     let piece = repository.get(&name).await.expect("it is intact");
@@ -901,7 +916,8 @@ async fn a_forged_piece_of_the_wrong_length_is_refused_by_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_does_not_continue_that_of_another_backup() {
-    let (bank, other) = (Bank::open(1).await, Bank::backed_up().await);
+    let bank = Bank::open(1).await;
+    let other = Bank::backed_up().await;
     let workload = Workload::start(&bank.cluster).await;
     workload.until_progress(100, "so that its log is the longer one").await;
     workload.stop().await;
@@ -924,7 +940,8 @@ async fn a_continued_restore_reports_only_what_it_compared_and_stays_within_the_
     workload.stop().await;
     bank.archives(bank.status().await.applied_index).await;
     follower.kill();
-    let (place, into) = (bank.place(), bank.place.with_file_name("into").display().to_string());
+    let place = bank.place();
+    let into = bank.place.with_file_name("into").display().to_string();
     let full = bank.list()["backups"][0]["log_index"].as_u64().expect("an index");
 
     let index = full + 2;
@@ -949,7 +966,8 @@ fn restore_but_for_the_rename(place: &str, into: &str, more: &[&str]) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn verify_and_restore_name_the_cluster_that_was_backed_up() {
     let bank = Bank::backed_up().await;
-    let (place, into) = (bank.place(), bank.place.with_file_name("into").display().to_string());
+    let place = bank.place();
+    let into = bank.place.with_file_name("into").display().to_string();
     let cluster_id = hex(&bank.status().await.cluster_id);
     for command in [vec!["backup", "verify", &place], restore(&place, &into, &[])] {
         let (said, _) = code(WELL, &command);
@@ -969,7 +987,8 @@ async fn the_node_of_a_test_restore_serves_no_other_client() {
     );
     fs::write(&binary, script).expect("a file");
     fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).expect("a binary");
-    let (place, binary) = (bank.place(), binary.display().to_string());
+    let place = bank.place();
+    let binary = binary.display().to_string();
     let beside = format!("{place}/..");
     let test_restore = ["backup", "test-restore", &place, "--jangbud", &binary, "--dir", &beside];
     let running = Process::start(&jangbu(), &test_restore, &log);
@@ -1004,7 +1023,8 @@ async fn a_node_without_a_quorum_ends_the_log_stream_instead_of_looking_idle() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_just_cut_off_does_not_pass_for_current() {
     let mut bank = Bank::open(3).await;
-    let (place, books) = (bank.place(), format!("{}-books", bank.place()));
+    let place = bank.place();
+    let books = format!("{}-books", bank.place());
     [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());
     let commands: [(&[&str], _, _); 3] = [
         (&["export", &books], UNAVAILABLE, "no node is ready"),
@@ -1026,7 +1046,8 @@ async fn a_node_that_was_just_cut_off_does_not_pass_for_current() {
 async fn a_node_without_a_quorum_does_not_confirm_the_end_of_a_backup() {
     let mut bank = Bank::open(3).await;
     let place = bank.place();
-    let (run, verify) = (["backup", "run", &place], ["backup", "verify", &place]);
+    let run = ["backup", "run", &place];
+    let verify = ["backup", "verify", &place];
     ask(&bank.cluster.environment(&[1, 2, 3], &run), WELL, &[], &run);
     ask(&bank.cluster.environment(&[1], &verify), WELL, &[], &verify);
     [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());

@@ -68,7 +68,9 @@ fn account(id: u128) -> Account {
 }
 
 fn transfer(debit: u128, credit: u128, amount: u128, flags: TransferFlags) -> Transfer {
-    let (debit_account_id, credit_account_id, amount) = (AccountId(debit), AccountId(credit), Amount(amount));
+    let debit_account_id = AccountId(debit);
+    let credit_account_id = AccountId(credit);
+    let amount = Amount(amount);
     Transfer { id: id(), debit_account_id, credit_account_id, amount, ledger: 1, code: 1, flags, ..Transfer::default() }
 }
 
@@ -77,7 +79,8 @@ fn transfer(debit: u128, credit: u128, amount: u128, flags: TransferFlags) -> Tr
 async fn write(client: Client, mut model: Model, posted_at: watch::Sender<u64>) -> Model {
     for new in IMPORTED + 1.. {
         model.open(&client, &[account(new)]).await;
-        let (first, last) = (1 + new % 7, IMPORTED - new % 5);
+        let first = 1 + new % 7;
+        let last = IMPORTED - new % 5;
         let holds = [50, 60].map(|amount| transfer(first, last, amount, TransferFlags::PENDING));
         model.pay(&client, &[&holds[..], &[transfer(last, new, 3, TransferFlags::NONE)]].concat()).await;
         let resolving =
@@ -140,7 +143,8 @@ async fn balances_as_of_a_time_equal_the_sums_of_the_transfers_under_concurrent_
     as_reader(DENIED, &[]);
     let at = "1970-01-01T00:00:00.00001Z";
     assert!(as_reader(WELL, &["--ledger", "1"]).starts_with(&format!("as of {at}\n")));
-    let (sum, negative) = (format!(r#""=""{large}""""#), format!(r#""=""-{large}""""#));
+    let sum = format!(r#""=""{large}""""#);
+    let negative = format!(r#""=""-{large}""""#);
     let expected = format!(
         "at,ledger,code,accounts,debits_posted,credits_posted,balance\n\
          {at},1,1,4500,0,{sum},{sum}\n{at},1,2,4500,{sum},0,{negative}\n{at},1,total,9000,{sum},{sum},0\n"

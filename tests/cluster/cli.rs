@@ -180,7 +180,8 @@ async fn json_output_is_machine_readable() {
 #[tokio::test(flavor = "multi_thread")]
 async fn arguments_that_would_reach_more_than_they_name_are_refused_or_warned_of() {
     let start = || Cluster::start_with(Settings { nodes_count: 1, tls: false, ..Settings::default() });
-    let (one, other) = (start().await, start().await);
+    let one = start().await;
+    let other = start().await;
     let both = [&one, &other].map(|cluster| cluster.node(1).addresses.client.clone()).join(",");
     for command in [&["verify"][..], &["member", "remove", "9"], &["token", "revoke", "shop"]] {
         assert!(code(CONFLICT, &[command, &["--endpoints", &both]].concat()).1.contains("different clusters"));
@@ -194,7 +195,8 @@ async fn arguments_that_would_reach_more_than_they_name_are_refused_or_warned_of
 #[tokio::test(flavor = "multi_thread")]
 async fn another_cluster_at_the_address_of_the_last_leader_is_not_changed() {
     let settings = |nodes_count| Settings { nodes_count, tls: false, ..Settings::default() };
-    let (mut cluster, mut other) = (Cluster::start_with(settings(3)).await, Cluster::not_started(settings(1)));
+    let mut cluster = Cluster::start_with(settings(3)).await;
+    let mut other = Cluster::not_started(settings(1));
     let leader = cluster.leader().await;
     let survivor = cluster.other_than(&[leader]);
     for id in [cluster.other_than(&[leader, survivor]), leader] {
@@ -214,7 +216,8 @@ async fn another_cluster_at_the_address_of_the_last_leader_is_not_changed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fresh_node_does_not_stand_in_for_a_member() {
     let settings = |nodes_count| Settings { nodes_count, tls: false, ..Settings::default() };
-    let (mut cluster, mut fresh) = (Cluster::start_with(settings(3)).await, Cluster::not_started(settings(1)));
+    let mut cluster = Cluster::start_with(settings(3)).await;
+    let mut fresh = Cluster::not_started(settings(1));
     fresh.start_all();
     until("the fresh node answers", async || fresh.client(1).status().await.ok()).await;
     // With the leading zero its address sorts first, whatever its port.
@@ -351,7 +354,8 @@ pub(crate) async fn until_healthy(cluster: &Cluster) {
 pub(crate) fn exits_at(expected: i32, cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> Output {
     let output = ask_at(cluster, nodes, arguments);
     let code = output.status.code();
-    let (said, complained) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let said = String::from_utf8_lossy(&output.stdout);
+    let complained = String::from_utf8_lossy(&output.stderr);
     assert_eq!(code, Some(expected), "jangbu {}:\n{said}\n{complained}", arguments.join(" "));
     let complains = !complained.trim().is_empty();
     assert!(complains || expected == WELL, "a failure is told on standard error");

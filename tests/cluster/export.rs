@@ -65,7 +65,8 @@ async fn an_incomplete_export_never_has_its_final_name() {
     workload.stop().await;
     let directory = bank.node(1).data.with_file_name("exports");
     fs::create_dir(&directory).expect("a directory");
-    let (out, work) = (directory.join("out"), directory.join("out.exporting"));
+    let out = directory.join("out");
+    let work = directory.join("out.exporting");
     let out_text = out.display().to_string();
     let endpoints = bank.node(1).addresses.client.clone();
     let slowly = ["export", &out_text, "--rate", "1"];
@@ -117,7 +118,8 @@ async fn text_limits_freezes_and_refunds_are_exported_exactly() {
 /// overdrawn, partly refunded and frozen.
 pub(crate) async fn write_wallet(cluster: &Cluster, base: u128) {
     let text = |id: u128| Text::new(&format!("-HUSH-{id}"), r#"=HUSH("사과"); @a,b "#).expect("it is valid");
-    let (buyer, shop) = (base, base + 1);
+    let buyer = base;
+    let shop = base + 1;
     let mut accounts =
         [account(buyer, AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS), account(shop, AccountFlags::NONE)];
     accounts.iter_mut().for_each(|account| account.text = text(account.id.0));

@@ -267,7 +267,8 @@ async fn incomplete_messages_take_bounded_memory_and_time_out() {
         let before = memory_kib(cluster);
         let almost_all = Bytes::from(vec![0; 4 * 1024 * 1024 - 100]);
         let head = [&[0][..], &(4u32 * 1024 * 1024).to_be_bytes()].concat();
-        let (mut answers, mut bodies) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut bodies = Vec::new();
         for _ in 0..250 {
             sender = sender.ready().await.expect("it is open");
             let request = call(cluster, "/jangbu.v1.Ledger/CreateTransfers");
@@ -440,7 +441,8 @@ async fn one_identity_on_many_connections_takes_bounded_memory() {
         // A node for each attack: the peak would include what the allocator has kept of the earlier ones.
         assert_harmless(cluster(&limits, false).await, async |cluster| {
             let before = peak_memory_kib(cluster);
-            let (mut connections, mut calls) = (Vec::new(), Vec::new());
+            let mut connections = Vec::new();
+            let mut calls = Vec::new();
             for _ in 0..CONNECTIONS {
                 let (sender, ended) = http2(&cluster.node(1).addresses.client, window).await;
                 for _ in 0..4 {
@@ -466,7 +468,8 @@ async fn one_identity_on_many_connections_takes_bounded_memory() {
 async fn unauthenticated_connections_neither_exhaust_file_descriptors_nor_lock_others_out() {
     const ALLOWED: usize = 500;
     let cluster = Cluster::not_started(Settings { nodes_count: 1, ..Settings::default() });
-    let (config, addresses) = (&cluster.node(1).config, &cluster.node(1).addresses);
+    let config = &cluster.node(1).config;
+    let addresses = &cluster.node(1).addresses;
     let command = format!("ulimit -n {ALLOWED}; exec '{}' --config '{}'", jangbud().display(), config.display());
     let node = Process::start(Path::new("/bin/sh"), &["-c", &command], &config.with_extension("log"));
     cluster.initialize().await;

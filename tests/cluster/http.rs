@@ -44,7 +44,8 @@ pub(crate) async fn call(
     // An error: it was answered before its body arrived.
     let _ = sending.send_data(Bytes::from(body.to_owned()), true);
     let answer = answer.await.map_err(|error| error.to_string())?;
-    let (status, mut incoming) = (answer.status().as_u16(), answer.into_body());
+    let status = answer.status().as_u16();
+    let mut incoming = answer.into_body();
     let mut text = Vec::new();
     while let Some(data) = incoming.data().await {
         let data = data.map_err(|error| error.to_string())?;
@@ -112,7 +113,8 @@ async fn a_caller_of_some_ledgers_gets_their_change_events_and_no_others() {
             let (status, body) = call(&all, &address, "put", &format!("/v1/accounts/{id}"), &account).await.unwrap();
             assert_eq!(status, 201, "{body}");
         }
-        let (from, to) = (ledger, ledger + 1);
+        let from = ledger;
+        let to = ledger + 1;
         let payment = format!(
             r#"{{"debit_account_id": "{from}", "credit_account_id": "{to}", "amount": "5", "ledger": {ledger}, "code": 1}}"#
         );

@@ -17,12 +17,14 @@ async fn the_same_id_sent_to_two_nodes_at_once_moves_money_once() {
     for round in 0..100u64 {
         let transfer = payment(7);
         history.asked(&transfer);
-        let (one, other) = (1 + round % 3, 1 + (round + 1) % 3);
+        let one = 1 + round % 3;
+        let other = 1 + (round + 1) % 3;
         let (a, b) = tokio::join!(
             cluster.client(one).create_transfers(std::slice::from_ref(&transfer), DEADLINE),
             cluster.client(other).create_transfers(std::slice::from_ref(&transfer), DEADLINE),
         );
-        let (a, b) = (a.unwrap().results[0], b.unwrap().results[0]);
+        let a = a.unwrap().results[0];
+        let b = b.unwrap().results[0];
         let mut statuses = [a.status, b.status];
         statuses.sort_unstable();
         assert_eq!(statuses, [Status::Exists.code(), Status::Created.code()], "one created it, one found it");

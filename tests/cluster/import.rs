@@ -140,7 +140,8 @@ async fn a_later_transfer_that_the_credential_cannot_see_burns_no_id() {
     import(WELL, &cluster, &format!("{ACCOUNTS}3,2,1,\n4,2,1,\n"), &of_ledger_2, "");
     let directory = &cluster.certs.as_ref().expect("it is secured").dir;
     let path = |name: &str| directory.join(name).display().to_string();
-    let (authority, token) = (path("client-authority.crt"), path("shop.token"));
+    let authority = path("client-authority.crt");
+    let token = path("shop.token");
     run(WELL, &cluster, &format!("token create shop --role writer --ledgers 1 --out {token}"));
 
     // Only the first row is earlier than transfer 2, and the second needs its money.
@@ -204,7 +205,8 @@ async fn imports_into_active_accounts_report_only_true_differences() {
         let report = import(code, &cluster, &accounts, &format!("{HEADER},flags\n{rows}"), "--batch 2");
         (loaded(&report).1, report["end_balances_that_differ"].as_array().expect("a list").len())
     };
-    let (november, december) = ("1,41,42,30,1,1,linked\n2,41,42,70,1,1,\n", "3,41,42,50,1,1,\n");
+    let november = "1,41,42,30,1,1,linked\n2,41,42,70,1,1,\n";
+    let december = "3,41,42,50,1,1,\n";
     assert_eq!(there_and_differing(WELL, november, 100), (0, 0));
     run(WELL, &cluster, "transfer create --from 41 --to 42 --amount 5 --ledger 1 --code 1");
     assert_eq!(there_and_differing(WELL, november, 100), (2, 0), "typed again after a payment");

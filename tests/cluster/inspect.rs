@@ -248,7 +248,8 @@ async fn top_restores_the_terminal() {
 
 /// A pseudo-terminal of 160 by 40: the user's end, and the command's.
 fn terminal() -> (File, File) {
-    let (mut ours, mut theirs) = (0, 0);
+    let mut ours = 0;
+    let mut theirs = 0;
     let size = libc::winsize { ws_row: 40, ws_col: 160, ws_xpixel: 0, ws_ypixel: 0 };
     // SAFETY: the three pointers are to what lives here; no name and no settings are asked for.
     let done = unsafe { libc::openpty(&mut ours, &mut theirs, ptr::null_mut(), ptr::null_mut(), &size) };

@@ -226,7 +226,8 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_command_can_be_interrupted() {
     let directory = TempDir::new().expect("a temporary directory");
-    let (pipe, log) = (directory.path().join("payments.csv"), directory.path().join("log"));
+    let pipe = directory.path().join("payments.csv");
+    let log = directory.path().join("log");
     create_pipe(&pipe);
     // No process writes to the pipe, so the reader blocks in the kernel.
     let import = ["import", pipe.to_str().expect("a plain path"), "--format", "csv", "--endpoints", "127.0.0.1:1"];
@@ -240,7 +241,8 @@ async fn a_busy_command_can_be_interrupted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pipe_that_ends_with_the_signal_is_not_taken_for_the_whole_input() {
     let directory = TempDir::new().expect("a temporary directory");
-    let (pipe, log) = (directory.path().join("payments.csv"), directory.path().join("log"));
+    let pipe = directory.path().join("payments.csv");
+    let log = directory.path().join("log");
     create_pipe(&pipe);
     let import = ["import", pipe.to_str().expect("a plain path"), "--format", "csv", "--dry-run"];
     let running = Process::start(&jangbu(), &import, &log);
@@ -500,8 +502,11 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
     workload.until_progress(30_000, "so that there is something to read").await;
     let history = workload.stop().await;
     let beside = |name: &str| cluster.node(1).data.with_file_name(name);
-    let (place, out, log) = (beside("backups"), beside("books"), beside("log"));
-    let (named, exported) = (place.display().to_string(), out.display().to_string());
+    let place = beside("backups");
+    let out = beside("books");
+    let log = beside("log");
+    let named = place.display().to_string();
+    let exported = out.display().to_string();
     let slowly = ["--rate", "1"];
 
     let back_up = ["backup", "run", &named];
@@ -616,7 +621,8 @@ async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_on_this_machine_is_started_and_stopped_by_commands_that_are_interrupted() {
     let directory = TempDir::new().expect("a temporary directory");
-    let (dir, log) = (directory.path().join("dev"), directory.path().join("log"));
+    let dir = directory.path().join("dev");
+    let log = directory.path().join("log");
     let named = dir.display().to_string();
     // What a start leaves that is killed while it makes certificates.
     fs::create_dir_all(dir.join("certs.making")).expect("a directory");
@@ -649,11 +655,13 @@ async fn a_cluster_on_this_machine_is_started_and_stopped_by_commands_that_are_i
         assert_eq!(nodes_in(&dir).len(), usize::from(command == "restart"), "{command}");
     }
     // Killed by the very node that it starts, before anything else can happen.
-    let (other, binary) = (directory.path().join("killed"), directory.path().join("jangbud"));
+    let other = directory.path().join("killed");
+    let binary = directory.path().join("jangbud");
     let script = format!("#!/bin/sh\nkill -9 $PPID\nexec {} \"$@\"\n", jangbud().display());
     fs::write(&binary, script).expect("a file");
     fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).expect("a binary");
-    let (other_named, binary) = (other.display().to_string(), binary.display().to_string());
+    let other_named = other.display().to_string();
+    let binary = binary.display().to_string();
     let start = ["dev", "start", "--nodes", "1", "--dir", &other_named, "--jangbud", &binary];
     let ended = typed(&start).ended("its node kills it").await;
     assert_eq!(ended.status.code(), None, "{}", ended.output);

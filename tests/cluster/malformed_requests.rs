@@ -49,7 +49,8 @@ async fn an_unknown_flag_gets_a_status_and_affects_no_other_event() {
     let mut cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     open_accounts(&cluster, 1).await;
     let history = History::default();
-    let (good, strange) = (payment(7), Transfer { flags: jangbu_ledger::TransferFlags(1 << 9), ..payment(8) });
+    let good = payment(7);
+    let strange = Transfer { flags: jangbu_ledger::TransferFlags(1 << 9), ..payment(8) };
     history.asked(&good);
     history.asked(&strange);
     let reply =

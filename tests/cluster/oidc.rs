@@ -198,7 +198,8 @@ async fn a_token_expires_on_an_open_stream_and_in_a_long_poll() {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_arrive_and_are_rotated_without_a_restart() {
     let fixture = Fixture::start(1, None).await;
-    let (old_key, new_key) = (Signer::new("old"), Signer::new("new"));
+    let old_key = Signer::new("old");
+    let new_key = Signer::new("new");
     let old = fixture.client(1, &old_key.sign(&claims()));
     let new = fixture.client(1, &new_key.sign(&claims()));
     assert_eq!(pay(&old).await.unwrap_err().code(), Code::Unavailable);

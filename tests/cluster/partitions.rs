@@ -13,7 +13,8 @@ fn payments_go_on_through_partitions_and_hanging_disks() {
     faults.args(["faults", "--network", "loopback", "--times", "1"]);
     faults.args(["leader stopped", "leader isolated", "cut from", "doesn't hear", "large packets", "frozen"]);
     let output = faults.output().expect("it starts");
-    let (table, words) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let table = String::from_utf8_lossy(&output.stdout);
+    let words = String::from_utf8_lossy(&output.stderr);
     if output.status.code() == Some(CANNOT_RUN) {
         eprintln!(
             "SKIPPED: only root may make networks and disks. Partitions and hanging disks were NOT tested.\n{words}"

@@ -83,7 +83,8 @@ async fn a_removed_node_is_refused_on_every_call_and_on_every_open_stream() {
     cluster.node_mut(gone).kill();
 
     // While it is a member, it opens streams, and a call whose message it holds back.
-    let (mut peer, envelope) = (PeerClient::new(thief.channel.clone()), Some(thief.envelope.clone()));
+    let mut peer = PeerClient::new(thief.channel.clone());
+    let envelope = Some(thief.envelope.clone());
     let append = |term| AppendRequest {
         envelope: envelope.clone(),
         vote: Some(Vote { term, node_id: gone, committed: true }),
@@ -241,7 +242,8 @@ pub(crate) struct KeyHolder {
 impl KeyHolder {
     /// With the key of node `from`, at the peer port of node `to`.
     pub(crate) async fn of(cluster: &Cluster, from: u64, to: u64) -> KeyHolder {
-        let (certs, status) = (cluster.certs.as_ref().expect("it has TLS"), cluster.status(to).await);
+        let certs = cluster.certs.as_ref().expect("it has TLS");
+        let status = cluster.status(to).await;
         let incarnation = |id| {
             let mut nodes = status.members.iter().filter_map(|member| member.node.as_ref());
             nodes.find(|node| node.node_id == id).map_or(vec![7; 16].into(), |node| node.incarnation.clone())

@@ -32,7 +32,8 @@ async fn a_cluster_is_made_of_fresh_nodes_by_hand_and_grows() {
     assert!(said(&exits(WELL, &cluster, &["cluster", "status"])).contains("in no cluster"));
 
     let peers: Vec<&str> = cluster.ids().into_iter().map(|id| cluster.node(id).addresses.peer.as_str()).collect();
-    let (peers, with_a_stranger) = (peers.join(","), [&peers[..], &["127.0.0.1:1"]].concat().join(","));
+    let with_a_stranger = [&peers[..], &["127.0.0.1:1"]].concat().join(",");
+    let peers = peers.join(",");
     let unreached = exits(UNAVAILABLE, &cluster, &["cluster", "init", &with_a_stranger]);
     assert!(complaint(&unreached).contains("no node responds at 127.0.0.1:1"), "{}", complaint(&unreached));
     exits(WELL, &cluster, &["cluster", "init", &peers]);
@@ -161,7 +162,8 @@ async fn a_load_of_transactions_is_verified_and_a_forged_ack_log_fails() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_or_invalid_demo_leaves_nothing_behind() {
     let directory = TempDir::new().expect("a temporary directory");
-    let (dir, log) = (directory.path().join("demo"), directory.path().join("demo.log"));
+    let dir = directory.path().join("demo");
+    let log = directory.path().join("demo.log");
     let demo = ["demo", "--dir", dir.to_str().expect("a plain path")];
     for senseless in [&["--data", "no-such-file"][..], &["--duration", "0s"], &["--clients", "1"], &["--nodes", "3"]] {
         let output = Command::new(jangbu()).args(demo).args(senseless).output().expect("the command starts");
@@ -186,7 +188,8 @@ async fn an_interrupted_or_invalid_demo_leaves_nothing_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_credentials() {
-    let (directory, binary) = (TempDir::new().expect("a temporary directory"), jangbu());
+    let directory = TempDir::new().expect("a temporary directory");
+    let binary = jangbu();
     let jangbu = |arguments: &[&str]| {
         let mut command = Command::new(jangbu());
         command.args(arguments).current_dir(directory.path()).env_remove("JANGBU_ENDPOINTS");
@@ -332,7 +335,8 @@ fn dev_commands_print_the_addresses_in_use_also_after_a_restart() {
         }
         TcpStream::connect(&api).expect("the node listens there");
     };
-    let (old_port, new_port) = (first + 4, first + 5);
+    let old_port = first + 4;
+    let new_port = first + 5;
     let listeners = format!("--set listen.client=0.0.0.0:{first} --set listen.api=0.0.0.0:{old_port}");
     dev.exits(WELL, &format!("start --nodes 1 --port {first} {listeners}"));
     assert_api_port(old_port);

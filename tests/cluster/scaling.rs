@@ -17,7 +17,9 @@ async fn a_cluster_grows_to_five_shrinks_back_and_moves_to_other_machines_withou
     // With the smallest sizes five nodes do little else than take snapshots of hundreds of files, and a busy machine
     // takes minutes.
     let mut cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, ..Settings::default() }).await;
-    let (first, more, elsewhere) = ([1, 2, 3], [4, 5], [6, 7, 8]);
+    let first = [1, 2, 3];
+    let more = [4, 5];
+    let elsewhere = [6, 7, 8];
     for id in more.into_iter().chain(elsewhere) {
         cluster.new_node(id);
     }
@@ -55,7 +57,8 @@ async fn a_cluster_grows_to_five_shrinks_back_and_moves_to_other_machines_withou
     let since = Instant::now();
     for (old, new) in first.into_iter().zip(elsewhere) {
         enters(&mut cluster, new).await;
-        let (old_id, peer) = (old.to_string(), cluster.node(new).addresses.peer.clone());
+        let old_id = old.to_string();
+        let peer = cluster.node(new).addresses.peer.clone();
         let replace = ["node", "replace", &old_id, &peer, "--wait", "300s"];
         if old == first[0] {
             interrupted_half_way(&cluster, &voters, &replace, new).await;
@@ -108,7 +111,8 @@ async fn two_nodes_are_promoted_in_one_change_and_then_any_two_may_be_lost() {
         entries.filter(|entry| entry["kind"] == "membership").filter_map(|entry| entry["detail"].as_str()).collect();
     let voters: Vec<&str> =
         changes.iter().filter_map(|change| change.split_once(';')).map(|(voters, _)| voters).collect();
-    let (three, five) = ("[1, 2, 3]", "[1, 2, 3, 4, 5]");
+    let three = "[1, 2, 3]";
+    let five = "[1, 2, 3, 4, 5]";
     let expected = [three, three, &format!("{three} and {five}"), five].map(|voters| format!("voters {voters}"));
     assert_eq!(voters, expected, "created, two learners, both promoted: never four voters");
 

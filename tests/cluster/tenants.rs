@@ -106,7 +106,8 @@ async fn an_auditor_of_one_ledger_sees_no_totals_digests_or_tokens_of_another() 
     bank.token("all", "reader", &[]).await;
     let auditor = bank.client("own", "auditor", &[OWN]).await;
 
-    let (seen, whole) = (auditor.verify(false).await.unwrap(), bank.root.verify(false).await.unwrap());
+    let seen = auditor.verify(false).await.unwrap();
+    let whole = bank.root.verify(false).await.unwrap();
     assert_eq!(seen.totals.iter().map(|totals| totals.ledger).collect::<Vec<_>>(), [OWN]);
     assert_eq!(whole.totals.len(), 2);
     assert!(seen.digest == seen.digest_recount && seen.digest != whole.digest);
@@ -130,7 +131,9 @@ async fn an_admin_of_one_ledger_creates_and_revokes_only_tokens_of_that_ledger()
     bank.token("other", "writer", &[LEDGER]).await;
     let admin = bank.client("admin", "admin", &[OWN]).await;
     let create = async |ledgers: &[u32]| {
-        let (token_id, secret_hash, role) = ("new".into(), vec![7; 32].into(), Role::Writer.into());
+        let token_id = "new".into();
+        let secret_hash = vec![7; 32].into();
+        let role = Role::Writer.into();
         let token = Token { token_id, secret_hash, role, ledgers: ledgers.to_vec(), ..Token::default() };
         admin.operator().create_token(CreateTokenRequest { token: Some(token) }).await
     };
@@ -156,7 +159,9 @@ async fn an_admin_of_some_ledgers_gets_no_more_tokens_through_further_admins() {
     for number in 1..200 {
         create(&admin, &bearer(&format!("own-{number}")), "reader", vec![OWN + 1], 0).await;
     }
-    let (token_id, secret_hash, role) = ("more".into(), vec![7; 32].into(), Role::Writer.into());
+    let token_id = "more".into();
+    let secret_hash = vec![7; 32].into();
+    let role = Role::Writer.into();
     let token = Token { token_id, secret_hash, role, ledgers: vec![OWN], tenant: "forged".into(), ..Token::default() };
     let more = CreateTokenRequest { token: Some(token) };
     assert_refused(deputy.operator().create_token(more.clone()).await, reason::REFUSED);
@@ -167,8 +172,10 @@ async fn an_admin_of_some_ledgers_gets_no_more_tokens_through_further_admins() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_succeeds_even_if_no_call_can_follow_it() {
     let bank = Bank::open().await;
-    let (file, authority) = (bank.certs.dir.join("own.token"), bank.certs.dir.join("client-authority.crt"));
-    let (file, authority) = (file.to_str().unwrap(), authority.to_str().unwrap());
+    let file = bank.certs.dir.join("own.token");
+    let authority = bank.certs.dir.join("client-authority.crt");
+    let file = file.to_str().unwrap();
+    let authority = authority.to_str().unwrap();
     let reader = bank.client("reader", "reader", &[OWN]).await;
     let address = &bank.cluster.node(1).addresses.client;
     for names in [&["first"][..], &["reader", "second"]] {
@@ -205,7 +212,8 @@ async fn waiting_verifications_are_limited_and_end_with_their_token() {
 #[tokio::test(flavor = "multi_thread")]
 async fn long_polls_are_limited_and_end_with_their_token() {
     let bank = Bank::open().await;
-    let (reader, other) = (bank.token("own", "reader", &[OWN]).await, bank.token("other", "reader", &[OWN]).await);
+    let reader = bank.token("own", "reader", &[OWN]).await;
+    let other = bank.token("other", "reader", &[OWN]).await;
     let mut polls: FuturesUnordered<_> = (0..17).map(|_| bank.get(&reader, "/v1/events?wait=20s")).collect();
     assert_eq!(polls.next().await.unwrap().0, 429, "the other 16 wait");
     assert_eq!(bank.get(&other, "/v1/events?wait=1ms").await.0, 200, "other identities can poll");
@@ -251,7 +259,8 @@ async fn a_burst_of_slow_queries_does_not_block_the_reads_of_another_ledger() {
     for _ in 0..9 {
         bank.pay(8_000).await;
     }
-    let (own, other) = (bank.token("own", "reader", &[OWN]).await, bank.client("other", "reader", &[LEDGER]).await);
+    let own = bank.token("own", "reader", &[OWN]).await;
+    let other = bank.client("other", "reader", &[LEDGER]).await;
     other.accounts(&ACCOUNTS, Consistency::Linearizable).await.expect("it serves");
     let mut burst = JoinSet::new();
     // As many as `limits.reads_max`. A connection takes 256 calls.
@@ -307,7 +316,8 @@ async fn a_call_whose_body_arrives_after_the_revocation_of_its_token_is_refused(
     let accounts = json!({ "accounts": [{ "id": "902", "ledger": OWN, "code": 1 }] }).to_string();
     assert_eq!(held_back(&bank, "writer", &addresses.api, "/v1/accounts", accounts.into()).await, (401, None));
     for call in ["CreateToken", "RevokeToken", "SetQuota", "Audit", "Status", "Identify", "Drain", "RemoveMember"] {
-        let (path, empty_message) = (format!("/cluster.v1.Operator/{call}"), Bytes::from_static(&[0; 5]));
+        let path = format!("/cluster.v1.Operator/{call}");
+        let empty_message = Bytes::from_static(&[0; 5]);
         let (_, code) = held_back(&bank, "admin", &addresses.client, &path, empty_message).await;
         assert_eq!(code, Some(Code::Unauthenticated), "{call}");
     }
@@ -382,7 +392,8 @@ async fn the_console_shows_a_token_only_its_names_and_an_invented_token_nothing(
     bank.token("own", "auditor", &[OWN]).await;
     bank.token("all", "reader", &[]).await;
     let file = |name: &str| bank.certs.dir.join(name).display().to_string();
-    let (names, authority) = (file("names.toml"), file("client-authority.crt"));
+    let names = file("names.toml");
+    let authority = file("client-authority.crt");
     let ledgers = format!("[ledgers.{OWN}]\ncurrency = 'own'\n[ledgers.{LEDGER}]\ncurrency = 'foreign'\n");
     let accounts = format!("[accounts]\n{} = 'own cash'\n{} = 'foreign cash'\n", OWN_ACCOUNT.0, ACCOUNTS[0].0);
     std::fs::write(&names, ledgers + &accounts).expect("it is written");

@@ -40,7 +40,8 @@ async fn a_log_in_a_bucket_is_written_and_audited_and_gives_receipts() {
     let (cluster, mut tlog) = start().await;
     let buckets = tlog.directory.join("buckets");
     tlog.environment.extend(signing_storage(&buckets).await);
-    let (place, cosigned) = ("s3://money/log", "s3://money/cosigned");
+    let place = "s3://money/log";
+    let cosigned = "s3://money/cosigned";
 
     // The second round replaces both checkpoints, and a partial tile by a full one.
     for (count, size, option) in [(200, "200 ", "--init"), (100, "300 ", "--full")] {
@@ -214,7 +215,8 @@ impl UnaryService<GetChangeEventsRequest> for Forger {
     type Future = BoxFuture<Response<GetChangeEventsReply>, Status>;
 
     fn call(&mut self, request: Request<GetChangeEventsRequest>) -> Self::Future {
-        let (mut node, lie) = (self.0.ledger(), self.1);
+        let mut node = self.0.ledger();
+        let lie = self.1;
         Box::pin(async move {
             let mut reply = node.get_change_events(request.into_inner()).await?.into_inner();
             lie(&mut reply);

@@ -118,7 +118,8 @@ fn on(node: &str, name: &str) -> (String, String) {
 
 fn assert_is_handed_on(spans: &Spans) {
     let told: Vec<_> = spans.keys().map(|(node, name)| (node.as_str(), name.as_str())).collect();
-    let (at_the_leader, at_the_follower) = (["apply", "commit", "gather"], ["create_transfers", "forward", "gather"]);
+    let at_the_leader = ["apply", "commit", "gather"];
+    let at_the_follower = ["create_transfers", "forward", "gather"];
     assert_eq!(told, [at_the_leader.map(|name| ("1", name)), at_the_follower.map(|name| ("2", name))].concat());
     let call = &spans[&on("2", "create_transfers")];
     assert_eq!(hex(&call.parent_span_id), CALLER);

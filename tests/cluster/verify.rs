@@ -25,7 +25,8 @@ const LAST_INDEX: u64 = 10;
 async fn traffic_that_ends_during_a_verification_raises_no_alarm() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
     let address = listener.local_addr().expect("it is bound").to_string();
-    let (status, applied) = (status(1, slice::from_ref(&address)), Arc::new(AtomicU64::new(5)));
+    let status = status(1, slice::from_ref(&address));
+    let applied = Arc::new(AtomicU64::new(5));
     tokio::spawn(async move {
         while let Ok((connection, _)) = listener.accept().await {
             tokio::spawn(serve(connection, status.clone(), applied.clone()));
@@ -38,7 +39,8 @@ async fn traffic_that_ends_during_a_verification_raises_no_alarm() {
 async fn serve(connection: TcpStream, status: StatusReply, applied: Arc<AtomicU64>) {
     let mut calls = h2::server::handshake(connection).await.expect("it is HTTP/2");
     while let Some(Ok((mut request, mut respond))) = calls.accept().await {
-        let (status, applied) = (status.clone(), applied.clone());
+        let status = status.clone();
+        let applied = applied.clone();
         tokio::spawn(async move {
             let message = request.body_mut().data().await.expect("a message")?;
             if request.uri().path().ends_with("/Status") {

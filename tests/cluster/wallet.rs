@@ -18,7 +18,8 @@ impl<'a> Caller<'a> {
     fn new(cluster: &'a Cluster, role: &str) -> Caller<'a> {
         let directory = &cluster.certs.as_ref().expect("it is secured").dir;
         let path = |name: &str| directory.join(name).display().to_string();
-        let (authority, token_file) = (path("client-authority.crt"), path(&format!("{role}.token")));
+        let authority = path("client-authority.crt");
+        let token_file = path(&format!("{role}.token"));
         exits(WELL, cluster, &["token", "create", role, "--role", role, "--ledgers", "7", "--out", &token_file]);
         Caller { cluster, authority, token_file }
     }
@@ -74,7 +75,8 @@ fn payment(id: u32, amount: u32) -> String {
 async fn only_a_controller_sets_limits_and_a_frozen_account_names_its_freeze() {
     let cluster = start().await;
     let [writer, freezer, controller] = ["writer", "freezer", "controller"].map(|role| Caller::new(&cluster, role));
-    let (limit, freeze) = ("account set-limit 2 --limit 50 --against 1", "account freeze 2 --against 1");
+    let limit = "account set-limit 2 --limit 50 --against 1";
+    let freeze = "account freeze 2 --against 1";
     writer.run(DENIED, limit);
     writer.run(DENIED, freeze);
     freezer.run(DENIED, limit);

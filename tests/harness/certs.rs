@@ -178,7 +178,8 @@ impl Certs {
             let authority = self.dir.join(format!("{port}-authority.crt"));
             format!("[tls.{port}]\ncertificate = {certificate:?}\nkey = {key:?}\nauthority = {authority:?}\n")
         };
-        let (client, peer) = (port("client", "client-port"), port("peer", "peer"));
+        let client = port("client", "client-port");
+        let peer = port("peer", "peer");
         format!("[tls]\nmode = \"on\"\ncluster = \"{CLUSTER}\"\nclient_certificates = \"optional\"\n{client}{peer}")
     }
 }

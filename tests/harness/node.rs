@@ -97,7 +97,8 @@ impl Node {
     /// Writes its configuration file, which it reads at its next start.
     pub fn configure(&self, sizes: Sizes) {
         let Addresses { client, peer, http, api } = &self.addresses;
-        let (id, data) = (self.id, self.data.display());
+        let id = self.id;
+        let data = self.data.display();
         let storage = match sizes {
             Sizes::Small => SMALL_STORAGE,
             Sizes::Shipped => "",

@@ -145,7 +145,8 @@ async fn read(stream: &mut BufReader<TcpStream>, shelf: &Mutex<Shelf>) -> io::Re
         }
     }
     let mut words = head.first().map(String::as_str).unwrap_or_default().split(' ');
-    let (method, target) = (words.next().unwrap_or_default().to_owned(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default().to_owned();
+    let target = words.next().unwrap_or_default();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let header = |name: &str| {
         head.iter().find_map(|line| line.split_once(": ").filter(|(found, _)| found.eq_ignore_ascii_case(name)))

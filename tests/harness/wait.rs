@@ -32,7 +32,9 @@ pub async fn until_ok_nearer<T, E: Display, N: PartialEq>(
     mut ask: impl AsyncFnMut() -> Result<T, E>,
     mut near: impl AsyncFnMut() -> N,
 ) -> T {
-    let (began, mut moved, mut before) = (Instant::now(), Instant::now(), near().await);
+    let began = Instant::now();
+    let mut moved = Instant::now();
+    let mut before = near().await;
     loop {
         let answer = match ask().await {
             Ok(found) => return found,
@@ -40,7 +42,8 @@ pub async fn until_ok_nearer<T, E: Display, N: PartialEq>(
         };
         let now = near().await;
         if now != before {
-            (moved, before) = (Instant::now(), now);
+            moved = Instant::now();
+            before = now;
         }
         if moved.elapsed() > DEADLINE || began.elapsed() > DEADLINE * STRETCH_MAX {
             panic!("waited {:?} in vain until {what}; the last response was: {answer}", began.elapsed())

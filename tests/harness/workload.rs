@@ -176,7 +176,9 @@ impl Latencies {
     /// For runs with `--nocapture`.
     pub fn print(&self, when: &str) {
         let at = |share: f64| self.0.get((self.0.len() as f64 * share) as usize).copied().unwrap_or_default();
-        let (p50, p99, longest) = (at(0.5), at(0.99), self.0.last().copied().unwrap_or_default());
+        let p50 = at(0.5);
+        let p99 = at(0.99);
+        let longest = self.0.last().copied().unwrap_or_default();
         println!("{when}: {} requests, p50 {p50:.1?}, p99 {p99:.1?}, longest {longest:.1?}", self.0.len());
     }
 }

@@ -33,7 +33,8 @@ pub fn early_refusal(bytes: &[u8]) {
 
 async fn run(pipe_bytes: usize, steps: &[[u8; 2]]) {
     let (client_end, server_end) = tokio::io::duplex(pipe_bytes.max(32));
-    let (overload, served) = (Arc::new(Overload::default()), Arc::new(Mutex::new(BTreeSet::new())));
+    let overload = Arc::new(Overload::default());
+    let served = Arc::new(Mutex::new(BTreeSet::new()));
     let incoming = stream::iter([Incoming::from(Box::new(server_end) as Io)]).boxed();
     let mut listener = Listener { address: String::new(), incoming }.with_early_refusal(overload.clone(), 256);
     let io = listener.incoming.next().await.expect("it is admitted").io;
@@ -109,7 +110,8 @@ async fn serve(io: Io, served: Arc<Mutex<BTreeSet<usize>>>) {
     let Ok(mut connection) = handshake.await else { return };
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         let header = |name| request.headers()[name].to_str().expect("it is ASCII");
-        let (number, shape) = (header("number").parse().expect("a number"), header("shape").parse().expect("a byte"));
+        let number = header("number").parse().expect("a number");
+        let shape = header("shape").parse().expect("a byte");
         assert_eq!((request.uri().path(), header("filler")), (path(shape), filler(shape).as_str()));
         assert!(served.lock().expect("nothing has panicked").insert(number), "call {number} arrives once");
         let response = Response::builder().header("number", number).body(()).expect("it is well formed");

@@ -11,7 +11,8 @@ use jangbu_formats::import::{
 pub fn import_csv(bytes: &[u8]) {
     let Some((&options, bytes)) = bytes.split_first() else { return };
     let mut tables = bytes.splitn(2, |byte| *byte == 0);
-    let (transfers, accounts) = (tables.next().unwrap_or_default(), tables.next());
+    let transfers = tables.next().unwrap_or_default();
+    let accounts = tables.next();
     let reading = Reading {
         notation: (options >= 128).then(|| "1.234,56".parse().expect("it is one")),
         scale: Scale::All(u32::from(options % 19)),
