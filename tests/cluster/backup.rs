@@ -489,17 +489,17 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     assert_eq!(storage.objects_count(), 0, "nothing was put");
 
     // Killed half-way, and again: what is there already isn't sent again, whatever happens to the rest on its way.
-    storage.silent_at(Some(("PUT", 3)));
+    storage.hang("PUT", 3);
     let log = bank.place.with_file_name("s3.log");
     let half = Process::start_in(&environment, None, &jangbu(), &run, &log);
     until("some objects are there", async || (storage.objects_count() == 3).then_some(())).await;
     half.kill();
-    storage.silent_at(None);
-    storage.order([StorageFault::CutOff, StorageFault::Busy, StorageFault::Halved, StorageFault::CutOff]);
+    storage.stop_hanging();
+    storage.inject([StorageFault::CutOff, StorageFault::Busy, StorageFault::Halved, StorageFault::CutOff]);
     let (full, _) = ask(WELL, &[], &run);
     let number = |name: &str| full[name].as_str().and_then(|text| text.parse::<u64>().ok()).expect("a number");
     assert!(number("bytes_new") < number("bytes"), "{full}");
-    assert_eq!(storage.misfortunes_left(), 0, "they all befell it");
+    assert_eq!(storage.faults_left(), 0, "all faults have happened");
 
     let (listed, _) = ask(WELL, &[], &["backup", "list", place, "-o", "json"]);
     assert_eq!(listed["backups"][0]["digest"], full["digest"], "{listed}");
@@ -517,7 +517,7 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     let before = storage.objects_count();
     let prune = ["backup", "prune", place, "--keep", "1", "-o", "json"];
     let unanswered = storage.unanswered_count();
-    storage.silent_at(Some(("DELETE", 0)));
+    storage.hang("DELETE", 0);
     let half = Process::start_in(&environment, None, &jangbu(), &prune, &log);
     until("a removal is asked for", async || (storage.unanswered_count() > unanswered).then_some(())).await;
     let ended = interrupted(half, Signal::Interrupt).await;
@@ -527,7 +527,7 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
         " objects are removed, and perhaps one more",
         "run the command again",
     ]);
-    storage.silent_at(None);
+    storage.stop_hanging();
     let (pruned, _) = ask(WELL, &[], &prune);
     assert_eq!(pruned["fulls_removed"], 1, "{pruned}");
     assert!(storage.objects_count() < before);

@@ -100,14 +100,9 @@ async fn a_paused_leader_resumes_as_a_follower_and_serves_no_stale_read() {
     cluster.leader_among(&others).await;
     workload.until_progress(200, "under the new leader").await;
     let history = workload.stop().await;
-    let newest = *history
-        .payments()
-        .iter()
-        .rev()
-        .find_map(|(transfer, outcome)| {
-            matches!(outcome, jangbu_tests::TransferOutcome::Acknowledged { .. }).then_some(&transfer.id)
-        })
-        .expect("payments were acknowledged");
+    let mut acknowledged = history.payments();
+    acknowledged.retain(|sent| matches!(sent.outcome, jangbu_tests::TransferOutcome::Acknowledged { .. }));
+    let newest = acknowledged.last().expect("payments were acknowledged").transfer.id;
 
     // These reads lie in its socket when it wakes: they are what it sees first.
     let client = cluster.client(old).clone();

@@ -68,8 +68,8 @@ async fn timestamps_only_grow_over_changes_of_leader() {
     let told: Vec<u64> = history
         .payments()
         .iter()
-        .filter_map(|(_, outcome)| match outcome {
-            TransferOutcome::Acknowledged { timestamp } => Some(*timestamp),
+        .filter_map(|sent| match sent.outcome {
+            TransferOutcome::Acknowledged { timestamp } => Some(timestamp),
             _ => None,
         })
         .collect();

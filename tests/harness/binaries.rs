@@ -5,22 +5,22 @@
 
 use std::{env, fs, path::PathBuf};
 
-/// The node.
+/// Returns the path of the node's binary.
 pub fn jangbud() -> PathBuf {
     binary("jangbud")
 }
 
-/// The operator's command.
+/// Returns the path of the operator's command.
 pub fn jangbu() -> PathBuf {
     binary("jangbu")
 }
 
-/// The experiments: comparison, overload, faults, drill.
+/// Returns the path of the binary that runs benchmarks and drills.
 pub fn jangbu_lab() -> PathBuf {
     binary("jangbu-lab")
 }
 
-/// The transparency log.
+/// Returns the path of the transparency log's binary.
 pub fn jangbu_tlog() -> PathBuf {
     binary("jangbu-tlog")
 }
@@ -29,7 +29,7 @@ pub fn jangbu_tlog() -> PathBuf {
 /// memory on many machines, and what is "synced" there proves nothing.
 pub fn scratch_dir() -> PathBuf {
     let directory = jangbud().with_file_name("../tmp");
-    fs::create_dir_all(&directory).expect("the build's directory takes more");
+    fs::create_dir_all(&directory).expect("the target directory is writable");
     directory.canonicalize().expect("it was just made")
 }
 

@@ -26,12 +26,12 @@ pub(crate) enum Principal {
     Writer,
     /// An operator and auditor of all ledgers.
     Operator,
-    /// For tokens.
+    /// An admin of all ledgers, who manages tokens.
     Admin,
 }
 
 impl Principal {
-    /// The one who types `jangbu` with these arguments.
+    /// Returns the principal with the least privilege that may run `jangbu` with these arguments.
     pub(crate) fn of_command(arguments: &[&str]) -> Principal {
         match arguments.first() {
             Some(&("account" | "transaction" | "transfer" | "import" | "migrate" | "load")) => Principal::Writer,
@@ -52,14 +52,14 @@ pub struct Certs {
 }
 
 impl Certs {
-    /// New authorities, which no other cluster trusts.
+    /// Creates new CAs in `dir`, which no other cluster trusts.
     pub fn new(dir: &Path) -> Certs {
         let certs = Certs { dir: dir.to_owned() };
         certs.make(&["authority", "--cluster", CLUSTER]);
         certs
     }
 
-    /// The same with a certificate for each [`Principal`].
+    /// Creates new CAs in `dir`, and a certificate for each [`Principal`].
     pub(crate) fn with_principals(dir: &Path) -> Certs {
         let certs = Certs::new(dir);
         certs.client(&Principal::Service.name(), "writer", &LEDGER.to_string());
@@ -80,12 +80,13 @@ impl Certs {
         }
     }
 
+    /// Issues a client certificate. `roles` and `ledgers` are written as for `jangbu cert client`.
     pub fn client(&self, name: &str, roles: &str, ledgers: &str) -> CertificateFiles {
         self.make(&["client", name, "--roles", roles, "--ledgers", ledgers]);
         self.files(&format!("client-{name}"))
     }
 
-    /// The same as [`Certs::client`], but expired.
+    /// Issues a client certificate that has already expired.
     pub fn expired_client(&self, name: &str, roles: &str, ledgers: &str) -> CertificateFiles {
         let uri = format!("jangbu://{CLUSTER}/client/{name}?roles={roles}&ledgers={ledgers}");
         let mut params = CertificateParams::default();
@@ -94,12 +95,12 @@ impl Certs {
         self.sign("client", &format!("client-{name}"), params, &uri)
     }
 
-    /// A client certificate with this URI as its identity.
+    /// Issues a client certificate with any URI as its identity, also one that nodes refuse.
     pub fn strange_client(&self, name: &str, uri: &str) -> CertificateFiles {
         self.sign("client", &format!("client-{name}"), CertificateParams::default(), uri)
     }
 
-    /// Replaces the certificate that node `id` shows to its peers with one that expires so soon.
+    /// Replaces the peer certificate of node `id` with one that expires at the time `after` from now.
     pub fn expiring_node(&self, id: u64, after: Duration) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
         let mut params = CertificateParams::default();
@@ -107,30 +108,35 @@ impl Certs {
         self.sign("peer", &format!("node-{id}-peer"), params, &format!("jangbu://{CLUSTER}/node/{id}"));
     }
 
+    /// Issues the certificate `name` for the identity `uri`, without the checks of `jangbu cert`. `authority` is
+    /// "client" or "peer".
     fn sign(&self, authority: &str, name: &str, mut params: CertificateParams, uri: &str) -> CertificateFiles {
         let read = |file: &str| fs::read_to_string(self.dir.join(file)).expect("the authority is there");
-        let key = KeyPair::from_pem(&read(&format!("{authority}-authority.key"))).expect("it is a key");
-        let issuer =
-            Issuer::from_ca_cert_pem(&read(&format!("{authority}-authority.crt")), key).expect("it is an authority");
+        let ca_key = KeyPair::from_pem(&read(&format!("{authority}-authority.key"))).expect("the CA's key is valid");
+        let ca_certificate = read(&format!("{authority}-authority.crt"));
+        let issuer = Issuer::from_ca_cert_pem(&ca_certificate, ca_key).expect("the CA's certificate is valid");
+
         params.distinguished_name = DistinguishedName::new();
-        params.subject_alt_names = vec![SanType::URI(uri.to_owned().try_into().expect("plain letters"))];
+        params.subject_alt_names = vec![SanType::URI(uri.to_owned().try_into().expect("the URI is ASCII"))];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("randomness is available");
         let certificate = params.signed_by(&key, &issuer).expect("a certificate can be signed");
+
         let files = self.files(name);
-        fs::write(&files.certificate, certificate.pem()).expect("the directory takes files");
-        fs::write(&files.key, key.serialize_pem()).expect("the directory takes files");
+        fs::write(&files.certificate, certificate.pem()).expect("the directory is writable");
+        fs::write(&files.key, key.serialize_pem()).expect("the directory is writable");
         files
     }
 
     /// Runs `jangbu cert`.
     pub fn make(&self, arguments: &[&str]) {
         let mut command = Command::new(jangbu());
-        let output =
-            command.arg("cert").args(arguments).arg("--dir").arg(&self.dir).output().expect("it can be started");
+        command.arg("cert").args(arguments).arg("--dir").arg(&self.dir);
+        let output = command.output().expect("the command starts");
         assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
+    /// Returns the paths of the certificate `name` and of its key.
     pub fn files(&self, name: &str) -> CertificateFiles {
         CertificateFiles {
             certificate: self.dir.join(format!("{name}.crt")),
@@ -138,53 +144,55 @@ impl Certs {
         }
     }
 
-    /// A transport to client ports, with the certificate `own`.
+    /// Returns a transport to client ports that presents the certificate `own`.
     pub fn transport(&self, own: Option<CertificateFiles>) -> Arc<dyn Transport> {
-        let files = TlsFiles { authority: self.dir.join("client-authority.crt"), own };
-        let keyring = TlsCredentials::open(files, ClientAuth::Optional, None).expect("these keys are good");
-        Arc::new(TlsTransport::to_hosts(Arc::new(TcpTransport), keyring))
+        Arc::new(self.client_transport(own))
     }
 
-    /// A transport to client ports, with a token and no certificate.
+    /// Returns a transport to client ports that presents an API token and no certificate.
     pub fn transport_with_token(&self, token: &BearerToken) -> Arc<dyn Transport> {
         self.transport_with_secret(token.to_secret())
     }
 
-    /// A transport to client ports, with the text of an API token or of a JWT, and no certificate.
+    /// Returns a transport to client ports that presents the text of an API token or of a JWT, and no certificate.
     pub fn transport_with_secret(&self, token: Secret) -> Arc<dyn Transport> {
-        let files = TlsFiles { authority: self.dir.join("client-authority.crt"), own: None };
-        let keyring = TlsCredentials::open(files, ClientAuth::Optional, None).expect("these keys are good");
-        Arc::new(TlsTransport::to_hosts(Arc::new(TcpTransport), keyring).with_token(token))
+        Arc::new(self.client_transport(None).with_token(token))
     }
 
-    /// A transport to peer ports, with the certificate `own`.
+    fn client_transport(&self, own: Option<CertificateFiles>) -> TlsTransport {
+        let files = TlsFiles { authority: self.dir.join("client-authority.crt"), own };
+        let credentials = TlsCredentials::open(files, ClientAuth::Optional, None).expect("the files are valid");
+        TlsTransport::to_hosts(Arc::new(TcpTransport), credentials)
+    }
+
+    /// Returns a transport to peer ports that presents the certificate `own`.
     pub fn peer_transport(&self, own: CertificateFiles) -> TlsTransport {
         let files = TlsFiles { authority: self.dir.join("peer-authority.crt"), own: Some(own) };
-        let keyring = TlsCredentials::open(files, ClientAuth::Required, None).expect("these keys are good");
-        TlsTransport::to_nodes(Arc::new(TcpTransport), keyring, CLUSTER)
+        let credentials = TlsCredentials::open(files, ClientAuth::Required, None).expect("the files are valid");
+        TlsTransport::to_nodes(Arc::new(TcpTransport), credentials, CLUSTER)
     }
 
-    /// The environment variables by which `jangbu` authenticates.
+    /// Returns the environment variables by which `jangbu` authenticates as `principal`.
     pub(crate) fn environment(&self, principal: Principal) -> [(&'static str, String); 3] {
         let CertificateFiles { certificate, key } = self.files_of(principal);
         [("JANGBU_CA", self.dir.join("client-authority.crt")), ("JANGBU_CERT", certificate), ("JANGBU_KEY", key)]
             .map(|(name, path)| (name, path.display().to_string()))
     }
 
-    /// The TLS section of a node's configuration.
+    /// Returns the TLS section of a node's configuration.
     pub fn settings(&self, id: u64) -> String {
-        let port = |port: &str, own: &str| {
+        let section = |port: &str, own: &str| {
             let CertificateFiles { certificate, key } = self.files(&format!("node-{id}-{own}"));
             let authority = self.dir.join(format!("{port}-authority.crt"));
             format!("[tls.{port}]\ncertificate = {certificate:?}\nkey = {key:?}\nauthority = {authority:?}\n")
         };
-        let client = port("client", "client-port");
-        let peer = port("peer", "peer");
+        let client = section("client", "client-port");
+        let peer = section("peer", "peer");
         format!("[tls]\nmode = \"on\"\ncluster = \"{CLUSTER}\"\nclient_certificates = \"optional\"\n{client}{peer}")
     }
 }
 
-/// A transport to client ports; in plain text if there are no certificates.
+/// Returns a principal's transport to client ports. Without certificates, the transport is plain TCP.
 pub(crate) fn transport(certs: Option<&Certs>, principal: Principal) -> Arc<dyn Transport> {
     match certs {
         Some(certs) => certs.transport(Some(certs.files_of(principal))),

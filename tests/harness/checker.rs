@@ -8,14 +8,17 @@
 //! 4. All replicas at one log index: equal digests, kept and recounted; debits equal credits; no account over its
 //!    limit.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use jangbu_ledger::{Account, AccountId, CreateTransferStatus, Transfer, TransferFlags, TransferId};
 use jangbu_proto::{cluster::v1::VerifyReply, convert::Consistency};
 
 use crate::{
     cluster::Cluster,
-    history::{History, TransferOutcome},
+    history::{History, SentTransfer, TransferOutcome},
     wait::{until, until_ok},
     workload::ACCOUNTS,
 };
@@ -25,30 +28,26 @@ const IDS_MAX: usize = 8_189;
 
 /// Checks every node of the cluster; all must run. Panics at the first violation.
 pub async fn check_history(cluster: &mut Cluster, history: &History) {
-    resolve(cluster, history).await;
+    resolve_unknown_outcomes(cluster, history).await;
     cluster.until_serving().await;
+
     let payments = history.payments();
     let expected = tally(&payments);
     for id in cluster.ids() {
-        nothing_lost(cluster, id, &payments).await;
-        nothing_doubled(cluster, id, &expected, history.acknowledged_count()).await;
+        assert_nothing_lost(cluster, id, &payments).await;
+        assert_nothing_doubled(cluster, id, &expected, history.acknowledged_count()).await;
     }
     replicas_agree(cluster).await;
 }
 
 /// Compares digests, totals and limits only; for tests that do more than a [`crate::Workload`].
 pub async fn replicas_agree(cluster: &Cluster) {
-    let reports = until("all replicas are verified at one log index", async || {
-        let mut reports: Vec<(u64, VerifyReply)> = Vec::new();
-        for id in cluster.ids() {
-            reports.push((id, cluster.client(id).verify(false).await.ok()?));
-        }
-        reports.windows(2).all(|pair| pair[0].1.log_index == pair[1].1.log_index).then_some(reports)
-    })
-    .await;
-    let (_, first) = &reports[0];
+    let verify = async || verify_at_one_index(cluster).await;
+    let reports = until("all replicas are verified at one log index", verify).await;
+
+    let (first_id, first) = reports.first_key_value().expect("the cluster has a node");
     for (id, report) in &reports {
-        assert_eq!(report.digest, first.digest, "node {id}'s state differs from node {}'s", reports[0].0);
+        assert_eq!(report.digest, first.digest, "node {id}'s state differs from node {first_id}'s");
         assert_eq!(report.digest, report.digest_recount, "node {id} kept another digest than it counts afresh");
         assert_eq!(report.accounts_over_limit, 0, "accounts over their limit at node {id}");
         for totals in &report.totals {
@@ -58,8 +57,20 @@ pub async fn replicas_agree(cluster: &Cluster) {
     }
 }
 
+/// Returns each node's report by its id, or `None` unless all nodes have responded at the same log index.
+async fn verify_at_one_index(cluster: &Cluster) -> Option<BTreeMap<u64, VerifyReply>> {
+    let mut reports = BTreeMap::new();
+    let mut log_indexes = BTreeSet::new();
+    for id in cluster.ids() {
+        let report = cluster.client(id).verify(false).await.ok()?;
+        log_indexes.insert(report.log_index);
+        reports.insert(id, report);
+    }
+    (log_indexes.len() == 1).then_some(reports)
+}
+
 /// Sends the transfers with an unknown outcome again, to any node, until their outcomes are known.
-async fn resolve(cluster: &Cluster, history: &History) {
+async fn resolve_unknown_outcomes(cluster: &Cluster, history: &History) {
     for transfers in history.unknown().chunks(IDS_MAX) {
         let mut nodes = cluster.ids().into_iter().cycle();
         let reply = until_ok(format!("the outcomes of {} transfers are known", transfers.len()), async || {
@@ -67,6 +78,7 @@ async fn resolve(cluster: &Cluster, history: &History) {
             client.create_transfers(transfers, Duration::from_secs(5)).await
         })
         .await;
+
         assert_eq!(reply.results.len(), transfers.len(), "one result per event");
         for (transfer, result) in transfers.iter().zip(&reply.results) {
             let status = CreateTransferStatus::from_code(result.status).expect("the node answers with known statuses");
@@ -75,15 +87,17 @@ async fn resolve(cluster: &Cluster, history: &History) {
     }
 }
 
-async fn nothing_lost(cluster: &Cluster, id: u64, payments: &[(Transfer, TransferOutcome)]) {
+/// Asserts that node `id` has each acknowledged transfer, and no transfer that was refused or not done.
+async fn assert_nothing_lost(cluster: &Cluster, id: u64, payments: &[SentTransfer]) {
     for chunk in payments.chunks(IDS_MAX) {
-        let asked: Vec<TransferId> = chunk.iter().map(|(transfer, _)| transfer.id).collect();
-        let (_, found) = until_ok(format!("node {id} looks up {} transfers", asked.len()), async || {
-            cluster.client(id).transfers(&asked, Consistency::Local).await
+        let ids: Vec<TransferId> = chunk.iter().map(|sent| sent.transfer.id).collect();
+        let (_, found) = until_ok(format!("node {id} looks up {} transfers", ids.len()), async || {
+            cluster.client(id).transfers(&ids, Consistency::Local).await
         })
         .await;
         let found: BTreeMap<TransferId, Transfer> = found.into_iter().map(|transfer| (transfer.id, transfer)).collect();
-        for (transfer, outcome) in chunk {
+
+        for SentTransfer { transfer, outcome } in chunk {
             match (outcome, found.get(&transfer.id)) {
                 (TransferOutcome::Acknowledged { timestamp }, Some(stored)) => {
                     assert_eq!(stored.timestamp, *timestamp, "node {id} gives {} another timestamp", transfer.id);
@@ -102,21 +116,24 @@ async fn nothing_lost(cluster: &Cluster, id: u64, payments: &[(Transfer, Transfe
     }
 }
 
-fn assert_same_body(asked: &Transfer, stored: &Transfer, id: u64) {
-    if asked.flags.contains(TransferFlags::POST_PENDING_TRANSFER) {
+/// Asserts that node `id` has stored a transfer as it was sent.
+fn assert_same_body(sent: &Transfer, stored: &Transfer, id: u64) {
+    if sent.flags.contains(TransferFlags::POST_PENDING_TRANSFER) {
         // A post inherits from the pending transfer what it leaves open.
-        assert_eq!((asked.pending_id, asked.flags), (stored.pending_id, stored.flags), "node {id}, {}", asked.id);
+        assert_eq!((sent.pending_id, sent.flags), (stored.pending_id, stored.flags), "node {id}, {}", sent.id);
     } else {
-        assert_eq!(
-            *asked,
-            Transfer { timestamp: 0, ..stored.clone() },
-            "node {id} keeps {} with another body",
-            asked.id
-        );
+        assert_eq!(*sent, Transfer { timestamp: 0, ..stored.clone() }, "node {id} keeps {} with another body", sent.id);
     }
 }
 
-async fn nothing_doubled(cluster: &Cluster, id: u64, expected: &BTreeMap<AccountId, Tally>, events_count: usize) {
+/// Asserts that node `id` has the expected balances and number of events. A transfer that was applied twice changes
+/// both.
+async fn assert_nothing_doubled(
+    cluster: &Cluster,
+    id: u64,
+    expected: &BTreeMap<AccountId, Tally>,
+    events_count: usize,
+) {
     let (_, accounts) = until_ok(format!("node {id} looks up the accounts"), async || {
         cluster.client(id).accounts(&ACCOUNTS, Consistency::Local).await
     })
@@ -126,6 +143,7 @@ async fn nothing_doubled(cluster: &Cluster, id: u64, expected: &BTreeMap<Account
         assert_eq!(Tally::of(account), expected, "node {id}: account {} isn't the sum of its payments", account.id);
     }
     assert_eq!(accounts.len(), ACCOUNTS.len(), "node {id} lacks accounts");
+
     let status = cluster.status(id).await;
     assert_eq!(status.events_count, events_count as u64, "node {id}: as many events as acknowledged payments");
 }
@@ -150,37 +168,38 @@ impl Tally {
     }
 }
 
-/// The balances after a workload's transfers: single-phase, pending, or posted in full.
-fn tally(payments: &[(Transfer, TransferOutcome)]) -> BTreeMap<AccountId, Tally> {
-    let done = || {
-        payments
-            .iter()
-            .filter(|(_, outcome)| matches!(outcome, TransferOutcome::Acknowledged { .. }))
-            .map(|(transfer, _)| transfer)
-    };
-    let by_id: BTreeMap<TransferId, &Transfer> = done().map(|transfer| (transfer.id, transfer)).collect();
+/// Computes the balances after a workload's acknowledged transfers, which are single-phase, pending, or posted in full.
+fn tally(payments: &[SentTransfer]) -> BTreeMap<AccountId, Tally> {
+    let mut acknowledged: BTreeMap<TransferId, &Transfer> = BTreeMap::new();
+    for SentTransfer { transfer, outcome } in payments {
+        if matches!(outcome, TransferOutcome::Acknowledged { .. }) {
+            acknowledged.insert(transfer.id, transfer);
+        }
+    }
+
     let mut tallies: BTreeMap<AccountId, Tally> = BTreeMap::new();
-    for transfer in done() {
+    let mut posted_ids = Vec::new();
+    for transfer in acknowledged.values() {
         if transfer.flags.contains(TransferFlags::POST_PENDING_TRANSFER) {
-            let held = by_id.get(&transfer.pending_id).expect("only what was acknowledged as held is posted");
-            let amount = held.amount.0;
-            let debit = tallies.entry(held.debit_account_id).or_default();
-            debit.debits_posted += amount;
-            // Wrapping, as the post may come before its pending transfer in this loop; the sum is what counts.
-            debit.debits_pending = debit.debits_pending.wrapping_sub(amount);
-            let credit = tallies.entry(held.credit_account_id).or_default();
-            credit.credits_posted += amount;
-            credit.credits_pending = credit.credits_pending.wrapping_sub(amount);
+            posted_ids.push(transfer.pending_id);
         } else if transfer.flags.contains(TransferFlags::PENDING) {
-            let amount = transfer.amount.0;
-            let debit = tallies.entry(transfer.debit_account_id).or_default();
-            debit.debits_pending = debit.debits_pending.wrapping_add(amount);
-            let credit = tallies.entry(transfer.credit_account_id).or_default();
-            credit.credits_pending = credit.credits_pending.wrapping_add(amount);
+            tallies.entry(transfer.debit_account_id).or_default().debits_pending += transfer.amount.0;
+            tallies.entry(transfer.credit_account_id).or_default().credits_pending += transfer.amount.0;
         } else {
             tallies.entry(transfer.debit_account_id).or_default().debits_posted += transfer.amount.0;
             tallies.entry(transfer.credit_account_id).or_default().credits_posted += transfer.amount.0;
         }
+    }
+
+    // Posts are counted last, because a post's id may be lower than that of its pending transfer.
+    for pending_id in posted_ids {
+        let pending = acknowledged.get(&pending_id).expect("only an acknowledged pending transfer is posted");
+        let debit = tallies.entry(pending.debit_account_id).or_default();
+        debit.debits_pending -= pending.amount.0;
+        debit.debits_posted += pending.amount.0;
+        let credit = tallies.entry(pending.credit_account_id).or_default();
+        credit.credits_pending -= pending.amount.0;
+        credit.credits_posted += pending.amount.0;
     }
     tallies
 }

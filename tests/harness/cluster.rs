@@ -19,19 +19,19 @@ use crate::{
     certs::{Certs, Principal, transport},
     node::{Node, Sizes},
     node_client::NodeClient,
-    process::{Process, Signal},
+    process::{Ended, Process, Signal},
     wait::{until, until_ok},
 };
 
 /// How many lines of each node's log are printed when a test fails.
-const LAST_WORDS_LINES: usize = 40;
+const LOG_TAIL_LINES: usize = 40;
 
 /// The configuration of a cluster under test.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
     pub nodes_count: u64,
     pub sizes: Sizes,
-    /// With certificates, and the least privilege for each client. A test that needs plain text says why.
+    /// Whether the cluster has TLS, and each client the least privilege. A test that needs plain text says why.
     pub tls: bool,
 }
 
@@ -80,23 +80,29 @@ impl Cluster {
     /// same, also on a machine that stalls.
     pub async fn start_patient() -> Cluster {
         let mut cluster = Cluster::not_started(Settings::default());
-        let patient = [("JANGBU__NETWORK", "continent".to_owned())];
-        cluster.nodes.values_mut().for_each(|node| node.start_in(&patient, None));
+        let long_timeouts = [("JANGBU__NETWORK", "continent".to_owned())];
+        for node in cluster.nodes.values_mut() {
+            node.start_in(&long_timeouts, None);
+        }
         cluster.initialize().await;
         cluster.until_serving().await;
         cluster
     }
 
-    /// Nodes that don't run yet and are in no cluster.
+    /// Prepares the certificates and the nodes' configuration files, and starts no node.
     pub fn not_started(settings: Settings) -> Cluster {
         let directory =
             tempfile::Builder::new().prefix("cluster-").tempdir_in(scratch_dir()).expect("there is room for tests");
         let certs = settings.tls.then(|| Certs::with_principals(&directory.path().join("certs")));
-        let node = |id| (id, Node::new(id, directory.path(), settings.sizes, certs.as_ref()));
-        let nodes = (1..=settings.nodes_count).map(node).collect();
-        Cluster { sizes: settings.sizes, certs, nodes, directory }
+
+        let mut cluster = Cluster { sizes: settings.sizes, certs, nodes: BTreeMap::new(), directory };
+        for id in 1..=settings.nodes_count {
+            cluster.new_node(id);
+        }
+        cluster
     }
 
+    /// Bootstraps the cluster from all its nodes, which must have been started.
     pub async fn initialize(&self) {
         let peer_addresses: Vec<String> = self.nodes.values().map(|node| node.addresses.peer.clone()).collect();
         let client = &self.node(self.ids()[0]).client;
@@ -107,27 +113,31 @@ impl Cluster {
         .await;
     }
 
-    /// A transport to the client ports, of a writer of all ledgers.
+    /// Returns a transport to the client ports that authenticates as a writer of all ledgers.
     pub fn transport(&self) -> Arc<dyn Transport> {
         transport(self.certs.as_ref(), Principal::Writer)
     }
 
-    /// A new client of the node at an address.
+    /// Returns a new client of the node at `address`.
     pub fn client_at(&self, address: &str) -> NodeClient {
         NodeClient::of_principals(self.certs.as_ref(), address)
     }
 
-    /// The environment variables of `jangbu` with these arguments: the endpoints of `nodes`, and a certificate with the
-    /// least privilege for the command, unless the arguments name credentials.
+    /// Returns the environment variables for `jangbu` with these arguments: the endpoints of `nodes`, and a certificate
+    /// with the least privilege for the command, unless the arguments name credentials.
     pub fn environment(&self, nodes: &[u64], arguments: &[&str]) -> Vec<(&'static str, String)> {
-        let endpoints: Vec<&str> = nodes.iter().map(|id| self.node(*id).addresses.client.as_str()).collect();
+        let mut environment = Vec::new();
         let has_credentials = arguments.iter().any(|argument| ["--ca", "--token-file"].contains(argument));
-        let certs = self.certs.iter().filter(|_| !has_credentials);
-        let credentials = certs.flat_map(|certs| certs.environment(Principal::of_command(arguments)));
-        credentials.chain([("JANGBU_ENDPOINTS", endpoints.join(","))]).collect()
+        if !has_credentials && let Some(certs) = &self.certs {
+            environment.extend(certs.environment(Principal::of_command(arguments)));
+        }
+
+        let endpoints: Vec<&str> = nodes.iter().map(|id| self.node(*id).addresses.client.as_str()).collect();
+        environment.push(("JANGBU_ENDPOINTS", endpoints.join(",")));
+        environment
     }
 
-    /// Starts `jangbu` in that environment.
+    /// Starts `jangbu` in the background, with the variables of [`Cluster::environment`].
     pub fn start_command(&self, nodes: &[u64], arguments: &[&str], log: &Path) -> Process {
         Process::start_in(&self.environment(nodes, arguments), None, &jangbu(), arguments, log)
     }
@@ -150,7 +160,7 @@ impl Cluster {
         &self.node(id).client
     }
 
-    /// Adds a fresh node that doesn't run yet and is no member.
+    /// Adds a fresh node that doesn't run yet and is not a member.
     pub fn new_node(&mut self, id: u64) -> &mut Node {
         let node = Node::new(id, self.directory.path(), self.sizes, self.certs.as_ref());
         let replaced = self.nodes.insert(id, node);
@@ -167,20 +177,32 @@ impl Cluster {
         self.nodes.values_mut().for_each(Node::start);
     }
 
+    /// Kills all nodes at the same moment, and returns when their processes have ended.
     pub fn kill_all(&mut self) {
-        // Or the others would elect a leader while the first one ends.
-        let started = self.nodes.values_mut().filter(|node| node.has_process());
-        let started: Vec<&mut Node> = started.inspect(|node| node.signal(Signal::Kill)).collect();
-        started.into_iter().for_each(Node::kill);
+        let started: Vec<&mut Node> = self.nodes.values_mut().filter(|node| node.has_process()).collect();
+        // All nodes get the signal before the first is waited for. Otherwise the others would elect a leader meanwhile.
+        for node in &started {
+            node.signal(Signal::Kill);
+        }
+        for node in started {
+            node.kill();
+        }
     }
 
-    /// A node that is none of these.
+    /// Returns the lowest node id that is not among `these`.
     pub fn other_than(&self, these: &[u64]) -> u64 {
         self.ids().into_iter().find(|id| !these.contains(id)).expect("there is another node")
     }
 
+    /// Returns the ids of the nodes whose processes haven't ended.
     fn running(&mut self) -> BTreeSet<u64> {
-        self.nodes.iter_mut().filter_map(|(id, node)| node.runs().then_some(*id)).collect()
+        let mut ids = BTreeSet::new();
+        for node in self.nodes.values_mut() {
+            if node.runs() {
+                ids.insert(node.id);
+            }
+        }
+        ids
     }
 
     // --- members
@@ -192,7 +214,7 @@ impl Cluster {
             client.operator().add_member(AddMemberRequest { peer_addresses: vec![peer_address.clone()] }).await
         })
         .await;
-        // Refused while it lags, which passes.
+        // The leader refuses this until the node has caught up.
         self.by_the_leader(format!("node {id} votes"), async |client| {
             client.operator().promote_member(PromoteMemberRequest { node_ids: vec![id] }).await
         })
@@ -212,7 +234,7 @@ impl Cluster {
         until(format!("node {id} leads"), async || {
             let leader = self.leader().await;
             if leader != id {
-                // Refused while it lags, which passes.
+                // The leader refuses this until the node has caught up.
                 let _ = self.client(leader).operator().move_leader(MoveLeaderRequest { node_id: id }).await;
             }
             (self.leader().await == id).then_some(())
@@ -224,18 +246,18 @@ impl Cluster {
     pub async fn by_the_leader<T>(
         &mut self,
         what: impl Display,
-        ask: impl AsyncFn(&NodeClient) -> Result<T, tonic::Status>,
+        call: impl AsyncFn(&NodeClient) -> Result<T, tonic::Status>,
     ) {
         until_ok(what, async || {
             let leader = self.leader().await;
-            ask(self.client(leader)).await
+            call(self.client(leader)).await
         })
         .await;
     }
 
     // --- state
 
-    /// The leader, when all running members agree on it.
+    /// Waits until all running members agree on a leader, and returns its id.
     pub async fn leader(&mut self) -> u64 {
         let mut members = Vec::new();
         for id in self.running() {
@@ -246,16 +268,18 @@ impl Cluster {
         self.leader_among(&members).await
     }
 
-    /// The leader, when all these nodes agree on it. Others, which may be paused or wrong, aren't asked.
+    /// Waits until these nodes agree on the term and on a leader among them, and returns its id. Other nodes, which may
+    /// be paused or outdated, aren't asked.
     pub async fn leader_among(&self, ids: &[u64]) -> u64 {
         until(format!("nodes {ids:?} agree on a leader among them"), async || {
-            let mut named = BTreeSet::new();
+            let mut views = BTreeSet::new();
             for id in ids {
                 let status = self.client(*id).status().await.ok()?;
-                named.insert((status.term, status.leader_id));
+                views.insert((status.term, status.leader_id));
             }
-            let (_, leader) = named.pop_first()?;
-            (named.is_empty() && ids.contains(&leader)).then_some(leader)
+            let all_agree = views.len() == 1;
+            let (_term, leader) = views.pop_first()?;
+            (all_agree && ids.contains(&leader)).then_some(leader)
         })
         .await
     }
@@ -264,14 +288,14 @@ impl Cluster {
     /// beginning.
     pub async fn until_serving(&mut self) {
         let running = self.running();
-        let mut level = 0;
+        let mut committed_index = 0;
         for id in &running {
-            level = self.status(*id).await.committed_index.max(level);
+            committed_index = self.status(*id).await.committed_index.max(committed_index);
         }
         for id in &running {
-            until(format!("node {id} is ready and has applied entry {level}"), async || {
+            until(format!("node {id} is ready and has applied entry {committed_index}"), async || {
                 let status = self.client(*id).status().await.ok()?;
-                (status.ready && status.applied_index >= level).then_some(())
+                (status.ready && status.applied_index >= committed_index).then_some(())
             })
             .await;
         }
@@ -279,22 +303,23 @@ impl Cluster {
 
     /// Waits until the log that a stopped node lacks is purged, so that only a snapshot can help it. Needs a running
     /// workload.
-    pub async fn purges_what_is_needed_by(&mut self, away: u64) {
+    pub async fn purges_what_is_needed_by(&mut self, stopped_id: u64) {
         let leader = self.leader().await;
         let needed = self.status(leader).await.last_log_index + 1;
-        until(format!("the log that node {away} needs is purged"), async || {
+        until(format!("the log that node {stopped_id} needs is purged"), async || {
             let status = self.client(leader).status().await.ok()?;
             (status.purged_index > needed).then_some(())
         })
         .await;
     }
 
+    /// Waits until a node responds, and returns its status.
     pub async fn status(&self, id: u64) -> StatusReply {
         until(format!("node {id} tells its status"), async || self.client(id).status().await.ok()).await
     }
 
     /// Waits until a node has ended by itself.
-    pub async fn node_ended(&mut self, id: u64, because: &str) -> crate::process::Ended {
+    pub async fn node_ended(&mut self, id: u64, because: &str) -> Ended {
         self.node_mut(id).ended(because).await
     }
 }
@@ -305,8 +330,8 @@ impl Drop for Cluster {
             return;
         }
         for node in self.nodes.values() {
-            eprintln!("--- the last words of node {} ({})", node.id, node.addresses.client);
-            eprint!("{}", node.log_tail(LAST_WORDS_LINES));
+            eprintln!("--- the end of the log of node {} ({})", node.id, node.addresses.client);
+            eprint!("{}", node.log_tail(LOG_TAIL_LINES));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Every file under `directory`, in order.
+/// Returns the sorted paths of all files under `directory`, at any depth.
 pub fn files_under(directory: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let mut files = Vec::new();
@@ -19,7 +19,7 @@ pub fn files_under(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Every file under `directory` with this ending.
+/// Returns the files under `directory` whose names have this ending.
 pub fn files_ending(directory: &Path, ending: &str) -> Vec<PathBuf> {
     let ends = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().ends_with(ending));
     files_under(directory).into_iter().filter(ends).collect()
@@ -33,18 +33,27 @@ pub fn flip(file: &Path, offset: u64) {
     handle.write_all_at(&[byte[0] ^ 0x10], offset).expect("the file can be written");
 }
 
-/// The written part of a preallocated file: up to its last byte that isn't zero.
+/// Returns the length of the written part of a preallocated file, which ends at the last byte that isn't zero.
 pub fn written_bytes(file: &Path) -> u64 {
     let bytes = fs::read(file).expect("the file is there");
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1)
 }
 
-/// The offset of the first log record of this kind. Records begin at multiples of 32 bytes, with these four bytes, and
-/// have their kind in byte 36 (raft-store/log/src/log/record.rs; the format changes only with a new version).
+/// Returns the offset of a segment's first log record of this kind.
 pub fn first_log_record(segment: &Path, kind: u8) -> Option<u64> {
+    // The format is that of raft-store/log/src/log/record.rs, and changes only with a new version.
+    const ALIGNMENT_BYTES: usize = 32;
+    const MAGIC: &[u8] = b"JBLR";
+    const KIND_OFFSET: usize = 36;
+
     let bytes = fs::read(segment).expect("the segment is there");
-    let is_such = |start: &usize| bytes[*start..].starts_with(b"JBLR") && bytes.get(start + 36) == Some(&kind);
-    (0..bytes.len()).step_by(32).find(is_such).map(|start| start as u64)
+    for start in (0..bytes.len()).step_by(ALIGNMENT_BYTES) {
+        let record = &bytes[start..];
+        if record.starts_with(MAGIC) && record.get(KIND_OFFSET) == Some(&kind) {
+            return Some(start as u64);
+        }
+    }
+    None
 }
 
 /// The kind of a log record that holds a vote.
@@ -56,7 +65,7 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `None` where mounting isn't allowed, as only root may.
+    /// Mounts a tmpfs of this size. Returns `None` if mounting isn't allowed, because only root may mount.
     pub fn mount(directory: &Path, mebibytes: u32) -> Option<SmallDisk> {
         fs::create_dir_all(directory).expect("a directory can be made");
         let directory = CString::new(directory.as_os_str().as_bytes()).expect("a path holds no zero byte");
@@ -70,11 +79,12 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // SAFETY: a plain system call on a path that outlives it. Detached, as a node may still be at it.
+        // SAFETY: a plain system call on a path that outlives it. Detached, as a node may still use the disk.
         unsafe { libc::umount2(self.directory.as_ptr(), libc::MNT_DETACH) };
     }
 }
 
+/// Calls mount(2) for a tmpfs, and returns whether the call has succeeded.
 fn mount(directory: &CString, mebibytes: u32, flags: libc::c_ulong) -> bool {
     let size = CString::new(format!("size={mebibytes}m")).expect("digits hold no zero byte");
     let tmpfs = c"tmpfs";

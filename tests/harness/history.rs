@@ -20,6 +20,13 @@ pub enum TransferOutcome {
     NotDone,
 }
 
+/// A transfer that a client has sent, and its outcome.
+#[derive(Debug, Clone)]
+pub struct SentTransfer {
+    pub transfer: Transfer,
+    pub outcome: TransferOutcome,
+}
+
 /// Every transfer of a test. Shared by the clients.
 #[derive(Debug, Default)]
 pub struct History {
@@ -28,7 +35,7 @@ pub struct History {
 
 #[derive(Debug, Default)]
 struct Inner {
-    payments: BTreeMap<TransferId, (Transfer, TransferOutcome)>,
+    payments: BTreeMap<TransferId, SentTransfer>,
     acknowledged_count: usize,
     troubles: Vec<String>,
 }
@@ -36,19 +43,24 @@ struct Inner {
 impl History {
     /// Records a transfer before its first attempt.
     pub fn asked(&self, transfer: &Transfer) {
-        let before = self.inner().payments.insert(transfer.id, (transfer.clone(), TransferOutcome::Unknown));
-        assert!(before.is_none(), "a test asks each id once; asking again is the judge's");
+        let sent = SentTransfer { transfer: transfer.clone(), outcome: TransferOutcome::Unknown };
+        let earlier = self.inner().payments.insert(transfer.id, sent);
+        assert!(earlier.is_none(), "a test records each id once; only the checker sends a transfer again");
     }
 
+    /// Records the final outcome of a transfer. Panics if the transfer already has one.
     pub fn told(&self, id: TransferId, outcome: TransferOutcome) {
         let mut inner = self.inner();
-        inner.acknowledged_count += usize::from(matches!(outcome, TransferOutcome::Acknowledged { .. }));
-        let payment = inner.payments.get_mut(&id).expect("only what was asked is answered");
-        assert!(matches!(payment.1, TransferOutcome::Unknown), "{id} was told {:?} and then {outcome:?}", payment.1);
-        payment.1 = outcome;
+        let sent = inner.payments.get_mut(&id).expect("only a transfer that was sent has an outcome");
+        assert_eq!(sent.outcome, TransferOutcome::Unknown, "{id} has a second outcome: {outcome:?}");
+        sent.outcome = outcome;
+
+        if matches!(outcome, TransferOutcome::Acknowledged { .. }) {
+            inner.acknowledged_count += 1;
+        }
     }
 
-    /// Records the result of one event.
+    /// Records a node's result for a transfer, and returns the outcome that the result means.
     pub fn answered(&self, id: TransferId, status: CreateTransferStatus, timestamp: u64) -> TransferOutcome {
         let outcome = match status {
             // `exists` to an id of our own is the response to a retry: done, by an earlier attempt.
@@ -60,8 +72,8 @@ impl History {
     }
 
     /// Records the error of a call. Some tests allow none.
-    pub fn trouble(&self, words: String) {
-        self.inner().troubles.push(words);
+    pub fn trouble(&self, message: String) {
+        self.inner().troubles.push(message);
     }
 
     pub fn troubles(&self) -> Vec<String> {
@@ -72,18 +84,17 @@ impl History {
         self.inner().acknowledged_count
     }
 
-    pub fn payments(&self) -> Vec<(Transfer, TransferOutcome)> {
+    /// Returns all transfers in the order of their ids.
+    pub fn payments(&self) -> Vec<SentTransfer> {
         self.inner().payments.values().cloned().collect()
     }
 
-    /// Transfers with an unknown outcome, by id; the ids of one client are in the order in which it sent them.
+    /// Returns the transfers with an unknown outcome in the order of their ids, which for one client is the order in
+    /// which it sent them.
     pub fn unknown(&self) -> Vec<Transfer> {
-        self.inner()
-            .payments
-            .values()
-            .filter(|(_, outcome)| *outcome == TransferOutcome::Unknown)
-            .map(|(transfer, _)| transfer.clone())
-            .collect()
+        let inner = self.inner();
+        let unknown = inner.payments.values().filter(|sent| sent.outcome == TransferOutcome::Unknown);
+        unknown.map(|sent| sent.transfer.clone()).collect()
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {

@@ -4,7 +4,7 @@
 //!     binaries      where `jangbud` and `jangbu` are
 //!     process       one running process: its output, its exit
 //!     node          a node: its directory, its addresses, its process
-//!     cluster       several of them, and who leads
+//!     cluster       several nodes, their membership and their leader
 //!     certs         certificate authorities, and what they sign
 //!     node_client   gRPC calls to one node, without retries
 //!     workload      clients that send transfers through the client library
@@ -46,7 +46,7 @@ pub use certs::{CLUSTER, Certs};
 pub use checker::{check_history, replicas_agree};
 pub use cluster::{Cluster, Settings};
 pub use failover::kill_the_leader_under_load;
-pub use history::{History, TransferOutcome};
+pub use history::{History, SentTransfer, TransferOutcome};
 pub use jangbu_proto::convert::Consistency;
 pub use node::{Addresses, Node, Sizes};
 pub use node_client::NodeClient;

@@ -16,7 +16,7 @@ use crate::{
     process::{Ended, Process, Signal},
 };
 
-/// host:port of each listener.
+/// The addresses of a node's listeners, each as `host:port`.
 #[derive(Debug, Clone)]
 pub struct Addresses {
     pub client: String,
@@ -27,8 +27,7 @@ pub struct Addresses {
 
 impl Addresses {
     pub fn free() -> Addresses {
-        let [client, peer, http, api] = [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
-        Addresses { client, peer, http, api }
+        Addresses { client: free_address(), peer: free_address(), http: free_address(), api: free_address() }
     }
 }
 
@@ -54,12 +53,12 @@ digest_interval_ms = 500
 /// A node, running or not.
 pub struct Node {
     pub id: u64,
-    /// Its data directory.
+    /// The node's data directory.
     pub data: PathBuf,
     pub addresses: Addresses,
-    /// Calls to its client port.
+    /// A client of the node's client port.
     pub client: NodeClient,
-    /// Its configuration file.
+    /// The node's configuration file.
     pub config: PathBuf,
     log: PathBuf,
     process: Option<Process>,
@@ -67,7 +66,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node with its files in `directory`, which doesn't run yet.
+    /// Prepares a node with its files in `directory`, and doesn't start it.
     pub fn new(id: u64, directory: &Path, sizes: Sizes, certs: Option<&Certs>) -> Node {
         let addresses = Addresses::free();
         if let Some(certs) = certs {
@@ -87,14 +86,14 @@ impl Node {
         node
     }
 
-    /// Gives it new addresses from its next start on.
+    /// Gives the node new addresses from its next start on.
     pub fn change_addresses(&mut self, sizes: Sizes) {
         self.addresses = Addresses::free();
         self.client = NodeClient::of_principals(self.certs.as_ref(), &self.addresses.client);
         self.configure(sizes);
     }
 
-    /// Writes its configuration file, which it reads at its next start.
+    /// Writes the configuration file, which the node reads at its next start.
     pub fn configure(&self, sizes: Sizes) {
         let Addresses { client, peer, http, api } = &self.addresses;
         let id = self.id;
@@ -122,20 +121,21 @@ api = "{api}"
 {tls}
 {storage}"#
         );
-        fs::write(&self.config, toml).expect("the test's directory takes files");
+        fs::write(&self.config, toml).expect("the test's directory is writable");
     }
 
-    /// Appends to its configuration.
+    /// Appends `toml` to the configuration file.
     pub fn adjust(&self, toml: &str) {
         let config = fs::read_to_string(&self.config).expect("it was configured");
-        fs::write(&self.config, format!("{config}\n{toml}")).expect("the test's directory takes files");
+        fs::write(&self.config, format!("{config}\n{toml}")).expect("the test's directory is writable");
     }
 
     pub fn start(&mut self) {
         self.start_in(&[], None);
     }
 
-    /// Starts it with more environment variables, and with standard error going to `errors` instead of its log.
+    /// Starts the node with more environment variables. If `errors` is given, standard error goes there instead of to
+    /// the log.
     pub fn start_in(&mut self, environment: &[(&str, String)], errors: Option<Stdio>) {
         assert!(self.process.is_none(), "node {} runs already", self.id);
         let config = self.config.display().to_string();
@@ -147,7 +147,7 @@ api = "{api}"
         self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }
 
-    /// Whether it was started, and its end hasn't been waited for.
+    /// Returns whether the node was started, and its end hasn't been waited for.
     pub(crate) fn has_process(&self) -> bool {
         self.process.is_some()
     }
@@ -161,13 +161,13 @@ api = "{api}"
         self.process().signal(signal);
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits until the node has ended by itself. `because` is the expected cause, for the message of a timeout.
     pub async fn ended(&mut self, because: &str) -> Ended {
         let because = format!("node {}: {because}", self.id);
         self.take_process().ended(&because).await
     }
 
-    /// Its output since its last start.
+    /// Returns the node's output since its last start.
     pub fn output(&self) -> String {
         self.process().output()
     }
@@ -176,17 +176,18 @@ api = "{api}"
         self.process().pid()
     }
 
-    /// Removes its data directory.
+    /// Removes the data directory of a stopped node.
     pub fn wipe(&mut self) {
         assert!(self.process.is_none(), "node {} still runs", self.id);
         fs::remove_dir_all(&self.data).expect("its directory can be removed");
     }
 
-    /// The last lines of its log, over all its starts.
+    /// Returns the last lines of the node's log, over all its starts.
     pub fn log_tail(&self, lines: usize) -> String {
-        let all = String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned();
-        let skipped = all.lines().count().saturating_sub(lines);
-        all.lines().skip(skipped).map(|line| format!("    {line}\n")).collect()
+        let bytes = fs::read(&self.log).unwrap_or_default();
+        let log = String::from_utf8_lossy(&bytes);
+        let skipped = log.lines().count().saturating_sub(lines);
+        log.lines().skip(skipped).map(|line| format!("    {line}\n")).collect()
     }
 
     fn process(&self) -> &Process {
@@ -198,20 +199,36 @@ api = "{api}"
     }
 }
 
-/// A port that stays free while its node is away: it is below those of the system and of `jangbu dev`, and other tests
-/// skip its block for as long as this binary holds the block's first UDP port.
-fn free_port() -> u16 {
-    const BLOCK: u16 = 25;
-    static CLAIMED: Mutex<Range<u16>> = Mutex::new(0..0);
-    let mut claimed = CLAIMED.lock().expect("the lock is not poisoned");
+/// Returns a free address that no other test takes, not even while its node is stopped.
+fn free_address() -> String {
+    static UNUSED_PORTS: Mutex<Range<u16>> = Mutex::new(0..0);
+
+    let mut unused_ports = UNUSED_PORTS.lock().expect("the lock is not poisoned");
     loop {
-        if let Some(port) = claimed.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
-            return port;
+        let Some(port) = unused_ports.next() else {
+            *unused_ports = claim_ports();
+            continue;
+        };
+        let address = format!("127.0.0.1:{port}");
+        if TcpListener::bind(&address).is_ok() {
+            return address;
         }
-        let first = 10_000 + BLOCK * rand::random_range(0..10_000 / BLOCK);
+    }
+}
+
+/// Claims a block of TCP ports, by holding the UDP port with the block's first number until this process ends. Other
+/// test processes then skip the block.
+fn claim_ports() -> Range<u16> {
+    /// The range lies below the system's ephemeral ports and those of `jangbu dev`.
+    const PORTS: Range<u16> = 10_000..20_000;
+    const BLOCK_PORTS: u16 = 25;
+
+    loop {
+        let blocks_count = (PORTS.end - PORTS.start) / BLOCK_PORTS;
+        let first = PORTS.start + BLOCK_PORTS * rand::random_range(0..blocks_count);
         if let Ok(claim) = UdpSocket::bind(("127.0.0.1", first)) {
             std::mem::forget(claim);
-            *claimed = first..first + BLOCK;
+            return first..first + BLOCK_PORTS;
         }
     }
 }

@@ -20,7 +20,10 @@ use tonic::{Request, Response, Status};
 use crate::certs::{Certs, Principal, transport};
 
 /// The deadline of calls that a node answers by itself. Generous on a busy machine, short against a test's deadline.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READ_DEADLINE: Duration = Duration::from_secs(5);
+
+/// The deadline of a verification, which reads a replica's whole state.
+const VERIFY_DEADLINE: Duration = Duration::from_secs(20);
 
 /// A client of one node.
 #[derive(Clone)]
@@ -31,35 +34,38 @@ pub struct NodeClient {
 }
 
 impl NodeClient {
-    /// With the same credentials for every call.
+    /// Creates a client that uses the same credentials for every call.
     pub fn new(transport: Arc<dyn Transport>, address: &str) -> NodeClient {
         let channel = connect(transport, address);
         NodeClient { ledger: channel.clone(), operator: channel.clone(), admin: channel }
     }
 
-    /// With a certificate for each kind of call.
+    /// Creates a client that uses the certificate with the least privilege for each kind of call.
     pub(crate) fn of_principals(certs: Option<&Certs>, address: &str) -> NodeClient {
-        let [ledger, operator, admin] = [Principal::Writer, Principal::Operator, Principal::Admin]
-            .map(|principal| connect(transport(certs, principal), address));
-        NodeClient { ledger, operator, admin }
+        let connect_as = |principal| connect(transport(certs, principal), address);
+        NodeClient {
+            ledger: connect_as(Principal::Writer),
+            operator: connect_as(Principal::Operator),
+            admin: connect_as(Principal::Admin),
+        }
     }
 
-    /// The connection of [`NodeClient::ledger`], for calls without generated code.
+    /// Returns the connection of [`NodeClient::ledger`], for calls without generated code.
     pub fn channel(&self) -> Channel {
         self.ledger.clone()
     }
 
-    /// The generated client of `jangbu.v1.Ledger`.
+    /// Returns the generated client of `jangbu.v1.Ledger`.
     pub fn ledger(&self) -> LedgerClient<Channel> {
         LedgerClient::new(self.ledger.clone()).max_decoding_message_size(CLIENT_REPLY_BYTES_MAX)
     }
 
-    /// The generated client of `cluster.v1.Operator`.
+    /// Returns the generated client of `cluster.v1.Operator`.
     pub fn operator(&self) -> OperatorClient<Channel> {
         OperatorClient::new(self.operator.clone())
     }
 
-    /// The same for the calls that need the role admin.
+    /// Returns the generated client of `cluster.v1.Operator` for the calls that need the role admin.
     pub fn admin(&self) -> OperatorClient<Channel> {
         OperatorClient::new(self.admin.clone())
     }
@@ -67,12 +73,13 @@ impl NodeClient {
     // --- status
 
     pub async fn status(&self) -> Result<cluster::StatusReply, Status> {
-        answered(PATIENCE, self.operator().status(cluster::StatusRequest {})).await
+        await_response(READ_DEADLINE, self.operator().status(cluster::StatusRequest {})).await
     }
 
-    /// Recounts the replica's state at its applied index; `deep`: and reads everything stored, indexes included.
+    /// Recounts the replica's state at its applied index. With `deep`, the node also reads all that it has stored,
+    /// indexes included.
     pub async fn verify(&self, deep: bool) -> Result<cluster::VerifyReply, Status> {
-        answered(PATIENCE * 4, self.operator().verify(cluster::VerifyRequest { log_index: 0, deep })).await
+        await_response(VERIFY_DEADLINE, self.operator().verify(cluster::VerifyRequest { log_index: 0, deep })).await
     }
 
     // --- writes
@@ -83,7 +90,7 @@ impl NodeClient {
         deadline: Duration,
     ) -> Result<wire::CreateAccountsReply, Status> {
         let request = with_deadline(convert::accounts_to_wire(accounts), deadline);
-        answered(deadline, self.ledger().create_accounts(request)).await
+        await_response(deadline, self.ledger().create_accounts(request)).await
     }
 
     pub async fn create_transfers(
@@ -92,7 +99,7 @@ impl NodeClient {
         deadline: Duration,
     ) -> Result<wire::CreateTransfersReply, Status> {
         let request = with_deadline(convert::transfers_to_wire(transfers), deadline);
-        answered(deadline, self.ledger().create_transfers(request)).await
+        await_response(deadline, self.ledger().create_transfers(request)).await
     }
 
     // --- reads
@@ -104,9 +111,9 @@ impl NodeClient {
     ) -> Result<(wire::ReadAt, Vec<Account>), Status> {
         let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
         let read = Some(convert::consistency_to_wire(consistency));
-        let request = with_deadline(wire::LookupAccountsRequest { ids, read }, PATIENCE);
-        let reply = answered(PATIENCE, self.ledger().lookup_accounts(request)).await?;
-        let accounts = convert::accounts(&reply.accounts).expect("a node answers with what makes sense");
+        let request = with_deadline(wire::LookupAccountsRequest { ids, read }, READ_DEADLINE);
+        let reply = await_response(READ_DEADLINE, self.ledger().lookup_accounts(request)).await?;
+        let accounts = convert::accounts(&reply.accounts).expect("the response is well-formed");
         Ok((reply.read_at.expect("a read says where it was read"), accounts))
     }
 
@@ -117,9 +124,9 @@ impl NodeClient {
     ) -> Result<(wire::ReadAt, Vec<Transfer>), Status> {
         let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
         let read = Some(convert::consistency_to_wire(consistency));
-        let request = with_deadline(wire::LookupTransfersRequest { ids, read }, PATIENCE);
-        let reply = answered(PATIENCE, self.ledger().lookup_transfers(request)).await?;
-        let transfers = convert::transfers(&reply.transfers).expect("a node answers with what makes sense");
+        let request = with_deadline(wire::LookupTransfersRequest { ids, read }, READ_DEADLINE);
+        let reply = await_response(READ_DEADLINE, self.ledger().lookup_transfers(request)).await?;
+        let transfers = convert::transfers(&reply.transfers).expect("the response is well-formed");
         Ok((reply.read_at.expect("a read says where it was read"), transfers))
     }
 }
@@ -136,12 +143,15 @@ fn with_deadline<T>(message: T, deadline: Duration) -> Request<T> {
     request
 }
 
-/// The node should keep the deadline by itself, but a paused one can't. Such a call fails here as `Cancelled`, which no
-/// node answers, so that the two are never confused.
-async fn answered<T>(deadline: Duration, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
+/// Waits for a response until shortly after the deadline. A node enforces deadlines itself, but a paused node can't.
+/// The call then fails as `Cancelled`, which no node returns, so that the two cases are never confused.
+async fn await_response<T>(
+    deadline: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
     let grace = Duration::from_secs(2);
     match tokio::time::timeout(deadline + grace, call).await {
-        Ok(answer) => answer.map(Response::into_inner),
+        Ok(response) => response.map(Response::into_inner),
         Err(_) => Err(Status::cancelled(format!("no response at all within {:?}", deadline + grace))),
     }
 }

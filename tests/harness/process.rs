@@ -39,7 +39,8 @@ impl Process {
         Process::start_in(&[], None, binary, arguments, log)
     }
 
-    /// The same with more environment variables, and with standard error going to `errors` instead of the log.
+    /// Starts `binary` with more environment variables. If `errors` is given, standard error goes there instead of to
+    /// `log`.
     pub fn start_in(
         environment: &[(&str, String)],
         errors: Option<Stdio>,
@@ -49,11 +50,12 @@ impl Process {
     ) -> Process {
         let mut output = open_log(log);
         let log_from = output.metadata().expect("the log was just opened").len();
-        writeln!(output, "--- {} {}", binary.display(), arguments.join(" ")).expect("the log takes a line");
-        let both = || Stdio::from(output.try_clone().expect("a file descriptor can be cloned"));
+        writeln!(output, "--- {} {}", binary.display(), arguments.join(" ")).expect("the log is writable");
+
+        let to_log = || Stdio::from(output.try_clone().expect("a file descriptor can be cloned"));
         let mut command = Command::new(binary);
         command.args(arguments).envs(environment.iter().map(|(name, value)| (name, value)));
-        command.stdin(Stdio::null()).stdout(both()).stderr(errors.unwrap_or_else(both));
+        command.stdin(Stdio::null()).stdout(to_log()).stderr(errors.unwrap_or_else(to_log));
         // SAFETY: between fork and exec only a system call is made, which is safe to call there.
         unsafe {
             // A test binary that is killed can't clean up; its children then die with the thread that started them.
@@ -62,6 +64,7 @@ impl Process {
                 Ok(())
             });
         }
+
         let child = command.spawn().unwrap_or_else(|error| panic!("{} doesn't start: {error}", binary.display()));
         Process { child, log: log.to_owned(), log_from }
     }
@@ -70,6 +73,7 @@ impl Process {
         self.child.id()
     }
 
+    /// Sends a signal. For [`Signal::Pause`], also waits until all threads have stopped.
     pub fn signal(&self, signal: Signal) {
         let number = match signal {
             Signal::Terminate => libc::SIGTERM,
@@ -80,10 +84,13 @@ impl Process {
         };
         let pid = i32::try_from(self.pid()).expect("Linux's pids fit");
         // SAFETY: a plain system call. The child was not waited for yet, so the pid is still its own.
-        let done = unsafe { libc::kill(pid, number) };
-        assert_eq!(done, 0, "{signal:?} can't be sent to {pid}: {}", std::io::Error::last_os_error());
-        while matches!(signal, Signal::Pause) && !is_paused(pid) {
-            std::thread::yield_now();
+        let result = unsafe { libc::kill(pid, number) };
+        assert_eq!(result, 0, "{signal:?} can't be sent to {pid}: {}", std::io::Error::last_os_error());
+
+        if matches!(signal, Signal::Pause) {
+            while !is_paused(pid) {
+                std::thread::yield_now();
+            }
         }
     }
 
@@ -98,18 +105,18 @@ impl Process {
         let _ = self.child.wait();
     }
 
-    /// `None`: still running.
+    /// Returns the exit status, or `None` while the process runs.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be waited for")
     }
 
-    /// Waits until the process has ended by itself.
+    /// Waits until the process has ended by itself. `because` is the expected cause, for the message of a timeout.
     pub async fn ended(mut self, because: &str) -> Ended {
         let status = until(format!("the process ends because {because}"), async || self.exit_status()).await;
         Ended { status, output: self.output() }
     }
 
-    /// The output of this process so far.
+    /// Returns the output of this process so far.
     pub fn output(&self) -> String {
         let all = fs::read(&self.log).unwrap_or_default();
         let from = usize::try_from(self.log_from).expect("a log fits in memory").min(all.len());
@@ -131,12 +138,12 @@ pub struct Ended {
 }
 
 impl Ended {
-    /// Asserts that it ended with success.
+    /// Asserts that the process has ended with success.
     pub fn assert_clean(&self) {
         assert!(self.status.success(), "ended with {} instead of 0; it said:\n{}", self.status, self.output);
     }
 
-    /// Asserts that it ended by itself with an error, and that its output contains each of `expected`.
+    /// Asserts that the process has ended by itself with an error, and that its output contains each of `expected`.
     pub fn assert_gave_up_saying(&self, expected: &[&str]) {
         assert!(!self.status.success(), "ended with success; it said:\n{}", self.output);
         assert!(self.status.signal().is_none(), "crashed ({}); it said:\n{}", self.status, self.output);
@@ -151,13 +158,16 @@ fn open_log(path: &Path) -> File {
     opened.unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Whether each thread of a process has stopped. On a busy machine some go on for a moment.
+/// Returns whether each thread of a process has stopped. On a busy machine, some run on for a moment after SIGSTOP.
 fn is_paused(pid: i32) -> bool {
-    let Ok(threads) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return true };
-    // `123 (name) T …`
-    let state = |stat: String| stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
-    threads.flatten().all(|thread| {
-        let stat = std::fs::read_to_string(thread.path().join("stat"));
-        stat.is_ok_and(|stat| matches!(state(stat), Some('T' | 't' | 'Z' | 'X')))
-    })
+    let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else { return true };
+    // The states are: stopped, stopped by a tracer, zombie, dead.
+    threads.flatten().all(|thread| matches!(thread_state(&thread.path()), Some('T' | 't' | 'Z' | 'X')))
+}
+
+/// Reads a thread's state from its directory in /proc, whose file `stat` begins like `123 (name) T`.
+fn thread_state(directory: &Path) -> Option<char> {
+    let stat = fs::read_to_string(directory.join("stat")).ok()?;
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    after_name.chars().next()
 }

@@ -1,4 +1,4 @@
-//! A minimal S3 server on loopback: one bucket, in memory, with the faults that a test orders.
+//! A minimal S3 server on loopback: one bucket, in memory, with the faults that a test injects.
 //!
 //! It implements what backups use: put, get, head, delete and list. It knows one access key and doesn't check
 //! signatures; `cluster/backup.rs` has a complete server for that.
@@ -7,7 +7,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     future::pending,
     io,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use tokio::{
@@ -29,56 +29,27 @@ pub enum StorageFault {
     Halved,
 }
 
-#[derive(Default)]
-struct Shelf {
-    objects: BTreeMap<String, Vec<u8>>,
-    misfortunes: VecDeque<StorageFault>,
-    /// Requests with this method are never answered while there are so many objects.
-    silent_at: Option<(&'static str, usize)>,
-    unanswered: usize,
-}
-
-impl Shelf {
-    /// Whether this is the next fault that was ordered; removes it then.
-    fn befalls(&mut self, fault: StorageFault) -> bool {
-        let befalls = self.misfortunes.front() == Some(&fault);
-        if befalls {
-            self.misfortunes.pop_front();
-        }
-        befalls
-    }
-}
-
 /// The server. It ends with the runtime that it was started on.
 pub struct Storage {
     address: String,
-    shelf: Arc<Mutex<Shelf>>,
-}
-
-struct Request {
-    method: String,
-    path: String,
-    query: String,
-    key_is_known: bool,
-    /// `None`: the connection was cut off.
-    body: Option<Vec<u8>>,
+    bucket: Arc<Mutex<Bucket>>,
 }
 
 impl Storage {
     pub async fn start() -> Storage {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has ports");
-        let address = listener.local_addr().expect("it is bound").to_string();
-        let shelf = Arc::new(Mutex::new(Shelf::default()));
-        let shared = shelf.clone();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
+        let address = listener.local_addr().expect("the listener is bound").to_string();
+        let bucket = Arc::new(Mutex::new(Bucket::default()));
+        let served_bucket = bucket.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(serve(stream, shared.clone()));
+                tokio::spawn(serve(stream, served_bucket.clone()));
             }
         });
-        Storage { address, shelf }
+        Storage { address, bucket }
     }
 
-    /// The environment variables of a command that uses it.
+    /// Returns the environment variables of a command that uses this server.
     pub fn environment(&self) -> [(&'static str, String); 5] {
         [
             ("AWS_ENDPOINT", format!("http://{}", self.address)),
@@ -89,139 +60,228 @@ impl Storage {
         ]
     }
 
-    /// Orders faults for the next puts, one each.
-    pub fn order(&self, misfortunes: impl IntoIterator<Item = StorageFault>) {
-        self.shelf.lock().expect("nothing panics under it").misfortunes.extend(misfortunes);
+    /// Injects faults into the next puts, one into each.
+    pub fn inject(&self, faults: impl IntoIterator<Item = StorageFault>) {
+        lock(&self.bucket).faults.extend(faults);
     }
 
-    /// The number of ordered faults that have not happened yet.
-    pub fn misfortunes_left(&self) -> usize {
-        self.shelf.lock().expect("nothing panics under it").misfortunes.len()
+    /// Returns the number of injected faults that have not happened yet.
+    pub fn faults_left(&self) -> usize {
+        lock(&self.bucket).faults.len()
     }
 
-    /// Leaves requests with this method unanswered while there are so many objects; `None` ends that.
-    pub fn silent_at(&self, requests: Option<(&'static str, usize)>) {
-        self.shelf.lock().expect("nothing panics under it").silent_at = requests;
+    /// Never responds to requests with this method that arrive while the bucket has at least `objects_min` objects.
+    pub fn hang(&self, method: &'static str, objects_min: usize) {
+        lock(&self.bucket).hang = Some(Hang { method, objects_min });
     }
 
+    /// Responds to all new requests again.
+    pub fn stop_hanging(&self) {
+        lock(&self.bucket).hang = None;
+    }
+
+    /// Returns how many requests [`Storage::hang`] has left without a response.
     pub fn unanswered_count(&self) -> usize {
-        self.shelf.lock().expect("nothing panics under it").unanswered
+        lock(&self.bucket).unanswered_count
     }
 
     pub fn objects_count(&self) -> usize {
-        self.shelf.lock().expect("nothing panics under it").objects.len()
+        lock(&self.bucket).objects.len()
     }
 }
 
-async fn serve(stream: TcpStream, shelf: Arc<Mutex<Shelf>>) {
+/// The stored objects, and the faults that are still to come.
+#[derive(Default)]
+struct Bucket {
+    objects: BTreeMap<String, Vec<u8>>,
+    faults: VecDeque<StorageFault>,
+    hang: Option<Hang>,
+    unanswered_count: usize,
+}
+
+/// The requests that get no response: see [`Storage::hang`].
+struct Hang {
+    method: &'static str,
+    objects_min: usize,
+}
+
+/// What the server needs of a request's first line and headers.
+struct RequestHead {
+    method: String,
+    /// The bucket and the object's key, without a leading slash.
+    path: String,
+    query: String,
+    body_bytes: usize,
+    has_access_key: bool,
+}
+
+struct Response {
+    status: &'static str,
+    body: Vec<u8>,
+}
+
+fn lock(bucket: &Mutex<Bucket>) -> MutexGuard<'_, Bucket> {
+    bucket.lock().expect("the lock is not poisoned")
+}
+
+/// Serves the requests of one connection. An error means that the client has closed the connection.
+async fn serve(stream: TcpStream, bucket: Arc<Mutex<Bucket>>) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
-    // An error is a client that hung up.
-    while let Ok(Some(request)) = read(&mut stream, &shelf).await {
-        if is_left_waiting(&request, &shelf) {
+    loop {
+        let request = RequestHead::read(&mut stream).await?;
+        let is_cut_off = lock(&bucket).take_cut_off(&request);
+        let body_bytes = if is_cut_off { request.body_bytes / 2 } else { request.body_bytes };
+        let mut body = vec![0; body_bytes];
+        stream.read_exact(&mut body).await?;
+
+        let hangs = lock(&bucket).hangs(&request);
+        if hangs {
+            lock(&bucket).unanswered_count += 1;
             return pending().await;
         }
-        let Some((status, body)) = answer(&request, &shelf) else { return };
-        let length = body.len();
-        let head = format!(
-            "HTTP/1.1 {status}\r\ncontent-length: {length}\r\netag: \"1\"\r\nlast-modified: Mon, 23 Nov 2026 08:00:00 GMT\r\n\r\n"
-        );
-        let body = if request.method == "HEAD" { &[][..] } else { &body };
-        if stream.get_mut().write_all(&[head.as_bytes(), body].concat()).await.is_err() {
-            return;
+        if is_cut_off {
+            return Ok(());
         }
+
+        let response = lock(&bucket).respond(&request, body);
+        stream.get_mut().write_all(&response.encode(&request)).await?;
     }
 }
 
-async fn read(stream: &mut BufReader<TcpStream>, shelf: &Mutex<Shelf>) -> io::Result<Option<Request>> {
-    let mut head = Vec::new();
-    loop {
-        let mut line = String::new();
-        if stream.read_line(&mut line).await? == 0 {
-            return Ok(None);
+impl Bucket {
+    /// Returns whether the next fault cuts this request off, and removes the fault if so.
+    fn take_cut_off(&mut self, request: &RequestHead) -> bool {
+        let is_cut_off = request.method == "PUT" && self.faults.front() == Some(&StorageFault::CutOff);
+        if is_cut_off {
+            self.faults.pop_front();
         }
-        match line.trim_end() {
-            "" => break,
-            line => head.push(line.to_owned()),
+        is_cut_off
+    }
+
+    fn hangs(&self, request: &RequestHead) -> bool {
+        let Some(hang) = &self.hang else { return false };
+        request.method == hang.method && self.objects.len() >= hang.objects_min
+    }
+
+    fn respond(&mut self, request: &RequestHead, body: Vec<u8>) -> Response {
+        if !request.has_access_key {
+            return Response::error("403 Forbidden", "InvalidAccessKeyId");
         }
-    }
-    let mut words = head.first().map(String::as_str).unwrap_or_default().split(' ');
-    let method = words.next().unwrap_or_default().to_owned();
-    let target = words.next().unwrap_or_default();
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let header = |name: &str| {
-        head.iter().find_map(|line| line.split_once(": ").filter(|(found, _)| found.eq_ignore_ascii_case(name)))
-    };
-    let mut length: usize = header("content-length").and_then(|(_, value)| value.parse().ok()).unwrap_or(0);
-    let is_cut_off = method == "PUT" && shelf.lock().expect("nothing panics under it").befalls(StorageFault::CutOff);
-    if is_cut_off {
-        length /= 2;
-    }
-    let mut body = vec![0; length];
-    stream.read_exact(&mut body).await?;
-    let known = format!("Credential={ACCESS_KEY}/");
-    Ok(Some(Request {
-        method,
-        path: path.trim_start_matches('/').to_owned(),
-        query: query.to_owned(),
-        key_is_known: header("authorization").is_some_and(|(_, value)| value.contains(&known)),
-        body: (!is_cut_off).then_some(body),
-    }))
-}
+        let (bucket, key) = request.path.split_once('/').unwrap_or((&request.path, ""));
+        if bucket != BUCKET {
+            return Response::error("404 Not Found", "NoSuchBucket");
+        }
 
-fn is_left_waiting(request: &Request, shelf: &Mutex<Shelf>) -> bool {
-    let mut shelf = shelf.lock().expect("nothing panics under it");
-    let is_left = shelf.silent_at.is_some_and(|(method, from)| request.method == method && shelf.objects.len() >= from);
-    shelf.unanswered += usize::from(is_left);
-    is_left
-}
-
-/// Status and body; `None`: the connection breaks.
-fn answer(request: &Request, shelf: &Mutex<Shelf>) -> Option<(&'static str, Vec<u8>)> {
-    let body = request.body.as_ref()?;
-    let error = |code: &str| format!("<Error><Code>{code}</Code><Message>{code}</Message></Error>").into_bytes();
-    if !request.key_is_known {
-        return Some(("403 Forbidden", error("InvalidAccessKeyId")));
-    }
-    let (bucket, key) = request.path.split_once('/').unwrap_or((&request.path, ""));
-    if bucket != BUCKET {
-        return Some(("404 Not Found", error("NoSuchBucket")));
-    }
-    let mut shelf = shelf.lock().expect("nothing panics under it");
-    Some(match request.method.as_str() {
-        "PUT" => match shelf.misfortunes.pop_front() {
-            Some(StorageFault::Busy) => ("503 Service Unavailable", error("SlowDown")),
-            fault => {
-                let kept = if fault == Some(StorageFault::Halved) { body.len() / 2 } else { body.len() };
-                shelf.objects.insert(key.to_owned(), body[..kept].to_vec());
-                ("200 OK", Vec::new())
+        match request.method.as_str() {
+            "PUT" => self.put(key, body),
+            "GET" if key.is_empty() => self.list(&request.query),
+            "GET" | "HEAD" => match self.objects.get(key) {
+                Some(object) => Response::ok(object.clone()),
+                None => Response::error("404 Not Found", "NoSuchKey"),
+            },
+            "DELETE" => {
+                self.objects.remove(key);
+                Response { status: "204 No Content", body: Vec::new() }
             }
-        },
-        "GET" if key.is_empty() => ("200 OK", listing(&shelf.objects, &request.query).into_bytes()),
-        "GET" | "HEAD" => match shelf.objects.get(key) {
-            Some(object) => ("200 OK", object.clone()),
-            None => ("404 Not Found", error("NoSuchKey")),
-        },
-        "DELETE" => {
-            shelf.objects.remove(key);
-            ("204 No Content", Vec::new())
+            _ => Response::error("405 Method Not Allowed", "MethodNotAllowed"),
         }
-        _ => ("405 Method Not Allowed", error("MethodNotAllowed")),
-    })
+    }
+
+    /// Stores an object whose body has arrived completely, and uses up the next fault.
+    fn put(&mut self, key: &str, mut object: Vec<u8>) -> Response {
+        match self.faults.pop_front() {
+            Some(StorageFault::Busy) => return Response::error("503 Service Unavailable", "SlowDown"),
+            Some(StorageFault::Halved) => object.truncate(object.len() / 2),
+            Some(StorageFault::CutOff) | None => {}
+        }
+        self.objects.insert(key.to_owned(), object);
+        Response::ok(Vec::new())
+    }
+
+    /// Lists the objects with the query's prefix, in one page.
+    fn list(&self, query: &str) -> Response {
+        let prefix = query.split('&').find_map(|parameter| parameter.strip_prefix("prefix="));
+        let prefix = prefix.unwrap_or_default().replace("%2F", "/");
+
+        let mut contents = String::new();
+        for (key, object) in self.objects.iter().filter(|(key, _)| key.starts_with(&prefix)) {
+            let size = object.len();
+            contents += &format!(
+                "<Contents><Key>{key}</Key><Size>{size}</Size><ETag>\"1\"</ETag>\
+                 <LastModified>2026-11-23T08:00:00.000Z</LastModified></Contents>"
+            );
+        }
+        let listing = format!(
+            "<ListBucketResult><Name>{BUCKET}</Name><Prefix>{prefix}</Prefix>\
+             <IsTruncated>false</IsTruncated>{contents}</ListBucketResult>"
+        );
+        Response::ok(listing.into_bytes())
+    }
 }
 
-fn listing(objects: &BTreeMap<String, Vec<u8>>, query: &str) -> String {
-    let prefix = query.split('&').find_map(|part| part.strip_prefix("prefix=")).unwrap_or_default().replace("%2F", "/");
-    let contents: String = objects
-        .iter()
-        .filter(|(key, _)| key.starts_with(&prefix))
-        .map(|(key, object)| {
-            format!(
-                "<Contents><Key>{key}</Key><Size>{}</Size><ETag>\"1\"</ETag><LastModified>2026-11-23T08:00:00.000Z</LastModified></Contents>",
-                object.len()
-            )
-        })
-        .collect();
-    format!(
-        "<ListBucketResult><Name>{BUCKET}</Name><Prefix>{prefix}</Prefix><IsTruncated>false</IsTruncated>{contents}</ListBucketResult>"
-    )
+impl RequestHead {
+    /// Reads a request up to the empty line before its body.
+    async fn read(stream: &mut BufReader<TcpStream>) -> io::Result<RequestHead> {
+        let request_line = read_line(stream).await?;
+        let mut words = request_line.split(' ');
+        let method = words.next().unwrap_or_default();
+        let target = words.next().unwrap_or_default();
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let mut head = RequestHead {
+            method: method.to_owned(),
+            path: path.trim_start_matches('/').to_owned(),
+            query: query.to_owned(),
+            body_bytes: 0,
+            has_access_key: false,
+        };
+
+        loop {
+            let line = read_line(stream).await?;
+            if line.is_empty() {
+                return Ok(head);
+            }
+            let Some((name, value)) = line.split_once(": ") else { continue };
+            if name.eq_ignore_ascii_case("content-length") {
+                head.body_bytes = value.parse().unwrap_or(0);
+            } else if name.eq_ignore_ascii_case("authorization") {
+                head.has_access_key = value.contains(&format!("Credential={ACCESS_KEY}/"));
+            }
+        }
+    }
+}
+
+/// Reads a line, and returns it without its line break.
+async fn read_line(stream: &mut BufReader<TcpStream>) -> io::Result<String> {
+    let mut line = String::new();
+    match stream.read_line(&mut line).await? {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        _ => Ok(line.trim_end().to_owned()),
+    }
+}
+
+impl Response {
+    fn ok(body: Vec<u8>) -> Response {
+        Response { status: "200 OK", body }
+    }
+
+    fn error(status: &'static str, code: &str) -> Response {
+        let body = format!("<Error><Code>{code}</Code><Message>{code}</Message></Error>");
+        Response { status, body: body.into_bytes() }
+    }
+
+    fn encode(&self, request: &RequestHead) -> Vec<u8> {
+        let head = format!(
+            "HTTP/1.1 {}\r\n\
+             content-length: {}\r\n\
+             etag: \"1\"\r\n\
+             last-modified: Mon, 23 Nov 2026 08:00:00 GMT\r\n\r\n",
+            self.status,
+            self.body.len()
+        );
+        let mut bytes = head.into_bytes();
+        if request.method != "HEAD" {
+            bytes.extend_from_slice(&self.body);
+        }
+        bytes
+    }
 }

@@ -10,43 +10,45 @@ use std::{
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
 /// How many deadlines a condition may take in all while it makes progress.
-const STRETCH_MAX: u32 = 5;
+const DEADLINES_MAX: u32 = 5;
 
 /// The polling interval. Short against an election, long against a poll.
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// Waits until `look` returns something. Panics with `what` after the deadline.
-pub async fn until<T>(what: impl Display, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    until_ok(what, async || look().await.ok_or("not yet")).await
+/// Waits until `poll` returns something. Panics with `what` after the deadline.
+pub async fn until<T>(what: impl Display, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    until_ok(what, async || poll().await.ok_or("not yet")).await
 }
 
-/// Waits until `ask` succeeds. Panics with `what` and the last error after the deadline.
-pub async fn until_ok<T, E: Display>(what: impl Display, ask: impl AsyncFnMut() -> Result<T, E>) -> T {
-    until_ok_nearer(what, ask, async || ()).await
+/// Waits until `attempt` succeeds. Panics with `what` and the last error after the deadline.
+pub async fn until_ok<T, E: Display>(what: impl Display, attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
+    until_ok_nearer(what, attempt, async || ()).await
 }
 
-/// The same for conditions that take as long as a busy machine makes them: the deadline begins anew whenever the value
-/// of `near` changes, up to `STRETCH_MAX` deadlines in all.
-pub async fn until_ok_nearer<T, E: Display, N: PartialEq>(
+/// Waits until `attempt` succeeds, for conditions that take much longer on a busy machine. The deadline restarts
+/// whenever the value of `progress` changes, up to `DEADLINES_MAX` deadlines in all.
+pub async fn until_ok_nearer<T, E: Display, P: PartialEq>(
     what: impl Display,
-    mut ask: impl AsyncFnMut() -> Result<T, E>,
-    mut near: impl AsyncFnMut() -> N,
+    mut attempt: impl AsyncFnMut() -> Result<T, E>,
+    mut progress: impl AsyncFnMut() -> P,
 ) -> T {
     let began = Instant::now();
-    let mut moved = Instant::now();
-    let mut before = near().await;
+    let mut progressed_at = began;
+    let mut last_progress = progress().await;
     loop {
-        let answer = match ask().await {
-            Ok(found) => return found,
-            Err(answer) => answer,
+        let error = match attempt().await {
+            Ok(value) => return value,
+            Err(error) => error,
         };
-        let now = near().await;
-        if now != before {
-            moved = Instant::now();
-            before = now;
+
+        let current_progress = progress().await;
+        if current_progress != last_progress {
+            progressed_at = Instant::now();
+            last_progress = current_progress;
         }
-        if moved.elapsed() > DEADLINE || began.elapsed() > DEADLINE * STRETCH_MAX {
-            panic!("waited {:?} in vain until {what}; the last response was: {answer}", began.elapsed())
+
+        if progressed_at.elapsed() > DEADLINE || began.elapsed() > DEADLINE * DEADLINES_MAX {
+            panic!("waited {:?} in vain until {what}; the last response was: {error}", began.elapsed())
         }
         tokio::time::sleep(INTERVAL).await;
     }

@@ -43,11 +43,11 @@ pub const ACCOUNTS: [AccountId; 8] = {
 #[derive(Debug, Clone, Copy)]
 pub struct Payments {
     pub callers_count: usize,
-    /// Transfers in one request.
+    /// The number of transfers in one request.
     pub batch_count: usize,
     /// The deadline of one request, retries by the library included.
     pub deadline: Duration,
-    /// Between a response and the next request.
+    /// The time between a response and the next request.
     pub pause: Duration,
 }
 
@@ -69,31 +69,43 @@ pub struct Workload {
 #[derive(Default)]
 struct Pace {
     stopped: AtomicBool,
-    eased: AtomicBool,
+    slowed: AtomicBool,
 }
 
 /// The pause between two requests after [`Workload::slow_down`]: many times what a request takes.
-const EASE: Duration = Duration::from_millis(100);
+const SLOWED_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause after a request that the cluster couldn't serve. Without a quorum, every request may fail at once.
+const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(20);
+
+/// One in this many of a client's batches is two-phase.
+const TWO_PHASE_EVERY: u64 = 4;
+
+struct RoundTrip {
+    sent_at: Instant,
+    answered_at: Instant,
+}
 
 /// When a client sent each request that was acknowledged, and when it received the response, in the order of the
 /// responses.
 #[derive(Default)]
-pub struct AnswerTimes(Mutex<Vec<(Instant, Instant)>>);
+pub struct AnswerTimes(Mutex<Vec<RoundTrip>>);
 
 impl AnswerTimes {
     /// Records a response that was received now.
     pub fn add(&self, sent_at: Instant) {
-        self.lock().push((sent_at, Instant::now()));
+        self.lock().push(RoundTrip { sent_at, answered_at: Instant::now() });
     }
 
-    /// From `since` to the first response to a request that was sent after it.
+    /// Returns the time from `since` to the first response to a request that was sent after `since`.
     pub fn resumed_after(&self, since: Instant) -> Option<Duration> {
-        let times = self.lock();
-        let later = &times[times.partition_point(|(_, answered_at)| *answered_at < since)..];
-        later.iter().find(|(sent_at, _)| *sent_at >= since).map(|(_, answered_at)| *answered_at - since)
+        let trips = self.lock();
+        let earlier_count = trips.partition_point(|trip| trip.answered_at < since);
+        let first = trips[earlier_count..].iter().find(|trip| trip.sent_at >= since)?;
+        Some(first.answered_at - since)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<(Instant, Instant)>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<RoundTrip>> {
         self.0.lock().expect("the lock is not poisoned")
     }
 }
@@ -104,25 +116,30 @@ impl Workload {
         Workload::start_at(cluster, &cluster.ids(), Payments::default()).await
     }
 
-    /// Starts clients at these nodes only; each begins with another one of them.
+    /// Creates the test accounts, and starts clients that use only these nodes. The clients begin at different nodes.
     pub async fn start_at(cluster: &Cluster, nodes: &[u64], payments: Payments) -> Workload {
         open_accounts(cluster, nodes[0]).await;
         Workload::go_on_at(cluster, nodes, payments, History::default())
     }
 
-    /// The same with new clients that add to the history of earlier ones.
+    /// Starts clients at these nodes that add to the history of earlier clients. The test accounts must exist.
     pub fn go_on_at(cluster: &Cluster, nodes: &[u64], payments: Payments, history: History) -> Workload {
-        let answer_times = (0..payments.callers_count).map(|_| Arc::default()).collect();
-        let mut workload =
-            Workload { history: Arc::new(history), pace: Arc::default(), callers: Vec::new(), answer_times };
-        for (number, answer_times) in workload.answer_times.iter().enumerate() {
+        let mut workload = Workload {
+            history: Arc::new(history),
+            pace: Arc::default(),
+            callers: Vec::new(),
+            answer_times: Vec::new(),
+        };
+        for number in 0..payments.callers_count {
             let mut endpoints: Vec<String> =
                 nodes.iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
             endpoints.rotate_left(number % nodes.len());
             let transport = transport(cluster.certs.as_ref(), Principal::Service);
             let config = ClientConfig { deadline: payments.deadline, transport, ..ClientConfig::default() };
             let client = Client::connect(endpoints, config).expect("the harness made these addresses");
-            let caller = Caller { client, history: workload.history.clone(), answer_times: answer_times.clone() };
+
+            let caller = Caller { client, history: workload.history.clone(), answer_times: Arc::default() };
+            workload.answer_times.push(caller.answer_times.clone());
             workload.callers.push(tokio::spawn(caller.pay(payments, workload.pace.clone())));
         }
         workload
@@ -137,18 +154,23 @@ impl Workload {
         .await;
     }
 
-    /// The times from one acknowledgement to the next, for those after `since`.
+    /// Returns the times from one acknowledgement of a client to its next, for the acknowledgements after `since`.
     pub fn latencies(&self, since: Instant) -> Latencies {
         let mut waits = Vec::new();
         for answer_times in &self.answer_times {
-            let answer_times = answer_times.lock();
-            waits.extend(answer_times.windows(2).filter(|pair| pair[1].1 > since).map(|pair| pair[1].1 - pair[0].1));
+            let trips = answer_times.lock();
+            for (previous, trip) in trips.iter().zip(trips.iter().skip(1)) {
+                if trip.answered_at > since {
+                    waits.push(trip.answered_at - previous.answered_at);
+                }
+            }
         }
         waits.sort_unstable();
         Latencies(waits)
     }
 
-    /// From `since` until each client had a response to a request that it sent after it. `None`: one still waits.
+    /// Returns the time from `since` until each client had a response to a request that it sent after `since`. Returns
+    /// `None` while a client still waits.
     pub fn resumed_after(&self, since: Instant) -> Option<Duration> {
         let waits: Option<Vec<_>> = self.answer_times.iter().map(|times| times.resumed_after(since)).collect();
         waits?.into_iter().max()
@@ -156,7 +178,7 @@ impl Workload {
 
     /// Slows the clients down, so that a lagging node can catch up.
     pub fn slow_down(&self) {
-        self.pace.eased.store(true, Ordering::Relaxed);
+        self.pace.slowed.store(true, Ordering::Relaxed);
     }
 
     /// Stops the clients after their current request.
@@ -169,17 +191,22 @@ impl Workload {
     }
 }
 
-/// In ascending order. A client is sequential, so each is also the duration of a request with its retries.
+/// The times between a client's acknowledgements, in ascending order. A client is sequential, so each time is also the
+/// duration of a request with its retries.
 pub struct Latencies(Vec<Duration>);
 
 impl Latencies {
-    /// For runs with `--nocapture`.
+    /// Prints a summary, for runs with `--nocapture`.
     pub fn print(&self, when: &str) {
-        let at = |share: f64| self.0.get((self.0.len() as f64 * share) as usize).copied().unwrap_or_default();
-        let p50 = at(0.5);
-        let p99 = at(0.99);
+        let p50 = self.quantile(0.5);
+        let p99 = self.quantile(0.99);
         let longest = self.0.last().copied().unwrap_or_default();
         println!("{when}: {} requests, p50 {p50:.1?}, p99 {p99:.1?}, longest {longest:.1?}", self.0.len());
+    }
+
+    fn quantile(&self, share: f64) -> Duration {
+        let index = (self.0.len() as f64 * share) as usize;
+        self.0.get(index).copied().unwrap_or_default()
     }
 }
 
@@ -198,7 +225,7 @@ pub async fn open_accounts(cluster: &Cluster, at: u64) {
     .await;
 }
 
-/// A transfer with a new id between two test accounts.
+/// Returns a transfer with a new id between two different test accounts, which are chosen at random.
 pub fn payment(amount: u128) -> Transfer {
     let from = rand::random_range(0..ACCOUNTS.len());
     let to = (from + rand::random_range(1..ACCOUNTS.len())) % ACCOUNTS.len();
@@ -213,6 +240,7 @@ pub fn payment(amount: u128) -> Transfer {
     }
 }
 
+/// One sequential client of a workload.
 struct Caller {
     client: Client,
     history: Arc<History>,
@@ -220,60 +248,82 @@ struct Caller {
 }
 
 impl Caller {
-    /// Every fourth request makes pending transfers, and the next posts them.
+    /// Sends batches of transfers until the workload is stopped.
     async fn pay(self, payments: Payments, pace: Arc<Pace>) {
         for round in 1u64.. {
             if pace.stopped.load(Ordering::Relaxed) {
                 return;
             }
-            let pause = if pace.eased.load(Ordering::Relaxed) { EASE } else { payments.pause };
-            // Also no time at all would take until the clock's next tick.
+            let pause = if pace.slowed.load(Ordering::Relaxed) { SLOWED_PAUSE } else { payments.pause };
+            // Even a sleep of zero would last until the timer's next tick.
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            let mut batch: Vec<Transfer> = (0..payments.batch_count).map(|i| payment(1 + i as u128)).collect();
-            if !round.is_multiple_of(4) {
-                self.ask(&batch).await;
-                continue;
-            }
-            batch.iter_mut().for_each(|transfer| transfer.flags = TransferFlags::PENDING);
-            let posts: Vec<Transfer> = self.ask(&batch).await.into_iter().map(post).collect();
-            if !posts.is_empty() {
-                self.ask(&posts).await;
+
+            let amounts = 1..=payments.batch_count as u128;
+            let batch: Vec<Transfer> = amounts.map(payment).collect();
+            if round.is_multiple_of(TWO_PHASE_EVERY) {
+                self.send_in_two_phases(batch).await;
+            } else {
+                self.send(&batch).await;
             }
         }
     }
 
-    /// Sends one request and records the outcome; returns the transfers that were done.
-    async fn ask(&self, batch: &[Transfer]) -> Vec<TransferId> {
-        batch.iter().for_each(|transfer| self.history.asked(transfer));
+    /// Sends the transfers as pending, and then posts those that were acknowledged.
+    async fn send_in_two_phases(&self, mut batch: Vec<Transfer>) {
+        for transfer in &mut batch {
+            transfer.flags = TransferFlags::PENDING;
+        }
+        let pending_ids = self.send(&batch).await;
+
+        let posts: Vec<Transfer> = pending_ids.into_iter().map(post).collect();
+        if !posts.is_empty() {
+            self.send(&posts).await;
+        }
+    }
+
+    /// Sends one request, and records its outcome. Returns the ids of the acknowledged transfers.
+    async fn send(&self, batch: &[Transfer]) -> Vec<TransferId> {
+        for transfer in batch {
+            self.history.asked(transfer);
+        }
+
         let sent_at = Instant::now();
-        let error = match self.client.create_transfers(batch).await {
+        match self.client.create_transfers(batch).await {
             Ok(reply) => {
                 self.answer_times.add(sent_at);
-                return self.answered(batch, &reply.results);
+                self.record_results(batch, &reply.results)
             }
-            Err(error) => error,
-        };
+            Err(error) => {
+                self.handle_error(batch, error).await;
+                Vec::new()
+            }
+        }
+    }
+
+    /// Records a request's error, and what the error says about the transfers. Panics if no fault explains the error.
+    async fn handle_error(&self, batch: &[Transfer], error: ClientError) {
         self.history.trouble(error.to_string());
         match error {
             ClientError::InvalidRequest(_)
             | ClientError::NotAllowed { .. }
             | ClientError::InvalidReply(_)
             | ClientError::HistoryChanged { .. } => {
-                panic!("a lawful request was answered: {error}")
+                panic!("a valid request has failed: {error}")
             }
             ClientError::OutcomeUnknown { .. } => {}
             ClientError::Overloaded { .. } | ClientError::Unavailable { .. } => {
-                batch.iter().for_each(|transfer| self.history.told(transfer.id, TransferOutcome::NotDone));
-                // Without a quorum this may be the immediate response to everything.
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                for transfer in batch {
+                    self.history.told(transfer.id, TransferOutcome::NotDone);
+                }
+                tokio::time::sleep(UNAVAILABLE_PAUSE).await;
             }
         }
-        Vec::new()
     }
 
-    fn answered(&self, batch: &[Transfer], results: &[CreateResult<CreateTransferStatus>]) -> Vec<TransferId> {
+    /// Records each transfer's result, and returns the ids of the acknowledged transfers.
+    fn record_results(&self, batch: &[Transfer], results: &[CreateResult<CreateTransferStatus>]) -> Vec<TransferId> {
         assert_eq!(results.len(), batch.len(), "one result per event");
         let mut done = Vec::new();
         for (transfer, result) in batch.iter().zip(results) {
@@ -286,6 +336,7 @@ impl Caller {
     }
 }
 
+/// Returns a transfer that posts a pending transfer in full.
 fn post(pending: TransferId) -> Transfer {
     Transfer {
         id: id(),
