@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 use jangbu_node::{Environment, Node, NodeConfig, NodeError, config::Network};
 use jangbu_proto::{
     cluster::v1::{InitializeRequest, StatusReply, StatusRequest, operator_client::OperatorClient},
+    convert::u128_from_wire,
     jangbu::v1::{
         Account, CreateAccountsRequest, CreateTransfersReply, CreateTransfersRequest, Local, LookupAccountsRequest,
         ReadOptions, Transfer, Uint128, ledger_client::LedgerClient, read_options::Consistency,
@@ -29,22 +30,29 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, transport::Channel};
 
-/// Far more than anything here takes; only what hangs reaches it.
+/// The deadline of all waits. It is far longer than anything here takes, so only a test that hangs reaches it.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The status of what was carried out.
+/// The time between two checks of a condition, which is short against an election.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The status of an account or a transfer that was created.
 pub const CREATED: u32 = u32::MAX;
 
+/// The status of a transfer that was made before, with the same body.
+pub const EXISTS: u32 = 46;
+
+/// Nodes in this process, and the directory that holds their data.
 pub struct Cluster {
     pub nodes: BTreeMap<u64, Running>,
     pub directory: TempDir,
-    /// What is changed in each node's configuration, at its next start.
+    /// Changes a node's configuration at each of its starts.
     pub adjust: fn(&mut NodeConfig),
-    /// What each node stands on.
-    world: Box<dyn Fn(u64) -> Environment + Send + Sync>,
+    /// Returns the environment of the node with this id. Tests inject faults through it.
+    environment_of: Box<dyn Fn(u64) -> Environment + Send + Sync>,
 }
 
-/// A node on a runtime of its own, so that it can be taken away with all its tasks.
+/// A node on a runtime of its own, so that all its tasks can be ended together.
 pub struct Running {
     runtime: Option<Runtime>,
     pub client_address: String,
@@ -85,14 +93,15 @@ pub fn intercepted(
 }
 
 impl Running {
-    /// Takes away what is left of the node. When this returns, nothing holds its directory or its ports.
-    async fn vanish(&mut self) {
+    /// Ends the node's tasks, and waits for the store's threads. Afterwards, nothing holds its directory or its ports.
+    async fn tear_down(&mut self) {
         let runtime = self.runtime.take().expect("the node runs");
         // The check holds a handle of Raft, which must go with the node.
         self.core_answers = Box::new(|| Box::pin(async {}));
         #[expect(clippy::disallowed_methods, reason = "a runtime must not be waited for in a task")]
         let waited = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(PATIENCE));
         waited.await.expect("a runtime can be shut down");
+
         let deadline = Instant::now() + PATIENCE;
         while self.store_work.strong_count() > 0 {
             assert!(Instant::now() < deadline, "the store's threads still work for a node that is gone");
@@ -101,68 +110,69 @@ impl Running {
     }
 }
 
-/// A stall of a busy machine is then no reason for an election, which would fail the calls that tests make only once.
+/// Lengthens the election timeout, so that a stall of a busy machine causes no election. An election would fail the
+/// calls that tests make only once.
 pub fn slow_elections(config: &mut NodeConfig) {
     config.network = Network::Metro;
 }
 
-/// For tests of a leader that has lost its followers and doesn't know yet.
+/// Lengthens the leader's lease, for tests of a leader that has lost its followers and hasn't noticed yet.
 pub fn long_leases(config: &mut NodeConfig) {
     config.network = Network::Continent;
 }
 
 impl Cluster {
-    /// Nodes 1 to `count`, running and made into a cluster.
+    /// Starts a cluster of nodes 1 to `count`, and waits until they are ready.
     pub async fn of(count: u64) -> Self {
         Self::adjusted(count, slow_elections).await
     }
 
-    /// The same, with accounts 1 and 2.
+    /// Starts a cluster of nodes 1 to `count`, and creates accounts 1 and 2.
     pub async fn with_accounts(count: u64) -> Self {
         let cluster = Self::of(count).await;
         cluster.open_accounts().await;
         cluster
     }
 
+    /// Starts a cluster of nodes 1 to `count`, whose configurations `adjust` changes.
     pub async fn adjusted(count: u64, adjust: fn(&mut NodeConfig)) -> Self {
         Self::fresh(count, adjust).await.initialized().await
     }
 
-    /// In a world of its own.
+    /// Starts a cluster of nodes 1 to `count`, each in the environment that `environment_of` returns for its id.
     pub async fn in_world(
         count: u64,
         adjust: fn(&mut NodeConfig),
-        world: impl Fn(u64) -> Environment + Send + Sync + 'static,
+        environment_of: impl Fn(u64) -> Environment + Send + Sync + 'static,
     ) -> Self {
-        Self::fresh_in(count, adjust, Box::new(world)).await.initialized().await
+        Self::fresh_in(count, adjust, Box::new(environment_of)).await.initialized().await
     }
 
-    /// Makes fresh nodes into a cluster.
+    /// Bootstraps a cluster from the fresh nodes, and waits until they are ready.
     pub async fn initialized(self) -> Self {
-        let cluster = self;
-        let count = cluster.nodes.len() as u64;
-        let addresses = cluster.nodes.values().map(|node| node.peer_address.clone()).collect();
-        let mut operator = cluster.operator(1).await;
-        operator.initialize(InitializeRequest { peer_addresses: addresses }).await.expect("fresh nodes make a cluster");
-        for id in 1..=count {
-            cluster.until_ready(id).await;
+        let peer_addresses = self.nodes.values().map(|node| node.peer_address.clone()).collect();
+        let mut operator = self.operator(1).await;
+        operator.initialize(InitializeRequest { peer_addresses }).await.expect("fresh nodes make a cluster");
+
+        for id in 1..=self.nodes.len() as u64 {
+            self.until_ready(id).await;
         }
-        cluster
+        self
     }
 
-    /// Nodes 1 to `count`, running, in no cluster.
+    /// Starts nodes 1 to `count`, and doesn't bootstrap a cluster.
     pub async fn fresh(count: u64, adjust: fn(&mut NodeConfig)) -> Self {
         Self::fresh_in(count, adjust, Box::new(|_| Environment::production())).await
     }
 
-    /// The same, in a world of its own.
+    /// Starts nodes 1 to `count`, each in the environment for its id, and doesn't bootstrap a cluster.
     pub async fn fresh_in(
         count: u64,
         adjust: fn(&mut NodeConfig),
-        world: Box<dyn Fn(u64) -> Environment + Send + Sync>,
+        environment_of: Box<dyn Fn(u64) -> Environment + Send + Sync>,
     ) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut cluster = Self { nodes: BTreeMap::new(), directory, adjust, world };
+        let mut cluster = Self { nodes: BTreeMap::new(), directory, adjust, environment_of };
         for id in 1..=count {
             cluster.start(id).await;
         }
@@ -172,33 +182,44 @@ impl Cluster {
     /// Starts a node, at the addresses it had before.
     pub async fn start(&mut self, id: u64) {
         let config = self.config(id);
-        let node = run(config, &|| (self.world)(id)).await.expect("the node starts");
+        let node = run(config, &|| (self.environment_of)(id)).await.expect("the node starts");
         jangbu_raft_store::testing::leave_without_destructors();
         self.nodes.insert(id, node);
     }
 
-    /// Starts a node that can't go on, and waits until it has ended.
+    /// Starts a node that must fail, at its start or later, and waits until it has ended.
     pub async fn start_and_end(&mut self, id: u64) {
-        let Ok(mut node) = run(self.config(id), &|| (self.world)(id)).await else { return };
+        let Ok(mut node) = run(self.config(id), &|| (self.environment_of)(id)).await else { return };
         let ended = timeout(PATIENCE, &mut node.ended).await.expect("the node ends").expect("without a panic");
         ended.expect_err("it can't go on");
-        node.vanish().await;
+        node.tear_down().await;
     }
 
+    /// Returns the configuration for a node's next start. A node that has run before keeps its client and peer
+    /// addresses.
     pub fn config(&self, id: u64) -> NodeConfig {
-        let listen = |key: &str, free: Option<String>| {
-            let address = free.unwrap_or_else(free_address);
-            format!("{key} = \"{address}\"\n")
-        };
-        let before = self.nodes.get(&id);
+        let previous = self.nodes.get(&id);
+        let client = previous.map_or_else(free_address, |node| node.client_address.clone());
+        let peer = previous.map_or_else(free_address, |node| node.peer_address.clone());
+        let data_dir = self.data_dir(id).display().to_string();
         let toml = format!(
-            "node_id = {id}\ndata_dir = \"{}\"\ndata_center = \"dc{id}\"\n[listen]\n{}{}http = \"127.0.0.1:0\"\napi = \"127.0.0.1:0\"\n[tls]\nmode = \"off\"\n",
-            self.data_dir(id).display(),
-            listen("client", before.map(|node| node.client_address.clone())),
-            listen("peer", before.map(|node| node.peer_address.clone())),
+            r#"node_id = {id}
+data_dir = "{data_dir}"
+data_center = "dc{id}"
+
+[listen]
+client = "{client}"
+peer = "{peer}"
+http = "127.0.0.1:0"
+api = "127.0.0.1:0"
+
+[tls]
+mode = "off"
+"#
         );
+
         let mut config = NodeConfig::read(&toml, [], []).expect("the configuration is good");
-        // A new node writes zeros all over its first segment.
+        // Small segments let a new node start sooner, because it fills its first segment with zeros.
         config.storage.log_segment_bytes = Some(4 << 20);
         (self.adjust)(&mut config);
         config
@@ -214,13 +235,13 @@ impl Cluster {
         node.stop.cancel();
         let ended = timeout(PATIENCE, &mut node.ended).await.expect("the node ends").expect("without a panic");
         ended.expect("a node that is asked to stop has no error");
-        node.vanish().await;
+        node.tear_down().await;
     }
 
-    /// Takes a node away without a word: its tasks are gone, its connections break.
+    /// Ends a node as a crash does: its tasks are dropped, and its connections break.
     pub async fn kill(&mut self, id: u64) {
         let node = self.nodes.get_mut(&id).expect("the node runs");
-        node.vanish().await;
+        node.tear_down().await;
         let _ = (&mut node.ended).await;
     }
 
@@ -232,6 +253,7 @@ impl Cluster {
         OperatorClient::new(channel(&self.nodes[&id].client_address))
     }
 
+    /// Returns a node's status, or `None` if the call fails.
     pub async fn status(&self, id: u64) -> Option<StatusReply> {
         let mut operator = self.operator(id).await;
         Some(operator.status(StatusRequest {}).await.ok()?.into_inner())
@@ -241,21 +263,23 @@ impl Cluster {
         self.until(id, "it is ready", |status| status.ready).await;
     }
 
-    /// Waits until a node's status is as it should be.
-    pub async fn until(&self, id: u64, what: &str, is_so: impl Fn(&StatusReply) -> bool) -> StatusReply {
+    /// Waits until a node's status meets `condition`, and returns that status.
+    pub async fn until(&self, id: u64, what: &str, condition: impl Fn(&StatusReply) -> bool) -> StatusReply {
         let deadline = Instant::now() + PATIENCE;
         let mut last = None;
         while Instant::now() < deadline {
             last = self.status(id).await;
-            if let Some(status) = last.as_ref().filter(|status| is_so(status)) {
+            if let Some(status) = &last
+                && condition(status)
+            {
                 return status.clone();
             }
-            sleep(Duration::from_millis(20)).await;
+            sleep(POLL_INTERVAL).await;
         }
         panic!("node {id}: waited in vain until {what}; its status is {last:#?}");
     }
 
-    /// Who leads, as node `id` sees it.
+    /// Waits until node `id` knows a leader, and returns the leader's id.
     pub async fn leader(&self, id: u64) -> u64 {
         self.until(id, "it knows a leader", |status| status.leader_id != 0).await.leader_id
     }
@@ -273,7 +297,7 @@ impl Cluster {
         assert_eq!(statuses, [CREATED, CREATED]);
     }
 
-    /// Pays through a node until it is acknowledged, always with the same id.
+    /// Sends a transfer to node `through` until the transfer is acknowledged, always with the same id.
     pub async fn pay(&self, through: u64, id: u128, amount: u128) {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
@@ -290,28 +314,27 @@ impl Cluster {
         panic!("transfer {id} was never acknowledged");
     }
 
-    /// What account 1 has paid, as node `id` reads it.
+    /// Returns the posted debits of account 1, as node `id` reads them.
     pub async fn paid(&self, id: u64, consistency: Option<Consistency>) -> Result<u128, Status> {
         let request = LookupAccountsRequest { ids: vec![number(1)], read: Some(ReadOptions { consistency }) };
         let reply = self.ledger(id).await.lookup_accounts(request).await?.into_inner();
-        let posted = reply.accounts[0].debits_posted.unwrap_or_default();
-        Ok((u128::from(posted.high) << 64) | u128::from(posted.low))
+        Ok(u128_from_wire(&reply.accounts[0].debits_posted))
     }
 
-    /// All nodes hold the same state at the same index.
+    /// Waits until all running nodes have the same digest at the same applied index.
     pub async fn until_equal(&self) {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let mut seen = Vec::new();
+            let mut states = Vec::new();
             for id in self.nodes.keys().filter(|id| !self.nodes[id].ended.is_finished()) {
                 let status = self.status(*id).await.expect("a node that runs answers");
-                seen.push((status.applied_index, status.digest));
+                states.push((status.applied_index, status.digest));
             }
-            if seen.windows(2).all(|pair| pair[0] == pair[1]) {
+            if states.windows(2).all(|pair| pair[0] == pair[1]) {
                 return;
             }
-            assert!(Instant::now() < deadline, "the replicas differ: {seen:?}");
-            sleep(Duration::from_millis(20)).await;
+            assert!(Instant::now() < deadline, "the replicas differ: {states:?}");
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -325,13 +348,14 @@ impl Drop for Running {
     }
 }
 
-/// Starts a node.
-pub async fn run(config: NodeConfig, world: &(dyn Fn() -> Environment + Sync)) -> Result<Running, NodeError> {
+/// Starts a node on a new runtime.
+pub async fn run(config: NodeConfig, new_environment: &(dyn Fn() -> Environment + Sync)) -> Result<Running, NodeError> {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+
     let alive = Arc::new(());
     let store_work = Arc::downgrade(&alive);
     // The store's threads keep `alive` until they have done all that they were handed.
-    let environment = intercepted(world(), move |_, work| {
+    let environment = intercepted(new_environment(), move |_, work| {
         let alive = alive.clone();
         let tracked: Work = Box::new(move || {
             work();
@@ -339,6 +363,7 @@ pub async fn run(config: NodeConfig, world: &(dyn Fn() -> Environment + Sync)) -
         });
         Some(tracked)
     });
+
     let node = match runtime.spawn(Node::start(config, environment)).await.expect("no panic") {
         Ok(node) => node,
         Err(error) => {
@@ -346,6 +371,7 @@ pub async fn run(config: NodeConfig, world: &(dyn Fn() -> Environment + Sync)) -
             return Err(error);
         }
     };
+
     let stop = CancellationToken::new();
     Ok(Running {
         client_address: node.client_address().to_owned(),
@@ -369,13 +395,11 @@ pub async fn until<T: Debug>(ask: impl AsyncFn() -> T, is_expected: impl Fn(&T) 
             return;
         }
         assert!(Instant::now() < deadline, "{answer:?}");
-        sleep(Duration::from_millis(20)).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The status of a transfer that was made before, with the same body.
-pub const EXISTS: u32 = 46;
-
+/// Sends a transfer from account 1 to account 2, without a retry.
 pub async fn pay_once(
     ledger: &mut LedgerClient<Channel>,
     id: u128,
@@ -385,7 +409,7 @@ pub async fn pay_once(
     Ok(ledger.create_transfers(request).await?.into_inner())
 }
 
-/// From account 1 to account 2.
+/// Returns a transfer from account 1 to account 2.
 pub fn payment(id: u128, amount: u128) -> Transfer {
     Transfer {
         id: uint(id),
@@ -414,7 +438,7 @@ pub fn reason(status: &Status) -> String {
     jangbu_proto::reason::details(status).reason
 }
 
-/// Worth asking again, with the same ids.
+/// Returns whether a call with this error should be retried with the same ids.
 fn is_transient(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -426,19 +450,37 @@ pub fn channel(address: &str) -> Channel {
     tonic::transport::Endpoint::from_shared(format!("http://{address}")).expect("an address").connect_lazy()
 }
 
-/// An address that stays free while its node is away, claimed as in `tests/harness/node.rs`.
+/// Returns a free address that no other test takes, not even while its node is stopped. `tests/harness/node.rs` claims
+/// its ports in the same way.
 pub fn free_address() -> String {
-    const BLOCK: u16 = 25;
-    static CLAIMED: Mutex<Range<u16>> = Mutex::new(0..0);
-    let mut claimed = CLAIMED.lock().expect("nothing here panics while it holds the lock");
+    static UNUSED_PORTS: Mutex<Range<u16>> = Mutex::new(0..0);
+
+    let mut unused_ports = UNUSED_PORTS.lock().expect("the lock is not poisoned");
     loop {
-        if let Some(port) = claimed.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
-            return format!("127.0.0.1:{port}");
+        let Some(port) = unused_ports.next() else {
+            *unused_ports = claim_ports();
+            continue;
+        };
+        let address = format!("127.0.0.1:{port}");
+        if TcpListener::bind(&address).is_ok() {
+            return address;
         }
-        let first = 10_000 + BLOCK * rand::random_range(0..10_000 / BLOCK);
+    }
+}
+
+/// Claims a block of TCP ports, by holding the UDP port with the block's first number until this process ends. Other
+/// test processes then skip the block.
+fn claim_ports() -> Range<u16> {
+    /// The range lies below the system's ephemeral ports and those of `jangbu dev`.
+    const PORTS: Range<u16> = 10_000..20_000;
+    const BLOCK_PORTS: u16 = 25;
+
+    loop {
+        let blocks_count = (PORTS.end - PORTS.start) / BLOCK_PORTS;
+        let first = PORTS.start + BLOCK_PORTS * rand::random_range(0..blocks_count);
         if let Ok(claim) = UdpSocket::bind(("127.0.0.1", first)) {
             std::mem::forget(claim);
-            *claimed = first..first + BLOCK;
+            return first..first + BLOCK_PORTS;
         }
     }
 }

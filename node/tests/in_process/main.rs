@@ -1,6 +1,6 @@
 //! Integration tests of whole nodes in one process, on real sockets and real disks.
 //!
-//! Not here: the shipped binaries and what kills them (`tests/`), and misfortune by the thousand (`simulation/`).
+//! Not here: the shipped binaries as processes (`tests/`), and random faults (`simulation/`).
 
 #![allow(unreachable_pub, reason = "a test binary has no outside")]
 
