@@ -33,7 +33,9 @@ pub(crate) const SECOND: u64 = 1_000_000_000;
 
 pub(crate) type Snapshot = SnapshotOf<TypeConfig, jangbu_raft_store::SnapshotData>;
 
-/// Every test of the state runs on each of these.
+pub(crate) type Payload = EntryPayload<Command, openraft::Membership<u64, NodeInfo>>;
+
+/// A kind of storage engine. Every test of the state runs on each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Memory,
@@ -61,10 +63,19 @@ impl Blocking for Inline {
 
 /// Waits for a future that only ever yields, or waits for [`Inline`].
 pub(crate) fn now<T>(future: impl Future<Output = T>) -> T {
+    /// A future that needs more polls waits for something else, and would never complete.
+    const POLLS_MAX: usize = 1_000;
+
     let mut future = pin!(future);
-    (0..1_000).find_map(|_| future.as_mut().now_or_never()).expect("inline work is done at once")
+    for _ in 0..POLLS_MAX {
+        if let Some(output) = future.as_mut().now_or_never() {
+            return output;
+        }
+    }
+    panic!("the future is still pending after {POLLS_MAX} polls");
 }
 
+/// Returns a configuration that flushes after few events, so that short tests reach the disk.
 pub(crate) fn tiny() -> StateConfig {
     StateConfig { flush_events: 100, ..StateConfig::default() }
 }
@@ -75,6 +86,7 @@ pub(crate) struct Replica {
     pub(crate) engines: Arc<dyn EngineFactory>,
     blocking: Arc<dyn Blocking>,
     pub(crate) config: StateConfig,
+    /// The store, while the replica is up. Setting it to `None` crashes the replica.
     pub(crate) store: Option<Store>,
     pub(crate) log: Vec<Entry>,
     /// The replies to the log's entries.
@@ -101,6 +113,7 @@ impl Replica {
         replica
     }
 
+    /// Opens a store in the replica's directory, as a restart does.
     pub(crate) fn try_open(&self) -> Result<Store, StoreError> {
         open_with(self.dir.path(), self.engines.clone(), self.config.clone(), self.blocking.clone())
     }
@@ -113,19 +126,22 @@ impl Replica {
     pub(crate) fn crash_and_replay(&mut self) {
         self.store = None;
         self.store = Some(self.try_open().unwrap());
+
         let applied = self.applied_index();
         for entry in self.log.clone().into_iter().filter(|entry| entry.log_id.index > applied) {
             let index = entry.log_id.index;
             let replies = apply(self.store(), entry).unwrap();
-            assert_eq!(replies, self.replies[index as usize - 1], "an entry is answered the same again");
+            assert_eq!(replies, self.replies[index as usize - 1], "a replayed entry has the same replies");
         }
     }
 
     pub(crate) fn applied_index(&mut self) -> u64 {
-        now(self.store().state.applied_state()).unwrap().0.map_or(0, |id| id.index)
+        let (applied, _membership) = now(self.store().state.applied_state()).unwrap();
+        applied.map_or(0, |id| id.index)
     }
 
-    pub(crate) fn apply(&mut self, payload: EntryPayload<Command, openraft::Membership<u64, NodeInfo>>) -> Bytes {
+    /// Appends an entry to the log, applies it, and returns its encoded replies.
+    pub(crate) fn apply(&mut self, payload: Payload) -> Bytes {
         let index = self.log.last().map_or(1, |entry| entry.log_id.index + 1);
         let entry = Entry { log_id: log_id(1, 1, index), payload };
         self.log.push(entry.clone());
@@ -138,6 +154,7 @@ impl Replica {
         self.apply(EntryPayload::Normal(Command(body)))
     }
 
+    /// Builds a snapshot, which also flushes the state.
     pub(crate) fn snapshot(&mut self) -> Snapshot {
         let mut builder = now(self.store().state.get_snapshot_builder());
         now(builder.build_snapshot()).unwrap()
@@ -175,19 +192,21 @@ pub(crate) fn store_config(dir: &Path, state: StateConfig) -> StoreConfig {
     }
 }
 
-/// Other keys for each replica and each restart: so every test shows that no result depends on them, and that stored
-/// keys are kept.
+/// Returns different keys for each replica and each restart. So every test shows that no result depends on the keys,
+/// and that stored keys are kept.
 fn other_keys() -> Keys {
     thread_local!(static COUNT: Cell<u128> = const { Cell::new(0) });
     let count = COUNT.replace(COUNT.get() + 1);
     Keys::new(count.to_le_bytes(), count.to_le_bytes())
 }
 
+/// Applies an entry, and returns its encoded replies.
 pub(crate) fn apply(store: &mut Store, entry: Entry) -> std::io::Result<Bytes> {
     now(store.state.apply_alone(entry)).map(|applied| applied.replies)
 }
 
-pub(crate) fn membership(ids: &[u64]) -> EntryPayload<Command, openraft::Membership<u64, NodeInfo>> {
+/// Returns the payload of an entry that makes these nodes the voters.
+pub(crate) fn membership(ids: &[u64]) -> Payload {
     let nodes: BTreeMap<u64, NodeInfo> = ids.iter().map(|id| (*id, NodeInfo::default())).collect();
     let configs = vec![ids.iter().copied().collect::<BTreeSet<u64>>()];
     EntryPayload::Membership(openraft::Membership::new(configs, nodes).unwrap())
@@ -195,29 +214,34 @@ pub(crate) fn membership(ids: &[u64]) -> EntryPayload<Command, openraft::Members
 
 // --- bodies
 
+/// Returns the body of an entry that creates these accounts at the log time `time`.
 pub(crate) fn accounts_body(time: u64, accounts: &[Account]) -> Bytes {
     let mut batch = BatchBuilder::new();
     batch.push(Operation::CreateAccounts, &Packed::of_accounts(accounts));
     batch.finish(time)
 }
 
+/// Returns the body of an entry that creates these transfers at the log time `time`.
 pub(crate) fn transfers_body(time: u64, transfers: &[Transfer]) -> Bytes {
     let mut batch = BatchBuilder::new();
     batch.push(Operation::CreateTransfers, &Packed::of_transfers(transfers));
     batch.finish(time)
 }
 
+/// Returns the body of an entry that expires the pending transfers that are due at `time`.
 pub(crate) fn expiry_body(time: u64) -> Bytes {
     expiry(time)
 }
 
+/// Returns all keys of a column family in order, each with its value.
 pub(crate) fn rows(engine: &dyn Engine, family: Family) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut rows = Vec::new();
     let mut visit = |key: &[u8], value: &[u8]| {
         rows.push((key.to_vec(), value.to_vec()));
         Ok(())
     };
-    engine.scan(family, &[], &[0xff; 40], &mut visit).unwrap();
+    let above_all_keys = [0xff; 40];
+    engine.scan(family, &[], &above_all_keys, &mut visit).unwrap();
     rows
 }
 

@@ -4,10 +4,7 @@
 use std::path::Path;
 
 use jangbu_ledger::{CreateTransferStatus, TransferId};
-use jangbu_proto::{
-    batch::{Replies, TIME_MAX},
-    entry::NodeInfo,
-};
+use jangbu_proto::batch::{Replies, TIME_MAX};
 use jangbu_raft_store::{
     Command, Entry, StateConfig, Store, StoreConfig, StoreEnv, TypeConfig, log_id,
     skip::{Examination, examine},
@@ -20,8 +17,6 @@ use openraft::{
 };
 
 use crate::{harness::*, snapshots::raise_version};
-
-type Payload = EntryPayload<Command, openraft::Membership<u64, NodeInfo>>;
 
 /// These transfers would be later than log time can be: an assertion of the rules fails. The last one is a retry of
 /// what was done.

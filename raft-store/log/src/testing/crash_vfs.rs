@@ -35,6 +35,7 @@ pub enum Survival {
     Some(u64),
 }
 
+/// A handle of an in-memory disk. Clones share the disk.
 #[derive(Clone, Default)]
 pub struct CrashVfs(Arc<Mutex<Disk>>);
 
@@ -42,6 +43,7 @@ pub struct CrashVfs(Arc<Mutex<Disk>>);
 struct Disk {
     files: Vec<File>,
     dirs: BTreeSet<PathBuf>,
+    /// Maps each path to its index in `files`.
     names: BTreeMap<PathBuf, usize>,
     durable_names: BTreeMap<PathBuf, usize>,
     unsynced_names: Vec<NameChange>,
@@ -51,12 +53,12 @@ struct Disk {
     /// Counts of operations that were done.
     syncs: u64,
     reads: u64,
-    lie: Option<Lie>,
+    corrupt_read: Option<CorruptRead>,
 }
 
 /// A read that returns one wrong bit.
 #[derive(Clone, Copy)]
-struct Lie {
+struct CorruptRead {
     read: u64,
     seed: u64,
 }
@@ -74,7 +76,7 @@ enum Change {
     Length(usize),
 }
 
-/// Takes effect on `dir` once that is synced.
+/// A change of directory entries, which becomes durable when one of `dirs` is synced.
 #[derive(Clone)]
 struct NameChange {
     dirs: BTreeSet<PathBuf>,
@@ -101,13 +103,14 @@ impl Change {
         }
     }
 
-    /// The same change, cut at a sector.
+    /// Returns what is left of this change if it is torn: a write keeps a random prefix.
     fn cut(&self, dice: &mut Dice) -> Self {
         match self {
             Self::Write { offset, bytes } => {
-                let first = SECTOR_BYTES - offset % SECTOR_BYTES;
-                let sectors = (bytes.len().saturating_sub(first)).div_ceil(SECTOR_BYTES) as u64 + 1;
-                let kept = first * dice.below(2) as usize + SECTOR_BYTES * dice.below(sectors) as usize;
+                let to_sector_end = SECTOR_BYTES - offset % SECTOR_BYTES;
+                let sectors = (bytes.len().saturating_sub(to_sector_end)).div_ceil(SECTOR_BYTES) as u64 + 1;
+                let first_bytes = if dice.one_in(2) { 0 } else { to_sector_end };
+                let kept = first_bytes + SECTOR_BYTES * dice.below(sectors) as usize;
                 Self::Write { offset: *offset, bytes: bytes[..kept.min(bytes.len())].to_vec() }
             }
             Self::Length(length) => Self::Length(*length),
@@ -139,7 +142,7 @@ impl CrashVfs {
 
     /// The read with this number returns one wrong bit; the data itself is unchanged.
     pub fn lie_at(&self, read: u64, seed: u64) {
-        self.disk().lie = Some(Lie { read, seed });
+        self.disk().corrupt_read = Some(CorruptRead { read, seed });
     }
 
     /// How many reads there have been.
@@ -157,22 +160,26 @@ impl CrashVfs {
         self.disk().syncs
     }
 
-    /// The disk that the next process finds. This one is not changed.
+    /// Returns the disk that the next process finds. This disk is not changed.
     pub fn restart(&self, survival: Survival) -> Self {
         let disk = self.disk();
         let mut dice = Dice(match survival {
             // The machine went on: what was not synced still is not.
-            Survival::Kept => return Self(Arc::new(Mutex::new(disk.go_on()))),
+            Survival::Kept => return Self(Arc::new(Mutex::new(disk.after_process_crash()))),
             Survival::Lost => 0,
             Survival::TornLast(seed) | Survival::Some(seed) => seed,
         });
+
         let names_kept = match survival {
             Survival::Lost => 0,
             Survival::Kept | Survival::TornLast(_) => disk.unsynced_names.len(),
             Survival::Some(_) => dice.below(disk.unsynced_names.len() as u64 + 1) as usize,
         };
         let mut names = disk.durable_names.clone();
-        disk.unsynced_names[..names_kept].iter().for_each(|change| change.apply(&mut names));
+        for change in &disk.unsynced_names[..names_kept] {
+            change.apply(&mut names);
+        }
+
         let files = disk.files.iter().map(|file| file.survive(survival, &mut dice)).collect();
         // A file that comes back has its directory, whatever was done to that in the meantime.
         let mut dirs = disk.dirs.clone();
@@ -207,7 +214,7 @@ impl CrashVfs {
         self.0.lock().expect("a test that panics is over")
     }
 
-    /// Counts an operation; `Err` if it must not happen.
+    /// Counts an operation, and locks the disk for it. Returns an error if the operation must not happen.
     fn begin(&self) -> io::Result<MutexGuard<'_, Disk>> {
         let mut disk = self.disk();
         let number = disk.operations;
@@ -221,6 +228,7 @@ impl CrashVfs {
         Ok(disk)
     }
 
+    /// Locks the disk for a read, which doesn't count as an operation. Returns an error if the process has died.
     fn alive(&self) -> io::Result<MutexGuard<'_, Disk>> {
         let disk = self.disk();
         match disk.die_at.is_some_and(|die_at| disk.operations > die_at) {
@@ -231,14 +239,15 @@ impl CrashVfs {
 }
 
 impl File {
+    /// Returns this file after a crash: its durable bytes, with the unsynced changes that survive.
     fn survive(&self, survival: Survival, dice: &mut Dice) -> Self {
         let mut bytes = self.durable.clone();
         let last_write = self.unsynced.iter().rposition(|change| matches!(change, Change::Write { .. }));
-        for (place, change) in self.unsynced.iter().enumerate() {
+        for (index, change) in self.unsynced.iter().enumerate() {
             match survival {
                 Survival::Lost => {}
                 Survival::Kept => change.apply(&mut bytes),
-                Survival::TornLast(_) if Some(place) == last_write => change.cut(dice).apply(&mut bytes),
+                Survival::TornLast(_) if Some(index) == last_write => change.cut(dice).apply(&mut bytes),
                 Survival::TornLast(_) => change.apply(&mut bytes),
                 Survival::Some(_) => match dice.below(3) {
                     0 => change.apply(&mut bytes),
@@ -257,7 +266,8 @@ impl File {
 }
 
 impl Disk {
-    fn go_on(&self) -> Self {
+    /// Returns a copy with the same synced and unsynced data, and without counters and scheduled faults.
+    fn after_process_crash(&self) -> Self {
         Self {
             files: self.files.clone(),
             dirs: self.dirs.clone(),
@@ -268,9 +278,11 @@ impl Disk {
         }
     }
 
-    fn rename_in_memory(&mut self, removed: Option<&Path>, made: Option<(&Path, usize)>) {
+    /// Removes a name, gives a file a new name, or does both. The change isn't durable yet.
+    fn change_name(&mut self, removed: Option<&Path>, made: Option<(&Path, usize)>) {
         let parent = |path: &Path| path.parent().map(Path::to_path_buf).unwrap_or_default();
-        let dirs = removed.iter().map(|path| parent(path)).chain(made.iter().map(|(path, _)| parent(path))).collect();
+        let made_path = made.map(|(path, _)| path);
+        let dirs = removed.into_iter().chain(made_path).map(parent).collect();
         let change = NameChange {
             dirs,
             removed: removed.map(Path::to_path_buf),
@@ -297,7 +309,7 @@ impl Vfs for CrashVfs {
         }
         let file = disk.files.len();
         disk.files.push(File::default());
-        disk.rename_in_memory(None, Some((path, file)));
+        disk.change_name(None, Some((path, file)));
         Ok(Box::new(Handle { disk: self.clone(), file }))
     }
 
@@ -320,28 +332,30 @@ impl Vfs for CrashVfs {
             return disk.rename_dir(from, to);
         }
         let file = disk.find(from)?;
-        disk.rename_in_memory(Some(from), Some((to, file)));
+        disk.change_name(Some(from), Some((to, file)));
         Ok(())
     }
 
     fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut disk = self.begin()?;
         let file = disk.find(from)?;
-        disk.rename_in_memory(None, Some((to, file)));
+        disk.change_name(None, Some((to, file)));
         Ok(())
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.begin()?;
         disk.find(path)?;
-        disk.rename_in_memory(Some(path), None);
+        disk.change_name(Some(path), None);
         Ok(())
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.begin()?;
         let inside: Vec<_> = disk.names.keys().filter(|name| name.starts_with(path)).cloned().collect();
-        inside.iter().for_each(|name| disk.rename_in_memory(Some(name), None));
+        for name in &inside {
+            disk.change_name(Some(name), None);
+        }
         disk.dirs.retain(|dir| !dir.starts_with(path));
         Ok(())
     }
@@ -381,7 +395,7 @@ impl Disk {
         let inside: Vec<_> = self.names.keys().filter(|name| name.starts_with(from)).cloned().collect();
         for name in inside {
             let file = self.names[&name];
-            self.rename_in_memory(Some(&name), Some((&moved(&name), file)));
+            self.change_name(Some(&name), Some((&moved(&name), file)));
             let change = self.unsynced_names.last_mut().expect("just pushed");
             change.dirs = [from, to].into_iter().filter_map(Path::parent).map(Path::to_path_buf).collect();
         }
@@ -401,23 +415,26 @@ impl VfsFile for Handle {
         let rest = file.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(bytes.len());
         bytes[..count].copy_from_slice(&rest[..count]);
+
         let read = disk.reads;
         disk.reads += 1;
-        if let Some(lie) = disk.lie.take_if(|lie| lie.read == read) {
+        if let Some(corrupt_read) = disk.corrupt_read.take_if(|corrupt_read| corrupt_read.read == read) {
             let used = bytes[..count].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-            let bit = Dice(lie.seed).below(used as u64 * 8) as usize;
-            bytes.get_mut(bit / 8).into_iter().for_each(|byte| *byte ^= 1 << (bit % 8));
+            let bit = Dice(corrupt_read.seed).below(used as u64 * 8) as usize;
+            if let Some(byte) = bytes.get_mut(bit / 8) {
+                *byte ^= 1 << (bit % 8);
+            }
         }
         Ok(count)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let change = Change::Write { offset: offset as usize, bytes: bytes.to_vec() };
-        let is_last_breath = {
+        let dies_during_write = {
             let disk = self.disk.disk();
             disk.die_at == Some(disk.operations)
         };
-        if is_last_breath {
+        if dies_during_write {
             // The write was under way when the process died: how much of it arrived is for `restart` to say.
             self.disk.disk().files[self.file].change(change.clone());
         }
@@ -437,9 +454,9 @@ impl VfsFile for Handle {
         let mut disk = self.disk.begin()?;
         disk.syncs += 1;
         let file = &mut disk.files[self.file];
-        // Bit by bit the same, so only what changed is copied.
-        let changes = std::mem::take(&mut file.unsynced);
-        changes.iter().for_each(|change| change.apply(&mut file.durable));
+        for change in std::mem::take(&mut file.unsynced) {
+            change.apply(&mut file.durable);
+        }
         Ok(())
     }
 

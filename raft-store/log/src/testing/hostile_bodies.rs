@@ -54,15 +54,24 @@ pub fn recover_hostile_bodies(key: ChecksumKey, input: &[u8]) -> Result<(), Stri
         _ => Survival::Some(survival.into()),
     };
     let script = Script { key, die_at: die_at.into(), survival, steps: &steps[..steps.len().min(STEPS_MAX)] };
+
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("it needs nothing of the system");
     runtime.block_on(async {
-        let forged = forge(&script.run(numbered).await.disk, forgery);
-        let filler = |number: u64| std::array::from_fn(|at| input[(number as usize + at) % input.len()]);
-        let crashed = script.run(|number| forged.get(&number).copied().unwrap_or_else(|| filler(number))).await;
+        let rehearsal = script.run(numbered).await;
+        let forged = forge(&rehearsal.disk, forgery);
+
+        let piece = |number: u64| -> Piece {
+            match forged.get(&number) {
+                Some(header) => *header,
+                None => std::array::from_fn(|at| input[(number as usize + at) % input.len()]),
+            }
+        };
+        let crashed = script.run(piece).await;
         crashed.check(key).await
     })
 }
 
+/// The writes and the crash that the rehearsal and the real run have in common.
 struct Script<'a> {
     key: ChecksumKey,
     die_at: u64,
@@ -78,21 +87,26 @@ struct Crashed {
 }
 
 impl Script<'_> {
-    /// The same disk operations each time, whatever the pieces are.
+    /// Appends one entry for each step, until the disk crashes. `piece` returns the bytes of each numbered piece of the
+    /// bodies. The disk operations are the same whatever those bytes are.
     async fn run(&self, piece: impl Fn(u64) -> Piece) -> Crashed {
         let disk = CrashVfs::default();
         let lanes = ManualLanes::default();
         let mut log = open(self.key, &disk, &lanes).await.expect("the disk is sound so far");
         disk.die_at(disk.operations() + self.die_at);
+
         let mut appended = Vec::<Entry>::new();
         let mut acknowledged_count = 0;
         let mut numbers = 0..;
         for (step, index) in self.steps.iter().zip(0..) {
-            // Failures show in `synced`.
-            if let Some(last) = appended.last().filter(|_| step & 0x10 == 0) {
+            let purges = step & 0x10 == 0;
+            let pieces_count = usize::from(step & 0x0f);
+
+            // The errors of the purge and the append show in `synced`.
+            if purges && let Some(last) = appended.last() {
                 drop(log.purge(last.log_id).await);
             }
-            let body: Bytes = numbers.by_ref().take(usize::from(step & 0x0f)).flat_map(&piece).collect();
+            let body: Bytes = numbers.by_ref().take(pieces_count).flat_map(&piece).collect();
             let entry = Entry::new(log_id(1, 1, index), EntryPayload::Normal(Command(body)));
             appended.push(entry.clone());
             drop(log.append([entry], IOFlushed::noop()).await);
@@ -101,12 +115,14 @@ impl Script<'_> {
             }
             acknowledged_count += 1;
         }
+
         lanes.clear();
         Crashed { disk: disk.restart(self.survival), appended, acknowledged_count }
     }
 }
 
 impl Crashed {
+    /// Recovers the log, and checks the module's invariant.
     async fn check(&self, key: ChecksumKey) -> Result<(), String> {
         const READS: &str = "a log that has opened can be read";
         let lanes = ManualLanes::default();
@@ -114,6 +130,7 @@ impl Crashed {
         let vote = log.read_vote().await.expect(READS);
         let purged = log.get_log_state().await.expect(READS).last_purged_log_id;
         let entries = lanes.finish(log.try_get_log_entries(0..u64::MAX)).await.expect(READS);
+
         let first = purged.map_or(0, |purged| purged.index as usize + 1);
         let held = first..first + entries.len();
         let is_genuine = self.appended.get(held.clone()) == Some(&entries[..]);
@@ -134,6 +151,7 @@ async fn open(new_key: ChecksumKey, disk: &CrashVfs, lanes: &ManualLanes) -> Res
     lanes.finish(LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default())).await
 }
 
+/// Returns a piece for the rehearsal: the tag, and then the piece's number.
 fn numbered(number: u64) -> Piece {
     let mut piece = [0; HEADER_BYTES];
     piece[..8].copy_from_slice(&TAG);
@@ -147,6 +165,7 @@ fn forge(rehearsed: &CrashVfs, forgery: u8) -> BTreeMap<u64, Piece> {
     let paths = rehearsed.list(Path::new(DIR)).expect("the directory was made durably");
     let (segment, path) = paths.iter().filter_map(|path| Some((sequence(path)?, path))).max().expect("there is one");
     let bytes = rehearsed.contents(path);
+
     let word = |at: usize| bytes.get(at..at + 8).map_or(0, |word| u64::from_le_bytes(word.try_into().expect("eight")));
     let header = |offset: usize| Header {
         segment,
@@ -160,6 +179,7 @@ fn forge(rehearsed: &CrashVfs, forgery: u8) -> BTreeMap<u64, Piece> {
         subject: LogIdOrVote { term: 1, node_id: 1, index: 0 },
         committed: LogIdOrVote::NONE,
     };
+
     let pieces = (0..bytes.len()).filter(|offset| bytes[*offset..].starts_with(&TAG));
     pieces.map(|offset| (word(offset + 8), header(offset).encode(GUESSED_KEY))).collect()
 }

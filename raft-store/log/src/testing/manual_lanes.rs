@@ -13,18 +13,21 @@ use tokio::sync::oneshot;
 
 use crate::blocking::{Blocking, Lane, Work};
 
+/// A queue of the work of all lanes, oldest first. Clones share the queue.
 #[derive(Clone, Default)]
 pub struct ManualLanes(Arc<Mutex<VecDeque<(Lane, Work)>>>);
 
 impl ManualLanes {
-    /// Does the oldest piece of work of `lane`; `false` if there is none.
+    /// Does the oldest piece of work of `lane`. Returns `false` if the lane has none.
     pub fn step(&self, lane: Lane) -> bool {
-        let work = {
+        let oldest = {
             let mut waiting = self.0.lock().expect("work is not done under this lock");
-            let place = waiting.iter().position(|(other, _)| *other == lane);
-            place.and_then(|place| waiting.remove(place))
+            let index = waiting.iter().position(|(other, _)| *other == lane);
+            index.and_then(|index| waiting.remove(index))
         };
-        work.map(|(_, work)| work()).is_some()
+        let Some((_, work)) = oldest else { return false };
+        work();
+        true
     }
 
     /// Does all work, and what it queues, in order.
