@@ -48,22 +48,24 @@ fn each_script_gives_what_is_written_below_it() {
 
 #[test]
 fn each_status_has_a_script_that_shows_it() {
-    let scripts: Vec<(String, String)> = scripts()
-        .iter()
-        .map(|path| (name_of(path), std::fs::read_to_string(path).expect("a script can be read")))
-        .collect();
-    let shown = |about_accounts: bool, status: &str| {
-        scripts.iter().any(|(name, text)| {
-            name.starts_with("account_") == about_accounts
-                && name.ends_with(&format!("_{status}"))
-                && text.lines().any(|line| line.split(' ').nth(1) == Some(status))
-        })
-    };
-    let accounts = CreateAccountStatus::ALL.iter().map(|status| (true, status.name()));
-    let transfers = CreateTransferStatus::ALL.iter().map(|status| (false, status.name()));
-    let missing: Vec<_> =
-        accounts.chain(transfers).filter(|(about_accounts, status)| !shown(*about_accounts, status)).collect();
-    assert!(missing.is_empty(), "no script shows {missing:?}");
+    let (account_scripts, transfer_scripts): (Vec<PathBuf>, Vec<PathBuf>) =
+        scripts().into_iter().partition(|path| name_of(path).starts_with("account_"));
+
+    for status in CreateAccountStatus::ALL.iter().map(|status| status.name()) {
+        assert!(account_scripts.iter().any(|path| shows(path, status)), "no script shows {status} for an account");
+    }
+    for status in CreateTransferStatus::ALL.iter().map(|status| status.name()) {
+        assert!(transfer_scripts.iter().any(|path| shows(path, status)), "no script shows {status} for a transfer");
+    }
+}
+
+/// Returns whether a script is named after `status`, and has a line with that status, such as `T1 exceeds_credits`.
+fn shows(script: &Path, status: &str) -> bool {
+    if !name_of(script).ends_with(&format!("_{status}")) {
+        return false;
+    }
+    let text = std::fs::read_to_string(script).expect("a script can be read");
+    text.lines().any(|line| line.split(' ').nth(1) == Some(status))
 }
 
 fn scripts() -> Vec<PathBuf> {
@@ -81,25 +83,45 @@ fn name_of(path: &Path) -> String {
 enum Request {
     None,
     /// Ends with the first event that is not linked.
-    Chain(Vec<Asked>),
+    Chain(Vec<Event>),
     /// Ends with `send`.
-    Explicit(Vec<Asked>),
+    Explicit(Vec<Event>),
 }
 
-#[derive(Clone)]
-struct Asked {
+/// An account or a transfer to create.
+struct Event {
+    /// The id, as the script writes it.
     name: String,
-    event: AskedEvent,
+    record: Record,
     /// Whether the output shows the timestamp.
     timed: bool,
 }
 
-#[derive(Clone)]
-enum AskedEvent {
+impl Event {
+    fn new(name: &str, record: Record) -> Event {
+        Event { name: name.to_owned(), record, timed: false }
+    }
+
+    fn is_linked(&self) -> bool {
+        match &self.record {
+            Record::Account(account) => account.flags.contains(AccountFlags::LINKED),
+            Record::Transfer(transfer) => transfer.flags.contains(TransferFlags::LINKED),
+        }
+    }
+}
+
+enum Record {
     Account(Account),
     Transfer(Transfer),
 }
 
+/// The result of an event of either kind.
+struct Outcome {
+    status: &'static str,
+    timestamp: u64,
+}
+
+/// The state of one running script.
 struct Script {
     books: Books,
     request: Request,
@@ -132,34 +154,25 @@ impl Script {
         Script { books, request: Request::None, linked_steps: Vec::new(), next_time: None, events_shown: 0 }
     }
 
+    /// Runs a command, and returns its output. With the tag `[time]`, the output shows the event's timestamp.
     fn run(&mut self, command: &Command, context: &Context) -> Result<String> {
         let timed = context.tags.contains("time");
         let mut words = Words::of(command);
         let output = match command.name.as_str() {
             // account A [FLAG..] [FIELD=VALUE..]: ledger and code are 1 by default.
-            "account" => {
-                let (name, account) = words.account()?;
-                let linked = account.flags.contains(AccountFlags::LINKED);
-                self.ask(name, AskedEvent::Account(account), linked, timed)?
-            }
+            "account" => self.add_event(words.account()?, timed)?,
             // transfer T1 A to B AMOUNT [FLAG..] [FIELD=VALUE..]: ledger and code are 1 by default.
+            "transfer" => self.add_event(words.transfer()?, timed)?,
             // post T2 of T1 [AMOUNT], void T2 of T1 [AMOUNT]: the whole amount by default; other fields are zero.
+            "post" => self.add_event(words.resolution(TransferFlags::POST_PENDING_TRANSFER, Amount::MAX)?, timed)?,
+            "void" => self.add_event(words.resolution(TransferFlags::VOID_PENDING_TRANSFER, Amount::ZERO)?, timed)?,
             // refund R1 of T1 [AMOUNT]: the rest by default; other fields are zero.
+            "refund" => self.add_event(words.resolution(TransferFlags::REFUND, Amount::MAX)?, timed)?,
             // freeze F1 A against B, unfreeze F2 A against B, limit L1 A against B LIMIT: ledger and code are 1 by
             // default.
-            "transfer" | "post" | "void" | "refund" | "freeze" | "unfreeze" | "limit" => {
-                let (name, transfer) = match command.name.as_str() {
-                    "transfer" => words.transfer()?,
-                    "post" => words.resolution(TransferFlags::POST_PENDING_TRANSFER, Amount::MAX)?,
-                    "refund" => words.resolution(TransferFlags::REFUND, Amount::MAX)?,
-                    "freeze" => words.control(TransferFlags::FREEZING)?,
-                    "unfreeze" => words.control(TransferFlags::UNFREEZING)?,
-                    "limit" => words.control(TransferFlags::SETTING_LIMIT)?,
-                    _ => words.resolution(TransferFlags::VOID_PENDING_TRANSFER, Amount::ZERO)?,
-                };
-                let linked = transfer.flags.contains(TransferFlags::LINKED);
-                self.ask(name, AskedEvent::Transfer(transfer), linked, timed)?
-            }
+            "freeze" => self.add_event(words.control(TransferFlags::FREEZING)?, timed)?,
+            "unfreeze" => self.add_event(words.control(TransferFlags::UNFREEZING)?, timed)?,
+            "limit" => self.add_event(words.control(TransferFlags::SETTING_LIMIT)?, timed)?,
             // step pay T "fare 5 from A to B": see `script_commands/steps.rs`.
             "step" => self.step(words.step()?)?,
             "linked" => {
@@ -208,76 +221,90 @@ impl Script {
         Ok(output)
     }
 
-    fn ask(&mut self, name: String, event: AskedEvent, linked: bool, timed: bool) -> Result<String> {
-        let asked = Asked { name, event, timed };
+    /// Adds an event to the open request. Sends the request if the event ends it, and returns the output.
+    fn add_event(&mut self, mut event: Event, timed: bool) -> Result<String> {
+        event.timed = timed;
+        let is_explicit = matches!(self.request, Request::Explicit(_));
+        let stays_open = is_explicit || event.is_linked();
+
         match &mut self.request {
-            Request::Explicit(events) => {
-                events.push(asked);
-                Ok(String::new())
-            }
-            Request::Chain(events) => {
-                events.push(asked);
-                if linked { Ok(String::new()) } else { self.send() }
-            }
-            Request::None => {
-                self.request = Request::Chain(vec![asked]);
-                if linked { Ok(String::new()) } else { self.send() }
-            }
+            Request::Explicit(events) | Request::Chain(events) => events.push(event),
+            Request::None => self.request = Request::Chain(vec![event]),
         }
+        if stays_open { Ok(String::new()) } else { self.send() }
     }
 
+    /// Executes the open request, and returns one line for each of its events.
     fn send(&mut self) -> Result<String> {
-        let asked = match std::mem::replace(&mut self.request, Request::None) {
+        let events = match std::mem::replace(&mut self.request, Request::None) {
             Request::None => return Err("there is nothing to send".into()),
-            Request::Chain(asked) | Request::Explicit(asked) => asked,
+            Request::Chain(events) | Request::Explicit(events) => events,
         };
-        let time = self.next_time.take().unwrap_or(self.books.head().last_timestamp + asked.len() as u64);
+        let time = self.take_time(events.len());
+        let outcomes = self.execute(time, &events)?;
+        self.check_invariants();
+
+        let mut output = String::new();
+        for (event, outcome) in events.iter().zip(outcomes) {
+            write!(output, "{} {}", event.name, outcome.status)?;
+            if event.timed {
+                write!(output, " at {}", show_time(outcome.timestamp))?;
+            }
+            writeln!(output)?;
+        }
+        Ok(output)
+    }
+
+    /// Returns the time of the next request: the one that `at` has set, or else the earliest that leaves each event a
+    /// timestamp of its own.
+    fn take_time(&mut self, events_count: usize) -> u64 {
+        let earliest = self.books.head().last_timestamp + events_count as u64;
+        self.next_time.take().unwrap_or(earliest)
+    }
+
+    fn execute(&mut self, time: u64, events: &[Event]) -> Result<Vec<Outcome>> {
         let mut accounts = Vec::new();
         let mut transfers = Vec::new();
-        for asked in &asked {
-            match &asked.event {
-                AskedEvent::Account(account) => accounts.push(account.clone()),
-                AskedEvent::Transfer(transfer) => transfers.push(transfer.clone()),
+        for event in events {
+            match &event.record {
+                Record::Account(account) => accounts.push(account.clone()),
+                Record::Transfer(transfer) => transfers.push(transfer.clone()),
             }
         }
         if !accounts.is_empty() && !transfers.is_empty() {
             return Err("a request has accounts or transfers, not both".into());
         }
-        let answers: Vec<(&str, u64)> = if transfers.is_empty() {
+
+        let outcomes = if transfers.is_empty() {
             let mut results = Vec::new();
             self.books.create_accounts(time, &accounts, &mut results);
-            results.iter().map(|result| (result.status.name(), result.timestamp)).collect()
+            results.iter().map(|result| Outcome { status: result.status.name(), timestamp: result.timestamp }).collect()
         } else {
             let mut results = Vec::new();
             self.books.create_transfers(time, &transfers, &mut results);
-            results.iter().map(|result| (result.status.name(), result.timestamp)).collect()
+            results.iter().map(|result| Outcome { status: result.status.name(), timestamp: result.timestamp }).collect()
         };
-        self.check_invariants();
-        let mut output = String::new();
-        for (asked, (status, timestamp)) in asked.iter().zip(answers) {
-            match asked.timed {
-                true => writeln!(output, "{} {status} at {}", asked.name, show_time(timestamp))?,
-                false => writeln!(output, "{} {status}", asked.name)?,
-            }
-        }
-        Ok(output)
+        Ok(outcomes)
     }
 
+    /// Expires up to `limit` pending transfers that are due, and lists them.
     fn expire(&mut self, limit: usize) -> Result<String> {
-        let now = self.next_time.take().unwrap_or(self.books.head().last_timestamp + 1);
+        let now = self.take_time(1);
         let mut due = Vec::new();
         self.books.due(now, limit, &mut due);
         if due.is_empty() {
             self.books.advance(now);
             return Ok("nothing is due".to_owned());
         }
+
+        // Each expiry takes a nanosecond, and the first happens at `now`.
         let time = now - 1 + due.len() as u64;
         assert_eq!(self.books.expire(time, due.len()), due.len());
         self.check_invariants();
+
         let mut output = String::new();
         for pending in due {
-            let event = self.books.recent_event(pending).ok_or("scripts keep everything in memory")?;
-            writeln!(output, "{} expired", name(event.transfer.id.0))?;
+            writeln!(output, "{} expired", self.name_at(pending))?;
         }
         Ok(output)
     }
@@ -292,13 +319,13 @@ impl Script {
         let closed = if account.flags.contains(AccountFlags::CLOSED) { ", closed" } else { "" };
         let frozen = if account.flags.contains(AccountFlags::FROZEN) { ", frozen" } else { "" };
         let limit =
-            if account.limit.is_zero() { String::new() } else { format!(", limit={}", amount_name(account.limit)) };
+            if account.limit.is_zero() { String::new() } else { format!(", limit={}", show_amount(account.limit)) };
         Ok(format!(
             "{word} debits posted={} pending={}, credits posted={} pending={}{limit}{closed}{frozen}",
-            amount_name(account.debits_posted),
-            amount_name(account.debits_pending),
-            amount_name(account.credits_posted),
-            amount_name(account.credits_pending)
+            show_amount(account.debits_posted),
+            show_amount(account.debits_pending),
+            show_amount(account.credits_posted),
+            show_amount(account.credits_pending)
         ))
     }
 
@@ -316,6 +343,7 @@ impl Script {
         }
     }
 
+    /// Lists the change events that no earlier call has listed.
     fn events(&mut self) -> Result<String> {
         let mut output = String::new();
         while let Some(event) = self.books.recent_event(EventNumber(self.events_shown)) {
@@ -328,7 +356,7 @@ impl Script {
             };
             let JournalEvent { timestamp, transfer, .. } = event;
             let id = name(transfer.id.0);
-            let amount = amount_name(transfer.amount);
+            let amount = show_amount(transfer.amount);
             let at = show_time(*timestamp);
             writeln!(output, "{} {kind} {id} {amount} at {at}", self.events_shown)?;
             self.events_shown += 1;
@@ -336,10 +364,12 @@ impl Script {
         Ok(output)
     }
 
+    /// Lists an account's balances after each of its events, oldest first.
     fn history(&self, word: &str) -> Result<String> {
         let slot = self.books.slot(AccountId(id(word)?)).ok_or(format!("there is no account {word}"))?;
         let mut output = String::new();
-        for (_, event) in self.books.history(slot).collect::<Vec<_>>().into_iter().rev() {
+        let newest_first: Vec<_> = self.books.history(slot).collect();
+        for (_, event) in newest_first.into_iter().rev() {
             let Some(AccountBalance { balances, timestamp }) = AccountBalance::after(event, slot) else {
                 continue;
             };
@@ -364,37 +394,38 @@ impl Script {
             return Ok(format!("{word} has no refunds"));
         };
         let names: Vec<String> = self.books.recent_refunds(original).map(|(refund, _)| self.name_at(refund)).collect();
-        Ok(format!("{word} refunded {} by {}", amount_name(sum), names.join(" ")))
+        Ok(format!("{word} refunded {} by {}", show_amount(sum), names.join(" ")))
     }
 
+    /// Lists the accounts, and then the transfers, that have a reference.
     fn find(&self, words: &mut Words<'_>) -> Result<String> {
         let reference = words.word("a reference")?;
         let ledger = words.0.take_key("ledger").map_or(Ok(0), str::parse::<u32>)?;
         let key = |kind| HashKey::new(SECRET).reference_key(kind, ledger, reference);
-        let slots = self.books.recent_references(key(RecordKind::Account), 0..u64::MAX);
-        let numbers = self.books.recent_references(key(RecordKind::Transfer), 0..u64::MAX);
-        let accounts = slots.map(|slot| name(self.books.record_at(Slot(slot as u32)).id.0));
-        let names: Vec<String> = accounts.chain(numbers.map(|number| self.name_at(EventNumber(number)))).collect();
+
+        let mut names = Vec::new();
+        for slot in self.books.recent_references(key(RecordKind::Account), 0..u64::MAX) {
+            names.push(name(self.books.record_at(Slot(slot as u32)).id.0));
+        }
+        for number in self.books.recent_references(key(RecordKind::Transfer), 0..u64::MAX) {
+            names.push(self.name_at(EventNumber(number)));
+        }
         Ok(format!("{reference}: {}", if names.is_empty() { "nothing".to_owned() } else { names.join(" ") }))
     }
 
+    /// Returns the name of the transfer of an event.
     fn name_at(&self, number: EventNumber) -> String {
         name(self.books.recent_event(number).expect("scripts keep everything in memory").transfer.id.0)
     }
 
+    /// Lists the transfers of an account that match the command's filter.
     fn transfers(&self, words: &mut Words<'_>) -> Result<String> {
-        let account_id = AccountId(id(words.word("an account")?)?);
-        let mut filter = AccountFilter { account_id, limit: 10, ..AccountFilter::default() };
-        while let Some(flag) = words.0.next_pos() {
-            filter.flags = filter.flags.with(AccountFilterFlags::named(flag).ok_or(format!("no flag {flag}"))?);
-        }
-        if let Some(limit) = words.0.take_key("limit") {
-            filter.limit = limit.parse()?;
-        }
+        let filter = words.account_filter()?;
         if let Err(invalid) = filter.validate() {
             return Ok(format!("refused: {} {}", invalid.field, invalid.reason));
         }
-        let slot = self.books.slot(account_id).ok_or("there is no such account")?;
+
+        let slot = self.books.slot(filter.account_id).ok_or("there is no such account")?;
         let mut numbers: Vec<EventNumber> = self.books.history(slot).map(|(number, _)| number).collect();
         if !filter.is_reversed() {
             numbers.reverse();
@@ -416,17 +447,20 @@ impl<'a> Words<'a> {
         Words(command.consume_args())
     }
 
+    /// Takes the next word. `what` describes the word for the error if there is none.
     fn word(&mut self, what: &str) -> Result<&'a str> {
         Ok(self.0.next_pos().ok_or(format!("{what} is missing"))?)
     }
 
-    fn filler(&mut self, filler: &str) -> Result<()> {
-        match self.word(filler)? {
-            word if word == filler => Ok(()),
-            word => Err(format!("{filler} is expected, not {word}").into()),
+    /// Takes the next word, which must be `keyword`.
+    fn keyword(&mut self, keyword: &str) -> Result<()> {
+        match self.word(keyword)? {
+            word if word == keyword => Ok(()),
+            word => Err(format!("{keyword} is expected, not {word}").into()),
         }
     }
 
+    /// Takes all remaining words, and returns the lines that `show` makes of them.
     fn each(&mut self, show: impl Fn(&str) -> Result<String>) -> Result<String> {
         let mut lines = Vec::new();
         while let Some(name) = self.0.next_pos() {
@@ -435,25 +469,28 @@ impl<'a> Words<'a> {
         Ok(lines.join("\n"))
     }
 
-    fn account(&mut self) -> Result<(String, Account)> {
+    /// Parses `A [FLAG..] [FIELD=VALUE..]`.
+    fn account(&mut self) -> Result<Event> {
         let name = self.word("an account")?;
         let mut account = Account { id: AccountId(id(name)?), ledger: 1, code: 1, ..Account::default() };
         for argument in self.0.by_ref() {
             match argument {
-                Argument::Positional(flag) => {
-                    account.flags = account.flags.with(AccountFlags::named(flag).ok_or(format!("no flag {flag}"))?)
+                Argument::Positional(word) => {
+                    let flag = AccountFlags::named(word).ok_or(format!("no flag {word}"))?;
+                    account.flags = account.flags.with(flag);
                 }
                 Argument::KeyValue(field, value) => set_account_field(&mut account, field, value)?,
                 _ => return Err("an argument of an unknown kind".into()),
             }
         }
-        Ok((name.to_owned(), account))
+        Ok(Event::new(name, Record::Account(account)))
     }
 
-    fn transfer(&mut self) -> Result<(String, Transfer)> {
+    /// Parses `T1 A to B AMOUNT [FLAG..] [FIELD=VALUE..]`.
+    fn transfer(&mut self) -> Result<Event> {
         let name = self.word("a transfer")?;
         let debit = self.word("a debit account")?;
-        self.filler("to")?;
+        self.keyword("to")?;
         let credit = self.word("a credit account")?;
         let mut transfer = Transfer {
             id: TransferId(id(name)?),
@@ -465,13 +502,14 @@ impl<'a> Words<'a> {
             ..Transfer::default()
         };
         self.flags_and_fields(&mut transfer)?;
-        Ok((name.to_owned(), transfer))
+        Ok(Event::new(name, Record::Transfer(transfer)))
     }
 
-    fn control(&mut self, flags: TransferFlags) -> Result<(String, Transfer)> {
+    /// Parses `F1 A against B [LIMIT]`: a transfer that freezes or unfreezes A, or sets its limit.
+    fn control(&mut self, flags: TransferFlags) -> Result<Event> {
         let name = self.word("a transfer")?;
         let debit = self.word("an account")?;
-        self.filler("against")?;
+        self.keyword("against")?;
         let credit = self.word("another account")?;
         let mut transfer = Transfer {
             id: TransferId(id(name)?),
@@ -484,32 +522,48 @@ impl<'a> Words<'a> {
             ..Transfer::default()
         };
         self.flags_and_fields(&mut transfer)?;
-        Ok((name.to_owned(), transfer))
+        Ok(Event::new(name, Record::Transfer(transfer)))
     }
 
-    fn resolution(&mut self, flags: TransferFlags, all: Amount) -> Result<(String, Transfer)> {
+    /// Parses `T2 of T1 [AMOUNT]`: a transfer that posts, voids or refunds T1.
+    fn resolution(&mut self, flags: TransferFlags, default_amount: Amount) -> Result<Event> {
         let name = self.word("a transfer")?;
-        self.filler("of")?;
+        self.keyword("of")?;
         let pending = self.word("an earlier transfer")?;
         let mut transfer = Transfer {
             id: TransferId(id(name)?),
             pending_id: TransferId(id(pending)?),
-            amount: all,
+            amount: default_amount,
             flags,
             ..Transfer::default()
         };
         self.flags_and_fields(&mut transfer)?;
-        Ok((name.to_owned(), transfer))
+        Ok(Event::new(name, Record::Transfer(transfer)))
     }
 
+    /// Parses `A [FLAG..] [limit=N]`.
+    fn account_filter(&mut self) -> Result<AccountFilter> {
+        let account_id = AccountId(id(self.word("an account")?)?);
+        let mut filter = AccountFilter { account_id, limit: 10, ..AccountFilter::default() };
+        while let Some(word) = self.0.next_pos() {
+            let flag = AccountFilterFlags::named(word).ok_or(format!("no flag {word}"))?;
+            filter.flags = filter.flags.with(flag);
+        }
+        if let Some(limit) = self.0.take_key("limit") {
+            filter.limit = limit.parse()?;
+        }
+        Ok(filter)
+    }
+
+    /// Applies all remaining words to `transfer`. Each is an amount, a flag, or `FIELD=VALUE`.
     fn flags_and_fields(&mut self, transfer: &mut Transfer) -> Result<()> {
         for argument in self.0.by_ref() {
             match argument {
                 Argument::Positional(word) => match amount(word) {
                     Ok(amount) => transfer.amount = amount,
                     Err(_) => {
-                        transfer.flags =
-                            transfer.flags.with(TransferFlags::named(word).ok_or(format!("no flag {word}"))?)
+                        let flag = TransferFlags::named(word).ok_or(format!("no flag {word}"))?;
+                        transfer.flags = transfer.flags.with(flag);
                     }
                 },
                 Argument::KeyValue(field, value) => set_transfer_field(transfer, field, value)?,
@@ -579,7 +633,7 @@ fn show_account(word: &str, account: &Account) -> String {
 fn show_transfer(word: &str, transfer: &Transfer) -> String {
     let debit = name(transfer.debit_account_id.0);
     let credit = name(transfer.credit_account_id.0);
-    let mut line = format!("{word} {debit} to {credit} {}", amount_name(transfer.amount));
+    let mut line = format!("{word} {debit} to {credit} {}", show_amount(transfer.amount));
     let shared = transfer.shared_fields();
     if shared.pending_id != TransferId::ZERO {
         line = format!("{line} pending_id={}", name(shared.pending_id.0));
@@ -588,7 +642,7 @@ fn show_transfer(word: &str, transfer: &Transfer) -> String {
         line = format!("{line} original_id={}", name(shared.original_id.0));
     }
     if let Some(limit) = shared.limit {
-        line = format!("{line} limit={}", amount_name(limit));
+        line = format!("{line} limit={}", show_amount(limit));
     }
     show_field(&mut line, "user_data_128", shared.user_data_128);
     show_field(&mut line, "user_data_64", transfer.user_data_64);
@@ -603,6 +657,7 @@ fn show_transfer(word: &str, transfer: &Transfer) -> String {
     format!("{line} timestamp={}", show_time(transfer.timestamp))
 }
 
+/// Appends a field to `line`, unless its value is zero.
 fn show_field(line: &mut String, field: &str, value: impl Into<u128>) {
     let value = value.into();
     if value != 0 {
@@ -618,7 +673,8 @@ fn show_text(line: &mut String, text: &Text) {
     }
 }
 
-/// A name is the number that its letters make; `zero` and `max` are those. `leg@5s` is the leg with that timestamp.
+/// Parses a name into an id, whose bytes are the name's letters. `zero` and `max` are the lowest and the highest id,
+/// and `leg@5s` is the id of the leg with that timestamp.
 fn id(word: &str) -> Result<u128> {
     if let Some(timestamp) = word.strip_prefix("leg@") {
         return Ok(TransferId::of_leg(time(timestamp)?).0);
@@ -631,6 +687,7 @@ fn id(word: &str) -> Result<u128> {
     }
 }
 
+/// Returns the name that [`id`] has made this id from.
 fn name(id: u128) -> String {
     if TransferId(id).is_reserved() {
         return format!("leg@{}", show_time(id as u64));
@@ -638,7 +695,7 @@ fn name(id: u128) -> String {
     id.to_be_bytes().into_iter().skip_while(|letter| *letter == 0).map(char::from).collect()
 }
 
-/// A number, `max`, or `max-5`.
+/// Parses an amount: a number, `max`, or `max-5`.
 fn amount(word: &str) -> Result<Amount> {
     match word.strip_prefix("max") {
         Some("") => Ok(Amount::MAX),
@@ -650,7 +707,8 @@ fn amount(word: &str) -> Result<Amount> {
     }
 }
 
-fn amount_name(amount: Amount) -> String {
+/// Formats an amount as scripts write it. An amount close to the maximum is written like `max-5`.
+fn show_amount(amount: Amount) -> String {
     match u128::MAX - amount.0 {
         0 => "max".to_owned(),
         less if less < 1_000 => format!("max-{less}"),
@@ -658,7 +716,7 @@ fn amount_name(amount: Amount) -> String {
     }
 }
 
-/// `5s`, `5s-1ns` or `17ns`.
+/// Parses `5s`, `5s-1ns` or `17ns` into nanoseconds.
 fn time(word: &str) -> Result<u64> {
     let nanoseconds = |word: &str| -> Result<u64> { Ok(word.strip_suffix("ns").ok_or("a time has a unit")?.parse()?) };
     let seconds =
@@ -670,6 +728,7 @@ fn time(word: &str) -> Result<u64> {
     }
 }
 
+/// Formats nanoseconds like `5s`, `17ns` or `5s+3ns`. A time just before a full second is written like `5s-1ns`.
 fn show_time(time: u64) -> String {
     let rest = time % SECOND;
     match (time / SECOND, rest) {

@@ -18,7 +18,7 @@ use jangbu_ledger::{
     StepOutcome, StepRecord, StepStatus, Text, TransactionState, TransferFlags,
 };
 
-use super::{Result, SECOND, Script, Words, amount, amount_name, id, name, time};
+use super::{Result, SECOND, Script, Words, amount, id, name, show_amount, time};
 
 impl Script {
     /// Returns the waiting linked steps, followed by `last`.
@@ -27,6 +27,8 @@ impl Script {
         std::mem::take(&mut self.linked_steps)
     }
 
+    /// Executes `last` and the steps that are linked to it, and returns their outcomes. Also checks that each step is
+    /// the same after encoding and decoding.
     pub(super) fn step(&mut self, last: Step) -> Result<String> {
         if let Err(invalid) = last.validate() {
             return Ok(format!("{} is malformed: {invalid}", last.transaction_id));
@@ -39,8 +41,7 @@ impl Script {
             assert_eq!(Step::decode(&mut &bytes[..])?, *step);
         }
 
-        let nanoseconds = (steps.len() * LEGS_MAX) as u64;
-        let time = self.next_time.take().unwrap_or(self.books.head().last_timestamp + nanoseconds);
+        let time = self.take_time(steps.len() * LEGS_MAX);
         let mut outcomes = Vec::new();
         self.books.create_steps(time, &steps, &mut outcomes);
         self.check_invariants();
@@ -81,7 +82,7 @@ impl Script {
                     assert_eq!(transfer.flags.contains(TransferFlags::LINKED), step.linked || !leg.is_last());
                     let debit = name(transfer.debit_account_id.0);
                     let credit = name(transfer.credit_account_id.0);
-                    write!(output, "\n  {}: {debit} to {credit} {}", leg.item, amount_name(transfer.amount))?;
+                    write!(output, "\n  {}: {debit} to {credit} {}", leg.item, show_amount(transfer.amount))?;
                     for flag in transfer.flags.without(TransferFlags::LINKED).names() {
                         write!(output, " {flag}")?;
                     }
@@ -94,6 +95,7 @@ impl Script {
 }
 
 impl Words<'_> {
+    /// Parses the words after `step`, `skip` or `linked`.
     pub(super) fn step(&mut self) -> Result<Step> {
         let kind = StepKind::named(self.word("a kind of step")?).ok_or("no such kind of step")?;
         let transaction_id = Name::new(self.word("a transaction")?)?;
@@ -105,6 +107,7 @@ impl Words<'_> {
         Ok(step)
     }
 
+    /// Parses what follows the transaction's id: a refund's id, the items, and a hold's timeout.
     fn action(&mut self, kind: StepKind) -> Result<Action> {
         let refund_id = if kind == StepKind::Refund { Name::new(self.word("a refund")?)? } else { Name::EMPTY };
         let words: Vec<&str> = std::iter::from_fn(|| self.0.next_pos()).collect();
@@ -128,6 +131,7 @@ impl Words<'_> {
     }
 }
 
+/// Parses an `ITEM` of the grammar above.
 fn item(text: &str) -> Result<Item> {
     let mut words = text.split(' ');
     let mut next = || words.next().ok_or("an item ends early");
@@ -145,7 +149,8 @@ fn item(text: &str) -> Result<Item> {
             "up_to_balance" => item.sources.last_mut().ok_or("no source")?.up_to_balance = true,
             "to" => item.to = Some(AccountId(id(next()?)?)),
             "split" => {
-                item.splits.push(Split { account_id: AccountId(id(next()?)?), code: 1, portion: portion(next()?)? })
+                let account_id = AccountId(id(next()?)?);
+                item.splits.push(Split { account_id, code: 1, portion: portion(next()?)? });
             }
             unknown => return Err(format!("an item has no {unknown}").into()),
         }
@@ -153,6 +158,7 @@ fn item(text: &str) -> Result<Item> {
     Ok(item)
 }
 
+/// Parses the portion of a split: an amount, a fraction, or `rest`.
 fn portion(word: &str) -> Result<Portion> {
     Ok(match word.split_once('/') {
         Some((numerator, denominator)) => {
