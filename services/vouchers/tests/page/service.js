@@ -26,10 +26,18 @@ export const SHOPS = { 12: "망원시장 과일가게", 13: "Haneul Bakery", 14:
 
 export const file = (name) => join(DIRECTORY, name);
 export const bearer = (name) => `Bearer ${readFileSync(file(name), "utf8").trim()}`;
-export const jangbu = (...words) => execFileSync(join(BINARIES, "jangbu"), [...words, "--timeout", "60s"], { encoding: "utf8" });
-/** Runs a command of the service to its end. */
-export const vouchers = (words, input) => spawnSync(join(BINARIES, "jangbu-vouchers"), words, { input, encoding: "utf8", timeout: DEADLINE_MS });
 
+/** Runs `jangbu`, and returns its output. Throws if it fails. */
+export function jangbu(...words) {
+  return execFileSync(join(BINARIES, "jangbu"), [...words, "--timeout", "60s"], { encoding: "utf8" });
+}
+
+/** Runs a command of the service to its end. */
+export function vouchers(words, input) {
+  return spawnSync(join(BINARIES, "jangbu-vouchers"), words, { input, encoding: "utf8", timeout: DEADLINE_MS });
+}
+
+/** Runs a command of the service, asserts that it succeeds, and returns its output. */
 export function succeed(words, input) {
   const { status, stdout, stderr } = vouchers(words, input);
   assert.equal(status, 0, stdout + stderr);
@@ -44,18 +52,28 @@ export let admin;
 export let bank;
 export let service;
 
-export const credential = (role) =>
-  ["--endpoints", endpoints, "--ca", join(CLUSTER, "certs/client-authority.crt"), "--token-file", file(`${role}.token`)];
-export const ledger = (role, secret = "secret") => [...credential(role), "--terms", file("terms.toml"), "--secret-file", file(secret)];
+const certificate = (name) => join(CLUSTER, "certs", name);
+
+/** Returns the options that connect to the cluster with the token of a role. */
+export function credential(role) {
+  return ["--endpoints", endpoints, "--ca", certificate("client-authority.crt"), "--token-file", file(`${role}.token`)];
+}
+
+/** Returns the options that each command of the service needs to use the ledger. */
+export function ledger(role, secret = "secret") {
+  return [...credential(role), "--terms", file("terms.toml"), "--secret-file", file(secret)];
+}
 
 /** Starts a part of the service; returns its process and the addresses of its listeners. */
 export async function start(...words) {
   const child = spawn(join(BINARIES, "jangbu-vouchers"), words, { stdio: ["ignore", "pipe", "inherit"] });
   programs.push(child);
+
+  const listenersCount = words.filter((word) => word.endsWith("-listen")).length;
   const addresses = [];
   for await (const line of createInterface({ input: child.stdout })) {
     addresses.push(line.match(/listening on (\S+)/)[1]);
-    if (addresses.length === words.filter((word) => word.endsWith("-listen")).length) {
+    if (addresses.length === listenersCount) {
       return { child, address: addresses[0], operator: addresses[1] };
     }
   }
@@ -64,29 +82,51 @@ export async function start(...words) {
 
 export const serve = (listen) =>
   start(
-    "serve", ...ledger("writer"), "--bank", bank.address, "--host", "vouchers.example", "--timeout", "3s", "--notice-file", file("notice.toml"),
-    "--listen", listen, "--gateway-token-file", file("gateway"), "--operator-listen", "127.0.0.1:0", "--operator-token-file", file("operator"),
+    "serve", ...ledger("writer"),
+    "--bank", bank.address,
+    "--host", "vouchers.example",
+    "--timeout", "3s",
+    "--notice-file", file("notice.toml"),
+    "--listen", listen,
+    "--gateway-token-file", file("gateway"),
+    "--operator-listen", "127.0.0.1:0",
+    "--operator-token-file", file("operator"),
   );
 
 /** Kills the service while `work` runs, so that no request is answered, not even the service worker's. */
 export async function withoutService(work) {
   service.child.kill("SIGKILL");
   await once(service.child, "exit");
-  await work().finally(async () => (service = await serve(service.address)));
+  try {
+    await work();
+  } finally {
+    service = await serve(service.address);
+  }
 }
 
-/** Calls as a gateway does. `changes` replace or, as `undefined`, remove its headers; `address` is another listener. */
-export function call(actor, route, body, { address, ...changes } = {}) {
+/**
+ * Calls the service as a gateway does, and returns the response's JSON with its status `code` and its `headers`.
+ * `changes` replace the request's headers or, as `undefined`, remove them. `address` selects another listener.
+ */
+export async function call(actor, route, body, { address, ...changes } = {}) {
   const [method, path] = route.split(" ");
   const isOperator = actor === "operator";
-  const all = { "voucher-actor": actor, authorization: bearer(isOperator ? "operator" : "gateway"), "content-type": "application/json", ...changes };
-  const headers = Object.fromEntries(Object.entries(all).filter(([, value]) => value !== undefined));
-  return new Promise((resolve, reject) => {
-    const url = `http://${address ?? (isOperator ? service.operator : service.address)}${path}`;
-    const read = async (answer) =>
-      resolve({ ...JSON.parse(Buffer.concat(await answer.toArray())), code: answer.statusCode, headers: answer.headers });
-    request(url, { method, headers }, (answer) => read(answer).catch(reject)).on("error", reject).end(body && JSON.stringify(body));
+  address ??= isOperator ? service.operator : service.address;
+  const allHeaders = {
+    "voucher-actor": actor,
+    authorization: bearer(isOperator ? "operator" : "gateway"),
+    "content-type": "application/json",
+    ...changes,
+  };
+  const headers = Object.fromEntries(Object.entries(allHeaders).filter(([, value]) => value !== undefined));
+
+  const response = await new Promise((resolve, reject) => {
+    const sending = request(`http://${address}${path}`, { method, headers }, resolve);
+    sending.on("error", reject);
+    sending.end(body && JSON.stringify(body));
   });
+  const json = JSON.parse(Buffer.concat(await response.toArray()));
+  return { ...json, code: response.statusCode, headers: response.headers };
 }
 
 /** Asserts the HTTP status of a call, and returns its response. */
@@ -96,20 +136,39 @@ export async function expect(code, ...words) {
   return answer;
 }
 
-before(async () => {
+/** Starts the cluster, and creates a writer's and a reader's token for the vouchers' ledger. */
+function startCluster() {
   endpoints = JSON.parse(dev("start", "-o", "json")).endpoints.join(",");
-  const [ca, cert, key] = ["client-authority.crt", "client-dev.crt", "client-dev.key"].map((name) => join(CLUSTER, "certs", name));
-  admin = ["--endpoints", endpoints, "--ca", ca, "--cert", cert, "--key", key];
-  for (const role of ["writer", "reader"]) jangbu("token", "create", role, "--role", role, "--ledgers", "410", "--out", file(`${role}.token`), ...admin);
-  for (const name of ["secret", "other-secret", "gateway", "operator"]) succeed(["new-secret", file(name)]);
+  admin = [
+    "--endpoints", endpoints,
+    "--ca", certificate("client-authority.crt"),
+    "--cert", certificate("client-dev.crt"),
+    "--key", certificate("client-dev.key"),
+  ];
+  for (const role of ["writer", "reader"]) {
+    jangbu("token", "create", role, "--role", role, "--ledgers", "410", "--out", file(`${role}.token`), ...admin);
+  }
+}
+
+/** Writes the published terms, with the changes that the head of this file names. */
+function writeTerms() {
   const paperKey = succeed(["paper", "new-key", file("sign.key")]).trim();
+  const changes = { paper_keys: `["${paperKey}"]`, offline_cap: 30_000, settlement_days: 0 };
   let terms = readFileSync(new URL("../../terms.toml", import.meta.url), "utf8");
-  for (const [name, value] of Object.entries({ paper_keys: `["${paperKey}"]`, offline_cap: 30_000, settlement_days: 0 })) {
+  for (const [name, value] of Object.entries(changes)) {
     terms = terms.replace(new RegExp(`^${name} = .*`, "m"), `${name} = ${value}`);
   }
   writeFileSync(file("terms.toml"), terms);
+}
+
+before(async () => {
+  startCluster();
+  for (const name of ["secret", "other-secret", "gateway", "operator"]) succeed(["new-secret", file(name)]);
+  writeTerms();
+
   bank = await start("bank", "--listen", "127.0.0.1:0");
-  succeed(["setup", ...ledger("writer"), "--merchants", "-"], Object.entries(SHOPS).map((shop) => `${shop.filter(Boolean)}\n`).join(""));
+  const merchants = Object.entries(SHOPS).map(([id, name]) => (name ? `${id},${name}\n` : `${id}\n`));
+  succeed(["setup", ...ledger("writer"), "--merchants", "-"], merchants.join(""));
   service = await serve("127.0.0.1:0");
   browser = await launchBrowser();
 }, { timeout: 5 * DEADLINE_MS });
@@ -121,14 +180,29 @@ after(async () => {
   rmSync(CLUSTER, { recursive: true });
 });
 
-/** A telephone with the page at `path`. `extraHTTPHeaders` are what a gateway adds. */
-export async function telephone(locale, address, path, extraHTTPHeaders) {
-  const context = await browser.newContext({ viewport: { width: 390, height: 844 }, locale, timezoneId: "Asia/Seoul", extraHTTPHeaders });
-  context.setDefaultTimeout(DEADLINE_MS);
+/** Returns a list that collects uncaught errors, violations of the CSP, and requests to other hosts than `address`. */
+function collectFaults(context, address) {
   const faults = [];
   context.on("weberror", (error) => faults.push(String(error.error().stack)));
-  context.on("console", (line) => line.text().includes("Content Security Policy") && faults.push(line.text()));
-  context.on("request", (request) => request.url().startsWith(`http://${address}/`) || faults.push(`request to ${request.url()}`));
+  context.on("console", (line) => {
+    if (line.text().includes("Content Security Policy")) faults.push(line.text());
+  });
+  context.on("request", (request) => {
+    if (!request.url().startsWith(`http://${address}/`)) faults.push(`request to ${request.url()}`);
+  });
+  return faults;
+}
+
+/**
+ * Opens the page at `path` as a phone does, and returns the page with functions that operate it. `extraHTTPHeaders` are
+ * what a gateway adds.
+ */
+export async function telephone(locale, address, path, extraHTTPHeaders) {
+  const viewport = { width: 390, height: 844 };
+  const context = await browser.newContext({ viewport, locale, timezoneId: "Asia/Seoul", extraHTTPHeaders });
+  context.setDefaultTimeout(DEADLINE_MS);
+  const faults = collectFaults(context, address);
+
   const end = async () => {
     assert.deepEqual(faults, []);
     await context.close();
@@ -143,8 +217,13 @@ export async function telephone(locale, address, path, extraHTTPHeaders) {
       await page.locator(`#${form} .primary`).click();
     };
     const confirm = () => page.locator("#dialog .primary").click();
-    const shows = (id, text, timeout) =>
-      page.locator(`#${id}`, { hasText: text }).waitFor({ timeout }).catch(async () => assert.fail(`#${id} lacks "${text}":\n${await page.innerText("body")}`));
+    const shows = async (id, text, timeout) => {
+      try {
+        await page.locator(`#${id}`, { hasText: text }).waitFor({ timeout });
+      } catch {
+        assert.fail(`#${id} lacks "${text}":\n${await page.innerText("body")}`);
+      }
+    };
     // A page that becomes visible refreshes at once.
     const comeBack = () => page.evaluate(() => document.dispatchEvent(new Event("visibilitychange")));
     return { page, tap, submit, confirm, shows, comeBack, openTab, end };
@@ -161,7 +240,8 @@ export async function inspect(page, name) {
   for (const colorScheme of ["dark", "light"]) {
     await page.emulateMedia({ colorScheme });
     const { violations } = await page.evaluate(() => globalThis.axe.run());
-    assert.deepEqual(violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html)}`), [], `${name}, ${colorScheme}`);
+    const problems = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html)}`);
+    assert.deepEqual(problems, [], `${name}, ${colorScheme}`);
     await page.screenshot({ path: join(PICTURES, `${name}-${colorScheme}.png`), fullPage: true });
   }
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);

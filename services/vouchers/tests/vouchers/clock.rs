@@ -10,7 +10,7 @@ use std::{
 
 use jangbu_vouchers::{actor::Actor, recovery::ABANDONED_AFTER, secret::Secret, service::Failure};
 
-use crate::world::{Manners, Service, World};
+use crate::world::{Faults, Service, World};
 
 const ANN: Actor = Actor::Person(7);
 const HOUR_NS: u64 = 3_600_000_000_000;
@@ -41,9 +41,9 @@ async fn an_instance_whose_clock_is_ahead_gives_up_no_purchase_of_another() {
     let world = World::new(0);
     let ahead = instance(&world, Arc::new(AtomicU64::new(HOUR_NS))).await;
     let right = world.service().await;
-    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
     assert!(matches!(right.purchase(ANN, 1, 7, 10_000).await, Err(Failure::PartlyDone(_))));
-    world.behave(Manners::default());
+    world.set_faults(Faults::default());
     assert!(matches!(ahead.recover(ABANDONED_AFTER).await, Err(Failure::WrongClock)));
     right.purchase(ANN, 1, 7, 10_000).await.expect("it is still reserved");
 }

@@ -12,7 +12,7 @@ use jangbu_vouchers::{
     service::{Failure, Made, Payment, PaymentState},
 };
 
-use crate::world::{Manners, Service, World};
+use crate::world::{Faults, Service, World};
 
 const ANN: Actor = Actor::Person(7);
 const EVE: Actor = Actor::Person(8);
@@ -237,7 +237,7 @@ async fn the_audit_finds_a_forged_refund_without_the_bank() {
 
     // Otherwise the payout takes what is owed to another person.
     service.purchase(EVE, 1, 8, 50_000).await.expect("nothing disturbs it");
-    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
     service.refund(EVE, 1).await.expect("it is owed");
     plant(&world, chart.transfer(chart.pay_out_id(forged), chart.payable, chart.trust, 1_000, code::PAY_OUT)).await;
     let breaches = world.audit(&service, false).breaches;
@@ -298,9 +298,9 @@ async fn a_control_transfer_is_neither_a_mark_nor_a_cursor() {
         let limit = control(chart, id, account, wallet, TransferFlags::SETTING_LIMIT);
         plant(&world, Transfer { user_data_64: u64::MAX, user_data_32: 9, ..limit }).await;
     }
-    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
     service.refund(ANN, 1).await.expect("it is owed");
-    world.behave(Manners::default());
+    world.set_faults(Faults::default());
     world.wait(std::time::Duration::from_secs(1));
     let recovered = service.recover(0).await.expect("it answers");
     assert_eq!((recovered.paid_out, recovered.waiting), (1, 0));
@@ -314,9 +314,9 @@ async fn a_cursor_in_the_future_is_ignored_and_reported() {
     let chart = &service.chart;
     let cursor = chart.transfer(TransferId(1), chart.cursor, chart.marks, 0, code::CURSOR);
     plant(&world, Transfer { user_data_64: 1 << 62, ..cursor }).await;
-    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
     service.refund(ANN, 1).await.expect("it is owed");
-    world.behave(Manners::default());
+    world.set_faults(Faults::default());
     world.wait(std::time::Duration::from_secs(1));
     assert_eq!(service.recover(0).await.expect("it answers").paid_out, 1);
     let breaches = world.audit(&service, true).breaches;
@@ -345,9 +345,9 @@ async fn a_frozen_account_of_the_service_only_delays_cancels_and_purchases() {
 async fn a_frozen_account_of_the_service_only_delays_compensations_and_payouts() {
     let (world, service) = world().await;
     let chart = &service.chart;
-    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
     service.refund(ANN, 1).await.expect("it is owed");
-    world.behave(Manners::default());
+    world.set_faults(Faults::default());
     for (id, account) in [(10, chart.claims), (20, chart.payable)] {
         plant(&world, control(chart, id, account, chart.trust, TransferFlags::FREEZING)).await;
     }

@@ -8,7 +8,7 @@ use jangbu_vouchers::{
     service::{Failure, Payment},
 };
 
-use crate::world::{Manners, Service, World, note, signed};
+use crate::world::{Faults, Service, World, note, signed};
 
 const PURCHASE: u128 = 1;
 const PAYMENT: u128 = 2;
@@ -66,15 +66,15 @@ impl Operation {
 }
 
 /// Ends the service at crossing `kill_at` of an operation. `None`: the operation has ended before.
-async fn interrupted(operation: Operation, kill_at: u64, manners: Manners) -> Option<World> {
+async fn interrupted(operation: Operation, kill_at: u64, faults: Faults) -> Option<World> {
     let world = World::new(kill_at);
     let service = world.service().await;
     for earlier in operation.after() {
         earlier.run(&service).await.expect("nothing disturbs it");
     }
-    world.behave(Manners { kill_at, ..manners });
+    world.set_faults(Faults { kill_at, ..faults });
     let ended = world.until_killed(operation.run(&service)).await;
-    world.behave(Manners::default());
+    world.set_faults(Faults::default());
     ended.is_none().then_some(world)
 }
 
@@ -101,7 +101,7 @@ async fn an_interrupted_operation_is_done_once_when_it_is_repeated() {
         }
         let expected = undisturbed.audit(&service, true);
         let mut steps = 0;
-        while let Some(world) = interrupted(operation, steps + 1, Manners::default()).await {
+        while let Some(world) = interrupted(operation, steps + 1, Faults::default()).await {
             steps += 1;
             let service = world.service().await;
             for _ in 0..2 {
@@ -125,7 +125,7 @@ async fn an_interrupted_operation_that_no_one_repeats_is_finished_or_reversed() 
         for operation in ALL {
             let mut steps = 0;
             while let Some(world) =
-                interrupted(operation, steps + 1, Manners { bank_refuses, ..Manners::default() }).await
+                interrupted(operation, steps + 1, Faults { bank_refuses, ..Faults::default() }).await
             {
                 steps += 1;
                 world.wait(Duration::from_secs(60));
@@ -151,7 +151,7 @@ async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
     let wallet = WALLETS[0];
     let holder = Actor::Person(WALLETS[0]);
     // Each response is lost: the bank's as well.
-    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
     let bought = service.purchase(holder, PURCHASE, wallet, 50_000).await;
     assert!(matches!(bought, Err(Failure::PartlyDone(_))), "{bought:?}");
     world.wait(Duration::from_secs(60));
@@ -159,7 +159,7 @@ async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
     assert_eq!((waiting.given_up, waiting.waiting), (0, 1));
 
     // The request arrives at last.
-    world.behave(Manners::default());
+    world.set_faults(Faults::default());
     let id = service.chart.purchase_id(service.chart.wallet(wallet), PURCHASE);
     jangbu_vouchers::bank::Bank::take(&world, id.0, wallet, 45_000).await.expect("it answers");
     assert!(!world.audit(&service, true).breaches.is_empty(), "the bank has money that no one is owed");
@@ -187,9 +187,9 @@ async fn a_refund_that_the_bank_keeps_refusing_is_retried_without_reading_later_
     let refused = Recovered { waiting: 1, ..Recovered::default() };
     assert_eq!(service.recover(0).await.expect("the ledger answers"), refused);
 
-    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
     service.purchase(holder, 3, wallet, 50_000).await.expect_err("the bank is silent");
-    world.behave(Manners::default());
+    world.set_faults(Faults::default());
     world.wait(Duration::from_secs(60));
     world.take_listed_count();
     assert_eq!(service.recover(0).await.expect("the ledger answers"), Recovered { given_up: 1, ..refused });
@@ -204,13 +204,13 @@ async fn more_waiting_purchases_than_an_instance_remembers_are_all_reversed() {
     const COUNT: usize = 3_001;
     let world = World::new(1);
     let service = world.service().await;
-    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
     for wallet in 1..=COUNT as u128 {
         service.purchase(Actor::Person(wallet), PURCHASE, wallet, 10_000).await.expect_err("the bank is silent");
     }
     world.wait(Duration::from_secs(60));
     assert_eq!(service.recover(0).await.expect("the ledger answers").waiting, COUNT);
-    world.behave(Manners::default());
+    world.set_faults(Faults::default());
     assert_eq!(service.recover(0).await.expect("all answer"), Recovered { given_up: COUNT, ..Recovered::default() });
 }
 
@@ -231,7 +231,7 @@ async fn a_withdrawal_that_the_ledger_has_lost_pays_for_no_larger_purchase() {
 async fn a_purchase_below_the_minimum_is_refused_without_a_call_to_the_ledger() {
     let world = World::new(1);
     let service = world.service().await;
-    world.behave(Manners { kill_at: 1, ..Manners::default() });
+    world.set_faults(Faults { kill_at: 1, ..Faults::default() });
     let bought = world.until_killed(service.purchase(Actor::Person(7), PURCHASE, 7, 9_999)).await;
     let Some(Err(Failure::Refused(refusal))) = bought else { panic!("{bought:?}") };
     assert_eq!(refusal.reason, "purchase_minimum");

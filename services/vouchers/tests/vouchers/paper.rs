@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use crate::{
     hostile::{is_forbidden, refusal},
     races::retry,
-    world::{Manners, Service, World, note, printer, signed},
+    world::{Faults, Service, World, note, printer, signed},
 };
 
 const SEEDS: u64 = 100;
@@ -133,7 +133,7 @@ async fn of_two_concurrent_sales_of_a_note_one_stands_and_the_other_is_given_bac
         let world = World::new(seed);
         let service = world.service().await;
         let lost_percent = if seed % 2 == 0 { 0 } else { 5 };
-        world.behave(Manners { delay_ms: 5, lost_percent, ..Manners::default() });
+        world.set_faults(Faults { delay_ms: 5, lost_percent, ..Faults::default() });
         let sell = async |wallet: u128, own: u32| {
             retry(async || service.sell_notes(Actor::Operator, 1, wallet, &[note(own), note(1)]).await).await
         };
@@ -152,7 +152,7 @@ async fn concurrent_redemptions_and_a_cancel_end_a_note_once() {
     let mut cancels = 0;
     for seed in 0..SEEDS {
         let (world, service) = world(seed).await;
-        world.behave(Manners { delay_ms: 5, lost_percent: 10, ..Manners::default() });
+        world.set_faults(Faults { delay_ms: 5, lost_percent: 10, ..Faults::default() });
         let printed = signed(note(1));
         let redeem = async |id: u128, merchant: u128| {
             retry(async || service.redeem(Actor::Merchant(merchant), id, merchant, &printed).await).await.is_ok()

@@ -9,7 +9,7 @@ use jangbu_vouchers::{
 };
 use tokio::time::sleep;
 
-use crate::world::{Manners, Service, World, balance};
+use crate::world::{Faults, Service, World, balance};
 
 const SEEDS: u64 = 300;
 const WALLET: u128 = 7;
@@ -71,14 +71,14 @@ fn five_clients_at_once_break_no_rule() {
         simulate(async {
             let world = World::new(seed);
             let services = [world.service().await, world.service().await];
-            world.behave(Manners { delay_ms: 5, lost_percent: 3, ..Manners::default() });
+            world.set_faults(Faults { delay_ms: 5, lost_percent: 3, ..Faults::default() });
             let bought = RefCell::default();
             // There is no refund while a card payment is open, so half of the seeds have none.
             let by_card = seed % 2 == 0;
             let clients = (1..6).map(|number| client(&world, &services[number as usize % 2], number, by_card, &bought));
             refunds += join_all(clients).await.iter().sum::<usize>();
             purchases += bought.borrow().len();
-            world.behave(Manners::default());
+            world.set_faults(Faults::default());
             world.wait(Duration::from_secs(60));
             services[0].recover(0).await.expect("everything answers again");
             let report = world.audit(&services[0], true);
@@ -95,7 +95,7 @@ fn a_thousand_purchases_at_once_end_exactly_at_the_cap() {
     simulate(async {
         let world = World::new(0);
         let service = world.service().await;
-        world.behave(Manners { delay_ms: 5, ..Manners::default() });
+        world.set_faults(Faults { delay_ms: 5, ..Faults::default() });
         let wallet = service.chart.wallet(WALLET);
         let purchases = (1..=1_000).map(|id| service.purchase(HOLDER, id, WALLET, 50_000));
         let made = join_all(purchases).await.iter().filter(|made| made.is_ok()).count();
@@ -111,7 +111,7 @@ fn no_purchase_is_refused_because_of_a_stale_read() {
         let world = World::new(1);
         let service = world.service().await;
         service.purchase(HOLDER, 1, WALLET, 10_000).await.expect("it opens the wallet");
-        world.behave(Manners { stale_purchase: 1_000_000_000, ..Manners::default() });
+        world.set_faults(Faults { stale_purchase: 1_000_000_000, ..Faults::default() });
         service.purchase(HOLDER, 2, WALLET, 10_000).await.expect("the wallet is far below its cap");
     });
 }
@@ -125,7 +125,7 @@ fn concurrent_refunds_all_succeed_and_each_purchase_is_paid_out_once() {
             for id in [1, 2] {
                 service.purchase(HOLDER, id, WALLET, 50_000).await.expect("nothing disturbs it");
             }
-            world.behave(Manners { delay_ms: 5, ..Manners::default() });
+            world.set_faults(Faults { delay_ms: 5, ..Faults::default() });
             for refunded in join_all([1, 1, 1, 2, 2].map(|id| service.refund(HOLDER, id))).await {
                 assert_eq!(refunded.ok(), Some(Refunded { amount: 45_000, is_paid_out: true }), "seed {seed}");
             }
@@ -142,7 +142,7 @@ fn a_cancelled_payment_never_stands_whatever_races_with_the_cancel() {
             let world = World::new(seed);
             let service = world.service().await;
             service.purchase(HOLDER, 1, WALLET, 50_000).await.expect("nothing disturbs it");
-            world.behave(Manners { delay_ms: 5, lost_percent: 3, ..Manners::default() });
+            world.set_faults(Faults { delay_ms: 5, lost_percent: 3, ..Faults::default() });
             let payment = Payment { id: 2, wallet: WALLET, merchant: 1, amount: 3_000, is_by_card: seed % 2 == 0 };
             let shop = Actor::Merchant(1);
             let key = payment.key();
@@ -155,7 +155,7 @@ fn a_cancelled_payment_never_stands_whatever_races_with_the_cancel() {
                 drop(retry(async || service.capture(shop, key).await).await);
             };
             tokio::join!(biased; pay_and_capture, cancel(10), cancel(20));
-            world.behave(Manners::default());
+            world.set_faults(Faults::default());
             let (_, state) = service.pay(HOLDER, &payment).await.expect("it reports the state");
             let left = service.balance(HOLDER, WALLET).await.expect("it answers").value.expect("it exists");
             assert_eq!((state, left.available), (PaymentState::Cancelled, 50_000), "seed {seed}");

@@ -15,12 +15,12 @@ use jangbu_vouchers::{
     opening::{HEADER, Import},
     recovery::ABANDONED_AFTER,
     service::{Failure, Made, Payment, PaymentKey, Sales},
-    statement::{History, Movement},
+    statement::History,
     terms::{Extension, Form},
 };
 use tokio::runtime::Runtime;
 
-use crate::world::{Manners, Service, World, signed};
+use crate::world::{Faults, Service, World, signed};
 
 #[test]
 fn golden_scripts_match() {
@@ -44,16 +44,15 @@ struct Script {
 
 impl Script {
     fn new() -> Script {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build().expect("a runtime");
-        let (world, service) = runtime.block_on(async {
-            let world = World::new(0);
-            let service = world.service().await;
-            (world, service)
-        });
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
+        // The world reads the runtime's paused clock.
+        let world = runtime.block_on(async { World::new(0) });
+        let service = runtime.block_on(world.service());
         Script { runtime, world, service }
     }
 
+    /// Runs a command, and returns its output behind the command's name and first argument.
     async fn command(&self, command: &Command) -> Result<String, Box<dyn Error>> {
         let mut words = command.consume_args();
         let output = match command.name.as_str() {
@@ -63,31 +62,14 @@ impl Script {
                 let wallet = name(&mut words)?;
                 let amount = number(&mut words)?;
                 let bought = self.service.purchase(Actor::Person(wallet), id, wallet, amount).await;
-                told(bought.map(|(made, purchase)| match purchase.is_refunded {
-                    true => format!("{}refunded", again(made)),
-                    false => format!("{}paid {}, discount {}", again(made), purchase.price(), purchase.subsidy),
+                show_outcome(bought.map(|(made, purchase)| match purchase.is_refunded {
+                    true => format!("{}refunded", repeat_prefix(made)),
+                    false => format!("{}paid {}, discount {}", repeat_prefix(made), purchase.price(), purchase.subsidy),
                 }))
             }
             // import L1 ann 40000
             // With its purchase's amount, subsidy and day: import L1 ann 40000 100000 15000 20250115
-            "import" => {
-                let lot = name(&mut words)?;
-                let wallet = name(&mut words)?;
-                let remaining = number(&mut words)?;
-                let mut purchase = ",,".to_string();
-                if command.args.len() > 3 {
-                    let amount = number(&mut words)?;
-                    let subsidy = number(&mut words)?;
-                    let day = number(&mut words)?;
-                    purchase = format!("{amount},{subsidy},{}-{:02}-{:02}", day / 10_000, day / 100 % 100, day % 100);
-                }
-                let csv = format!("{HEADER}\n{wallet},{lot},{remaining},{purchase}");
-                let service = &self.service;
-                let import = Import::read(&csv, &service.chart, &service.scheme, service.today());
-                let import = import.map_err(|problems| problems.concat())?;
-                self.world.create_accounts(&import.accounts).await?;
-                self.world.create_transfers(&import.transfers).await?[0].name().to_string()
-            }
+            "import" => self.import(&mut words).await?,
             // pay T1 ann 3000; card T1 ann 3000
             "pay" | "card" => {
                 let id = name(&mut words)?;
@@ -95,28 +77,28 @@ impl Script {
                 let amount = number(&mut words)?;
                 let payment = Payment { id, wallet, merchant: SHOP, amount, is_by_card: command.name == "card" };
                 let made = self.service.pay(Actor::Person(wallet), &payment).await;
-                told(made.map(|(made, state)| format!("{}{}", again(made), state.name())))
+                show_outcome(made.map(|(made, state)| format!("{}{}", repeat_prefix(made), state.name())))
             }
             // capture T1 ann; cancel T1 ann: by the merchant
             "capture" => {
                 let receipt = self.service.capture(Actor::Merchant(SHOP), key(&mut words)?).await;
-                told(receipt.map(|receipt| receipt.state.name().into()))
+                show_outcome(receipt.map(|receipt| receipt.state.name().into()))
             }
             "cancel" => {
                 let cancelled = self.service.cancel_payment(Actor::Merchant(SHOP), key(&mut words)?).await;
-                told(cancelled.map(|()| "cancelled".into()))
+                show_outcome(cancelled.map(|()| "cancelled".into()))
             }
             // operator-cancel T1 ann
             "operator-cancel" => {
                 let cancelled = self.service.cancel_payment(Actor::Operator, key(&mut words)?).await;
-                told(cancelled.map(|()| "cancelled".into()))
+                show_outcome(cancelled.map(|()| "cancelled".into()))
             }
             // refund P1 ann
             "refund" => {
                 let id = name(&mut words)?;
                 let wallet = name(&mut words)?;
                 let refunded = self.service.refund(Actor::Person(wallet), id).await;
-                told(refunded.map(|refunded| {
+                show_outcome(refunded.map(|refunded| {
                     format!("{} {}", refunded.amount, if refunded.is_paid_out { "paid out" } else { "owed" })
                 }))
             }
@@ -129,8 +111,8 @@ impl Script {
                     wallets.push(id(word));
                 }
                 let refused = self.service.compensate(Actor::Operator, campaign, &wallets, amount).await;
-                told(refused.map(|refused| {
-                    let refused = refused.iter().map(|(wallet, why)| format!("{} {}", shown(*wallet), why.reason));
+                show_outcome(refused.map(|refused| {
+                    let refused = refused.iter().map(|(wallet, why)| format!("{} {}", show_name(*wallet), why.reason));
                     format!("refused: {:?}", refused.collect::<Vec<_>>())
                 }))
             }
@@ -149,22 +131,22 @@ impl Script {
             "history" => {
                 let wallet = name(&mut words)?;
                 let limit = number(&mut words)? as u32;
-                lines(&self.service.history(Actor::Person(wallet), wallet, limit, None).await?.value)
+                show_history(&self.service.history(Actor::Person(wallet), wallet, limit, None).await?.value)
             }
             // bank refuses; bank silent; bank answers
             "bank" => {
-                let manner = words.next_pos().ok_or("how?")?;
-                let bank_refuses = manner == "refuses";
-                let bank_is_silent = manner == "silent";
-                self.world.behave(Manners { bank_refuses, bank_is_silent, ..Manners::default() });
+                let behaviour = word(&mut words)?;
+                let bank_refuses = behaviour == "refuses";
+                let bank_is_silent = behaviour == "silent";
+                self.world.set_faults(Faults { bank_refuses, bank_is_silent, ..Faults::default() });
                 String::new()
             }
             // days 7, minutes 11: time passes
-            "days" => self.pass(24 * 60 * number(&mut words)?),
-            "minutes" => self.pass(number(&mut words)?),
+            "days" => self.pass_minutes(24 * 60 * number(&mut words)?),
+            "minutes" => self.pass_minutes(number(&mut words)?),
             // recover: once no one waits any more
             "recover" => {
-                self.pass(1);
+                self.pass_minutes(1);
                 let done = self.service.recover(ABANDONED_AFTER).await?;
                 format!("given up {}, paid out {}, waiting {}", done.given_up, done.paid_out, done.waiting)
             }
@@ -176,11 +158,34 @@ impl Script {
             other => self.shop_command(other, &mut words).await?,
         };
         words.reject_next()?;
+
         let subject = command.args.first().map_or(String::new(), |word| format!(" {word}"));
         Ok(if output.is_empty() { output } else { format!("{}{subject}: {output}", command.name) })
     }
 
-    /// The commands for paper and settlement.
+    /// Imports one lot through a CSV file, and returns the status of its first transfer.
+    async fn import(&self, words: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
+        let lot = name(words)?;
+        let wallet = name(words)?;
+        let remaining = number(words)?;
+        let purchase = match words.next_pos() {
+            Some(amount) => {
+                let subsidy = number(words)?;
+                let day = number(words)?;
+                format!("{amount},{subsidy},{}-{:02}-{:02}", day / 10_000, day / 100 % 100, day % 100)
+            }
+            None => ",,".to_string(),
+        };
+        let csv = format!("{HEADER}\n{wallet},{lot},{remaining},{purchase}");
+
+        let import = Import::read(&csv, &self.service.chart, &self.service.scheme, self.service.today());
+        let import = import.map_err(|problems| problems.concat())?;
+        self.world.create_accounts(&import.accounts).await?;
+        let statuses = self.world.create_transfers(&import.transfers).await?;
+        Ok(statuses[0].name().to_string())
+    }
+
+    /// Runs a command for paper or settlement.
     async fn shop_command(&self, command: &str, words: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
         let service = &self.service;
         let shop = Actor::Merchant(SHOP);
@@ -194,7 +199,9 @@ impl Script {
                     serials.push(serial.parse()?);
                 }
                 let sold = service.sell_notes(Actor::Operator, id, wallet, &serials).await;
-                told(sold.map(|(made, it)| format!("{}paid {}, discount {}", again(made), it.price(), it.subsidy)))
+                show_outcome(sold.map(|(made, sale)| {
+                    format!("{}paid {}, discount {}", repeat_prefix(made), sale.price(), sale.subsidy)
+                }))
             }
             // check A-10000-0000001
             "check" => {
@@ -208,7 +215,7 @@ impl Script {
                 let code = signed(word(words)?.parse()?);
                 let merchant = words.next_pos().map_or(Ok(SHOP), str::parse)?;
                 let redeemed = service.redeem(Actor::Merchant(merchant), id, merchant, &code).await;
-                told(redeemed.map(|(made, _)| format!("{}paid", again(made))))
+                show_outcome(redeemed.map(|(made, _)| format!("{}paid", repeat_prefix(made))))
             }
             // cancel-note A-10000-0000001
             "cancel-note" => service.cancel_note(word(words)?.parse()?).await?.name().into(),
@@ -220,12 +227,16 @@ impl Script {
             "settle" => {
                 let day = words.next_pos().map_or(Ok(service.today()), str::parse)?;
                 let file = service.settle(day, |_| {}).await;
-                told(file.map(|file| format!("{:?}", file.rows.iter().map(|row| row.amount).collect::<Vec<_>>())))
+                show_outcome(
+                    file.map(|file| format!("{:?}", file.rows.iter().map(|row| row.amount).collect::<Vec<_>>())),
+                )
             }
             // answer paid; answer rejected: the bank answers today's file, and that is booked
             "answer" => {
                 let file = service.settle(service.today(), |_| {}).await?;
-                let booked = service.book_answer(&self.world.pay_merchants(&file, word(words)? == "rejected")).await?;
+                let is_rejected = word(words)? == "rejected";
+                let answer = self.world.pay_merchants(&file, is_rejected);
+                let booked = service.book_answer(&answer).await?;
                 format!("paid {}, rejected {}, before {}", booked.paid, booked.rejected, booked.booked_before)
             }
             "freeze" | "unfreeze" => {
@@ -242,7 +253,10 @@ impl Script {
             }
             "cap-left" => service.merchant_balance(shop, SHOP).await?.value.paper_cap_left.to_string(),
             // shop-history 20: up to so many lines
-            "shop-history" => lines(&service.merchant_history(shop, SHOP, number(words)? as u32, None).await?.value),
+            "shop-history" => {
+                let limit = number(words)? as u32;
+                show_history(&service.merchant_history(shop, SHOP, limit, None).await?.value)
+            }
             // books: sums of the audit
             "books" => {
                 let report = self.world.clean_audit(service);
@@ -259,21 +273,29 @@ impl Script {
     fn amend(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
         let scheme = &mut self.service.scheme;
         let mut words = command.consume_args();
-        match (word(&mut words)?, number(&mut words)?) {
-            ("paper_payout_cap", cap) => scheme.terms.iter_mut().for_each(|it| it.paper_payout_cap = cap as u64),
-            ("extend_paper", days) => {
-                let from = word(&mut words)?.parse()?;
-                let days = days as u16;
-                let vouchers = Form::Paper;
-                scheme.extensions.push(Extension { from, days, vouchers, bought_from: None, bought_until: None });
+        let term = word(&mut words)?;
+        let value = number(&mut words)?;
+        match term {
+            "paper_payout_cap" => {
+                for terms in scheme.terms.iter_mut() {
+                    terms.paper_payout_cap = value as u64;
+                }
             }
-            (unknown, _) => return Err(format!("no term {unknown}").into()),
+            "extend_paper" => scheme.extensions.push(Extension {
+                from: word(&mut words)?.parse()?,
+                days: value as u16,
+                vouchers: Form::Paper,
+                bought_from: None,
+                bought_until: None,
+            }),
+            unknown => return Err(format!("no term {unknown}").into()),
         }
         words.reject_next()?;
         Ok(String::new())
     }
 
-    fn pass(&self, minutes: u128) -> String {
+    /// Advances the clock, and returns the new date.
+    fn pass_minutes(&self, minutes: u128) -> String {
         self.world.wait(Duration::from_secs(60 * minutes as u64));
         format!("{}", self.service.today().0)
     }
@@ -292,7 +314,7 @@ impl goldenscript::Runner for Script {
     }
 }
 
-fn told(outcome: Result<String, Failure>) -> String {
+fn show_outcome(outcome: Result<String, Failure>) -> String {
     match outcome {
         Ok(text) => text,
         Err(Failure::Refused(refusal)) => format!("refused: {}", refusal.reason),
@@ -300,22 +322,30 @@ fn told(outcome: Result<String, Failure>) -> String {
     }
 }
 
-fn lines(history: &History) -> String {
-    let line = |it: &Movement| format!("{}{} {}", if it.is_credit { "+" } else { "-" }, it.amount, it.kind);
-    let more = history.earlier.map(|_| "and more".to_string());
-    history.movements.iter().map(line).chain(more).collect::<Vec<_>>().join("\n")
+fn show_history(history: &History) -> String {
+    let mut lines = Vec::new();
+    for movement in &history.movements {
+        let sign = if movement.is_credit { "+" } else { "-" };
+        lines.push(format!("{sign}{} {}", movement.amount, movement.kind));
+    }
+    if history.earlier.is_some() {
+        lines.push("and more".to_string());
+    }
+    lines.join("\n")
 }
 
-fn again(made: Made) -> &'static str {
+/// Returns the prefix that marks the output of an operation that an earlier request had already done.
+fn repeat_prefix(made: Made) -> &'static str {
     if made == Made::Before { "again: " } else { "" }
 }
 
-/// A name is the number that its letters make.
+/// Returns the id whose bytes are the letters of a name.
 fn id(word: &str) -> u128 {
     word.bytes().fold(0, |id, letter| id << 8 | u128::from(letter))
 }
 
-fn shown(wallet: u128) -> String {
+/// Returns the name that [`id`] has made this wallet's id from.
+fn show_name(wallet: u128) -> String {
     let letters = wallet.to_be_bytes();
     letters.into_iter().skip_while(|letter| *letter == 0).map(char::from).collect()
 }
@@ -324,10 +354,12 @@ fn word<'a>(words: &mut ArgumentConsumer<'a>) -> Result<&'a str, &'static str> {
     words.next_pos().ok_or("an argument is missing")
 }
 
+/// Takes the next word as a name, and returns its id.
 fn name(words: &mut ArgumentConsumer<'_>) -> Result<u128, Box<dyn Error>> {
     Ok(id(words.next_pos().ok_or("a name is missing")?))
 }
 
+/// Takes the names of a payment and of its wallet.
 fn key(words: &mut ArgumentConsumer<'_>) -> Result<PaymentKey, Box<dyn Error>> {
     Ok(PaymentKey { id: name(words)?, wallet: name(words)?, merchant: SHOP })
 }

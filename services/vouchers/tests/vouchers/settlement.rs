@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use crate::{
     hostile::{is_forbidden, refusal},
     races::retry,
-    world::{Manners, Service, World, note, signed},
+    world::{Faults, Service, World, note, signed},
 };
 
 const SEEDS: u64 = 60;
@@ -77,12 +77,12 @@ async fn an_interrupted_settlement_repeated_twice_at_once_gives_the_same_file() 
     assert_eq!(rows(&expected), DUE);
     for kill_at in 1.. {
         let (world, service) = world(kill_at).await;
-        world.behave(Manners { kill_at, ..Manners::default() });
+        world.set_faults(Faults { kill_at, ..Faults::default() });
         if world.until_killed(run(&world, &service)).await.is_some() {
             assert!(kill_at > 20, "it has steps");
             break;
         }
-        world.behave(Manners { delay_ms: 5, lost_percent: 3, ..Manners::default() });
+        world.set_faults(Faults { delay_ms: 5, lost_percent: 3, ..Faults::default() });
         let repeat = async || retry(async || run(&world, &service).await).await.expect("nothing refuses it");
         let (first, second) = tokio::join!(biased; repeat(), repeat());
         assert_eq!((&first, &second), (&expected, &expected), "step {kill_at}");
@@ -96,10 +96,10 @@ async fn an_interrupted_settlement_repeated_twice_at_once_gives_the_same_file() 
 async fn an_unfinished_day_is_finished_before_the_next_begins() {
     let (world, service) = world(0).await;
     let kill_after_the_first_batch = |_: Progress| {
-        world.behave(Manners { kill_at: 1, ..Manners::default() });
+        world.set_faults(Faults { kill_at: 1, ..Faults::default() });
     };
     assert!(world.until_killed(service.settle(PAYOUT_DAY, kill_after_the_first_batch)).await.is_none());
-    world.behave(Manners::default());
+    world.set_faults(Faults::default());
     let next_day = PAYOUT_DAY.plus_days(1);
     world.wait_for(next_day);
     let early = service.settle(next_day, |_| {}).await;
@@ -120,7 +120,7 @@ async fn a_freeze_during_a_settlement_stops_both_payouts_of_that_merchant_or_nei
         let (world, service) = world(seed).await;
         let kind = if seed % 2 == 0 { Kind::Merchant } else { Kind::MerchantPaper };
         let account = kind.beside(service.chart.merchant(1));
-        world.behave(Manners { delay_ms: 5, ..Manners::default() });
+        world.set_faults(Faults { delay_ms: 5, ..Faults::default() });
         let freeze = async {
             sleep(Duration::from_millis(world.random(0..70))).await;
             world.set_frozen(&service.chart, account, true).await;
@@ -145,7 +145,7 @@ async fn a_payment_that_is_cancelled_during_a_settlement_is_returned_or_paid_out
     let mut returned = 0;
     for seed in 0..SEEDS {
         let (world, service) = world(seed).await;
-        world.behave(Manners { delay_ms: 5, ..Manners::default() });
+        world.set_faults(Faults { delay_ms: 5, ..Faults::default() });
         let cancel = async {
             sleep(Duration::from_millis(world.random(0..20))).await;
             service.cancel_payment(Actor::Merchant(2), payment(2).key()).await

@@ -38,14 +38,20 @@ pub(crate) type Service = Vouchers<World, World>;
 /// 2025-03-01 10:00 in Korea.
 pub(crate) const MORNING: u64 = 1_740_790_800_000_000_000;
 
-/// Clones are the same world.
+/// How far a write advances the ledger's time, so that each of its events can have a timestamp of its own.
+const WRITE_NS: u64 = 10_000;
+
+/// A request or a response has not arrived.
+struct Lost;
+
+/// The ledger, the bank and the clock of a test. Clones share all three.
 #[derive(Clone)]
 pub(crate) struct World(Arc<Inner>);
 
 struct Inner {
     books: Mutex<Books>,
     bank: SimulatedBank,
-    manners: Mutex<Manners>,
+    faults: Mutex<Faults>,
     random: Mutex<StdRng>,
     /// When the runtime's clock began, in nanoseconds since the Unix epoch.
     began_at: AtomicU64,
@@ -55,18 +61,18 @@ struct Inner {
     killed: Notify,
 }
 
-/// How the world behaves.
+/// The faults that a test injects. By default there are none.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Manners {
+pub(crate) struct Faults {
     /// The longest time of a crossing.
     pub(crate) delay_ms: u64,
-    /// Of all responses of ledger and bank.
+    /// The share of requests and responses that are lost, both of the ledger and of the bank.
     pub(crate) lost_percent: u32,
     /// Stale balances still show an open purchase of this amount.
     pub(crate) stale_purchase: u128,
     pub(crate) bank_refuses: bool,
     pub(crate) bank_is_silent: bool,
-    /// The service ends at this crossing, counted from 1.
+    /// The service ends at this crossing, counted from 1. With 0, it never ends.
     pub(crate) kill_at: u64,
 }
 
@@ -75,7 +81,7 @@ impl World {
         World(Arc::new(Inner {
             books: Mutex::new(Books::new(HashKey::new([1; 16]))),
             bank: SimulatedBank::default(),
-            manners: Mutex::default(),
+            faults: Mutex::default(),
             random: Mutex::new(StdRng::seed_from_u64(seed)),
             began_at: AtomicU64::new(MORNING),
             began: Instant::now(),
@@ -85,40 +91,41 @@ impl World {
         }))
     }
 
-    /// A new instance of the service that hasn't touched the ledger yet.
+    /// Returns a new instance of the service that hasn't touched the ledger yet.
     pub(crate) fn instance(&self, secret: &Secret) -> Service {
-        let clock = self.clone();
-        let entropy = self.clone();
         let mut scheme = Scheme::parse(include_str!("../../terms.toml")).expect("the terms are right");
         scheme.paper_keys.push(printer().public_key());
         // Tests find the edges of other rules with payments of 1 won.
         scheme.payment_minimum = 1;
-        let clock = Arc::new(move || clock.now());
-        let entropy = Arc::new(move || entropy.random(0..u64::MAX));
+
+        let world = self.clone();
+        let clock = Arc::new(move || world.now());
+        let world = self.clone();
+        let entropy = Arc::new(move || world.random(0..u64::MAX));
         Vouchers::new(self.clone(), self.clone(), scheme, secret, clock, entropy)
     }
 
-    /// A new instance of the service, with merchants 1 to 9.
+    /// Returns a new instance of the service, which has set up merchants 1 to 9 without faults.
     pub(crate) async fn service(&self) -> Service {
         let service = self.instance(&Secret::new([1; 32]));
-        let manners = self.behave(Manners::default());
+        let faults = self.set_faults(Faults::default());
         service.set_up(&(1..10).collect::<Vec<_>>()).await.expect("it can be repeated");
-        self.behave(manners);
+        self.set_faults(faults);
         service
     }
 
-    /// Returns how it behaved before.
-    pub(crate) fn behave(&self, manners: Manners) -> Manners {
+    /// Replaces the faults, restarts the count of crossings, and returns the previous faults.
+    pub(crate) fn set_faults(&self, faults: Faults) -> Faults {
         self.0.crossings.store(0, Relaxed);
-        std::mem::replace(&mut *self.0.manners.lock().unwrap(), manners)
+        std::mem::replace(&mut *self.0.faults.lock().unwrap(), faults)
     }
 
-    /// How many transfers the histories of accounts have returned since the last call.
+    /// Returns how many transfers the histories of accounts have listed since the last call.
     pub(crate) fn take_listed_count(&self) -> u64 {
         self.0.listed_count.swap(0, Relaxed)
     }
 
-    /// Runs an operation until it ends or the service does; then returns nothing.
+    /// Runs an operation, and returns its output. Returns `None` if the service ends first, because of `kill_at`.
     pub(crate) async fn until_killed<T>(&self, operation: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -127,15 +134,17 @@ impl World {
         }
     }
 
+    /// Returns the time in nanoseconds since the Unix epoch.
     pub(crate) fn now(&self) -> u64 {
         self.0.began_at.load(Relaxed) + self.0.began.elapsed().as_nanos() as u64
     }
 
+    /// Advances the wall clock. The runtime's timers don't notice.
     pub(crate) fn wait(&self, time: Duration) {
         self.0.began_at.fetch_add(time.as_nanos() as u64, Relaxed);
     }
 
-    /// Waits until 10:00 of a later day.
+    /// Advances the wall clock to 10:00 of a later day.
     pub(crate) fn wait_for(&self, day: Day) {
         self.wait(Duration::from_nanos(day.start() - self.now()) + Duration::from_secs(10 * 3_600));
     }
@@ -144,12 +153,13 @@ impl World {
         self.0.random.lock().unwrap().random_range(range)
     }
 
-    /// Checks the rules over all that happened; `bank`: also that the bank has moved just what the ledger says.
+    /// Checks the rules over all transfers. `with_bank` also checks that the bank has moved exactly what the ledger
+    /// says.
     pub(crate) fn audit(&self, service: &Service, with_bank: bool) -> Report {
         audit(service, &self.all_transfers(), with_bank.then(|| self.0.bank.statement()))
     }
 
-    /// The audit against the bank, which must find no breach.
+    /// Audits the ledger against the bank, and asserts that there is no breach.
     #[track_caller]
     pub(crate) fn clean_audit(&self, service: &Service) -> Report {
         let report = self.audit(service, true);
@@ -157,7 +167,7 @@ impl World {
         report
     }
 
-    /// Oldest first.
+    /// Returns all transfers, oldest first.
     pub(crate) fn all_transfers(&self) -> Vec<Transfer> {
         let books = self.books();
         let events = (0..).map_while(|number| books.recent_event(EventNumber(number)));
@@ -185,7 +195,7 @@ impl World {
         self.0.bank.statement()
     }
 
-    /// The books, after all that has expired by now.
+    /// Locks the books, and expires the pending transfers that are due.
     fn books(&self) -> std::sync::MutexGuard<'_, Books> {
         let mut books = self.0.books.lock().unwrap();
         let now = self.now().max(books.head().last_timestamp + 1);
@@ -197,55 +207,66 @@ impl World {
         books
     }
 
-    /// False: what crosses is lost.
-    async fn cross(&self) -> bool {
-        let manners = *self.0.manners.lock().unwrap();
-        if self.0.crossings.fetch_add(1, Relaxed) + 1 == manners.kill_at {
+    fn faults(&self) -> Faults {
+        *self.0.faults.lock().unwrap()
+    }
+
+    /// Carries a request or a response across the network. Never returns if the service ends at this crossing.
+    async fn cross(&self) -> Result<(), Lost> {
+        let faults = self.faults();
+        let crossing = self.0.crossings.fetch_add(1, Relaxed) + 1;
+        if crossing == faults.kill_at {
             self.0.killed.notify_one();
             return pending().await;
         }
-        if manners.delay_ms > 0 {
-            sleep(Duration::from_micros(self.random(0..manners.delay_ms * 1_000))).await;
+
+        if faults.delay_ms > 0 {
+            let delay_us = self.random(0..faults.delay_ms * 1_000);
+            sleep(Duration::from_micros(delay_us)).await;
         }
-        manners.lost_percent == 0 || self.random(0..100) >= manners.lost_percent.into()
+
+        let is_lost = faults.lost_percent > 0 && self.random(0..100) < u64::from(faults.lost_percent);
+        if is_lost { Err(Lost) } else { Ok(()) }
     }
 
+    /// Reads the books, between the crossings of the request and of the response.
     async fn read<T>(&self, read: impl FnOnce(&Books) -> T) -> Result<Read<T>, ClientError> {
-        let lost = || ClientError::Unavailable { reason: String::new(), message: "lost".into() };
-        if !self.cross().await {
-            return Err(lost());
-        }
-        let (value, at) = {
+        let unavailable = |Lost| ClientError::Unavailable { reason: String::new(), message: "lost".into() };
+        self.cross().await.map_err(unavailable)?;
+        let response = {
             let books = self.books();
             let timestamp = books.head().last_timestamp;
-            (read(&books), ReadAt { log_index: timestamp, term: 1, timestamp, staleness_ns: 0 })
+            let at = ReadAt { log_index: timestamp, term: 1, timestamp, staleness_ns: 0 };
+            Read { at, value: read(&books) }
         };
-        if self.cross().await { Ok(Read { at, value }) } else { Err(lost()) }
+        self.cross().await.map_err(unavailable)?;
+        Ok(response)
     }
 
+    /// Changes the books, between the crossings of the request and of the response. `write` gets the log time.
     async fn write<T>(&self, write: impl FnOnce(&mut Books, u64) -> T) -> Result<T, ClientError> {
-        if !self.cross().await {
-            return Err(ClientError::OutcomeUnknown { ids: vec![1], message: "the request is lost".into() });
-        }
-        let written = {
+        let unknown = |message: &str| ClientError::OutcomeUnknown { ids: vec![1], message: message.into() };
+        self.cross().await.map_err(|Lost| unknown("the request is lost"))?;
+        let response = {
             let mut books = self.books();
-            // Room for a timestamp for each event.
-            let time = self.now().max(books.head().last_timestamp) + 10_000;
+            let time = self.now().max(books.head().last_timestamp) + WRITE_NS;
             write(&mut books, time)
         };
-        match self.cross().await {
-            true => Ok(written),
-            false => Err(ClientError::OutcomeUnknown { ids: vec![1], message: "the response is lost".into() }),
-        }
+        self.cross().await.map_err(|Lost| unknown("the response is lost"))?;
+        Ok(response)
     }
 
-    async fn ask_bank<T>(&self, act: impl FnOnce(&SimulatedBank, Manners) -> T) -> Result<T, NoResponse> {
-        let manners = *self.0.manners.lock().unwrap();
-        if manners.bank_is_silent || !self.cross().await {
+    /// Calls the bank, between the crossings of the request and of the response.
+    async fn call_bank<T>(&self, act: impl FnOnce(&SimulatedBank, Faults) -> T) -> Result<T, NoResponse> {
+        let faults = self.faults();
+        if faults.bank_is_silent {
             return Err(NoResponse);
         }
-        let answer = act(&self.0.bank, manners);
-        if self.cross().await { Ok(answer) } else { Err(NoResponse) }
+
+        self.cross().await.map_err(|Lost| NoResponse)?;
+        let response = act(&self.0.bank, faults);
+        self.cross().await.map_err(|Lost| NoResponse)?;
+        Ok(response)
     }
 }
 
@@ -273,7 +294,7 @@ impl Ledger for World {
     }
 
     async fn balances(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
-        let stale = self.0.manners.lock().unwrap().stale_purchase;
+        let stale = self.faults().stale_purchase;
         let outdated = |now: Account| Account { credits_pending: Amount(now.credits_pending.0 + stale), ..now };
         self.read(|books| ids.iter().filter_map(|id| books.account(*id)).map(outdated).collect()).await
     }
@@ -305,8 +326,8 @@ impl Ledger for World {
     }
 
     async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<Account>, ClientError> {
-        let is_it = |account: &Account| (account.ledger, account.code) == (ledger, code);
-        Ok(self.read(|books| books.accounts().find(is_it)).await?.value)
+        let matches = |account: &Account| account.ledger == ledger && account.code == code;
+        Ok(self.read(|books| books.accounts().find(matches)).await?.value)
     }
 
     async fn transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
@@ -323,18 +344,7 @@ impl Ledger for World {
 
     async fn account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         filter.validate().expect("the service sends valid filters");
-        let matching = |books: &Books| {
-            let slot = books.slot(filter.account_id)?;
-            let mut numbers: Vec<EventNumber> = books.history(slot).map(|(number, _)| number).collect();
-            if !filter.is_reversed() {
-                numbers.reverse();
-            }
-            let events = numbers.iter().filter_map(|number| books.recent_event(*number));
-            let transfers = events.filter(|event| event.kind.records_transfer()).map(|event| &event.transfer);
-            Some(transfers.filter(|transfer| filter.matches(transfer)).take(filter.limit as usize).cloned().collect())
-        };
-        let page: Read<Page<Transfer>> =
-            self.read(|books| Page { items: matching(books).unwrap_or_default(), scanned_to: 0 }).await?;
+        let page = self.read(|books| Page { items: matching_transfers(books, filter), scanned_to: 0 }).await?;
         self.0.listed_count.fetch_add(page.value.items.len() as u64, Relaxed);
         Ok(page)
     }
@@ -346,18 +356,37 @@ impl Ledger for World {
 
 impl Bank for World {
     async fn take(&self, id: u128, wallet: u128, amount: u128) -> Result<bool, NoResponse> {
-        self.ask_bank(|bank, manners| bank.take(id, wallet, amount, manners.bank_refuses)).await
+        self.call_bank(|bank, faults| bank.take(id, wallet, amount, faults.bank_refuses)).await
     }
 
     async fn give_back(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoResponse> {
-        self.ask_bank(|bank, _| bank.give_back(id, wallet, amount)).await
+        self.call_bank(|bank, _| bank.give_back(id, wallet, amount)).await
     }
 
     async fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoResponse> {
-        self.ask_bank(|bank, _| bank.pay_out(id, wallet, amount)).await?.then_some(()).ok_or(NoResponse)
+        let is_paid = self.call_bank(|bank, _| bank.pay_out(id, wallet, amount)).await?;
+        if is_paid { Ok(()) } else { Err(NoResponse) }
     }
 }
 
+/// Returns the transfers of an account that match `filter`, in the filter's order and up to its limit.
+fn matching_transfers(books: &Books, filter: &AccountFilter) -> Vec<Transfer> {
+    let Some(slot) = books.slot(filter.account_id) else { return Vec::new() };
+    let mut transfers = Vec::new();
+    for (_, event) in books.history(slot) {
+        if event.kind.records_transfer() && filter.matches(&event.transfer) {
+            transfers.push(&event.transfer);
+        }
+    }
+
+    // An account's history begins with its newest event.
+    if !filter.is_reversed() {
+        transfers.reverse();
+    }
+    transfers.into_iter().take(filter.limit as usize).cloned().collect()
+}
+
+/// Checks the rules over these transfers, and compares them with the bank's statement if there is one.
 pub(crate) fn audit(service: &Service, transfers: &[Transfer], bank: Option<Statement>) -> Report {
     let mut audit = Audit::new(&service.scheme, &service.chart);
     for transfer in transfers {
@@ -366,22 +395,22 @@ pub(crate) fn audit(service: &Service, transfers: &[Transfer], bank: Option<Stat
     audit.finish(bank)
 }
 
-/// The key that the service accepts.
+/// Returns the key that signs notes, which the service accepts.
 pub(crate) fn printer() -> SigningKey {
     SigningKey::parse(&"a7".repeat(32)).expect("it has 64 digits")
 }
 
-/// A note of 10,000 won.
+/// Returns the serial number of a note of 10,000 won.
 pub(crate) fn note(number: u32) -> Serial {
     Serial::new("A", 10_000, number).expect("it has at most 7 digits")
 }
 
-/// The code in a note's QR code.
+/// Returns the signed code that a note's QR code holds.
 pub(crate) fn signed(serial: Serial) -> Code {
     printer().code(410, serial).parse().expect("a printed code has a valid form")
 }
 
-/// The posted balance of an account.
+/// Returns an account's posted credits minus its posted debits, or 0 if the debits are higher.
 pub(crate) fn balance(account: &Account) -> u128 {
     account.credits_posted.checked_sub(account.debits_posted).unwrap_or(Amount::ZERO).0
 }
