@@ -16,8 +16,8 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use jangbu_ledger::{
-    Account, AccountId, Amount, Books, Cursor, EventNumber, EventsStart, HashKey, Step, StepOutcome, StepRecord,
-    StepResult, StepStatus, Transfer, TransferId,
+    Account, AccountId, Amount, Books, CreateTransferStatus, Cursor, EventNumber, EventsStart, HashKey, IdState, Step,
+    StepOutcome, StepRecord, StepResult, StepStatus, Transfer, TransferId,
 };
 use jangbu_proto::{
     batch::{Operation, Packed, Replies, RepliesBuilder, ReplyView},
@@ -42,6 +42,7 @@ use crate::{Client, ClientConfig};
 
 // --- the network
 
+/// A transport whose connections are pipes in memory. Clones share the listeners.
 #[derive(Clone, Default)]
 pub(crate) struct Network {
     listeners: Arc<Mutex<BTreeMap<String, mpsc::UnboundedSender<Io>>>>,
@@ -57,21 +58,24 @@ impl Network {
 
 impl Transport for Network {
     fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
-        let (calls, called) = mpsc::unbounded_channel();
-        self.listeners.lock().unwrap().insert(address.clone(), calls);
-        let incoming = stream::unfold(called, |mut called| async move { Some((called.recv().await?.into(), called)) });
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.listeners.lock().unwrap().insert(address.clone(), sender);
+        let incoming = stream::unfold(receiver, |mut receiver| async move {
+            let connection = receiver.recv().await?;
+            Some((connection.into(), receiver))
+        });
         Box::pin(async move { Ok(Listener { address, incoming: incoming.boxed() }) })
     }
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
         *self.connections_count.lock().unwrap() += 1;
-        let (here, there) = tokio::io::duplex(1 << 20);
+        let (client_end, server_end) = tokio::io::duplex(1 << 20);
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
-        let called = match self.listeners.lock().unwrap().get(&address) {
-            Some(calls) => calls.send(Box::new(there)).map_err(|_| refused()),
+        let connected = match self.listeners.lock().unwrap().get(&address) {
+            Some(listener) => listener.send(Box::new(server_end)).map_err(|_| refused()),
             None => Err(refused()),
         };
-        Box::pin(async move { called.map(|()| Box::new(here) as Io) })
+        Box::pin(async move { connected.map(|()| Box::new(client_end) as Io) })
     }
 }
 
@@ -91,17 +95,17 @@ pub(crate) const LEDGER_OF_A_NEW_RULE: u32 = 99;
 pub(crate) enum Act {
     /// Fails, and does nothing.
     Fail(Status),
-    /// Carries it out, and fails.
+    /// Executes the request, and fails.
     DoAndFail(Status),
-    /// Carries it out, and is gone before it answers.
+    /// Executes the request, and crashes before it responds.
     DoAndDie,
-    /// Carries it out after this time, and answers.
+    /// Executes the request after this time, and answers.
     Slow(Duration),
     /// Fails after this time, and does nothing.
     FailLate(Duration, Status),
     /// Does nothing, ever.
     Hang,
-    /// Carries it out after this time, when the client has given up, and never answers.
+    /// Executes the request after this time, when the client has given up, and never answers.
     DoLate(Duration),
 }
 
@@ -113,8 +117,13 @@ pub(crate) fn unknown() -> Status {
     reason::outcome_unknown("the leader is gone", [].into_iter())
 }
 
-/// Acts drawn from a seed: mostly faults that are over soon, of every kind.
+fn ledger_not_granted() -> Status {
+    reason::status(Code::PermissionDenied, reason::LEDGER_NOT_GRANTED, "not your ledger")
+}
+
+/// Draws `count` acts from a seed. They are faults of every kind, and most are over soon.
 pub(crate) fn drawn_acts(seed: u64, count: usize) -> Vec<Act> {
+    // The generator is xorshift64, whose state must not be zero.
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut draw = |bound: u64| {
         state ^= state << 13;
@@ -122,6 +131,7 @@ pub(crate) fn drawn_acts(seed: u64, count: usize) -> Vec<Act> {
         state ^= state << 17;
         state % bound
     };
+
     let mut act = || match draw(8) {
         0 => Act::Fail(no_leader()),
         1 => Act::Fail(reason::overloaded("full", Duration::from_millis(1 + draw(300)))),
@@ -139,11 +149,11 @@ pub(crate) fn drawn_acts(seed: u64, count: usize) -> Vec<Act> {
 pub(crate) struct Cluster {
     pub(crate) network: Network,
     pub(crate) nodes: Vec<Node>,
-    books: Arc<Mutex<Ledgerbook>>,
+    replicated: Arc<Mutex<ReplicatedState>>,
 }
 
-/// The replicated state.
-struct Ledgerbook {
+/// The state that all nodes share.
+struct ReplicatedState {
     books: Books,
     log_index: u64,
 }
@@ -151,7 +161,7 @@ struct Ledgerbook {
 #[derive(Clone)]
 pub(crate) struct Node {
     state: Arc<Mutex<NodeState>>,
-    books: Arc<Mutex<Ledgerbook>>,
+    replicated: Arc<Mutex<ReplicatedState>>,
 }
 
 #[derive(Default)]
@@ -162,9 +172,9 @@ struct NodeState {
     lookup_headers: MetadataMap,
     /// The reply to each read of change events, instead of the true one.
     events_reply: Option<v1::GetChangeEventsReply>,
-    /// It answers no more payments and lookups for now.
+    /// Whether writes and lookups of accounts wait.
     is_silent: bool,
-    /// Log indexes that this node is behind.
+    /// By how many entries this node's reads claim to be behind.
     lag: u64,
     serving: Option<JoinHandle<()>>,
 }
@@ -191,9 +201,10 @@ impl Cluster {
         let mut books = Books::new(HashKey::new([1; 16]));
         let account = |id| Account { id: AccountId(id), ledger: 1, code: 1, ..Account::default() };
         books.create_accounts(1_000, &[account(1), account(2)], &mut Vec::new());
-        let books = Arc::new(Mutex::new(Ledgerbook { books, log_index: 100 }));
-        let node = |_| Node { state: Arc::default(), books: books.clone() };
-        let mut cluster = Self { network: Network::default(), nodes: (0..nodes_count).map(node).collect(), books };
+        let replicated = Arc::new(Mutex::new(ReplicatedState { books, log_index: 100 }));
+
+        let node = |_| Node { state: Arc::default(), replicated: replicated.clone() };
+        let mut cluster = Self { network: Network::default(), nodes: (0..nodes_count).map(node).collect(), replicated };
         for index in 0..nodes_count {
             cluster.start_node(index).await;
         }
@@ -215,7 +226,9 @@ impl Cluster {
         self.nodes[index].lock().serving = Some(tokio::spawn(serving));
     }
 
+    /// Returns a client's configuration with this network, a fixed clock, and the same random numbers in each run.
     pub(crate) fn config(&self) -> ClientConfig {
+        // The generator is linear congruential, with Knuth's constants.
         let state = Mutex::new(7u64);
         let entropy = move || {
             let mut state = state.lock().unwrap();
@@ -238,13 +251,14 @@ impl Cluster {
         Client::connect(self.addresses(), self.config()).expect("these are addresses")
     }
 
+    /// Returns whether the ledger knows this transfer id.
     pub(crate) fn recorded(&self, id: u128) -> bool {
-        self.books.lock().unwrap().books.recent_id(TransferId(id)).is_some()
+        self.replicated.lock().unwrap().books.recent_id(TransferId(id)).is_some()
     }
 
-    /// The amount moved from account 1 to account 2.
+    /// Returns the amount that was moved from account 1 to account 2.
     pub(crate) fn moved(&self) -> Amount {
-        self.books.lock().unwrap().books.account(AccountId(1)).expect("it is open").debits_posted
+        self.replicated.lock().unwrap().books.account(AccountId(1)).expect("it is open").debits_posted
     }
 }
 
@@ -253,17 +267,17 @@ fn address(index: usize) -> String {
 }
 
 impl Node {
-    /// Scripts its next requests.
+    /// Sets what the node does with its next writes, one act for each.
     pub(crate) fn script(&self, acts: impl IntoIterator<Item = Act>) {
         self.lock().acts.extend(acts);
     }
 
-    /// The scripted requests that reached it.
+    /// Returns the writes that have reached the node.
     pub(crate) fn received(&self) -> Vec<Received> {
         self.lock().received.clone()
     }
 
-    /// How many account lookups and reads of change events reached it.
+    /// Returns how many reads of accounts, of their transfers, and of change events have reached the node.
     pub(crate) fn lookups_count(&self) -> usize {
         self.lock().lookups_count
     }
@@ -277,11 +291,12 @@ impl Node {
         self.lock().events_reply = Some(reply);
     }
 
+    /// Makes the node's reads report a log index that is `indexes` behind.
     pub(crate) fn lags(&self, indexes: u64) {
         self.lock().lag = indexes;
     }
 
-    /// From now on it answers no payment and no lookup, until it is told to, and then all of them.
+    /// Sets whether writes and lookups of accounts wait. When the silence ends, the node serves all that have waited.
     pub(crate) fn set_silent(&self, is_silent: bool) {
         self.lock().is_silent = is_silent;
     }
@@ -292,7 +307,7 @@ impl Node {
         }
     }
 
-    /// All its connections break, and new ones are refused.
+    /// Crashes the node: its connections break, and new connections are refused.
     pub(crate) fn die(&self) {
         if let Some(serving) = self.lock().serving.take() {
             serving.abort();
@@ -303,13 +318,15 @@ impl Node {
         self.state.lock().unwrap()
     }
 
+    /// Records a write, and handles it as the next scripted act says.
     async fn create(&self, operation: Operation, received: Received) -> Result<(v1::AppliedAt, ReplyView), Status> {
         let packed = received.packed.clone();
         if operation == Operation::CreateTransfers
-            && received.transfers().iter().any(|it| it.ledger == LEDGER_NOT_GRANTED)
+            && received.transfers().iter().any(|transfer| transfer.ledger == LEDGER_NOT_GRANTED)
         {
-            return Err(reason::status(Code::PermissionDenied, reason::LEDGER_NOT_GRANTED, "not your ledger"));
+            return Err(ledger_not_granted());
         }
+
         let act = {
             let mut state = self.lock();
             state.received.push(received);
@@ -317,20 +334,20 @@ impl Node {
         };
         self.until_not_silent().await;
         match act {
-            None => Ok(self.carry_out(operation, &packed)),
+            None => Ok(self.execute(operation, &packed)),
             Some(Act::Fail(status)) => Err(status),
             Some(Act::DoAndFail(status)) => {
-                self.carry_out(operation, &packed);
+                self.execute(operation, &packed);
                 Err(status)
             }
             Some(Act::DoAndDie) => {
-                self.carry_out(operation, &packed);
+                self.execute(operation, &packed);
                 self.die();
                 std::future::pending().await
             }
             Some(Act::Slow(delay)) => {
                 sleep(delay).await;
-                Ok(self.carry_out(operation, &packed))
+                Ok(self.execute(operation, &packed))
             }
             Some(Act::FailLate(delay, status)) => {
                 sleep(delay).await;
@@ -341,18 +358,20 @@ impl Node {
                 let node = self.clone();
                 tokio::spawn(async move {
                     sleep(delay).await;
-                    node.carry_out(operation, &packed)
+                    node.execute(operation, &packed)
                 });
                 std::future::pending().await
             }
         }
     }
 
-    fn carry_out(&self, operation: Operation, packed: &Packed) -> (v1::AppliedAt, ReplyView) {
-        let mut guard = self.books.lock().unwrap();
-        let Ledgerbook { books, log_index } = &mut *guard;
+    /// Applies a write to the shared ledger, as a log entry of its own.
+    fn execute(&self, operation: Operation, packed: &Packed) -> (v1::AppliedAt, ReplyView) {
+        let mut guard = self.replicated.lock().unwrap();
+        let ReplicatedState { books, log_index } = &mut *guard;
         *log_index += 1;
         let mut replies = RepliesBuilder::new();
+        // The gap leaves each event of the largest request a timestamp of its own.
         let time = books.head().last_timestamp + 10_000;
         match operation {
             Operation::CreateAccounts => {
@@ -365,8 +384,10 @@ impl Node {
                 let steps = PackedRequest::new(operation, packed.clone()).unwrap().steps();
                 let mut outcomes = Vec::new();
                 books.create_steps(time, &steps, &mut outcomes);
-                for (_, outcome) in steps.iter().zip(&mut outcomes).filter(|(it, _)| it.ledger == LEDGER_AT_ITS_QUOTA) {
-                    *outcome = StepOutcome { status: StepStatus::QuotaExceeded, state: None, record: None };
+                for (step, outcome) in steps.iter().zip(&mut outcomes) {
+                    if step.ledger == LEDGER_AT_ITS_QUOTA {
+                        *outcome = StepOutcome { status: StepStatus::QuotaExceeded, state: None, record: None };
+                    }
                 }
                 replies.push_steps(time, &outcomes);
             }
@@ -374,22 +395,24 @@ impl Node {
                 let events: Vec<_> = packed.transfers().collect();
                 let mut results = Vec::new();
                 books.create_transfers(time, &events, &mut results);
-                for (_, result) in events.iter().zip(&mut results).filter(|(it, _)| it.ledger == LEDGER_AT_ITS_QUOTA) {
-                    result.status = jangbu_ledger::CreateTransferStatus::QuotaExceeded;
-                }
-                for (_, result) in events.iter().zip(&mut results).filter(|(it, _)| it.ledger == LEDGER_OF_A_NEW_RULE) {
-                    result.status = jangbu_ledger::CreateTransferStatus::Unknown(99);
+                for (transfer, result) in events.iter().zip(&mut results) {
+                    match transfer.ledger {
+                        LEDGER_AT_ITS_QUOTA => result.status = CreateTransferStatus::QuotaExceeded,
+                        LEDGER_OF_A_NEW_RULE => result.status = CreateTransferStatus::Unknown(99),
+                        _ => {}
+                    }
                 }
                 replies.push(time, results.iter().map(convert::event_result));
             }
         }
+
         let reply = Replies::parse(replies.finish()).expect("it was built so").into_views().remove(0);
         (convert::applied_at(*log_index, 1, &reply), reply)
     }
 
     /// Returns a step's result, with the legs that its outcome refers to.
     fn step_result(&self, outcome: StepOutcome) -> v1::StepResult {
-        let guard = self.books.lock().unwrap();
+        let guard = self.replicated.lock().unwrap();
         let leg = |number| guard.books.recent_event(number).expect("all are in memory").transfer.clone();
         let mut result = StepResult { status: outcome.status, state: outcome.state, legs: Vec::new(), refusal: None };
         match outcome.record {
@@ -400,35 +423,31 @@ impl Node {
         v1::StepResult::from(&result)
     }
 
-    /// A page of at most one event.
+    /// Returns a page with the one event after `cursor`, or an empty page if there is none.
     fn event_after(&self, cursor: Cursor) -> ChangeEvents {
-        let guard = self.books.lock().unwrap();
+        let guard = self.replicated.lock().unwrap();
         let number = cursor.next_number();
         let end = guard.books.head().next_event.0;
-        let event = (number < end).then(|| {
-            let event = guard.books.recent_event(EventNumber(number)).expect("all are in memory");
-            let timestamp = event.timestamp;
-            let kind = event.kind;
-            let transfer = event.transfer.clone();
-            let debit_account = Account::default();
-            let credit_account = Account::default();
-            ChangeEvent {
-                number,
-                timestamp,
-                kind,
-                continues: false,
-                author: Default::default(),
-                transfer,
-                debit_account,
-                credit_account,
-            }
-        });
-        let cursor = event.as_ref().map_or(cursor, ChangeEvent::cursor);
-        ChangeEvents { events: Vec::from_iter(event), cursor, has_more: number + 1 < end }
+        if number >= end {
+            return ChangeEvents { events: Vec::new(), cursor, has_more: false };
+        }
+
+        let stored = guard.books.recent_event(EventNumber(number)).expect("all are in memory");
+        let event = ChangeEvent {
+            number,
+            timestamp: stored.timestamp,
+            kind: stored.kind,
+            continues: false,
+            author: Default::default(),
+            transfer: stored.transfer.clone(),
+            debit_account: Account::default(),
+            credit_account: Account::default(),
+        };
+        ChangeEvents { cursor: event.cursor(), events: vec![event], has_more: number + 1 < end }
     }
 
     fn read_at(&self) -> v1::ReadAt {
-        let log_index = self.books.lock().unwrap().log_index - self.lock().lag;
+        let log_index = self.replicated.lock().unwrap().log_index - self.lock().lag;
         v1::ReadAt { log_index, term: 1, timestamp: 0, staleness_ns: 0 }
     }
 }
@@ -464,7 +483,7 @@ impl Ledger for Node {
         let steps: Vec<Step> = request.get_ref().steps.iter().map(|step| step.try_into().unwrap()).collect();
         let packed = PackedRequest::of_steps(&steps).map_err(|malformed| reason::malformed(&malformed))?;
         if steps.iter().any(|step| step.ledger == LEDGER_NOT_GRANTED) {
-            return Err(reason::status(Code::PermissionDenied, reason::LEDGER_NOT_GRANTED, "not your ledger"));
+            return Err(ledger_not_granted());
         }
         let (at, reply) = self.create(packed.operation, received(&request, packed.packed)).await?;
         let results = reply.step_outcomes().into_iter().map(|outcome| self.step_result(outcome)).collect();
@@ -486,7 +505,7 @@ impl Ledger for Node {
         self.lock().lookups_count += 1;
         self.until_not_silent().await;
         let ids = convert::ids(&request.get_ref().ids).map_err(|refusal| reason::malformed(&refusal))?;
-        let guard = self.books.lock().unwrap();
+        let guard = self.replicated.lock().unwrap();
         let found: Vec<Account> = ids.iter().filter_map(|id| guard.books.account(AccountId(*id))).collect();
         drop(guard);
         Ok(Response::new(convert::lookup_accounts_reply(self.read_at(), &found)))
@@ -497,7 +516,7 @@ impl Ledger for Node {
         request: Request<v1::LookupTransfersRequest>,
     ) -> Result<Response<v1::LookupTransfersReply>, Status> {
         let ids = convert::ids(&request.get_ref().ids).map_err(|refusal| reason::malformed(&refusal))?;
-        let guard = self.books.lock().unwrap();
+        let guard = self.replicated.lock().unwrap();
         let found: Vec<Transfer> = ids.iter().filter_map(|id| recorded(&guard.books, *id)).collect();
         drop(guard);
         Ok(Response::new(convert::lookup_transfers_reply(self.read_at(), &found)))
@@ -592,12 +611,13 @@ impl Ledger for Node {
             let node = node.clone();
             async move { node.submitted(request?).await }
         });
-        // In flight side by side, answered in whatever order.
+        // Requests run concurrently, and are answered in the order in which they finish.
         Ok(Response::new(replies.buffer_unordered(64).boxed()))
     }
 }
 
 impl Node {
+    /// Serves one request of a packed stream. An error of the request becomes its reply, and doesn't end the stream.
     async fn submitted(&self, request: v1::SubmitRequest) -> Result<v1::SubmitReply, Status> {
         let tag = request.tag;
         let packed = convert::submitted(request).expect("the client checks first");
@@ -612,12 +632,12 @@ impl Node {
 
 fn recorded(books: &Books, id: u128) -> Option<Transfer> {
     match books.recent_id(TransferId(id))? {
-        jangbu_ledger::IdState::Event(number) => books.recent_event(number).map(|event| event.transfer.clone()),
-        jangbu_ledger::IdState::Burnt => None,
+        IdState::Event(number) => books.recent_event(number).map(|event| event.transfer.clone()),
+        IdState::Burnt => None,
     }
 }
 
-/// A payment from account 1 to account 2.
+/// Returns a transfer from account 1 to account 2.
 pub(crate) fn payment(id: u128, amount: u128) -> Transfer {
     Transfer {
         id: TransferId(id),
