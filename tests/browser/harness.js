@@ -10,7 +10,9 @@ import { join } from "node:path";
 import { test as nodeTest } from "node:test";
 
 const { BINARIES, WORK, CHROMIUM, RETRIED_TESTS } = process.env;
-const installed = createRequire(join(WORK, "package.json"));
+
+/** Loads the packages that prepare.sh has installed outside the repository. */
+const requireInstalled = createRequire(join(WORK, "package.json"));
 
 /**
  * Declares a test, as `test` of node:test does. If the body throws, it runs once more on the same cluster, and the
@@ -36,11 +38,20 @@ export function test(name, ...optionsAndBody) {
   });
 }
 
-export const launchBrowser = () => installed("playwright-core").chromium.launch({ executablePath: CHROMIUM });
+/** Starts a headless Chromium, and returns a promise of Playwright's `Browser`. */
+export function launchBrowser() {
+  const { chromium } = requireInstalled("playwright-core");
+  return chromium.launch({ executablePath: CHROMIUM });
+}
+
 /** The source of axe-core, for `page.evaluate`. */
-export const axe = readFileSync(installed.resolve("axe-core/axe.min.js"), "utf8");
+export const axe = readFileSync(requireInstalled.resolve("axe-core/axe.min.js"), "utf8");
 
 /** The cluster's directory. prepare.sh stops the cluster, however a test ends. */
 export const CLUSTER = join(WORK, "cluster");
-export const dev = (...words) =>
-  execFileSync(join(BINARIES, "jangbu"), ["dev", ...words, "--dir", CLUSTER, "--timeout", "60s"], { encoding: "utf8" });
+
+/** Runs a subcommand of `jangbu dev` on the test's cluster, and returns its output. Throws if it fails. */
+export function dev(...words) {
+  const args = ["dev", ...words, "--dir", CLUSTER, "--timeout", "60s"];
+  return execFileSync(join(BINARIES, "jangbu"), args, { encoding: "utf8" });
+}

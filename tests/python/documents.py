@@ -42,8 +42,10 @@ def assert_printed(test, guide, output, varying):
     def shape(line):
         return re.sub(varying, "#", line).split()
 
+    without_code_blocks = re.sub(r"^```.*?^```", "", guide, flags=re.M | re.S)
+    # `in` consumes this iterator up to the match, so each line is searched only after the previous match.
     printed = map(shape, output.splitlines())
-    for line in re.findall(r"^    (.+)", re.sub(r"^```.*?^```", "", guide, flags=re.M | re.S), re.M):
+    for line in re.findall(r"^    (.+)", without_code_blocks, re.M):
         test.assertTrue(shape(line) in printed, f"not printed, or not in this order: {line}\n{output}")
 
 
@@ -58,4 +60,6 @@ def assert_metrics_documented(test, samples, prefix, runbooks):
 
     test.assertEqual(names_in(ROOT / "docs/reference/metrics.md"), exported)
     for path in (ROOT / "ops/deploy/prometheus/alerts.yaml", *runbooks):
-        test.assertTrue(set() < names_in(path) <= exported, path)
+        named = names_in(path)
+        test.assertTrue(named, f"{path} names no metric")
+        test.assertLessEqual(named, exported, path)

@@ -75,9 +75,12 @@ class Process:
     """A background process in a group of its own, with its output in a file."""
 
     def __init__(self, directory, command, environment):
-        self.directory, self.command, self.environment = directory, [str(word) for word in command], environment
-        self.log = directory / f"{Path(self.command[0]).name}-{len(list(directory.glob('*.log')))}.log"
-        self.groups = []
+        self.directory = directory
+        self.command = [str(word) for word in command]
+        self.environment = environment
+        logs_count = len(list(directory.glob("*.log")))
+        self.log = directory / f"{Path(self.command[0]).name}-{logs_count}.log"
+        self.groups = []  # one for each start, because a crashed process may leave children
         self.start()
 
     def start(self):
@@ -144,7 +147,8 @@ class World(contextlib.ExitStack):
         self.callback(shutil.rmtree, self.directory, ignore_errors=True)
         self.callback(subprocess.run, ["jangbu", "dev", "stop"], cwd=self.directory, capture_output=True)
         started = json.loads(self.jangbu("dev", "start", "--nodes", self.nodes_count))
-        self.endpoints, self.api_addresses = started["endpoints"], [node["api"] for node in started["nodes"]]
+        self.endpoints = started["endpoints"]
+        self.api_addresses = [node["api"] for node in started["nodes"]]
         self.jangbu("token", "create", "all", "--role", "reader", "--ledgers", "all", "--out", "all.token")
         return self
 

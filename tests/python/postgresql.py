@@ -27,7 +27,8 @@ class Postgres:
     """
 
     def __init__(self, standby_of=None):
-        self.directory, self.port = Path(tempfile.mkdtemp()), free_port()
+        self.directory = Path(tempfile.mkdtemp())
+        self.port = free_port()
         atexit.register(shutil.rmtree, self.directory, ignore_errors=True)
         for name in ("server", "other"):
             key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout"]
@@ -127,7 +128,8 @@ class Proxy(contextlib.ExitStack):
     def __init__(self, server_port=None):
         super().__init__()
         self.server_port = server_port or postgres().port
-        self.is_cut, self.trap = False, None
+        self.is_cut = False
+        self.trap = None
         self.listener = self.keep(socket.create_server(("127.0.0.1", 0)))
         self.port = self.listener.getsockname()[1]
         threading.Thread(target=self.accept, daemon=True).start()
@@ -139,7 +141,19 @@ class Proxy(contextlib.ExitStack):
         """Calls `action` once, before it forwards the "request" that completes the pattern, or its "response"."""
         self.trap = message, re.compile(pattern, re.S), action
 
+    def check_trap(self, message, requests):
+        """Calls the action of `before` if this is its kind of message, and the requests so far match its pattern."""
+        trap = self.trap
+        if trap is None:
+            return
+        trapped_message, pattern, action = trap
+        if message == trapped_message and pattern.search(bytes(requests)):
+            self.trap = None
+            action()
+
     def keep(self, link):
+        """Returns the socket, and closes it when the proxy ends."""
+
         def close():
             with link, contextlib.suppress(OSError):
                 link.shutdown(socket.SHUT_RDWR)  # wakes its thread
@@ -151,7 +165,8 @@ class Proxy(contextlib.ExitStack):
     def accept(self):
         with contextlib.suppress(OSError):
             while True:
-                client, requests = self.keep(self.listener.accept()[0]), bytearray()
+                client = self.keep(self.listener.accept()[0])
+                requests = bytearray()  # all that this client has sent
                 server = self.keep(socket.create_connection(("127.0.0.1", self.server_port)))
                 for direction in (("request", client, server), ("response", server, client)):
                     threading.Thread(target=self.forward, args=[*direction, requests], daemon=True).start()
@@ -161,9 +176,7 @@ class Proxy(contextlib.ExitStack):
             while data := source.recv(1 << 16):
                 if message == "request":
                     requests += data
-                if (trap := self.trap) and trap[0] == message and trap[1].search(bytes(requests)):
-                    self.trap = None
-                    trap[2]()
+                self.check_trap(message, requests)
                 if not self.is_cut:
                     sink.sendall(data)
         with contextlib.suppress(OSError):
