@@ -30,7 +30,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
 };
 
-use crate::cli::{CONFLICT, DENIED, USAGE, WELL, exits};
+use crate::command::{CONFLICT, DENIED, USAGE, WELL, exits};
 
 const SECURED: Settings = Settings { nodes_count: 3, sizes: jangbu_tests::Sizes::Small, tls: true };
 const ONE: Settings = Settings { nodes_count: 1, ..SECURED };
@@ -203,7 +203,8 @@ async fn submit(client: &NodeClient, operation: wire::Operation, Packed { record
     }
 }
 
-/// Valid tokens of each role, and invalid ones without a role; each with a description. Needs the certificate `admin`.
+/// Creates a valid token of each role, and several invalid tokens. Returns each token with a description, and with its
+/// role if it is valid. Needs the certificate `admin`.
 pub(crate) async fn all_tokens(cluster: &Cluster, certs: &Certs) -> Vec<(String, BearerToken, Option<&'static str>)> {
     let admin = client_of(cluster, certs, Some(certs.files("client-admin")));
     let mut bearers: Vec<(String, BearerToken, Option<&str>)> = Vec::new();
@@ -243,13 +244,14 @@ async fn every_call_with_tokens(cluster: &Cluster, certs: &Certs, calls: &BTreeS
     tried
 }
 
-/// A token whose secret is the beginning of its name.
+/// Returns a token whose secret begins with its name. The cluster doesn't know it until [`create`] is called.
 pub(crate) fn bearer(name: &str) -> BearerToken {
     let mut secret = [0x5e; 32];
     secret[..name.len()].copy_from_slice(name.as_bytes());
     BearerToken::new(name, secret).expect("a name")
 }
 
+/// Stores a token in the cluster. Empty `ledgers` grant all ledgers, and with an `expires_at` of 0 it never expires.
 pub(crate) async fn create(admin: &NodeClient, token: &BearerToken, role: &str, ledgers: Vec<u32>, expires_at: u64) {
     let role = cluster::Role::from_str_name(&format!("ROLE_{}", role.to_uppercase())).expect("a role").into();
     let token_id = token.id().to_owned();
@@ -356,7 +358,7 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
         (CONFLICT, &["cluster", "health", "--endpoints", &http], "client port"),
         (CONFLICT, &["account", "list", "--endpoints", &http], "client port"),
     ] {
-        let (said, complained) = crate::backup::code(code, arguments);
+        let (said, complained) = crate::command::exits_standalone(code, arguments);
         assert!(complained.contains(expected) && !said.contains("leader"), "{arguments:?}: {said}{complained}");
     }
     let authority = certs.dir.join("client-authority.crt").display().to_string();

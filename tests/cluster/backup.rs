@@ -5,7 +5,7 @@ use std::{
     fs,
     os::unix::fs::{PermissionsExt as _, symlink},
     path::{Path, PathBuf},
-    process::{Command, Output},
+    process::Command,
     sync::Arc,
 };
 
@@ -28,7 +28,10 @@ use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::access_control::metrics;
-use crate::cli::{CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits};
+use crate::command::{
+    CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL, assert_exit_code, exits, exits_standalone,
+    json_standalone, output_of,
+};
 use crate::export::{assert_wallet_rules_hold, transactions, wallet, write_wallet};
 use crate::interrupted_commands::{INTERRUPTED, interrupted};
 
@@ -45,7 +48,7 @@ impl Bank {
         Bank { cluster, place }
     }
 
-    /// One node, and one full backup of it.
+    /// Starts one node, and takes one full backup of it.
     async fn backed_up() -> Bank {
         let bank = Bank::open(1).await;
         exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
@@ -63,9 +66,10 @@ impl Bank {
     }
 
     fn list(&self) -> Value {
-        json(&["backup", "list", &self.place()])
+        json_standalone(&["backup", "list", &self.place()])
     }
 
+    /// Waits until a backup can be restored up to the entry `index`.
     pub(crate) async fn archives(&self, index: u64) {
         until(format!("entry {index} is archived"), async || {
             let backups = self.list()["backups"].as_array()?.clone();
@@ -84,19 +88,20 @@ impl Bank {
     }
 }
 
-/// A command's output, as JSON if it is, and its errors; `more` comes before the environment.
+/// Runs a command, and asserts its exit code. The variables of `more` override those of `environment`. Returns the
+/// output as JSON, which is null for other output, and the standard error.
 fn ask(environment: &[(&str, String)], expected: i32, more: &[(&str, &str)], arguments: &[&str]) -> (Value, String) {
     let mut command = Command::new(jangbu());
-    command.args(arguments).envs(environment.iter().map(|(name, value)| (name, value))).envs(more.iter().copied());
-    let output = tokio::task::block_in_place(|| command.output()).expect("the command starts");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let complained = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(expected), "jangbu {}:\n{said}\n{complained}", arguments.join(" "));
-    (serde_json::from_str(&said).unwrap_or_default(), complained.into_owned())
+    command.args(arguments).envs(environment.iter().cloned()).envs(more.iter().copied());
+    let output = output_of(&mut command);
+    assert_exit_code(expected, &output, arguments);
+
+    let printed = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    (printed, String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// A complete S3 server (`s3s-fs`) over a directory, and the environment of a command that uses its bucket `money`. It
-/// ends with the runtime.
+/// Starts a complete S3 server (`s3s-fs`) over a directory, and returns the environment of a command that uses its
+/// bucket `money`. The server ends with the runtime.
 pub(crate) async fn signing_storage(directory: &Path) -> [(&'static str, String); 5] {
     fs::create_dir_all(directory.join("money")).expect("the test's directory takes directories");
     let mut service = S3ServiceBuilder::new(FileSystem::new(directory).expect("it is there"));
@@ -118,25 +123,6 @@ pub(crate) async fn signing_storage(directory: &Path) -> [(&'static str, String)
         ("AWS_ACCESS_KEY_ID", "shop".into()),
         ("AWS_SECRET_ACCESS_KEY", "between us".into()),
     ]
-}
-
-/// Runs a command without any cluster.
-fn run(arguments: &[&str]) -> Output {
-    let command = || Command::new(jangbu()).args(arguments).env_remove("JANGBU_ENDPOINTS").output();
-    tokio::task::block_in_place(command).expect("the command starts")
-}
-
-pub(crate) fn code(expected: i32, arguments: &[&str]) -> (String, String) {
-    let output = run(arguments);
-    let said = String::from_utf8_lossy(&output.stdout);
-    let complained = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(expected), "jangbu {}:\n{said}\n{complained}", arguments.join(" "));
-    (said.into_owned(), complained.into_owned())
-}
-
-pub(crate) fn json(arguments: &[&str]) -> Value {
-    let (said, _) = code(WELL, &[arguments, &["-o", "json"]].concat());
-    serde_json::from_str(&said).expect("JSON was asked for")
 }
 
 /// The arguments of a restore into a directory, for a node that is never started.
@@ -170,7 +156,7 @@ fn restore_to(bank: &Bank, node: &Node) {
     let into = node.data.display().to_string();
     let addresses = &node.addresses;
     let place = bank.place();
-    let told = json(&[
+    let told = json_standalone(&[
         "backup",
         "restore",
         &place,
@@ -222,14 +208,14 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     second.ended("it was told to").await.assert_clean();
     let listed = bank.list();
     assert!(listed["backups"].as_array().map(Vec::len) >= Some(2), "each began with a full one: {listed}");
-    let verified = json(&["backup", "verify", &bank.place()]);
+    let verified = json_standalone(&["backup", "verify", &bank.place()]);
     assert_eq!(verified["faults"], Value::Array(vec![]), "{verified}");
 
     let place = bank.place();
     for (number, moment) in moments.iter().enumerate() {
         let into = bank.place.with_file_name(format!("moment-{number}")).display().to_string();
         let index = moment.applied_index.to_string();
-        let told = json(&restore(&place, &into, &["--index", &index]));
+        let told = json_standalone(&restore(&place, &into, &["--index", &index]));
         assert_eq!(told["digest"], hex(&moment.digest), "as of entry {index}: {told}");
         assert_eq!(told["log_index"], moment.applied_index);
         assert_eq!(told["events_count"], moment.events_count);
@@ -238,13 +224,13 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
         fs::remove_dir_all(&into).expect("it was made");
 
         let time = moment.last_timestamp.to_string();
-        let told = json(&restore(&place, &into, &["--time", &time]));
+        let told = json_standalone(&restore(&place, &into, &["--time", &time]));
         assert_eq!(told["digest"], hex(&moment.digest), "as of log time {time}: {told}");
     }
     let into = bank.place.with_file_name("end").display().to_string();
-    let (next, _) = code(WELL, &restore(&place, &into, &[]));
+    let (next, _) = exits_standalone(WELL, &restore(&place, &into, &[]));
     assert!(next.contains("chown -R") && next.contains("verify --deep --endpoints 127.0.0.1:2"), "{next}");
-    let (_, refused) = code(CONFLICT, &restore(&place, "/nowhere/x", &["--index", "999999999"]));
+    let (_, refused) = exits_standalone(CONFLICT, &restore(&place, "/nowhere/x", &["--index", "999999999"]));
     assert!(refused.contains("ends at entry"), "{refused}");
 
     let mut again = restored(&bank).await;
@@ -266,7 +252,7 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     again.kill_all();
     let used = again.node(4).data.display().to_string();
     fs::rename(&used, format!("{used}.restoring")).expect("nobody runs there");
-    let (_, refused) = code(CONFLICT, &restore(&place, &used, &[]));
+    let (_, refused) = exits_standalone(CONFLICT, &restore(&place, &used, &[]));
     assert!(refused.contains("a node has started with it"), "{refused}");
 }
 
@@ -297,7 +283,7 @@ async fn transactions_their_refusals_and_closings_are_restored_from_the_snapshot
     // A time between two legs of the payment gives none of them: only ledger 7's legs are there.
     let out = bank.place.with_file_name("cut").display().to_string();
     let time = in_log.booked[0].1[1].timestamp.to_string();
-    let cut = json(&["export", &out, "--from", &bank.place(), "--time", &time]);
+    let cut = json_standalone(&["export", &out, "--from", &bank.place(), "--time", &time]);
     assert_eq!(cut["ledgers"][1]["transfers_count"], 1, "ledger 8 has only its funding: {cut}");
 
     let again = restored(&bank).await;
@@ -330,12 +316,12 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     assert!(!legible, "a record's field can be read");
 
     let into = bank.place.with_file_name("into").display().to_string();
-    code(WELL, &["backup", "verify", &place, "--key-file", &key]);
+    exits_standalone(WELL, &["backup", "verify", &place, "--key-file", &key]);
     let other_key = bank.place.with_file_name("other.key");
     fs::write(&other_key, "a5".repeat(32)).expect("a key");
     for wrong in [&[][..], &["--key-file", &other_key.display().to_string()]] {
         for command in [vec!["backup", "verify", &place], vec!["backup", "list", &place], restore(&place, &into, &[])] {
-            let (_, refused) = code(DENIED, &[&command[..], wrong].concat());
+            let (_, refused) = exits_standalone(DENIED, &[&command[..], wrong].concat());
             assert!(refused.contains("is encrypted with key"), "{refused}");
         }
     }
@@ -353,13 +339,13 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
             let restore = restore(&place, &into, &[&keyed[..2], moment].concat());
             let verify = [&["backup", "verify", &place], &keyed[..]].concat();
             if let (Harm::Missing, "log") = (harm, directory) {
-                let (said, _) = code(UNHEALTHY, &verify);
+                let (said, _) = exits_standalone(UNHEALTHY, &verify);
                 assert!(said.contains("log: entries"), "{said}");
-                code(CONFLICT, &restore);
+                exits_standalone(CONFLICT, &restore);
             } else {
-                let (said, _) = code(UNHEALTHY, &verify);
+                let (said, _) = exits_standalone(UNHEALTHY, &verify);
                 assert!(said.contains(&name), "{harm:?}: {name} isn't in {said}");
-                let (_, refused) = code(UNHEALTHY, &restore);
+                let (_, refused) = exits_standalone(UNHEALTHY, &restore);
                 assert!(refused.contains(&name), "{harm:?}: {name} isn't in {refused}");
             }
             assert!(!Path::new(&into).exists(), "nothing is given out");
@@ -370,7 +356,7 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     // This gap ends with a full backup, like one that a purge leaves.
     copy_all(&bank.place, &copy);
     fs::remove_dir_all(copy.join("log")).expect("it is there");
-    let (said, _) = code(UNHEALTHY, &["backup", "verify", &copy.display().to_string(), "--key-file", &key]);
+    let (said, _) = exits_standalone(UNHEALTHY, &["backup", "verify", &copy.display().to_string(), "--key-file", &key]);
     assert!(said.contains("log: entries"), "{said}");
 
     // Half-way, and again.
@@ -384,16 +370,16 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     half.kill();
     assert!(!Path::new(&into).exists(), "half a directory has no name");
     restore_but_for_the_rename(&place, &into, &["--key-file", &key]);
-    let told = json(&arguments);
+    let told = json_standalone(&arguments);
     assert_ne!(told["proven_at"], Value::Array(vec![]), "{told}");
-    let (_, refused) = code(CONFLICT, &arguments);
+    let (_, refused) = exits_standalone(CONFLICT, &arguments);
     assert!(refused.contains("isn't empty"), "{refused}");
 
     let scratch = bank.place.with_file_name("scratch");
     fs::create_dir(&scratch).expect("a directory");
     let up = "../".repeat(std::env::current_dir().expect("there is one").components().count() - 1);
     let relative = format!("{up}{}", scratch.display());
-    let tested = json(&["backup", "test-restore", &place, "--key-file", &key, "--dir", &relative]);
+    let tested = json_standalone(&["backup", "test-restore", &place, "--key-file", &key, "--dir", &relative]);
     assert_eq!(tested["digest"], tested["restored"]["digest"], "{tested}");
     assert_eq!(fs::read_dir(&scratch).expect("a directory").count(), 0, "a test restore leaves nothing behind");
 }
@@ -426,19 +412,19 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
     }
 
     let whole = damage::files_under(&bank.place).len();
-    let (_, said) = code(USAGE, &["backup", "prune", &place]);
+    let (_, said) = exits_standalone(USAGE, &["backup", "prune", &place]);
     assert!(said.contains("--keep"), "{said}");
-    let nothing = json(&["backup", "prune", &place, "--keep", "3"]);
+    let nothing = json_standalone(&["backup", "prune", &place, "--keep", "3"]);
     assert_eq!(
         (&nothing["fulls_removed"], &nothing["pieces_removed"]),
         (&Value::from(0), &Value::from(0)),
         "{nothing}"
     );
-    json(&["backup", "prune", &place, "--keep-days", "1"]);
-    let would = json(&["backup", "prune", &place, "--keep", "2", "--dry-run"]);
+    json_standalone(&["backup", "prune", &place, "--keep-days", "1"]);
+    let would = json_standalone(&["backup", "prune", &place, "--keep", "2", "--dry-run"]);
     assert_eq!(damage::files_under(&bank.place).len(), whole, "nothing has gone yet");
     assert_eq!(would["fulls_removed"], 1, "{would}");
-    let gone = json(&["backup", "prune", &place, "--keep", "2"]);
+    let gone = json_standalone(&["backup", "prune", &place, "--keep", "2"]);
     assert_eq!(
         (&gone["pieces_removed"], &gone["segments_removed"], &gone["bytes_removed"]),
         (&would["pieces_removed"], &would["segments_removed"], &would["bytes_removed"])
@@ -450,20 +436,20 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
         (whole - removed, true),
         "{gone}"
     );
-    assert_eq!(json(&["backup", "verify", &place])["faults"], Value::Array(vec![]));
+    assert_eq!(json_standalone(&["backup", "verify", &place])["faults"], Value::Array(vec![]));
 
     let into = bank.place.with_file_name("into").display().to_string();
     let index = |full: &Value| full["log_index"].as_u64().expect("an index").to_string();
-    let (_, said) = code(CONFLICT, &restore(&place, &into, &["--index", &index(&fulls[0])]));
+    let (_, said) = exits_standalone(CONFLICT, &restore(&place, &into, &["--index", &index(&fulls[0])]));
     assert!(said.contains("the oldest full backup is of entry"), "{said}");
-    let told = json(&restore(&place, &into, &["--index", &index(&fulls[1])]));
+    let told = json_standalone(&restore(&place, &into, &["--index", &index(&fulls[1])]));
     assert_eq!(told["digest"], fulls[1]["digest"]);
 
     // When a backup that must be kept is damaged, nothing is removed.
     let newest = damage::files_under(&bank.place.join("files"));
     fs::remove_file(newest.first().expect("there are some")).expect("it is there");
     let before = damage::files_under(&bank.place).len();
-    let (_, said) = code(UNHEALTHY, &["backup", "prune", &place, "--keep", "2"]);
+    let (_, said) = exits_standalone(UNHEALTHY, &["backup", "prune", &place, "--keep", "2"]);
     assert!(said.contains("is missing") && said.contains("backup run"), "{said}");
     assert_eq!(damage::files_under(&bank.place).len(), before);
 }
@@ -579,27 +565,28 @@ async fn an_encrypted_backup_round_trips_through_an_s3_server_that_checks_signat
 async fn backup_errors_give_the_cause_and_advice() {
     let mut bank = Bank::open(1).await;
     let place = bank.place();
-    let (_, said) = code(USAGE, &["backup", "list", "/no/such/directory"]);
+    let (_, said) = exits_standalone(USAGE, &["backup", "list", "/no/such/directory"]);
     assert!(said.contains("there is no such directory") && said.contains("->"), "{said}");
-    let (_, said) = code(USAGE, &["backup", "restore", &place, "--peer-address", "node4"]);
+    let (_, said) = exits_standalone(USAGE, &["backup", "restore", &place, "--peer-address", "node4"]);
     assert!(said.contains("is not host:port"), "{said}");
-    let (_, said) = code(USAGE, &["backup", "run", "ftp://somewhere", "--endpoints", "127.0.0.1:1"]);
+    let (_, said) = exits_standalone(USAGE, &["backup", "run", "ftp://somewhere", "--endpoints", "127.0.0.1:1"]);
     assert!(said.contains("s3://BUCKET/PREFIX"), "{said}");
-    let (_, said) = code(UNAVAILABLE, &["backup", "run", &place, "--endpoints", "127.0.0.1:1", "--timeout", "500ms"]);
+    let (_, said) =
+        exits_standalone(UNAVAILABLE, &["backup", "run", &place, "--endpoints", "127.0.0.1:1", "--timeout", "500ms"]);
     assert!(said.contains("no node is ready") && said.contains("cluster health"), "{said}");
     let a_file = bank.cluster.node(1).config.display().to_string();
-    let (_, said) = code(USAGE, &["backup", "run", &a_file]);
+    let (_, said) = exits_standalone(USAGE, &["backup", "run", &a_file]);
     assert!(said.contains("it is a file") && said.contains("name a directory"), "{said}");
     let below_a_file = format!("{a_file}/backups");
     let refused = exits(USAGE, &bank.cluster, &["backup", "run", &below_a_file]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("name a directory"), "{refused:?}");
-    let (_, said) = code(USAGE, &["backup", "run", &place, "--rate", "0"]);
+    let (_, said) = exits_standalone(USAGE, &["backup", "run", &place, "--rate", "0"]);
     assert!(said.contains("--rate"), "{said}");
     exits(WELL, &bank.cluster, &["backup", "run", &place]);
     let into = bank.place.with_file_name("into").display().to_string();
     let mut low = restore(&place, &into, &[]);
     low[6] = "1";
-    let (_, said) = code(USAGE, &low);
+    let (_, said) = exits_standalone(USAGE, &low);
     assert!(said.contains("use an id above 1"), "{said}");
 
     // Another cluster's backups don't belong here.
@@ -658,11 +645,11 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     let before_last = &segments[segments.len() - 2];
     fs::rename(before_last, &aside).expect("it is there");
     let end = bank.list()["backups"][1]["restorable_to"].to_string();
-    let (_, refused) = code(UNHEALTHY, &restore(&place, &into, &[]));
+    let (_, refused) = exits_standalone(UNHEALTHY, &restore(&place, &into, &[]));
     assert!(refused.contains(&format!("--index {end}")), "{refused}");
-    code(UNHEALTHY, &["backup", "test-restore", &place]);
+    exits_standalone(UNHEALTHY, &["backup", "test-restore", &place]);
     assert!(bank.list()["faults"].to_string().contains("log: entries"));
-    json(&restore(&place, &into, &["--index", &end]));
+    json_standalone(&restore(&place, &into, &["--index", &end]));
     for private in [&bank.place, &fulls[0], Path::new(&into), &bank.cluster.node(1).data.join("identity")] {
         let mode = fs::metadata(private).expect("it is there").permissions().mode();
         assert_eq!(mode & 0o077, 0, "others may read {}", private.display());
@@ -682,16 +669,16 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     let stray = bank.place.join("full/stray");
     fs::write(&stray, "stray").expect("the directory takes files");
     assert_eq!(bank.list()["faults"].as_array().map(Vec::len), Some(2));
-    code(UNHEALTHY, &["backup", "verify", &place]);
-    json(&restore(&place, &into, &[]));
+    exits_standalone(UNHEALTHY, &["backup", "verify", &place]);
+    json_standalone(&restore(&place, &into, &[]));
     exits(WELL, &bank.cluster, &["backup", "run", &place]);
     // No piece is reused unread, and no older backup is removed in favour of a damaged one.
     sorted("files").iter().for_each(|piece| damage::flip(piece, 30));
-    code(UNHEALTHY, &["backup", "prune", &place, "--keep", "1"]);
+    exits_standalone(UNHEALTHY, &["backup", "prune", &place, "--keep", "1"]);
     exits(WELL, &bank.cluster, &["backup", "run", &place]);
-    json(&["backup", "prune", &place, "--keep", "1"]);
+    json_standalone(&["backup", "prune", &place, "--keep", "1"]);
     fs::remove_file(stray).expect("prune leaves what it can't date");
-    code(WELL, &["backup", "verify", &place]);
+    exits_standalone(WELL, &["backup", "verify", &place]);
     assert!(!fulls[0].exists(), "a damaged record is pruned like another");
 }
 
@@ -770,7 +757,7 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     }
     let dir = bank.cluster.node(3).data.display().to_string();
     let (told, _) = ask(&[], CONFLICT, &[], &["recover", &dir, "-o", "json"]);
-    json(&["recover", &dir, "--i-understand", &told["survivor"]["last_index"].to_string()]);
+    json_standalone(&["recover", &dir, "--i-understand", &told["survivor"]["last_index"].to_string()]);
     bank.cluster.node_mut(3).start();
     bank.cluster.until_serving().await;
 
@@ -784,7 +771,7 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
         exits(WELL, &bank.cluster, &["backup", step, &new]);
     }
     copy_all(&Path::new(&old).join("log"), &Path::new(&new).join("log"));
-    let (mixed, _) = code(UNHEALTHY, &["backup", "verify", &new]);
+    let (mixed, _) = exits_standalone(UNHEALTHY, &["backup", "verify", &new]);
     assert!(mixed.contains("of another history"), "{mixed}");
     // It has the same cluster id, and reaches further than what is recorded.
     std::fs::remove_dir_all(&new).and_then(|()| std::fs::rename(&old, &new)).expect("it is replaced");
@@ -808,7 +795,11 @@ async fn prune_keeps_a_backup_with_a_damaged_record_that_may_be_within_the_reten
     for (record, option, count) in [(1, "--keep", "1"), (0, "--keep", "2"), (0, "--keep-days", "1")] {
         let copy = fs::read(&records[record]).expect("it can be read");
         fs::write(&records[record], "damaged").expect("it can be written");
-        assert_eq!(json(&["backup", "prune", &place, option, count])["fulls_removed"], 0, "{option} {count}");
+        assert_eq!(
+            json_standalone(&["backup", "prune", &place, option, count])["fulls_removed"],
+            0,
+            "{option} {count}"
+        );
         fs::write(&records[record], copy).expect("it can be written");
         exits(WELL, &bank.cluster, &["backup", "verify", &place]);
     }
@@ -823,7 +814,7 @@ async fn a_full_backup_replaces_stored_pieces_that_are_not_those_of_their_file()
         repository.put(&name, &vec![0; bytes as usize]).await.expect("it can be replaced");
     }
     exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
-    code(WELL, &restore(&bank.place(), &bank.place.with_file_name("into").display().to_string(), &[]));
+    exits_standalone(WELL, &restore(&bank.place(), &bank.place.with_file_name("into").display().to_string(), &[]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -842,13 +833,13 @@ async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
     plant(&outside);
     let _ = fs::remove_dir_all(bank.place.join("log"));
     symlink(&victim, bank.place.join("log")).expect("a link");
-    let (_, refused) = code(GENERAL, &prune);
+    let (_, refused) = exits_standalone(GENERAL, &prune);
     assert!(refused.contains("symbolic link") && outside.exists(), "{refused}");
     fs::remove_file(bank.place.join("log")).expect("the link");
 
     let strays = ["files/zz/backup.key", "full/0-zz/backup.key"].map(|name| bank.place.join(name));
     strays.iter().for_each(|stray| plant(stray));
-    code(WELL, &prune);
+    exits_standalone(WELL, &prune);
     assert!(strays.iter().all(|stray| stray.exists()));
 }
 
@@ -864,18 +855,18 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
         let elsewhere = bank.place.with_file_name(suffix);
         fs::create_dir(&work).expect("a directory");
         fs::set_permissions(&work, fs::Permissions::from_mode(0o777)).expect("it is there");
-        let (_, refused) = code(USAGE, &command);
+        let (_, refused) = exits_standalone(USAGE, &command);
         assert!(refused.contains("other users can write to it") && refused.contains("remove it"), "{refused}");
 
         fs::set_permissions(&work, fs::Permissions::from_mode(0o755)).expect("it is there");
         fs::rename(&work, &elsewhere).expect("it is there");
         symlink(&elsewhere, &work).expect("a link");
-        let (_, refused) = code(USAGE, &command);
+        let (_, refused) = exits_standalone(USAGE, &command);
         assert!(refused.contains("it is a link"), "{refused}");
 
         fs::remove_file(&work).expect("the link");
         fs::rename(&elsewhere, &work).expect("it is there");
-        code(WELL, &command);
+        exits_standalone(WELL, &command);
         fs::remove_dir_all(&out).expect("it was made");
     }
 }
@@ -891,12 +882,12 @@ async fn a_link_or_a_mount_point_is_refused_as_a_target_before_any_work() {
     // `/proc` isn't empty, like a new file system with its `lost+found`.
     for target in [link.as_str(), &format!("{link}/"), "/proc"] {
         for command in [restore(&place, target, &[]), vec!["export", target, "--from", &place]] {
-            let (_, refused) = code(USAGE, &command);
+            let (_, refused) = exits_standalone(USAGE, &command);
             assert!(refused.contains("name a subdirectory"), "{refused}");
         }
     }
     assert!(!Path::new(&format!("{link}.restoring")).exists());
-    code(WELL, &restore(&place, &format!("{link}/data/."), &[]));
+    exits_standalone(WELL, &restore(&place, &format!("{link}/data/."), &[]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -925,7 +916,7 @@ async fn a_restore_does_not_continue_that_of_another_backup() {
     let into = bank.place.with_file_name("into").display().to_string();
     let first = restore_but_for_the_rename(&bank.place(), &into, &[]);
 
-    let (_, refused) = code(CONFLICT, &restore(&other.place(), &into, &[]));
+    let (_, refused) = exits_standalone(CONFLICT, &restore(&other.place(), &into, &[]));
     assert!(refused.contains(&hex(&bank.status().await.cluster_id)), "{refused}");
     assert_eq!(restore_but_for_the_rename(&bank.place(), &into, &[])["digest"], first["digest"]);
 }
@@ -952,13 +943,13 @@ async fn a_continued_restore_reports_only_what_it_compared_and_stays_within_the_
     assert!(compared >= Some(index), "{continued}");
 
     fs::remove_dir_all(bank.place.join("log")).expect("it is there");
-    let (_, refused) = code(CONFLICT, &restore(&place, &into, &[]));
+    let (_, refused) = exits_standalone(CONFLICT, &restore(&place, &into, &[]));
     assert!(refused.contains(&format!("restored to entry {index} already")), "{refused}");
 }
 
 /// Leaves what a restore leaves that is killed before its last step, and returns its report.
 fn restore_but_for_the_rename(place: &str, into: &str, more: &[&str]) -> Value {
-    let told = json(&restore(place, into, more));
+    let told = json_standalone(&restore(place, into, more));
     fs::rename(into, format!("{into}.restoring")).expect("it was made");
     told
 }
@@ -970,7 +961,7 @@ async fn verify_and_restore_name_the_cluster_that_was_backed_up() {
     let into = bank.place.with_file_name("into").display().to_string();
     let cluster_id = hex(&bank.status().await.cluster_id);
     for command in [vec!["backup", "verify", &place], restore(&place, &into, &[])] {
-        let (said, _) = code(WELL, &command);
+        let (said, _) = exits_standalone(WELL, &command);
         assert!(said.contains(&cluster_id), "{said}");
     }
 }

@@ -13,7 +13,7 @@ use jangbu_tests::{Cluster, DEADLINE, Settings};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::cli::{CONFLICT, DENIED, GENERAL, WELL, exits, told};
+use crate::command::{CONFLICT, DENIED, GENERAL, WELL, exits, json_output};
 
 /// Imported accounts of ledger 1, with their ids as timestamps: more than one page.
 const IMPORTED: u128 = 9_000;
@@ -110,21 +110,21 @@ async fn balances_as_of_a_time_equal_the_sums_of_the_transfers_under_concurrent_
     model.open(&client, &[Account { ledger: 2, ..account(u128::MAX - 1) }]).await;
 
     let closed =
-        |at: &str, ledger: &str| told(&cluster, &["balances", "--at", at, "--ledger", ledger])["closed"].clone();
+        |at: &str, ledger: &str| json_output(&cluster, &["balances", "--at", at, "--ledger", ledger])["closed"].clone();
     assert_eq!([closed("100", "1"), closed("10000", "1")], [true, false], "ledger 1 has no later account yet");
     for mistyped in [["--at", "0"], ["--ledger", "3"]] {
         exits(GENERAL, &cluster, &[&["balances"], &mistyped[..]].concat());
     }
-    let shown = told(&cluster, &["account", "show", "1", "--at", "10000"]);
+    let shown = json_output(&cluster, &["account", "show", "1", "--at", "10000"]);
     assert_eq!(shown[0]["debits_posted"], large.to_string());
 
     let (sender, mut posted_at) = watch::channel(0);
     let writer = tokio::spawn(write(client, model, sender));
     posted_at.changed().await.unwrap();
     let post = *posted_at.borrow();
-    let as_of = |at: u64| told(&cluster, &["balances", "--at", &at.to_string()]);
+    let as_of = |at: u64| json_output(&cluster, &["balances", "--at", &at.to_string()]);
     let mut reports = Vec::from([100, 10_000, post - 1, post].map(as_of));
-    reports.push(told(&cluster, &["balances"]));
+    reports.push(json_output(&cluster, &["balances"]));
     drop(posted_at);
     let model = writer.await.unwrap();
     // The cluster is idle: its last event is older.

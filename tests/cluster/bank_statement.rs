@@ -11,7 +11,7 @@ use jangbu_tests::{Cluster, DEADLINE, Settings};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cli::{GENERAL, UNHEALTHY, USAGE, WELL, exits};
+use crate::command::{GENERAL, UNHEALTHY, USAGE, WELL, exits};
 
 /// Agrees with `create_history`. The bank books 103 and 105 a day later than the ledger.
 const STATEMENT: &str = "Date,Id,Order,Amount,Balance

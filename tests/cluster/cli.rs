@@ -1,25 +1,13 @@
 //! The operator's command: output, exit codes, and the common procedures.
 
-use std::{
-    ffi::OsStr,
-    os::unix::ffi::OsStrExt as _,
-    path::Path,
-    process::{Command, Output},
-    time::Duration,
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt as _, path::Path, process::Command, time::Duration};
+
+use jangbu_tests::{Cluster, Payments, Process, Settings, Sizes, Workload, check_history, jangbud, until};
+
+use crate::command::{
+    CONFLICT, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, exits_standalone, json_output, run_command, run_command_at,
+    until_healthy,
 };
-
-use jangbu_tests::{Cluster, Payments, Process, Settings, Sizes, Workload, check_history, jangbu, jangbud, until};
-
-use crate::backup::code;
-
-/// Exit codes, as `jangbu --help` lists them.
-pub(crate) const WELL: i32 = 0;
-pub(crate) const GENERAL: i32 = 1;
-pub(crate) const USAGE: i32 = 2;
-pub(crate) const UNHEALTHY: i32 = 3;
-pub(crate) const UNAVAILABLE: i32 = 4;
-pub(crate) const DENIED: i32 = 5;
-pub(crate) const CONFLICT: i32 = 7;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
@@ -41,12 +29,12 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
 
     cluster.node_mut(dead).kill();
     until("the dead node is noticed", async || {
-        (ask(&cluster, &["cluster", "health"]).status.code() == Some(UNHEALTHY)).then_some(())
+        (run_command(&cluster, &["cluster", "health"]).status.code() == Some(UNHEALTHY)).then_some(())
     })
     .await;
     let unverified = String::from_utf8(exits(UNHEALTHY, &cluster, &["audit", "verify"]).stderr).unwrap();
     assert!(unverified.contains(&format!("not verified: {}", cluster.node(dead).addresses.client)), "{unverified}");
-    let verified = String::from_utf8(ask(&cluster, &["verify", "--allow-absent"]).stdout).unwrap();
+    let verified = String::from_utf8(run_command(&cluster, &["verify", "--allow-absent"]).stdout).unwrap();
     let absent = |line: &str| line.contains("not compared") && line.contains(&cluster.node(dead).addresses.client);
     assert!(verified.lines().any(absent), "{verified}");
     cluster.new_node(4).start();
@@ -54,7 +42,7 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     until("the fresh node answers", async || cluster.client(4).status().await.ok()).await;
     // A node without a quorum is passed over, although it is named first.
     until("the leader is found", async || {
-        ask_at(&cluster, &[4, leader], &["leader", "show"]).status.success().then_some(())
+        run_command_at(&cluster, &[4, leader], &["leader", "show"]).status.success().then_some(())
     })
     .await;
     // It advertises another name than the one that is typed.
@@ -173,7 +161,7 @@ async fn member_update_reconnects_a_cluster_whose_addresses_all_changed() {
 async fn json_output_is_machine_readable() {
     let cluster = Cluster::start().await;
     for question in [&["cluster", "status"][..], &["cluster", "health"], &["member", "list"], &["verify"]] {
-        told(&cluster, question);
+        json_output(&cluster, question);
     }
 }
 
@@ -184,9 +172,11 @@ async fn arguments_that_would_reach_more_than_they_name_are_refused_or_warned_of
     let other = start().await;
     let both = [&one, &other].map(|cluster| cluster.node(1).addresses.client.clone()).join(",");
     for command in [&["verify"][..], &["member", "remove", "9"], &["token", "revoke", "shop"]] {
-        assert!(code(CONFLICT, &[command, &["--endpoints", &both]].concat()).1.contains("different clusters"));
+        assert!(
+            exits_standalone(CONFLICT, &[command, &["--endpoints", &both]].concat()).1.contains("different clusters")
+        );
     }
-    assert!(code(USAGE, &["verify", "--endpoints", ""]).1.contains("is empty"));
+    assert!(exits_standalone(USAGE, &["verify", "--endpoints", ""]).1.contains("is empty"));
     exits(USAGE, &one, &["account", "list", "--until", "1970-01-01T00:00:00Z"]);
     let drain = exits(WELL, &one, &["node", "drain", "1", "--dry-run"]);
     assert!(String::from_utf8_lossy(&drain.stderr).contains("no other node reports ready"), "{drain:?}");
@@ -210,7 +200,7 @@ async fn another_cluster_at_the_address_of_the_last_leader_is_not_changed() {
     other.initialize().await;
     other.until_serving().await;
 
-    code(UNAVAILABLE, &["member", "remove", "9", "--endpoints", &cluster.node(survivor).addresses.client]);
+    exits_standalone(UNAVAILABLE, &["member", "remove", "9", "--endpoints", &cluster.node(survivor).addresses.client]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -224,12 +214,12 @@ async fn a_fresh_node_does_not_stand_in_for_a_member() {
     let first = fresh.node(1).addresses.client.replace(':', ":0");
     let both = format!("{first},{}", cluster.node(1).addresses.client);
 
-    code(WELL, &["node", "drain", "1", "--endpoints", &both]);
+    exits_standalone(WELL, &["node", "drain", "1", "--endpoints", &both]);
     assert!(cluster.status(1).await.draining);
 
     cluster.node_mut(2).kill();
     cluster.node_mut(3).kill();
-    let (listed, _) = code(WELL, &["member", "list", "--endpoints", &both]);
+    let (listed, _) = exits_standalone(WELL, &["member", "list", "--endpoints", &both]);
     assert!(listed.contains(&cluster.node(2).addresses.peer), "{listed}");
 
     cluster.node_mut(1).kill();
@@ -237,7 +227,7 @@ async fn a_fresh_node_does_not_stand_in_for_a_member() {
     until("a member answers", async || cluster.client(2).status().await.ok()).await;
     let both = format!("{first},{}", cluster.node(2).addresses.client);
     for command in ["undrain", "drain"] {
-        code(UNAVAILABLE, &["node", command, "1", "--endpoints", &both]);
+        exits_standalone(UNAVAILABLE, &["node", command, "1", "--endpoints", &both]);
     }
     assert!(!fresh.status(1).await.draining);
 }
@@ -251,7 +241,7 @@ async fn the_empty_state_of_a_fresh_node_is_neither_listed_nor_verified() {
     for (expected, noun, verb) in
         lists.into_iter().chain([(UNAVAILABLE, "quota", "show"), (UNHEALTHY, "audit", "verify")])
     {
-        let (_, error) = code(expected, &[noun, verb, "--endpoints", &fresh.node(1).addresses.client]);
+        let (_, error) = exits_standalone(expected, &[noun, verb, "--endpoints", &fresh.node(1).addresses.client]);
         assert!(error.contains("is in no cluster"), "{noun} {verb}: {error}");
     }
 }
@@ -267,7 +257,10 @@ async fn a_transfer_of_leadership_to_a_dead_voter_fails() {
     };
     until("the voter has answered the leader", is_replicated).await;
     cluster.node_mut(dead).kill();
-    code(CONFLICT, &["leader", "move", &dead.to_string(), "--endpoints", &cluster.node(leader).addresses.client]);
+    exits_standalone(
+        CONFLICT,
+        &["leader", "move", &dead.to_string(), "--endpoints", &cluster.node(leader).addresses.client],
+    );
 }
 
 #[tokio::test]
@@ -335,41 +328,4 @@ async fn a_quota_is_set_by_command_refuses_an_account_and_is_in_the_audit_trail(
     printed(&["quota", "set", "accounts", "default", "--ledger", "77"]);
     printed(&create);
     assert!(printed(&["audit", "list"]).contains("quota set"));
-}
-
-pub(crate) fn told(cluster: &Cluster, arguments: &[&str]) -> serde_json::Value {
-    let output = exits(WELL, cluster, &[arguments, &["-o", "json"]].concat());
-    serde_json::from_slice(&output.stdout).expect("JSON was asked for")
-}
-
-pub(crate) fn exits(expected: i32, cluster: &Cluster, arguments: &[&str]) -> Output {
-    exits_at(expected, cluster, &cluster.ids(), arguments)
-}
-
-/// A node that has just joined, or was short of CPU time, isn't ready for a moment.
-pub(crate) async fn until_healthy(cluster: &Cluster) {
-    until("the cluster is healthy", async || ask(cluster, &["cluster", "health"]).status.success().then_some(())).await;
-}
-
-pub(crate) fn exits_at(expected: i32, cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> Output {
-    let output = ask_at(cluster, nodes, arguments);
-    let code = output.status.code();
-    let said = String::from_utf8_lossy(&output.stdout);
-    let complained = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(code, Some(expected), "jangbu {}:\n{said}\n{complained}", arguments.join(" "));
-    let complains = !complained.trim().is_empty();
-    assert!(complains || expected == WELL, "a failure is told on standard error");
-    output
-}
-
-/// Runs the command against all nodes of the cluster, and waits for its end.
-pub(crate) fn ask(cluster: &Cluster, arguments: &[&str]) -> Output {
-    ask_at(cluster, &cluster.ids(), arguments)
-}
-
-/// The same with the endpoints of these nodes only.
-pub(crate) fn ask_at(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> Output {
-    let command = || Command::new(jangbu()).args(arguments).envs(cluster.environment(nodes, arguments)).output();
-    // Clients may be running on this runtime meanwhile.
-    tokio::task::block_in_place(command).expect("the command starts")
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 
 use crate::{
-    cli::{USAGE, WELL},
+    command::{USAGE, WELL},
     interrupted_commands::asked,
 };
 

@@ -7,7 +7,7 @@ use std::{fs, process::Command};
 use jangbu_tests::{jangbu_lab, scratch_dir};
 use serde_json::Value;
 
-use crate::cli::{UNHEALTHY, WELL};
+use crate::command::{UNHEALTHY, WELL};
 
 /// Half a minute in which everything happens that a plan can have.
 pub(crate) fn plan() -> String {

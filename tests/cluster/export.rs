@@ -12,8 +12,7 @@ use jangbu_ledger::{
 use jangbu_tests::{Cluster, Consistency, NodeClient, Settings, Signal, Workload, damage, until};
 use serde_json::Value;
 
-use crate::backup::{code, json};
-use crate::cli::{CONFLICT, UNAVAILABLE, WELL, exits, told};
+use crate::command::{CONFLICT, UNAVAILABLE, WELL, exits, exits_standalone, json_output, json_standalone};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: jangbu_tests::Sizes::Small, tls: true };
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -40,7 +39,7 @@ async fn an_export_under_load_is_consistent_and_has_the_records_of_the_cluster()
 
     let place = path("backups");
     exits(WELL, &bank, &["backup", "run", &place]);
-    let of_backup = json(&["export", &path("of-backup"), "--from", &place, "--format", "parquet"]);
+    let of_backup = json_standalone(&["export", &path("of-backup"), "--from", &place, "--format", "parquet"]);
     for format in ["csv", "parquet"] {
         let out = path(format);
         let exported = export(&bank, &["export", &out, "--format", format]);
@@ -91,7 +90,7 @@ async fn an_incomplete_export_never_has_its_final_name() {
     assert!(!work.exists());
 
     bank.node_mut(1).kill();
-    code(
+    exits_standalone(
         UNAVAILABLE,
         &["export", &directory.join("b").display().to_string(), "--endpoints", &endpoints, "--timeout", "1s"],
     );
@@ -165,7 +164,7 @@ pub(crate) async fn assert_wallet_rules_hold(cluster: &Cluster, base: u128) {
 
 /// Exports the cluster, and checks the manifest's checksums.
 fn export(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let told = told(cluster, arguments);
+    let told = json_output(cluster, arguments);
     let manifest = fs::read(Path::new(arguments[1]).join("manifest.json")).expect("it was written");
     let manifest: Value = serde_json::from_slice(&manifest).expect("JSON");
     assert_eq!(told["balances_digest"], manifest["balances_digest"]);

@@ -31,6 +31,7 @@ use tonic::{
 /// The most memory that an attack may cost: far more than any of these tests needs, far less than what is tried.
 const GROWTH_MAX_KIB: u64 = 400 * 1024;
 
+/// Starts a cluster of one node, with `limits` as the section `[limits]` of its configuration.
 pub(crate) async fn cluster(limits: &str, tls: bool) -> Cluster {
     let mut cluster = Cluster::not_started(Settings { nodes_count: 1, sizes: Sizes::Small, tls });
     cluster.node(1).adjust(&format!("[limits]\n{limits}\n"));
@@ -97,7 +98,7 @@ fn call(cluster: &Cluster, path: &str) -> Request<()> {
     request.header("te", "trailers").body(()).expect("a request")
 }
 
-/// A gRPC message, with its head.
+/// Encodes a message with gRPC's length prefix.
 pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
     framed_bytes(&message.encode_to_vec())
 }

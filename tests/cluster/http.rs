@@ -22,7 +22,7 @@ fn promised(method: &str, path: &str) -> Option<&'static [&'static str]> {
     }
 }
 
-/// One request over HTTP/2: its status, and the JSON of its response.
+/// Sends one request over HTTP/2, and returns the status and the JSON of the response.
 pub(crate) async fn call(
     transport: &Arc<dyn Transport>,
     address: &str,

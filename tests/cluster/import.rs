@@ -7,7 +7,7 @@ use std::{fs, process::Output};
 use jangbu_tests::{Cluster, Settings, until};
 use serde_json::{Value, json};
 
-use crate::cli::{CONFLICT, UNHEALTHY, USAGE, WELL, exits};
+use crate::command::{CONFLICT, UNHEALTHY, USAGE, WELL, exits};
 
 const HEADER: &str = "id,debit_account_id,credit_account_id,amount,ledger,code";
 

@@ -16,7 +16,7 @@ use jangbu_proto::{cluster::v1::TakeSnapshotRequest, jangbu::v1 as wire};
 use jangbu_tests::{Cluster, Payments, Workload, check_history, damage, jangbu, replicas_agree, until};
 use serde_json::Value;
 
-use crate::cli::{CONFLICT, UNHEALTHY, USAGE, WELL, ask, exits};
+use crate::command::{CONFLICT, UNHEALTHY, USAGE, WELL, exits, run_command};
 use crate::export::write_wallet;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,7 +125,7 @@ async fn one_frame_of_top_shows_the_leader_the_throughput_and_each_node() {
     let text = String::from_utf8(exits(WELL, &cluster, &["top", "--once"]).stdout).expect("text");
     assert!(text.contains("leader: node") && text.contains("1 more may fail"), "{text}");
     // Into a pipe there is nothing to draw on.
-    let refused = ask(&cluster, &["top"]);
+    let refused = run_command(&cluster, &["top"]);
     assert_eq!(refused.status.code(), Some(USAGE));
     workload.stop().await;
 }

@@ -87,6 +87,7 @@ async fn fake_nodes(silent_at: &str, asked: mpsc::UnboundedSender<String>) -> St
     addresses.join(",")
 }
 
+/// Returns the status that node `id` would report in a healthy cluster at these addresses, which node 1 leads.
 pub(crate) fn status(id: u64, addresses: &[String]) -> StatusReply {
     let node = |(address, node_id): (&String, u64)| NodeInfo {
         node_id,
@@ -147,6 +148,7 @@ impl FakeNode {
     }
 }
 
+/// Sends a successful gRPC response with this framed message.
 pub(crate) fn answered(respond: &mut h2::server::SendResponse<Bytes>, answer: Bytes) -> Result<(), h2::Error> {
     let head = Response::builder().header("content-type", "application/grpc").body(()).expect("a head");
     let mut body = respond.send_response(head, false)?;

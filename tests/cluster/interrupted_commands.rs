@@ -25,7 +25,7 @@ use jangbu_tests::{
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::cli::{CONFLICT, WELL, ask, ask_at, exits, exits_at};
+use crate::command::{CONFLICT, WELL, exits, exits_at, run_command, run_command_at};
 
 pub(crate) const INTERRUPTED: i32 = 130;
 pub(crate) const TERMINATED: i32 = 143;
@@ -285,7 +285,8 @@ async fn a_hangup_ends_a_command_unless_it_was_started_to_ignore_it() {
     assert_eq!(ended.status.code(), Some(TERMINATED), "it went on until then: {}", ended.output);
 }
 
-/// A connection to a server that never answers, as long as this is held.
+/// Waits until a client connects, or returns `None` after the deadline. The client waits for a response for as long as
+/// the caller holds the connection.
 pub(crate) async fn asked(silent: &TcpListener) -> Option<TcpStream> {
     let connection = tokio::time::timeout(jangbu_tests::DEADLINE, silent.accept()).await.ok()?;
     Some(connection.expect("it is accepted").0)
@@ -333,12 +334,12 @@ async fn an_interrupted_request_reports_an_unknown_outcome_and_how_to_resolve_it
     let token = [&create[..], &[out.as_str(), name.as_str()]].concat();
     // As it was told: it is there, or is made.
     until("the token is there", async || {
-        let listed = ask(&cluster, &["token", "list"]);
+        let listed = run_command(&cluster, &["token", "list"]);
         if listed.status.code() != Some(WELL) || String::from_utf8_lossy(&listed.stdout).contains(&name) {
             return (listed.status.code() == Some(WELL)).then_some(());
         }
         let _ = fs::remove_file(&out); // gone already, if it was tried before
-        (ask(&cluster, &token).status.code() == Some(WELL)).then_some(())
+        (run_command(&cluster, &token).status.code() == Some(WELL)).then_some(())
     })
     .await;
 
@@ -474,7 +475,7 @@ async fn broken_off(mut running: Process, moment: &str, signal: Signal) -> Ended
     let ended = running.ended("it was told to").await;
     assert!(began.elapsed() < AT_ONCE, "it took {:?} to end; it said:\n{}", began.elapsed(), ended.output);
     // Refused for the moment, such as during an election; or done before the signal came.
-    let codes = [Some(WELL), Some(CONFLICT), Some(crate::cli::UNAVAILABLE), Some(INTERRUPTED), Some(TERMINATED)];
+    let codes = [Some(WELL), Some(CONFLICT), Some(crate::command::UNAVAILABLE), Some(INTERRUPTED), Some(TERMINATED)];
     let is_an_end = codes.contains(&ended.status.code()) || matches!(signal, Signal::Kill);
     assert!(is_an_end, "{}: {}", ended.status, ended.output);
     if ended.status.code() != Some(WELL) && !matches!(signal, Signal::Kill) {
@@ -485,7 +486,7 @@ async fn broken_off(mut running: Process, moment: &str, signal: Signal) -> Ended
 
 async fn typed_until_done(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) {
     jangbu_tests::until_ok(format!("jangbu {} is done", arguments.join(" ")), async || {
-        let output = ask_at(cluster, nodes, arguments);
+        let output = run_command_at(cluster, nodes, arguments);
         match output.status.code() {
             Some(WELL) => Ok(()),
             _ => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
@@ -560,7 +561,7 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
     check_history(&mut cluster, &history).await;
 }
 
-/// Processes of nodes that have something below this directory on their command line.
+/// Returns the pids of the nodes that have a path below this directory on their command line.
 pub(crate) fn nodes_in(directory: &Path) -> Vec<u32> {
     let directory = directory.display().to_string();
     let processes = fs::read_dir("/proc").expect("Linux shows its processes").flatten();
@@ -597,7 +598,7 @@ async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
     cluster.kill_all();
     let dir = cluster.node(1).data.display().to_string();
     let log = cluster.node(1).data.with_file_name("recover.log");
-    let told = ask(&cluster, &["recover", &dir]);
+    let told = run_command(&cluster, &["recover", &dir]);
     let told = String::from_utf8_lossy(&told.stderr).into_owned();
     let last = told
         .split("--i-understand ")
@@ -608,7 +609,7 @@ async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
     for signal in [Signal::Kill, Signal::Interrupt] {
         broken_off(cluster.start_command(&[1], &recover, &log), "", signal).await;
     }
-    let done = ask(&cluster, &recover);
+    let done = run_command(&cluster, &recover);
     let said = String::from_utf8_lossy(&done.stderr).into_owned();
     assert!(done.status.code() == Some(WELL) || said.contains("the only voter already"), "{said}");
     for id in [2, 3] {

@@ -45,6 +45,7 @@
 //! ```
 //!
 //! Nearly every test ends with `check_history`: no acknowledged transfer lost, none applied twice, all replicas equal.
+//! The module `command` has no tests: it runs `jangbu` for the others.
 //!
 //! Real processes, disks and connections cost seconds, so there are few tests here. What one crate can show by itself
 //! is tested in that crate, and what depends on rare timing in the simulation.
@@ -56,6 +57,7 @@ mod bank_statement;
 mod checker;
 mod chosen_ids;
 mod cli;
+mod command;
 mod conventions;
 mod drill;
 mod durability;

@@ -32,7 +32,7 @@ use tonic::{Code, Status};
 
 use crate::{
     access_control::{bearer, create, metrics},
-    cli::{WELL, exits},
+    command::{WELL, exits},
 };
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -14,7 +14,7 @@ use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cli::{CONFLICT, UNAVAILABLE, UNHEALTHY, WELL, exits, told};
+use crate::command::{CONFLICT, UNAVAILABLE, UNHEALTHY, WELL, exits, json_output};
 use crate::export::read_table;
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
@@ -209,7 +209,7 @@ fn parse(output: &Output) -> Value {
 }
 
 fn accounts(cluster: &Cluster) -> Value {
-    told(cluster, &["account", "show", "1", "2", "3", "4", "5", "6"])
+    json_output(cluster, &["account", "show", "1", "2", "3", "4", "5", "6"])
 }
 
 /// Checks that `now` is `then`, apart from fields that were added since.

@@ -18,7 +18,7 @@ use tokio::{net::TcpSocket, sync::mpsc, task::JoinSet, time::sleep};
 use tonic::{Code, Request, Status, metadata::MetadataValue};
 use tonic_prost::ProstCodec;
 
-use crate::cli::{WELL, exits, exits_at};
+use crate::command::{WELL, exits, exits_at};
 
 /// The calls of `cluster.v1.Operator` that the peer port serves, written down independently of the node's list.
 const SERVED: [&str; 10] = [
@@ -233,14 +233,14 @@ async fn a_node_that_was_away_elects_a_candidate_that_it_does_not_know_when_all_
     check_history(&mut cluster, &history).await;
 }
 
-/// The holder of a node's key, who knows all that belongs in an envelope.
+/// An attacker who has a node's key, and knows all that belongs in an envelope.
 pub(crate) struct KeyHolder {
     pub(crate) channel: Channel,
     pub(crate) envelope: Envelope,
 }
 
 impl KeyHolder {
-    /// With the key of node `from`, at the peer port of node `to`.
+    /// Connects to the peer port of node `to`, with the key of node `from`.
     pub(crate) async fn of(cluster: &Cluster, from: u64, to: u64) -> KeyHolder {
         let certs = cluster.certs.as_ref().expect("it has TLS");
         let status = cluster.status(to).await;
@@ -261,7 +261,7 @@ impl KeyHolder {
         KeyHolder { channel: channel.expect("an address"), envelope }
     }
 
-    /// With the headers of a forwarded call.
+    /// Returns a request with the headers of a forwarded call.
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let headers = request.metadata_mut();
@@ -317,7 +317,7 @@ fn token(id: &str) -> CreateTokenRequest {
     CreateTokenRequest { token: Some(token) }
 }
 
-/// The reason of a PERMISSION_DENIED; any other answer in words.
+/// Returns the reason of a PERMISSION_DENIED, or the debug text of any other response.
 pub(crate) fn refusal(answer: Result<(), Status>) -> String {
     match answer {
         Err(status) if status.code() == Code::PermissionDenied => reason::details(&status).reason,

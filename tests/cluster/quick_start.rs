@@ -15,7 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{
-    cli::{CONFLICT, DENIED, UNAVAILABLE, UNHEALTHY, USAGE, WELL, ask, exits, until_healthy},
+    command::{CONFLICT, DENIED, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, run_command, until_healthy},
     drill,
     interrupted_commands::nodes_in,
 };
@@ -50,7 +50,7 @@ async fn a_cluster_is_made_of_fresh_nodes_by_hand_and_grows() {
     exits(WELL, &cluster, &["member", "add", &fresh]);
     // Refused while it lags, which passes.
     until("node 4 votes", async || {
-        (ask(&cluster, &["member", "promote", "4"]).status.code() == Some(WELL)).then_some(())
+        (run_command(&cluster, &["member", "promote", "4"]).status.code() == Some(WELL)).then_some(())
     })
     .await;
     cluster.until_serving().await;

@@ -21,7 +21,7 @@ use prost::Message as _;
 use tokio::task::JoinSet;
 
 use crate::{
-    cli::{CONFLICT, WELL, exits, until_healthy},
+    command::{CONFLICT, WELL, exits, until_healthy},
     durability::heavy,
     http,
     peer_port::{KeyHolder, methods, refusal},

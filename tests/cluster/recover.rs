@@ -3,8 +3,7 @@
 use jangbu_tests::{Cluster, Payments, Workload, check_history, replicas_agree};
 use serde_json::Value;
 
-use crate::backup::{code, json};
-use crate::cli::{CONFLICT, USAGE, WELL, exits};
+use crate::command::{CONFLICT, USAGE, WELL, exits, exits_standalone, json_standalone};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_again() {
@@ -15,36 +14,36 @@ async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_a
     let workload = Workload::start_at(&cluster, &[leader], Payments::default()).await;
     workload.until_progress(300, "while all is well").await;
     let dir = cluster.node(survivor).data.display().to_string();
-    let (_, refused) = code(CONFLICT, &["recover", &dir]);
+    let (_, refused) = exits_standalone(CONFLICT, &["recover", &dir]);
     assert!(refused.contains("another process has this data directory open"), "{refused}");
 
     // First the survivor that has less: choosing wrongly must not lose anything.
     cluster.node_mut(survivor).kill();
     workload.until_progress(100, "without the survivor").await;
     let history = workload.stop().await;
-    let (_, refused) = code(CONFLICT, &["recover", &dir]);
+    let (_, refused) = exits_standalone(CONFLICT, &["recover", &dir]);
     assert!(refused.contains("it isn't lost"), "the other two serve: {refused}");
     cluster.node_mut(leader).kill();
     cluster.node_mut(other).kill();
     let better = cluster.node(leader).data.display().to_string();
-    let (_, refused) = code(CONFLICT, &["recover", &dir, "--compare", &better]);
+    let (_, refused) = exits_standalone(CONFLICT, &["recover", &dir, "--compare", &better]);
     assert!(refused.contains("has more"), "{refused}");
 
     // The better one has all that was acknowledged, so it survives.
     cluster.detach(survivor).wipe();
     let mut lost = cluster.detach(other);
-    let (said, refused) = code(CONFLICT, &["recover", &better, "-o", "json"]);
+    let (said, refused) = exits_standalone(CONFLICT, &["recover", &better, "-o", "json"]);
     let told: Value = serde_json::from_str(&said).expect("JSON");
     assert_eq!(told["recovered"], false, "{told}");
     assert!(refused.contains("needs a confirmation"), "{refused}");
     let last = told["survivor"]["last_index"].as_u64().expect("an index");
-    let (_, refused) = code(CONFLICT, &["recover", &better, "--i-understand", &(last + 1).to_string()]);
+    let (_, refused) = exits_standalone(CONFLICT, &["recover", &better, "--i-understand", &(last + 1).to_string()]);
     assert!(refused.contains("run it without --i-understand first"), "{refused}");
-    let told = json(&["recover", &better, "--i-understand", &last.to_string()]);
+    let told = json_standalone(&["recover", &better, "--i-understand", &last.to_string()]);
     assert_eq!(told["recovered"], true, "{told}");
-    let (_, refused) = code(CONFLICT, &["recover", &lost.data.display().to_string(), "--compare", &better]);
+    let (_, refused) = exits_standalone(CONFLICT, &["recover", &lost.data.display().to_string(), "--compare", &better]);
     assert!(refused.contains("the only voter of the cluster already"), "{refused}");
-    code(USAGE, &["recover", "/no/such/directory"]);
+    exits_standalone(USAGE, &["recover", "/no/such/directory"]);
 
     cluster.node_mut(leader).start();
     cluster.until_serving().await;

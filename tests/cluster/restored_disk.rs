@@ -7,7 +7,7 @@ use jangbu_proto::convert::Consistency;
 use jangbu_raft_store::{log, vfs::StdVfs};
 use jangbu_tests::{Cluster, Node, Sizes, open_accounts, payment, until, until_ok};
 
-use crate::cli::{CONFLICT, UNHEALTHY, WELL, exits, exits_at, told};
+use crate::command::{CONFLICT, UNHEALTHY, WELL, exits, exits_at, json_output};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_lost_an_acknowledged_transfer_stops_for_good() {
@@ -56,7 +56,7 @@ async fn a_node_keeps_committed_entries_that_the_others_have_lost() {
     cluster.detach(away).kill();
     fs::remove_file(data.join("group-0/FENCED")).unwrap();
     let dir = data.display().to_string();
-    let last_index = told(&cluster, &["inspect", "vote", &dir])["last_index"].to_string();
+    let last_index = json_output(&cluster, &["inspect", "vote", &dir])["last_index"].to_string();
     exits(WELL, &cluster, &["recover", &dir, "--i-understand", &last_index]);
     cluster.node_mut(leader).start();
     cluster.until_serving().await;

@@ -10,7 +10,7 @@ use std::{
 use jangbu_tests::{Cluster, Payments, Settings, Sizes, Workload, check_history, jangbu, until, until_ok_nearer};
 use tempfile::TempDir;
 
-use crate::cli::{CONFLICT, UNAVAILABLE, WELL, ask_at, exits};
+use crate::command::{CONFLICT, UNAVAILABLE, WELL, exits, run_command_at};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_grows_to_five_shrinks_back_and_moves_to_other_machines_without_a_clients_error() {
@@ -132,7 +132,7 @@ async fn enters(cluster: &mut Cluster, id: u64) {
 /// repeated.
 async fn typed_until_done(cluster: &Cluster, nodes: &[u64], command: &[&str]) {
     let ask = async || {
-        let output = ask_at(cluster, nodes, command);
+        let output = run_command_at(cluster, nodes, command);
         match output.status.code() {
             Some(WELL) => Ok(()),
             _ => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
@@ -176,7 +176,7 @@ async fn leaves(cluster: &mut Cluster, id: u64, voters: &mut Vec<u64>) {
 
 async fn serve_healthily(cluster: &Cluster, voters: &[u64]) {
     let ask = async || {
-        let health = ask_at(cluster, voters, &["cluster", "health", "-o", "json"]);
+        let health = run_command_at(cluster, voters, &["cluster", "health", "-o", "json"]);
         let told = String::from_utf8_lossy(&health.stdout).into_owned();
         let health: serde_json::Value = serde_json::from_str(&told).unwrap_or_default();
         if health["healthy"] == true && health["voters"] == voters.len() { Ok(()) } else { Err(told) }

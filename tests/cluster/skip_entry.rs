@@ -16,8 +16,8 @@ use openraft::{
 };
 use serde_json::Value;
 
-use crate::backup::{Bank, code, json, restored};
-use crate::cli::{CONFLICT, WELL, exits};
+use crate::backup::{Bank, restored};
+use crate::command::{CONFLICT, WELL, exits, exits_standalone, json_standalone};
 
 /// The assertion that the planted requests violate: the second of them would be later than log time can be.
 const ASSERTION: &str = "log time fits in 63 bits";
@@ -81,7 +81,7 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
     let dirs: Vec<String> = cluster.ids().into_iter().map(|id| cluster.node(id).data.display().to_string()).collect();
     let mut codes = Vec::new();
     for dir in &dirs {
-        let (said, refused) = code(CONFLICT, &["skip-entry", dir, "-o", "json"]);
+        let (said, refused) = exits_standalone(CONFLICT, &["skip-entry", dir, "-o", "json"]);
         assert!(refused.contains("nothing was changed") && refused.contains("--codes"), "{refused}");
         let told: Value = serde_json::from_str(&said).expect("JSON");
         assert_eq!((told["index"].as_u64(), told["marked"].as_bool()), (index, Some(false)), "{told}");
@@ -91,17 +91,18 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
         assert_eq!(told["transfers_existing"][0]["id"], paid.id.to_string(), "{told}");
         codes.push(told["code"].as_str().expect("a code").to_owned());
     }
-    let (_, refused) = code(CONFLICT, &["skip-entry", &dirs[0], "--codes", &codes[..2].join(",")]);
+    let (_, refused) = exits_standalone(CONFLICT, &["skip-entry", &dirs[0], "--codes", &codes[..2].join(",")]);
     assert!(refused.contains("the code of node 3 is missing"), "{refused}");
     let running = std::net::TcpListener::bind(&cluster.node(3).addresses.peer).expect("its port is free");
-    let (_, refused) = code(CONFLICT, &["skip-entry", &dirs[0], "--codes", &codes[..2].join(","), "--without", "3"]);
+    let (_, refused) =
+        exits_standalone(CONFLICT, &["skip-entry", &dirs[0], "--codes", &codes[..2].join(","), "--without", "3"]);
     assert!(refused.contains("node 3 accepts connections"), "{refused}");
     drop(running);
     let wrong = format!("{},{},3:00000000", codes[0], codes[1]);
-    let (_, refused) = code(CONFLICT, &["skip-entry", &dirs[0], "--codes", &wrong]);
+    let (_, refused) = exits_standalone(CONFLICT, &["skip-entry", &dirs[0], "--codes", &wrong]);
     assert!(refused.contains("node 3 has 00000000"), "{refused}");
     for dir in dirs.iter().chain(&dirs[..1]) {
-        let told = json(&["skip-entry", dir, "--codes", &codes.join(",")]);
+        let told = json_standalone(&["skip-entry", dir, "--codes", &codes.join(",")]);
         assert_eq!(told["marked"], true, "{told}");
     }
 

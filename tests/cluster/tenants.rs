@@ -183,7 +183,7 @@ async fn a_revocation_succeeds_even_if_no_call_can_follow_it() {
         bank.token(own, "admin", &[OWN]).await;
         std::fs::write(file, bearer(own).to_secret().reveal()).unwrap();
         let command = ["token", "revoke", "--endpoints", address, "--ca", authority, "--token-file", file];
-        assert_eq!(crate::backup::json(&[&command, names].concat()), json!({ "revoked": names }));
+        assert_eq!(crate::command::json_standalone(&[&command, names].concat()), json!({ "revoked": names }));
     }
     assert_refused(reader.accounts(&[OWN_ACCOUNT], Consistency::Linearizable).await, reason::IDENTITY_REVOKED);
 }

@@ -27,7 +27,7 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 use crate::backup::signing_storage;
-use crate::cli::{UNHEALTHY, WELL};
+use crate::command::{UNHEALTHY, WELL};
 
 const WRITE: &str = "write --signing-key log.key --salt-file salt";
 const AUDIT: &str = "audit --policy policy --signing-key auditor.key --salt-file salt";

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, time::Duration};
 use jangbu_ledger::{Text, Transfer};
 use jangbu_tests::{Cluster, Process, Settings, Signal, Sizes, open_accounts, payment, until, until_ok};
 
-use crate::cli::{WELL, exits};
+use crate::command::{WELL, exits};
 
 fn path(cluster: &Cluster, name: &str) -> PathBuf {
     cluster.certs.as_ref().expect("it is secured").dir.join(name)

@@ -14,7 +14,7 @@ use jangbu_tests::{Cluster, DEADLINE, Settings, jangbu, replicas_agree, until};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::cli::{CONFLICT, GENERAL, USAGE, WELL, exits, told};
+use crate::command::{CONFLICT, GENERAL, USAGE, WELL, exits, json_output};
 
 const LEDGER: u32 = 7;
 const BANK: AccountId = AccountId(1);
@@ -225,9 +225,9 @@ async fn the_commands_book_each_kind_of_step_and_their_exit_codes_are_true() {
     let captured = capture.output().unwrap();
     assert!(captured.status.success(), "{captured:?}");
 
-    let refunded = told(&cluster, &words("transaction refund ride case-4 --item fare --amount 100"));
+    let refunded = json_output(&cluster, &words("transaction refund ride case-4 --item fare --amount 100"));
     assert_eq!((&refunded["status"], &refunded["booked"]), (&json!("created"), &json!(true)));
-    let found = told(&cluster, &words("transaction get ride"));
+    let found = json_output(&cluster, &words("transaction get ride"));
     assert_eq!(found["items"], json!([{"name": "fare", "amount": "700", "refunded": "100"}]));
     shows(&cluster, WELL, "transfer list", "refund case-4");
     shows(&cluster, WELL, "events", "transaction ride");
@@ -260,7 +260,7 @@ async fn effective_balances_include_backdated_legs_until_their_period_is_closed(
     let foreign = Item { sources: vec![Source::new(payer)], ..top_up(payee, 5) };
     client.transactions(8).with_effective_at(end).pay("late", [foreign]).await.unwrap();
 
-    let report = |options: String| told(&cluster, &words(&format!("balances {options}")));
+    let report = |options: String| json_output(&cluster, &words(&format!("balances {options}")));
     let balances = |report: &Value| -> Vec<i64> {
         let rows = report["rows"].as_array().unwrap();
         rows.iter().map(|row| row["balance"].as_str().unwrap().parse().unwrap()).collect()
@@ -289,7 +289,7 @@ async fn effective_balances_include_backdated_legs_until_their_period_is_closed(
 
     // Only the closed ledger has rows at this time, until a payment is backdated in the other ledger.
     let at = before_accounts.to_string();
-    let of_all_ledgers = || told(&cluster, &["balances", "--at", at.as_str(), "--effective"]);
+    let of_all_ledgers = || json_output(&cluster, &["balances", "--at", at.as_str(), "--effective"]);
     assert_eq!(balances(&of_all_ledgers()), [-1, 1]);
     assert_eq!(of_all_ledgers()["closed"], false);
     let foreign = Item { sources: vec![Source::new(payer)], ..top_up(payee, 5) };

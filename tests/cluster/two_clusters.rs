@@ -3,7 +3,7 @@
 use jangbu_client::{Client, ClientConfig, ClientError, ClusterId, CreateTransferStatus, reason};
 use jangbu_tests::{Cluster, DEADLINE, Settings, open_accounts, payment};
 
-use crate::cli::{CONFLICT, WELL, exits};
+use crate::command::{CONFLICT, WELL, exits};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_is_not_booked_in_another_cluster_and_the_error_says_what_to_do() {

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tonic::Status;
 
 use crate::{
-    backup::json,
+    command::json_standalone,
     hostile_clients::framed,
     interrupted_changes::{answered, status},
 };
@@ -32,7 +32,7 @@ async fn traffic_that_ends_during_a_verification_raises_no_alarm() {
             tokio::spawn(serve(connection, status.clone(), applied.clone()));
         }
     });
-    assert_eq!(json(&["verify", "--endpoints", &address])["replicas"]["log_index"], LAST_INDEX);
+    assert_eq!(json_standalone(&["verify", "--endpoints", &address])["replicas"]["log_index"], LAST_INDEX);
 }
 
 /// The last entries are applied just before the first verification.

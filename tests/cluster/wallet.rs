@@ -5,7 +5,7 @@ use std::{fs::File, process::Command};
 use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 
-use crate::cli::{CONFLICT, DENIED, GENERAL, USAGE, WELL, exits};
+use crate::command::{CONFLICT, DENIED, GENERAL, USAGE, WELL, exits};
 
 /// Runs commands with one token.
 struct Caller<'a> {

@@ -8,8 +8,7 @@ use jangbu_ledger::{
 use jangbu_tests::{Cluster, DEADLINE, until};
 
 use super::{ONE, account, assert_exported, create, create_accounts, export, read_table, rows_by, transfer};
-use crate::backup::code;
-use crate::cli::{CONFLICT, WELL, exits};
+use crate::command::{CONFLICT, WELL, exits, exits_standalone};
 
 /// A time in 2020, at which a payment is effective, and up to which the books are then closed.
 const PAST: u64 = 1_600_000_000_000_000_000;
@@ -27,7 +26,7 @@ async fn transactions_are_exported_as_their_legs_which_no_import_accepts() {
     assert_eq!(read_table(&directory, "expiries").len(), 2, "the expired hold has two legs");
 
     let transfers = format!("{out}/transfers.csv");
-    let raw = code(CONFLICT, &["import", &transfers, "--format", "csv", "--dry-run"]);
+    let raw = exits_standalone(CONFLICT, &["import", &transfers, "--format", "csv", "--dry-run"]);
     assert!(format!("{raw:?}").contains("id_is_reserved"), "{raw:?}");
 }
 

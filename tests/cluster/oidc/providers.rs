@@ -11,7 +11,7 @@ use tonic::Code;
 use super::{Fixture, claims_with, now_s, open_stream, pay};
 use crate::{
     access_control::{bearer, create},
-    cli::{WELL, exits},
+    command::{WELL, exits},
 };
 
 const GUIDE: &str = include_str!("../../../docs/operating/oidc.md");
