@@ -30,7 +30,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
 };
 
-use crate::command::{CONFLICT, DENIED, USAGE, WELL, exits};
+use crate::command::{CONFLICT, DENIED, SUCCESS, USAGE, exits};
 
 const SECURED: Settings = Settings { nodes_count: 3, sizes: jangbu_tests::Sizes::Small, tls: true };
 const ONE: Settings = Settings { nodes_count: 1, ..SECURED };
@@ -104,10 +104,10 @@ async fn every_call_is_refused_to_a_client_that_was_not_granted_it() {
         ("expired", Some(certs.expired_client("late", &ROLES.join("+"), "all"))),
         (
             "another cluster",
-            Some(certs.strange_client("other", "jangbu://other/client/a?roles=admin+writer&ledgers=all")),
+            Some(certs.client_with_uri("other", "jangbu://other/client/a?roles=admin+writer&ledgers=all")),
         ),
-        ("no identity", Some(certs.strange_client("nameless", "https://example.org/"))),
-        ("no role", Some(certs.strange_client("idle", "jangbu://test/client/idle"))),
+        ("no identity", Some(certs.client_with_uri("nameless", "https://example.org/"))),
+        ("no role", Some(certs.client_with_uri("idle", "jangbu://test/client/idle"))),
     ];
     let mut tried = 0;
     for (who, own) in strangers {
@@ -276,7 +276,7 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
     let file = path(&certs.dir.join("shop.token"));
     let ledger = LEDGER.to_string();
     let made = ["token", "create", "shop", "--role", "writer", "--ledgers", &ledger, "--out", &file, "-o", "json"];
-    exits(WELL, &cluster, &[&as_admin[..], &made[..]].concat());
+    exits(SUCCESS, &cluster, &[&as_admin[..], &made[..]].concat());
     exits(
         CONFLICT,
         &cluster,
@@ -301,7 +301,7 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
         assert_eq!(reason::details(&refused).reason, reason::LEDGER_NOT_GRANTED, "{refused:?}");
     }
     let lookup = ["--ca", &ca, "--token-file", &file, "account", "show", "1"];
-    exits(WELL, &cluster, &lookup);
+    exits(SUCCESS, &cluster, &lookup);
     let denied = exits(DENIED, &cluster, &["--ca", &ca, "--token-file", &file, "quota", "set", "accounts", "9"]);
     assert!(String::from_utf8_lossy(&denied.stderr).contains("SetQuota needs the role"), "{denied:?}");
 
@@ -321,7 +321,7 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
         replies.next().await.expect("a response").expect("a response").outcome.expect("an outcome")
     };
     assert!(matches!(pay().await, wire::submit_reply::Outcome::Applied(_)));
-    exits(WELL, &cluster, &[&as_admin[..], &["token", "revoke", "shop"]].concat());
+    exits(SUCCESS, &cluster, &[&as_admin[..], &["token", "revoke", "shop"]].concat());
     let refused = until("the stream is told", async || match pay().await {
         wire::submit_reply::Outcome::Failure(failure) => Some(failure),
         wire::submit_reply::Outcome::Applied(_) => None,
@@ -337,7 +337,7 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
     exits(DENIED, &cluster, &lookup);
 
     let secret = text.trim().rsplit('.').next().expect("it has parts").to_owned();
-    let trail = exits(WELL, &cluster, &[&as_admin[..], &["audit", "list", "-o", "json"]].concat());
+    let trail = exits(SUCCESS, &cluster, &[&as_admin[..], &["audit", "list", "-o", "json"]].concat());
     let trail = String::from_utf8_lossy(&trail.stdout).into_owned();
     assert!(trail.contains("token create") && trail.contains("token revoke") && trail.contains("\"boss\""), "{trail}");
     for id in cluster.ids() {
@@ -363,7 +363,7 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
     }
     let authority = certs.dir.join("client-authority.crt").display().to_string();
     let out = certs.dir.join("out").display().to_string();
-    for (ledgers, expected) in [("7", DENIED), ("all", WELL)] {
+    for (ledgers, expected) in [("7", DENIED), ("all", SUCCESS)] {
         let operator = certs.client(&format!("operator-{ledgers}"), "operator", ledgers);
         let own = [operator.certificate, operator.key].map(|path| path.display().to_string());
         let credentials = ["--ca", &authority, "--cert", &own[0], "--key", &own[1]];
@@ -371,10 +371,10 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
         for command in [["backup", "run", &place], ["export", &out, "--timeout=10s"]] {
             let told = exits(expected, &cluster, &[&credentials[..], &command[..]].concat());
             let complained = String::from_utf8_lossy(&told.stderr);
-            assert!(expected == WELL || complained.contains("this needs a grant of all ledgers"), "{complained}");
+            assert!(expected == SUCCESS || complained.contains("this needs a grant of all ledgers"), "{complained}");
             assert_eq!(
                 std::path::Path::new(&out).join("manifest.json").exists(),
-                expected == WELL && command[0] == "export"
+                expected == SUCCESS && command[0] == "export"
             );
         }
     }

@@ -29,7 +29,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::access_control::metrics;
 use crate::command::{
-    CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL, assert_exit_code, exits, exits_standalone,
+    CONFLICT, DENIED, GENERAL, SUCCESS, UNAVAILABLE, UNHEALTHY, USAGE, assert_exit_code, exits, exits_standalone,
     json_standalone, output_of,
 };
 use crate::export::{assert_wallet_rules_hold, transactions, wallet, write_wallet};
@@ -51,7 +51,7 @@ impl Bank {
     /// Starts one node, and takes one full backup of it.
     async fn backed_up() -> Bank {
         let bank = Bank::open(1).await;
-        exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
+        exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.place()]);
         bank
     }
 
@@ -228,15 +228,15 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
         assert_eq!(told["digest"], hex(&moment.digest), "as of log time {time}: {told}");
     }
     let into = bank.place.with_file_name("end").display().to_string();
-    let (next, _) = exits_standalone(WELL, &restore(&place, &into, &[]));
+    let (next, _) = exits_standalone(SUCCESS, &restore(&place, &into, &[]));
     assert!(next.contains("chown -R") && next.contains("verify --deep --endpoints 127.0.0.1:2"), "{next}");
     let (_, refused) = exits_standalone(CONFLICT, &restore(&place, "/nowhere/x", &["--index", "999999999"]));
     assert!(refused.contains("ends at entry"), "{refused}");
 
     let mut again = restored(&bank).await;
     check_history(&mut again, &history).await;
-    exits(WELL, &again, &["audit", "verify"]);
-    let trail = exits(WELL, &again, &["audit", "list"]);
+    exits(SUCCESS, &again, &["audit", "verify"]);
+    let trail = exits(SUCCESS, &again, &["audit", "list"]);
     let trail = String::from_utf8_lossy(&trail.stdout);
     assert!(trail.contains("backup restore") && trail.contains(&hex(&end.cluster_id)), "{trail}");
     let workload = Workload::start_at(&again, &[4], Payments::default()).await;
@@ -303,10 +303,10 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     let place = bank.place();
     let key = key.display().to_string();
     let back_up = ["backup", "run", &place, "--key-file", &key];
-    exits(WELL, &bank.cluster, &back_up);
+    exits(SUCCESS, &bank.cluster, &back_up);
     workload.until_progress(300, "so that there is a log").await;
     workload.stop().await;
-    let full = exits(WELL, &bank.cluster, &[&back_up[..], &["-o", "json"]].concat());
+    let full = exits(SUCCESS, &bank.cluster, &[&back_up[..], &["-o", "json"]].concat());
     let full: Value = serde_json::from_slice(&full.stdout).expect("JSON");
     let bytes = &full["bytes"];
     let new = &full["bytes_new"];
@@ -316,7 +316,7 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     assert!(!legible, "a record's field can be read");
 
     let into = bank.place.with_file_name("into").display().to_string();
-    exits_standalone(WELL, &["backup", "verify", &place, "--key-file", &key]);
+    exits_standalone(SUCCESS, &["backup", "verify", &place, "--key-file", &key]);
     let other_key = bank.place.with_file_name("other.key");
     fs::write(&other_key, "a5".repeat(32)).expect("a key");
     for wrong in [&[][..], &["--key-file", &other_key.display().to_string()]] {
@@ -399,13 +399,13 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
     let mut fulls = Vec::new();
     for _ in 0..3 {
         workload.until_progress(300, "between two backups").await;
-        let full = exits(WELL, &bank.cluster, &["backup", "run", &place, "-o", "json"]);
+        let full = exits(SUCCESS, &bank.cluster, &["backup", "run", &place, "-o", "json"]);
         fulls.push(serde_json::from_slice::<Value>(&full.stdout).expect("JSON"));
     }
     workload.stop().await;
     let all_know = async || [1, 2, 3].iter().all(|id| newest_at(*id) > 1e9).then_some(());
     until("every node knows of the newest", all_know).await;
-    let trail = exits(WELL, &bank.cluster, &["audit", "list"]);
+    let trail = exits(SUCCESS, &bank.cluster, &["audit", "list"]);
     let trail = String::from_utf8_lossy(&trail.stdout).into_owned();
     for action in ["snapshot read", "log read", "backup run"] {
         assert!(trail.contains(action), "{action} isn't in {trail}");
@@ -482,23 +482,23 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     half.kill();
     storage.stop_hanging();
     storage.inject([StorageFault::CutOff, StorageFault::Busy, StorageFault::Halved, StorageFault::CutOff]);
-    let (full, _) = ask(WELL, &[], &run);
+    let (full, _) = ask(SUCCESS, &[], &run);
     let number = |name: &str| full[name].as_str().and_then(|text| text.parse::<u64>().ok()).expect("a number");
     assert!(number("bytes_new") < number("bytes"), "{full}");
     assert_eq!(storage.faults_left(), 0, "all faults have happened");
 
-    let (listed, _) = ask(WELL, &[], &["backup", "list", place, "-o", "json"]);
+    let (listed, _) = ask(SUCCESS, &[], &["backup", "list", place, "-o", "json"]);
     assert_eq!(listed["backups"][0]["digest"], full["digest"], "{listed}");
-    let (verified, _) = ask(WELL, &[], &["backup", "verify", place, "-o", "json"]);
+    let (verified, _) = ask(SUCCESS, &[], &["backup", "verify", place, "-o", "json"]);
     assert_eq!(verified["faults"], Value::Array(vec![]), "{verified}");
     let into = bank.place.with_file_name("into").display().to_string();
-    let (told, _) = ask(WELL, &[], &restore(place, &into, &["-o", "json"]));
+    let (told, _) = ask(SUCCESS, &[], &restore(place, &into, &["-o", "json"]));
     assert!(told["log_index"].as_u64() >= full["log_index"].as_u64(), "{told}");
     // Two of the same entry would be one.
     let workload = Workload::start(&bank.cluster).await;
     workload.until_progress(50, "between two backups").await;
     workload.stop().await;
-    ask(WELL, &[], &run);
+    ask(SUCCESS, &[], &run);
     // Interrupted while the first removal is under way, and again.
     let before = storage.objects_count();
     let prune = ["backup", "prune", place, "--keep", "1", "-o", "json"];
@@ -514,10 +514,10 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
         "run the command again",
     ]);
     storage.stop_hanging();
-    let (pruned, _) = ask(WELL, &[], &prune);
+    let (pruned, _) = ask(SUCCESS, &[], &prune);
     assert_eq!(pruned["fulls_removed"], 1, "{pruned}");
     assert!(storage.objects_count() < before);
-    let (verified, _) = ask(WELL, &[], &["backup", "verify", place, "-o", "json"]);
+    let (verified, _) = ask(SUCCESS, &[], &["backup", "verify", place, "-o", "json"]);
     assert_eq!(verified["faults"], Value::Array(vec![]), "{verified}");
 }
 
@@ -540,24 +540,24 @@ async fn an_encrypted_backup_round_trips_through_an_s3_server_that_checks_signat
     assert!(told.contains("403 Forbidden") && told.contains("AWS_SECRET_ACCESS_KEY"), "{told}");
     assert_eq!(damage::files_under(&buckets), Vec::<PathBuf>::new(), "nothing was put");
 
-    let (full, _) = ask(WELL, &[], &verb("run"));
-    let (listed, _) = ask(WELL, &[], &verb("list"));
+    let (full, _) = ask(SUCCESS, &[], &verb("run"));
+    let (listed, _) = ask(SUCCESS, &[], &verb("list"));
     assert_eq!(listed["backups"][0]["digest"], full["digest"], "{listed}");
     let (_, told) = ask(DENIED, &[], &["backup", "verify", "s3://money/bank"]);
     assert!(told.contains("is encrypted with key"), "{told}");
     let into = bank.place.with_file_name("into").display().to_string();
-    let (told, _) = ask(WELL, &[], &restore("s3://money/bank", &into, &keyed));
+    let (told, _) = ask(SUCCESS, &[], &restore("s3://money/bank", &into, &keyed));
     assert_eq!(told["digest"], full["digest"], "{told}");
 
     let workload = Workload::start(&bank.cluster).await;
     workload.until_progress(50, "between two backups").await;
     workload.stop().await;
-    ask(WELL, &[], &verb("run"));
+    ask(SUCCESS, &[], &verb("run"));
     let before = damage::files_under(&buckets).len();
-    let (pruned, _) = ask(WELL, &[], &[&verb("prune")[..], &["--keep", "1"]].concat());
+    let (pruned, _) = ask(SUCCESS, &[], &[&verb("prune")[..], &["--keep", "1"]].concat());
     assert_eq!(pruned["fulls_removed"], 1, "{pruned}");
     assert!(damage::files_under(&buckets).len() < before);
-    let (verified, _) = ask(WELL, &[], &verb("verify"));
+    let (verified, _) = ask(SUCCESS, &[], &verb("verify"));
     assert_eq!(verified["faults"], Value::Array(vec![]), "{verified}");
 }
 
@@ -582,7 +582,7 @@ async fn backup_errors_give_the_cause_and_advice() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("name a directory"), "{refused:?}");
     let (_, said) = exits_standalone(USAGE, &["backup", "run", &place, "--rate", "0"]);
     assert!(said.contains("--rate"), "{said}");
-    exits(WELL, &bank.cluster, &["backup", "run", &place]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
     let into = bank.place.with_file_name("into").display().to_string();
     let mut low = restore(&place, &into, &[]);
     low[6] = "1";
@@ -614,7 +614,7 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     let bank = Bank::open(1).await;
     let place = bank.place();
     let workload = Workload::start(&bank.cluster).await;
-    exits(WELL, &bank.cluster, &["backup", "run", &place]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
     workload.until_progress(20, "between two full backups").await;
     let follower = bank.follow("archiver.log");
     until("it follows", async || follower.output().contains("archived_to").then_some(())).await;
@@ -634,9 +634,9 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     let segments = sorted("log");
     let into = bank.place.with_file_name("into").display().to_string();
     let aside = bank.place.with_file_name("aside");
-    exits(WELL, &bank.cluster, &["backup", "verify", &place]);
+    exits(SUCCESS, &bank.cluster, &["backup", "verify", &place]);
     let respelled = format!("{place}/../backups/.");
-    exits(WELL, &bank.cluster, &["backup", "verify", &respelled]);
+    exits(SUCCESS, &bank.cluster, &["backup", "verify", &respelled]);
     fs::rename(&bank.place, &aside).expect("it is there");
     let moved = exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &aside.display().to_string()]);
     assert!(String::from_utf8_lossy(&moved.stderr).contains("no record of a backup"), "{moved:?}");
@@ -671,14 +671,14 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     assert_eq!(bank.list()["faults"].as_array().map(Vec::len), Some(2));
     exits_standalone(UNHEALTHY, &["backup", "verify", &place]);
     json_standalone(&restore(&place, &into, &[]));
-    exits(WELL, &bank.cluster, &["backup", "run", &place]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
     // No piece is reused unread, and no older backup is removed in favour of a damaged one.
     sorted("files").iter().for_each(|piece| damage::flip(piece, 30));
     exits_standalone(UNHEALTHY, &["backup", "prune", &place, "--keep", "1"]);
-    exits(WELL, &bank.cluster, &["backup", "run", &place]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
     json_standalone(&["backup", "prune", &place, "--keep", "1"]);
     fs::remove_file(stray).expect("prune leaves what it can't date");
-    exits_standalone(WELL, &["backup", "verify", &place]);
+    exits_standalone(SUCCESS, &["backup", "verify", &place]);
     assert!(!fulls[0].exists(), "a damaged record is pruned like another");
 }
 
@@ -712,7 +712,7 @@ async fn following_fails_when_the_directory_has_vanished() {
     let gone = bank.place.with_file_name("gone");
     until("it follows", async || busy.output().contains("archived_to").then_some(())).await;
     fs::rename(&bank.place, &gone).expect("it is there");
-    exits(WELL, &bank.cluster, &["account", "create", "--ledger", "1", "--code", "1"]);
+    exits(SUCCESS, &bank.cluster, &["account", "create", "--ledger", "1", "--code", "1"]);
     busy.ended("it has a segment to store").await.assert_gave_up_saying(&["the backups are gone"]);
     assert!(!bank.place.exists());
 
@@ -768,7 +768,7 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     exits(CONFLICT, &bank.cluster, &["backup", "run", &old]);
     following.ended("the cluster was recovered").await.assert_gave_up_saying(&["needs a new backup location"]);
     for step in ["run", "run", "verify"] {
-        exits(WELL, &bank.cluster, &["backup", step, &new]);
+        exits(SUCCESS, &bank.cluster, &["backup", step, &new]);
     }
     copy_all(&Path::new(&old).join("log"), &Path::new(&new).join("log"));
     let (mixed, _) = exits_standalone(UNHEALTHY, &["backup", "verify", &new]);
@@ -788,8 +788,8 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
 async fn prune_keeps_a_backup_with_a_damaged_record_that_may_be_within_the_retention() {
     let bank = Bank::backed_up().await;
     let place = bank.place();
-    exits(WELL, &bank.cluster, &["account", "create", "--id", "987654321", "--ledger", "1", "--code", "1"]);
-    exits(WELL, &bank.cluster, &["backup", "run", &place]);
+    exits(SUCCESS, &bank.cluster, &["account", "create", "--id", "987654321", "--ledger", "1", "--code", "1"]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
     let mut records = damage::files_under(&bank.place.join("full"));
     records.sort();
     for (record, option, count) in [(1, "--keep", "1"), (0, "--keep", "2"), (0, "--keep-days", "1")] {
@@ -801,7 +801,7 @@ async fn prune_keeps_a_backup_with_a_damaged_record_that_may_be_within_the_reten
             "{option} {count}"
         );
         fs::write(&records[record], copy).expect("it can be written");
-        exits(WELL, &bank.cluster, &["backup", "verify", &place]);
+        exits(SUCCESS, &bank.cluster, &["backup", "verify", &place]);
     }
 }
 
@@ -813,8 +813,8 @@ async fn a_full_backup_replaces_stored_pieces_that_are_not_those_of_their_file()
     for (name, bytes) in repository.list("files").await.expect("it can be listed") {
         repository.put(&name, &vec![0; bytes as usize]).await.expect("it can be replaced");
     }
-    exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
-    exits_standalone(WELL, &restore(&bank.place(), &bank.place.with_file_name("into").display().to_string(), &[]));
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.place()]);
+    exits_standalone(SUCCESS, &restore(&bank.place(), &bank.place.with_file_name("into").display().to_string(), &[]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -839,7 +839,7 @@ async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
 
     let strays = ["files/zz/backup.key", "full/0-zz/backup.key"].map(|name| bank.place.join(name));
     strays.iter().for_each(|stray| plant(stray));
-    exits_standalone(WELL, &prune);
+    exits_standalone(SUCCESS, &prune);
     assert!(strays.iter().all(|stray| stray.exists()));
 }
 
@@ -866,7 +866,7 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
 
         fs::remove_file(&work).expect("the link");
         fs::rename(&elsewhere, &work).expect("it is there");
-        exits_standalone(WELL, &command);
+        exits_standalone(SUCCESS, &command);
         fs::remove_dir_all(&out).expect("it was made");
     }
 }
@@ -887,7 +887,7 @@ async fn a_link_or_a_mount_point_is_refused_as_a_target_before_any_work() {
         }
     }
     assert!(!Path::new(&format!("{link}.restoring")).exists());
-    exits_standalone(WELL, &restore(&place, &format!("{link}/data/."), &[]));
+    exits_standalone(SUCCESS, &restore(&place, &format!("{link}/data/."), &[]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -912,7 +912,7 @@ async fn a_restore_does_not_continue_that_of_another_backup() {
     let workload = Workload::start(&bank.cluster).await;
     workload.until_progress(100, "so that its log is the longer one").await;
     workload.stop().await;
-    exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.place()]);
     let into = bank.place.with_file_name("into").display().to_string();
     let first = restore_but_for_the_rename(&bank.place(), &into, &[]);
 
@@ -961,7 +961,7 @@ async fn verify_and_restore_name_the_cluster_that_was_backed_up() {
     let into = bank.place.with_file_name("into").display().to_string();
     let cluster_id = hex(&bank.status().await.cluster_id);
     for command in [vec!["backup", "verify", &place], restore(&place, &into, &[])] {
-        let (said, _) = exits_standalone(WELL, &command);
+        let (said, _) = exits_standalone(SUCCESS, &command);
         assert!(said.contains(&cluster_id), "{said}");
     }
 }
@@ -1020,7 +1020,7 @@ async fn a_node_that_was_just_cut_off_does_not_pass_for_current() {
     let commands: [(&[&str], _, _); 3] = [
         (&["export", &books], UNAVAILABLE, "no node is ready"),
         (&["backup", "run", &place], UNAVAILABLE, "no node is ready"),
-        (&["audit", "list"], WELL, "may be stale"),
+        (&["audit", "list"], SUCCESS, "may be stale"),
     ];
     std::thread::scope(|threads| {
         for (command, code, expected) in commands {
@@ -1039,8 +1039,8 @@ async fn a_node_without_a_quorum_does_not_confirm_the_end_of_a_backup() {
     let place = bank.place();
     let run = ["backup", "run", &place];
     let verify = ["backup", "verify", &place];
-    ask(&bank.cluster.environment(&[1, 2, 3], &run), WELL, &[], &run);
-    ask(&bank.cluster.environment(&[1], &verify), WELL, &[], &verify);
+    ask(&bank.cluster.environment(&[1, 2, 3], &run), SUCCESS, &[], &run);
+    ask(&bank.cluster.environment(&[1], &verify), SUCCESS, &[], &verify);
     [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());
     let (_, complained) = ask(&bank.cluster.environment(&[1], &verify), UNAVAILABLE, &[], &verify);
     assert!(complained.contains("wasn't compared with the cluster"), "{complained}");

@@ -13,7 +13,7 @@ use jangbu_tests::{Cluster, DEADLINE, Settings};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::command::{CONFLICT, DENIED, GENERAL, WELL, exits, json_output};
+use crate::command::{CONFLICT, DENIED, GENERAL, SUCCESS, exits, json_output};
 
 /// Imported accounts of ledger 1, with their ids as timestamps: more than one page.
 const IMPORTED: u128 = 9_000;
@@ -142,12 +142,12 @@ async fn balances_as_of_a_time_equal_the_sums_of_the_transfers_under_concurrent_
     };
     as_reader(DENIED, &[]);
     let at = "1970-01-01T00:00:00.00001Z";
-    assert!(as_reader(WELL, &["--ledger", "1"]).starts_with(&format!("as of {at}\n")));
+    assert!(as_reader(SUCCESS, &["--ledger", "1"]).starts_with(&format!("as of {at}\n")));
     let sum = format!(r#""=""{large}""""#);
     let negative = format!(r#""=""-{large}""""#);
     let expected = format!(
         "at,ledger,code,accounts,debits_posted,credits_posted,balance\n\
          {at},1,1,4500,0,{sum},{sum}\n{at},1,2,4500,{sum},0,{negative}\n{at},1,total,9000,{sum},{sum},0\n"
     );
-    assert_eq!(as_reader(WELL, &["--ledger", "1", "--csv"]), expected);
+    assert_eq!(as_reader(SUCCESS, &["--ledger", "1", "--csv"]), expected);
 }

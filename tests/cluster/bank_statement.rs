@@ -11,7 +11,7 @@ use jangbu_tests::{Cluster, DEADLINE, Settings};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::command::{GENERAL, UNHEALTHY, USAGE, WELL, exits};
+use crate::command::{GENERAL, SUCCESS, UNHEALTHY, USAGE, exits};
 
 /// Agrees with `create_history`. The bank books 103 and 105 a day later than the ledger.
 const STATEMENT: &str = "Date,Id,Order,Amount,Balance
@@ -128,15 +128,15 @@ async fn a_statement_is_reconciled_with_its_account() {
     let daily = format!("{day} --grace 2d --map credit_balance_after=Balance");
     let by_id = format!("{daily} --map id=Id");
     for options in [&by_id, &format!("{daily} --map reference=Order"), &daily] {
-        assert_eq!(differences(WELL, STATEMENT, options), "", "{options}");
+        assert_eq!(differences(SUCCESS, STATEMENT, options), "", "{options}");
     }
     let without_grace = differences(UNHEALTHY, STATEMENT, &format!("{day} --map id=Id"));
     assert_eq!(without_grace, "extra 105 5.00, missing 103 -3.00");
     let asset = "--account 9 --debit-normal --day 1970-01-11 --grace 2d --map id=Id --map credit_balance_after=Balance";
-    assert_eq!(differences(WELL, STATEMENT, asset), "");
+    assert_eq!(differences(SUCCESS, STATEMENT, asset), "");
 
     let never_booked = STATEMENT.replace("1970-01-12,105,E,-5.00,116.00\n", "");
-    assert_eq!(differences(WELL, &never_booked, &by_id), "in_transit 105 5.00");
+    assert_eq!(differences(SUCCESS, &never_booked, &by_id), "in_transit 105 5.00");
     let longer = by_id.replace("--day 1970-01-11", "--since 1970-01-10 --until 1970-01-20");
     assert_eq!(differences(UNHEALTHY, &never_booked, &longer), "balance 41 5.00, extra 105 5.00");
 
@@ -154,12 +154,12 @@ async fn a_statement_is_reconciled_with_its_account() {
     let sides = format!("{day} --map debit_account_id=debit_account_id --map credit_account_id=credit_account_id");
     assert_eq!(differences(UNHEALTHY, reversed, &sides), "extra 1970-01-11 -4.00, missing 1970-01-11 -4.00");
     run(USAGE, &reversed.replace(",9\n", ",41\n"), &sides);
-    assert_eq!(differences(WELL, STATEMENT, &by_id.replace("41", "text:41")), "");
+    assert_eq!(differences(SUCCESS, STATEMENT, &by_id.replace("41", "text:41")), "");
     for spelling in ["041", "text:41"] {
         run(USAGE, STATEMENT, &format!("{by_id} --text-ids --set debit_account_id={spelling}"));
     }
 
-    assert_eq!(differences(WELL, "Date,Id,Amount,Balance\n", &by_id), "in_transit 104 -4.00, in_transit 105 5.00");
+    assert_eq!(differences(SUCCESS, "Date,Id,Amount,Balance\n", &by_id), "in_transit 104 -4.00, in_transit 105 5.00");
 
     let invalid = run(USAGE, &STATEMENT.replace("4.00", "four"), &by_id);
     assert!(String::from_utf8_lossy(&invalid.stderr).contains("line 4"));

@@ -5,8 +5,8 @@ use std::{ffi::OsStr, os::unix::ffi::OsStrExt as _, path::Path, process::Command
 use jangbu_tests::{Cluster, Payments, Process, Settings, Sizes, Workload, check_history, jangbud, until};
 
 use crate::command::{
-    CONFLICT, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, exits_standalone, json_output, run_command, run_command_at,
-    until_healthy,
+    CONFLICT, SUCCESS, UNAVAILABLE, UNHEALTHY, USAGE, exits, exits_standalone, json_output, run_command,
+    run_command_at, until_healthy,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,17 +47,17 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     .await;
     // It advertises another name than the one that is typed.
     let typed = fresh.replace("127.0.0.1", "localhost");
-    exits(WELL, &cluster, &["member", "add", &typed, "--promote", "--timeout", "60s"]);
-    exits(WELL, &cluster, &["member", "remove", &dead.to_string()]);
+    exits(SUCCESS, &cluster, &["member", "add", &typed, "--promote", "--timeout", "60s"]);
+    exits(SUCCESS, &cluster, &["member", "remove", &dead.to_string()]);
     let _dead = cluster.detach(dead);
-    let repeated = exits(WELL, &cluster, &["member", "remove", &dead.to_string()]);
+    let repeated = exits(SUCCESS, &cluster, &["member", "remove", &dead.to_string()]);
     assert!(String::from_utf8_lossy(&repeated.stderr).contains("wasn't a member"));
     until_healthy(&cluster).await;
     exits(CONFLICT, &cluster, &["member", "promote", "99"]);
     exits(USAGE, &cluster, &["cluster", "halth"]);
 
     let history = workload.stop().await;
-    exits(WELL, &cluster, &["verify", "--audit", "--deep", "--timeout", "60s"]);
+    exits(SUCCESS, &cluster, &["verify", "--audit", "--deep", "--timeout", "60s"]);
     check_history(&mut cluster, &history).await;
 
     let last = cluster.leader().await;
@@ -65,7 +65,7 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
         cluster.node_mut(id).kill();
     }
     until("stale state is shown with a note", async || {
-        let listed = exits(WELL, &cluster, &["member", "list"]);
+        let listed = exits(SUCCESS, &cluster, &["member", "list"]);
         String::from_utf8_lossy(&listed.stderr).contains("may be stale").then_some(())
     })
     .await;
@@ -101,10 +101,10 @@ async fn member_update_accepts_a_new_address_only_for_the_same_node() {
     let foreign = cluster.start_foreign().await;
     exits(CONFLICT, &cluster, &["member", "update", &foreign.node(1).addresses.peer]);
 
-    exits(WELL, &cluster, &["member", "update", &peer]);
-    exits(WELL, &cluster, &["member", "update", &peer]);
+    exits(SUCCESS, &cluster, &["member", "update", &peer]);
+    exits(SUCCESS, &cluster, &["member", "update", &peer]);
     cluster.until_serving().await;
-    let listed = exits(WELL, &cluster, &["member", "list"]);
+    let listed = exits(SUCCESS, &cluster, &["member", "list"]);
     assert!(String::from_utf8_lossy(&listed.stdout).contains(&peer));
     // It counts again, and every node knows its address: without the leader, the two others need each other.
     workload.until_progress(100, "with the node that moved").await;
@@ -145,9 +145,9 @@ async fn member_update_reconnects_a_cluster_whose_addresses_all_changed() {
     refused([first, first], "is named twice");
     refused([first, &foreign.node(1).addresses.peer], "is in another cluster");
 
-    exits(WELL, &cluster, &["member", "update", first, second, third, "--timeout", "60s"]);
+    exits(SUCCESS, &cluster, &["member", "update", first, second, third, "--timeout", "60s"]);
     cluster.until_serving().await;
-    let listed = exits(WELL, &cluster, &["member", "list"]);
+    let listed = exits(SUCCESS, &cluster, &["member", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout);
     assert!(peers.iter().all(|peer| listed.contains(peer)), "{listed}");
     // The addresses are in the log: a restart needs no command.
@@ -178,7 +178,7 @@ async fn arguments_that_would_reach_more_than_they_name_are_refused_or_warned_of
     }
     assert!(exits_standalone(USAGE, &["verify", "--endpoints", ""]).1.contains("is empty"));
     exits(USAGE, &one, &["account", "list", "--until", "1970-01-01T00:00:00Z"]);
-    let drain = exits(WELL, &one, &["node", "drain", "1", "--dry-run"]);
+    let drain = exits(SUCCESS, &one, &["node", "drain", "1", "--dry-run"]);
     assert!(String::from_utf8_lossy(&drain.stderr).contains("no other node reports ready"), "{drain:?}");
 }
 
@@ -214,12 +214,12 @@ async fn a_fresh_node_does_not_stand_in_for_a_member() {
     let first = fresh.node(1).addresses.client.replace(':', ":0");
     let both = format!("{first},{}", cluster.node(1).addresses.client);
 
-    exits_standalone(WELL, &["node", "drain", "1", "--endpoints", &both]);
+    exits_standalone(SUCCESS, &["node", "drain", "1", "--endpoints", &both]);
     assert!(cluster.status(1).await.draining);
 
     cluster.node_mut(2).kill();
     cluster.node_mut(3).kill();
-    let (listed, _) = exits_standalone(WELL, &["member", "list", "--endpoints", &both]);
+    let (listed, _) = exits_standalone(SUCCESS, &["member", "list", "--endpoints", &both]);
     assert!(listed.contains(&cluster.node(2).addresses.peer), "{listed}");
 
     cluster.node_mut(1).kill();
@@ -270,7 +270,7 @@ async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
         let config = cluster.node(1).config.display().to_string();
         Command::new(jangbud()).args(["--config", &config, "--check", "--set", setting]).output().expect("it starts")
     };
-    assert_eq!(check("limits.reads_max=7").status.code(), Some(WELL));
+    assert_eq!(check("limits.reads_max=7").status.code(), Some(SUCCESS));
     let refused = check("limits.reads_maximum=7");
     assert_eq!(refused.status.code(), Some(USAGE));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("reads_maximum"), "{refused:?}");
@@ -280,7 +280,7 @@ async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
 #[tokio::test]
 async fn a_variable_that_is_not_utf_8_is_refused_only_if_it_is_a_setting() {
     let cluster = Cluster::not_started(Settings::default());
-    for (name, expected) in [("OTHER", WELL), ("JANGBU__DATA_CENTER", USAGE)] {
+    for (name, expected) in [("OTHER", SUCCESS), ("JANGBU__DATA_CENTER", USAGE)] {
         let mut check = Command::new(jangbud());
         check.arg("--config").arg(&cluster.node(1).config).arg("--check").env(name, OsStr::from_bytes(b"\xff"));
         assert_eq!(check.output().expect("it starts").status.code(), Some(expected), "{name}");
@@ -292,10 +292,10 @@ async fn checking_a_configuration_reads_its_certificates() {
     let cluster = Cluster::not_started(Settings { nodes_count: 1, tls: true, ..Settings::default() });
     let mut check = Command::new(jangbud());
     check.arg("--config").arg(&cluster.node(1).config).arg("--check");
-    assert_eq!(check.output().expect("it starts").status.code(), Some(WELL));
+    assert_eq!(check.output().expect("it starts").status.code(), Some(SUCCESS));
     cluster.certs.as_ref().expect("it is secured").expiring_node(1, Duration::ZERO);
     let warned = check.output().expect("it starts");
-    assert_eq!(warned.status.code(), Some(WELL), "the node can start with it");
+    assert_eq!(warned.status.code(), Some(SUCCESS), "the node can start with it");
     assert!(String::from_utf8_lossy(&warned.stderr).contains("node-1-peer.crt: it has expired"), "{warned:?}");
     let refused = check.args(["--set", "tls.peer.certificate=mistyped.crt"]).output().expect("it starts");
     assert_eq!(refused.status.code(), Some(USAGE));
@@ -316,7 +316,7 @@ async fn a_low_file_descriptor_limit_is_reported_at_startup() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quota_is_set_by_command_refuses_an_account_and_is_in_the_audit_trail() {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
-    let printed = |arguments: &[&str]| String::from_utf8(exits(WELL, &cluster, arguments).stdout).unwrap();
+    let printed = |arguments: &[&str]| String::from_utf8(exits(SUCCESS, &cluster, arguments).stdout).unwrap();
     let create = ["account", "create", "--ledger", "77", "--code", "1"];
     printed(&["quota", "set", "accounts", "1", "--ledger", "77"]);
     printed(&create);

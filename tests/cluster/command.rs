@@ -8,7 +8,7 @@ use jangbu_tests::{Cluster, jangbu, until};
 use serde_json::Value;
 
 // The exit codes, as `jangbu --help` lists them.
-pub(crate) const WELL: i32 = 0;
+pub(crate) const SUCCESS: i32 = 0;
 pub(crate) const GENERAL: i32 = 1;
 pub(crate) const USAGE: i32 = 2;
 pub(crate) const UNHEALTHY: i32 = 3;
@@ -35,7 +35,7 @@ pub(crate) fn exits(expected: i32, cluster: &Cluster, arguments: &[&str]) -> Out
 pub(crate) fn exits_at(expected: i32, cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> Output {
     let output = run_command_at(cluster, nodes, arguments);
     assert_exit_code(expected, &output, arguments);
-    if expected != WELL {
+    if expected != SUCCESS {
         assert!(!text(&output.stderr).trim().is_empty(), "a failure is reported on standard error");
     }
     output
@@ -43,7 +43,7 @@ pub(crate) fn exits_at(expected: i32, cluster: &Cluster, nodes: &[u64], argument
 
 /// Runs a command with `-o json` against all nodes of the cluster, asserts that it succeeds, and parses its output.
 pub(crate) fn json_output(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let output = exits(WELL, cluster, &[arguments, &["-o", "json"]].concat());
+    let output = exits(SUCCESS, cluster, &[arguments, &["-o", "json"]].concat());
     serde_json::from_slice(&output.stdout).expect("the output is JSON")
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn exits_standalone(expected: i32, arguments: &[&str]) -> (String, St
 /// Runs a command with `-o json` and without a cluster's environment variables, asserts that it succeeds, and parses
 /// its output.
 pub(crate) fn json_standalone(arguments: &[&str]) -> Value {
-    let (stdout, _) = exits_standalone(WELL, &[arguments, &["-o", "json"]].concat());
+    let (stdout, _) = exits_standalone(SUCCESS, &[arguments, &["-o", "json"]].concat());
     serde_json::from_str(&stdout).expect("the output is JSON")
 }
 

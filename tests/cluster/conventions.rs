@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 
 use crate::{
-    command::{USAGE, WELL},
+    command::{SUCCESS, USAGE},
     interrupted_commands::asked,
 };
 
@@ -59,11 +59,11 @@ async fn all_programs_have_the_same_exit_codes_errors_and_signals() {
     for line in
         ["jangbu-tlog keygen a --out @/key", "jangbu-tlog saltgen --out @/salt", "jangbu-vouchers new-secret @/secret"]
     {
-        ends_with(WELL, start(line, &[])).await;
+        ends_with(SUCCESS, start(line, &[])).await;
     }
     for [program, finite, endless] in PROGRAMS {
         assert!(
-            ends_with(WELL, start(&format!("{program} --help"), &[])).await.contains("6  outcome unknown"),
+            ends_with(SUCCESS, start(&format!("{program} --help"), &[])).await.contains("6  outcome unknown"),
             "{program}"
         );
         fails_with(USAGE, "--no-such-flag", start(&format!("{program} --no-such-flag --output=json"), &[])).await;
@@ -80,7 +80,7 @@ async fn all_programs_have_the_same_exit_codes_errors_and_signals() {
             running.signal(signal);
             match signal {
                 Signal::Terminate => fails_with(143, "SIGTERM", running).await,
-                _ => _ = ends_with(WELL, running).await,
+                _ => _ = ends_with(SUCCESS, running).await,
             }
         }
     }

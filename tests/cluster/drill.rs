@@ -7,7 +7,7 @@ use std::{fs, process::Command};
 use jangbu_tests::{jangbu_lab, scratch_dir};
 use serde_json::Value;
 
-use crate::command::{UNHEALTHY, WELL};
+use crate::command::{SUCCESS, UNHEALTHY};
 
 /// Half a minute in which everything happens that a plan can have.
 pub(crate) fn plan() -> String {
@@ -67,7 +67,7 @@ fn the_answers_given_in_a_drill_agree_with_the_ledger() {
     command.arg("drill").arg(path("plan.toml")).arg("--dir").arg(path("drill")).arg("--report").arg(path("drill.html"));
     let output = command.args(["-o", "json"]).output().expect("it starts");
     let told = String::from_utf8_lossy(&output.stderr);
-    assert!(matches!(output.status.code(), Some(WELL | UNHEALTHY)), "{told}");
+    assert!(matches!(output.status.code(), Some(SUCCESS | UNHEALTHY)), "{told}");
 
     let verdict: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {told}"));
     let checks = verdict["checks"].as_array().expect("a table");

@@ -12,7 +12,7 @@ use jangbu_ledger::{
 use jangbu_tests::{Cluster, Consistency, NodeClient, Settings, Signal, Workload, damage, until};
 use serde_json::Value;
 
-use crate::command::{CONFLICT, UNAVAILABLE, WELL, exits, exits_standalone, json_output, json_standalone};
+use crate::command::{CONFLICT, SUCCESS, UNAVAILABLE, exits, exits_standalone, json_output, json_standalone};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: jangbu_tests::Sizes::Small, tls: true };
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ async fn an_export_under_load_is_consistent_and_has_the_records_of_the_cluster()
     assert!(under_load["log_index"].as_u64() < Some(end.applied_index));
 
     let place = path("backups");
-    exits(WELL, &bank, &["backup", "run", &place]);
+    exits(SUCCESS, &bank, &["backup", "run", &place]);
     let of_backup = json_standalone(&["export", &path("of-backup"), "--from", &place, "--format", "parquet"]);
     for format in ["csv", "parquet"] {
         let out = path(format);
@@ -86,7 +86,7 @@ async fn an_incomplete_export_never_has_its_final_name() {
     let refused = String::from_utf8_lossy(&exits(CONFLICT, &bank, &slowly).stderr).into_owned();
     assert!(refused.contains("notes.txt is no part of an export"), "{refused}");
     fs::remove_file(work.join("notes.txt")).expect("it stayed");
-    exits(WELL, &bank, &["export", &out_text]);
+    exits(SUCCESS, &bank, &["export", &out_text]);
     assert!(!work.exists());
 
     bank.node_mut(1).kill();
@@ -159,7 +159,7 @@ pub(crate) async fn assert_wallet_rules_hold(cluster: &Cluster, base: u128) {
     let payment = transfer(base + 20, base, base + 1, 1, TransferFlags::NONE);
     let found = statuses(cluster, &[payment, refund(base + 21, base, 201), refund(base + 22, base, 200)]).await;
     assert_eq!(found, [DebitAccountFrozen.code(), ExceedsRefundableAmount.code(), Created.code()]);
-    exits(WELL, cluster, &["verify", "--audit"]);
+    exits(SUCCESS, cluster, &["verify", "--audit"]);
 }
 
 /// Exports the cluster, and checks the manifest's checksums.

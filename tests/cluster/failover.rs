@@ -9,7 +9,7 @@ use tonic::Code;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_follower_causes_no_errors_and_catches_up() {
-    let mut cluster = Cluster::start_patient().await;
+    let mut cluster = Cluster::start_with_slow_elections().await;
     let leader = cluster.leader().await;
     let follower = cluster.other_than(&[leader]);
     let workload = Workload::start(&cluster).await;

@@ -36,7 +36,7 @@ async fn the_same_id_sent_to_two_nodes_at_once_moves_money_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_outcome_names_its_ids_and_is_resolved_by_a_retry() {
-    let mut cluster = Cluster::start_patient().await;
+    let mut cluster = Cluster::start_with_slow_elections().await;
     open_accounts(&cluster, 1).await;
     let leader = cluster.leader().await;
     let followers: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();

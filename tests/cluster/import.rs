@@ -7,7 +7,7 @@ use std::{fs, process::Output};
 use jangbu_tests::{Cluster, Settings, until};
 use serde_json::{Value, json};
 
-use crate::command::{CONFLICT, UNHEALTHY, USAGE, WELL, exits};
+use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, USAGE, exits};
 
 const HEADER: &str = "id,debit_account_id,credit_account_id,amount,ledger,code";
 
@@ -28,7 +28,7 @@ async fn a_row_that_would_be_refused_stops_the_import_and_burns_no_id() {
         assert_eq!(read(&cluster, "account list"), json!([]), "{options}");
     }
     let corrected = format!("{HEADER}\n11,1,2,100,1,1\n12,2,1,50,1,1\n13,1,2,5,1,1\n");
-    assert_eq!(import(WELL, &cluster, ACCOUNTS, &corrected, "")["loaded"]["transfers_created"], 3);
+    assert_eq!(import(SUCCESS, &cluster, ACCOUNTS, &corrected, "")["loaded"]["transfers_created"], 3);
     assert_eq!(read(&cluster, "account show 2")[0]["balance"], "55");
 }
 
@@ -47,11 +47,11 @@ async fn an_id_that_is_burnt_already_is_named_before_anything_is_created() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pending_transfer_of_the_ledger_is_posted_by_a_row_and_only_once() {
     let cluster = one_node().await;
-    import(WELL, &cluster, ACCOUNTS, &format!("{HEADER}\n11,1,2,100,1,1\n"), "");
-    run(WELL, &cluster, "transfer create --id 12 --from 2 --to 1 --amount 80 --ledger 1 --code 1 --pending");
+    import(SUCCESS, &cluster, ACCOUNTS, &format!("{HEADER}\n11,1,2,100,1,1\n"), "");
+    run(SUCCESS, &cluster, "transfer create --id 12 --from 2 --to 1 --amount 80 --ledger 1 --code 1 --pending");
     let post = |id: u32| format!("{HEADER},flags,pending_id\n{id},2,1,30,1,1,post_pending_transfer,12\n");
     // Only what the post releases covers this row.
-    import(WELL, &cluster, ACCOUNTS, &(post(13) + "14,2,1,60,1,1,,\n"), "");
+    import(SUCCESS, &cluster, ACCOUNTS, &(post(13) + "14,2,1,60,1,1,,\n"), "");
     let account = &read(&cluster, "account show 2")[0];
     assert_eq!([&account["balance"], &account["debits_pending"]], ["10", "0"]);
     let again = import(CONFLICT, &cluster, ACCOUNTS, &post(15), "--dry-run");
@@ -63,14 +63,14 @@ async fn a_row_is_not_created_again_by_other_options_for_its_id() {
     let cluster = one_node().await;
     let rows = format!("{HEADER}\n11,1,2,100,1,1\n0011,1,2,27,1,1\n");
     import(USAGE, &cluster, ACCOUNTS, &rows, "");
-    import(WELL, &cluster, ACCOUNTS, &format!("{HEADER}\n11,1,2,100,1,1\n"), "");
-    import(WELL, &cluster, ACCOUNTS, &rows, "--text-ids");
+    import(SUCCESS, &cluster, ACCOUNTS, &format!("{HEADER}\n11,1,2,100,1,1\n"), "");
+    import(SUCCESS, &cluster, ACCOUNTS, &rows, "--text-ids");
     let derived =
         command(&cluster, ACCOUNTS, "debit_account_id,credit_account_id,amount,ledger,code,memo\n1,2,5,1,1,a\n");
     run(USAGE, &cluster, &format!("{derived} --map id=amount --id-from memo"));
     for memo in ["memo", " memo"] {
         let arguments = derived.split_whitespace().chain(["--id-from", "amount", "--id-from", memo]);
-        exits(WELL, &cluster, &arguments.collect::<Vec<_>>());
+        exits(SUCCESS, &cluster, &arguments.collect::<Vec<_>>());
     }
     assert_eq!(read(&cluster, "account show 2")[0]["balance"], "132");
 }
@@ -84,23 +84,23 @@ async fn dates_are_kept_and_given_up_only_on_request() {
         transfers.as_array().expect("a list").iter().map(|transfer| transfer["id"].clone()).collect()
     };
     let january = dated("11,1,2,5,1,1,2020-01-01\n12,1,2,5,1,1,2020-01-02\n13,1,2,5,1,1,2020-01-03\n");
-    assert_eq!(import(WELL, &cluster, ACCOUNTS, &january, "--time-zone Asia/Seoul")["dates"], "kept");
+    assert_eq!(import(SUCCESS, &cluster, ACCOUNTS, &january, "--time-zone Asia/Seoul")["dates"], "kept");
     assert_eq!(history("--since 2020-01-01T15:00:00Z --until 2020-01-02T14:59:59Z"), json!(["12"]));
-    import(WELL, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-02-01T00:00:00Z\n"), "");
-    assert_eq!(import(WELL, &cluster, ACCOUNTS, &january, "--time-zone Asia/Seoul")["warnings"], json!([]));
-    let earlier = import(WELL, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-01-20T00:00:00Z\n"), "");
+    import(SUCCESS, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-02-01T00:00:00Z\n"), "");
+    assert_eq!(import(SUCCESS, &cluster, ACCOUNTS, &january, "--time-zone Asia/Seoul")["warnings"], json!([]));
+    let earlier = import(SUCCESS, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-01-20T00:00:00Z\n"), "");
     assert!(earlier["warnings"].to_string().contains("1 row(s), such as line 2"), "{earlier}");
     let reused = import(CONFLICT, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-02-02T00:00:00Z\n"), "");
     assert!(problems(&reused)[0].1.starts_with("exists_with_different_timestamp"), "{reused}");
 
-    run(WELL, &cluster, "transfer create --id 15 --from 1 --to 2 --amount 5 --ledger 1 --code 1");
+    run(SUCCESS, &cluster, "transfer create --id 15 --from 1 --to 2 --amount 5 --ledger 1 --code 1");
     let march = dated("16,1,2,5,1,1,2020-03-01T00:00:00Z\n");
     for options in ["--dry-run", ""] {
         let refused = run(CONFLICT, &cluster, &format!("{} {options}", command(&cluster, ACCOUNTS, &march)));
         let message = String::from_utf8_lossy(&refused.stderr);
         assert!(message.contains("transfer 15") && message.contains("--no-dates"), "{message}");
     }
-    assert_eq!(import(WELL, &cluster, ACCOUNTS, &march, "--no-dates")["dates"], "not_kept");
+    assert_eq!(import(SUCCESS, &cluster, ACCOUNTS, &march, "--no-dates")["dates"], "not_kept");
     assert_eq!(history("--until 2021-01-01T00:00:00Z"), json!(["11", "12", "13", "14"]));
     assert_eq!(history("--since 2021-01-01T00:00:00Z"), json!(["15", "16"]));
 }
@@ -118,7 +118,7 @@ async fn rows_are_imported_and_reconciled_on_their_local_days_in_summer_and_wint
     assert!(matches!(problems(&refused)[..], [(3, _), (4, _)]), "{refused}");
 
     let times = ["2024-03-31 23:30", "2024-04-01 00:30", "2024-06-30 23:30", "2024-10-27 00:30", "2024-10-27 23:30"];
-    import(WELL, &cluster, ACCOUNTS, &dated(&times), berlin);
+    import(SUCCESS, &cluster, ACCOUNTS, &dated(&times), berlin);
     let until_july = read(&cluster, "account history 2 --until 2024-06-30T23:59:59+02:00");
     assert_eq!(until_july.as_array().expect("a list").len(), 3);
 
@@ -128,7 +128,7 @@ async fn rows_are_imported_and_reconciled_on_their_local_days_in_summer_and_wint
     for (day, rows) in [("2024-03-31", "11,5\n"), ("2024-10-27", "14,5\n15,5\n")] {
         fs::write(&statement, format!("Id,Amount\n{rows}")).expect("a file");
         let options = format!("--account 2 --day {day} {berlin} --map id=Id --map signed_amount=Amount");
-        run(WELL, &cluster, &format!("reconcile {} {options}", statement.display()));
+        run(SUCCESS, &cluster, &format!("reconcile {} {options}", statement.display()));
     }
 }
 
@@ -137,21 +137,21 @@ async fn a_later_transfer_that_the_credential_cannot_see_burns_no_id() {
     let cluster = one_node().await;
     let dated = |rows: &str| format!("{HEADER},timestamp\n{rows}");
     let of_ledger_2 = dated("1,3,4,5,2,1,2020-01-01T00:00:00Z\n2,3,4,5,2,1,2020-03-01T00:00:00Z\n");
-    import(WELL, &cluster, &format!("{ACCOUNTS}3,2,1,\n4,2,1,\n"), &of_ledger_2, "");
+    import(SUCCESS, &cluster, &format!("{ACCOUNTS}3,2,1,\n4,2,1,\n"), &of_ledger_2, "");
     let directory = &cluster.certs.as_ref().expect("it is secured").dir;
     let path = |name: &str| directory.join(name).display().to_string();
     let authority = path("client-authority.crt");
     let token = path("shop.token");
-    run(WELL, &cluster, &format!("token create shop --role writer --ledgers 1 --out {token}"));
+    run(SUCCESS, &cluster, &format!("token create shop --role writer --ledgers 1 --out {token}"));
 
     // Only the first row is earlier than transfer 2, and the second needs its money.
     let rows = dated("11,1,2,5,1,1,2020-02-01T00:00:00Z\n12,2,1,5,1,1,2020-04-01T00:00:00Z\n");
     let as_shop = format!("--ca {authority} --token-file {token}");
-    let tried = import(WELL, &cluster, ACCOUNTS, &rows, &format!("{as_shop} --dry-run"));
+    let tried = import(SUCCESS, &cluster, ACCOUNTS, &rows, &format!("{as_shop} --dry-run"));
     assert!(tried["warnings"][0].as_str().is_some_and(|it| it.contains("all ledgers")), "{tried}");
     let refused = run(CONFLICT, &cluster, &format!("{} {as_shop}", command(&cluster, ACCOUNTS, &rows)));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--no-dates"), "{refused:?}");
-    assert_eq!(loaded(&import(WELL, &cluster, ACCOUNTS, &rows, &format!("{as_shop} --no-dates"))), (2, 0));
+    assert_eq!(loaded(&import(SUCCESS, &cluster, ACCOUNTS, &rows, &format!("{as_shop} --no-dates"))), (2, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -163,7 +163,7 @@ async fn a_chain_that_is_longer_than_a_request_stops_the_import_before_anything_
         assert!(String::from_utf8_lossy(&refused.stderr).contains("longer than a request"), "{refused:?}");
         assert_eq!(read(&cluster, "account list"), json!([]), "{options}");
     }
-    assert_eq!(loaded(&import(WELL, &cluster, ACCOUNTS, &rows, "--batch 3")), (4, 0));
+    assert_eq!(loaded(&import(SUCCESS, &cluster, ACCOUNTS, &rows, "--batch 3")), (4, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -184,16 +184,16 @@ async fn a_killed_import_resumes_with_its_dates_and_without_duplicates() {
     until("a part of it is there", async || (cluster.status(1).await.events_count >= 50).then_some(())).await;
     importing.kill();
 
-    let report = import(WELL, &cluster, &accounts, &transfers, options);
+    let report = import(SUCCESS, &cluster, &accounts, &transfers, options);
     let (created, there) = loaded(&report);
     assert!(there >= 50 && created > 0 && created + there == ROWS, "{report}");
     assert_eq!(report["end_balances_that_differ"], json!([]));
     for row in [1, there, there + 1, ROWS] {
         assert_eq!(read(&cluster, &format!("transfer show {row}"))[0]["timestamp"], date(row).to_string());
     }
-    assert_eq!(loaded(&import(WELL, &cluster, &accounts, &transfers, options)), (0, ROWS));
+    assert_eq!(loaded(&import(SUCCESS, &cluster, &accounts, &transfers, options)), (0, ROWS));
     assert_eq!(cluster.status(1).await.events_count, ROWS);
-    run(WELL, &cluster, "verify --audit --timeout 60s");
+    run(SUCCESS, &cluster, "verify --audit --timeout 60s");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -207,12 +207,12 @@ async fn imports_into_active_accounts_report_only_true_differences() {
     };
     let november = "1,41,42,30,1,1,linked\n2,41,42,70,1,1,\n";
     let december = "3,41,42,50,1,1,\n";
-    assert_eq!(there_and_differing(WELL, november, 100), (0, 0));
-    run(WELL, &cluster, "transfer create --from 41 --to 42 --amount 5 --ledger 1 --code 1");
-    assert_eq!(there_and_differing(WELL, november, 100), (2, 0), "typed again after a payment");
-    assert_eq!(there_and_differing(WELL, december, 155), (0, 0), "the next month");
+    assert_eq!(there_and_differing(SUCCESS, november, 100), (0, 0));
+    run(SUCCESS, &cluster, "transfer create --from 41 --to 42 --amount 5 --ledger 1 --code 1");
+    assert_eq!(there_and_differing(SUCCESS, november, 100), (2, 0), "typed again after a payment");
+    assert_eq!(there_and_differing(SUCCESS, december, 155), (0, 0), "the next month");
     assert_eq!(there_and_differing(UNHEALTHY, december, 150), (1, 2), "both recorded balances are wrong");
-    assert_eq!(there_and_differing(WELL, november, 100), (2, 0), "last month's once more");
+    assert_eq!(there_and_differing(SUCCESS, november, 100), (2, 0), "last month's once more");
 }
 
 /// Reads a bank's statement of account 1.
@@ -227,7 +227,7 @@ async fn equal_rows_of_a_statement_are_each_loaded_once() {
     let fares = "Date,Text,Amount\n2020-12-01,Tram,-3.20\n2020-12-01,Tram,-3.20\n";
     let options = format!("{STATEMENT} --id-from Text --id-from Amount");
     for expected in [(2, 0), (0, 2)] {
-        assert_eq!(loaded(&import(WELL, &cluster, UNLIMITED, fares, &options)), expected);
+        assert_eq!(loaded(&import(SUCCESS, &cluster, UNLIMITED, fares, &options)), expected);
     }
     assert_eq!(read(&cluster, "account show 1")[0]["balance"], "-640");
 }
@@ -237,7 +237,7 @@ async fn a_row_with_the_derived_id_of_an_earlier_file_shows_in_the_end_balance()
     let cluster = one_node().await;
     let options = format!("{STATEMENT} --id-from Balance --map credit_balance_after=Balance");
     let morning = "Date,Amount,Balance\n2020-12-01,100.00,100.00\n2020-12-02,-20.00,80.00\n";
-    import(WELL, &cluster, UNLIMITED, morning, &options);
+    import(SUCCESS, &cluster, UNLIMITED, morning, &options);
     // A refund, and the same purchase again.
     let evening = "Date,Amount,Balance\n2020-12-02,20.00,100.00\n2020-12-02,-20.00,80.00\n";
     let differing =
@@ -274,7 +274,7 @@ fn run(code: i32, cluster: &Cluster, line: &str) -> Output {
 }
 
 fn read(cluster: &Cluster, line: &str) -> Value {
-    serde_json::from_slice(&run(WELL, cluster, &format!("{line} -o json")).stdout).expect("JSON was asked for")
+    serde_json::from_slice(&run(SUCCESS, cluster, &format!("{line} -o json")).stdout).expect("JSON was asked for")
 }
 
 /// The line and the reason of each.

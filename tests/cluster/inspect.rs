@@ -16,7 +16,7 @@ use jangbu_proto::{cluster::v1::TakeSnapshotRequest, jangbu::v1 as wire};
 use jangbu_tests::{Cluster, Payments, Workload, check_history, damage, jangbu, replicas_agree, until};
 use serde_json::Value;
 
-use crate::command::{CONFLICT, UNHEALTHY, USAGE, WELL, exits, run_command};
+use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, USAGE, exits, run_command};
 use crate::export::write_wallet;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,7 +68,7 @@ async fn a_stopped_nodes_log_vote_snapshots_and_state_are_shown_and_nothing_is_c
     assert!(state["applied"]["index"].as_u64() >= newest["last"]["index"].as_u64(), "{state}");
     assert!(state["fenced"].is_null());
     for what in ["log", "vote", "snapshot", "state"] {
-        assert_eq!(inspect(&[what, &dir]).status.code(), Some(WELL), "as text");
+        assert_eq!(inspect(&[what, &dir]).status.code(), Some(SUCCESS), "as text");
     }
 
     let after = contents(Path::new(&dir));
@@ -109,7 +109,7 @@ async fn one_frame_of_top_shows_the_leader_the_throughput_and_each_node() {
     let cluster = Cluster::start().await;
     let workload = Workload::start(&cluster).await;
     workload.until_progress(50, "so that there is something to see").await;
-    let output = exits(WELL, &cluster, &["top", "--once", "-o", "json"]);
+    let output = exits(SUCCESS, &cluster, &["top", "--once", "-o", "json"]);
     let view: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert!(view["leader_id"].as_u64().is_some());
     assert!(view["events_per_second"].as_f64() > Some(0.0), "{view}");
@@ -122,7 +122,7 @@ async fn one_frame_of_top_shows_the_leader_the_throughput_and_each_node() {
         assert!(node["memory_bytes"].as_f64() > Some(0.0), "{node}");
         assert!(node["error"].is_null());
     }
-    let text = String::from_utf8(exits(WELL, &cluster, &["top", "--once"]).stdout).expect("text");
+    let text = String::from_utf8(exits(SUCCESS, &cluster, &["top", "--once"]).stdout).expect("text");
     assert!(text.contains("leader: node") && text.contains("1 more may fail"), "{text}");
     // Into a pipe there is nothing to draw on.
     let refused = run_command(&cluster, &["top"]);
@@ -136,7 +136,7 @@ fn inspect(arguments: &[&str]) -> Output {
 
 fn json(arguments: &[&str]) -> Value {
     let output = inspect(&[arguments, &["-o", "json"]].concat());
-    assert_eq!(output.status.code(), Some(WELL), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(SUCCESS), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
@@ -166,7 +166,7 @@ async fn a_support_bundle_has_diagnostics_and_no_secret() {
     let bundle = config.with_extension("tar");
     let paths = [&bundle, &config, &log].map(|path| path.display().to_string());
     let asked = ["support-bundle", "--file", &paths[0], "--config", &paths[1], "--log", &paths[2]];
-    exits(WELL, &cluster, &asked);
+    exits(SUCCESS, &cluster, &asked);
     let bytes = fs::read(&bundle).expect("it was written");
     let text = String::from_utf8_lossy(&bytes);
     assert!(!text.contains("HUSH"), "a secret is in the bundle");
@@ -206,7 +206,7 @@ async fn no_reference_or_memo_reaches_a_log_an_error_an_inspection_or_a_support_
     let [dir, config, bundle] =
         [&node.data, &node.config, &node.config.with_extension("tar")].map(|path| path.display().to_string());
     outputs.extend(["log", "snapshot", "state"].map(|what| json(&[what, &dir]).to_string()));
-    exits(WELL, &cluster, &["support-bundle", "--file", &bundle, "--config", &config]);
+    exits(SUCCESS, &cluster, &["support-bundle", "--file", &bundle, "--config", &config]);
     outputs.push(String::from_utf8_lossy(&fs::read(&bundle).expect("it was written")).into_owned());
     for output in outputs {
         assert!(!output.contains("HUSH"), "{output}");

@@ -25,7 +25,7 @@ use jangbu_tests::{
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::command::{CONFLICT, WELL, exits, exits_at, run_command, run_command_at};
+use crate::command::{CONFLICT, SUCCESS, exits, exits_at, run_command, run_command_at};
 
 pub(crate) const INTERRUPTED: i32 = 130;
 pub(crate) const TERMINATED: i32 = 143;
@@ -335,11 +335,11 @@ async fn an_interrupted_request_reports_an_unknown_outcome_and_how_to_resolve_it
     // As it was told: it is there, or is made.
     until("the token is there", async || {
         let listed = run_command(&cluster, &["token", "list"]);
-        if listed.status.code() != Some(WELL) || String::from_utf8_lossy(&listed.stdout).contains(&name) {
-            return (listed.status.code() == Some(WELL)).then_some(());
+        if listed.status.code() != Some(SUCCESS) || String::from_utf8_lossy(&listed.stdout).contains(&name) {
+            return (listed.status.code() == Some(SUCCESS)).then_some(());
         }
         let _ = fs::remove_file(&out); // gone already, if it was tried before
-        (run_command(&cluster, &token).status.code() == Some(WELL)).then_some(())
+        (run_command(&cluster, &token).status.code() == Some(SUCCESS)).then_some(())
     })
     .await;
 
@@ -458,7 +458,7 @@ async fn drain_replace_and_decommission_survive_repeated_interruption() {
     ended.assert_clean();
     assert!(ended.output.contains("finishing requests in flight"), "{}", ended.output);
 
-    exits_at(WELL, &cluster, &[3, 4], &["verify", "--audit", "--timeout", "60s"]);
+    exits_at(SUCCESS, &cluster, &[3, 4], &["verify", "--audit", "--timeout", "60s"]);
 }
 
 /// Sends a signal after a certain output, if the process hasn't ended by then; its last message must be a complete one.
@@ -475,10 +475,10 @@ async fn broken_off(mut running: Process, moment: &str, signal: Signal) -> Ended
     let ended = running.ended("it was told to").await;
     assert!(began.elapsed() < AT_ONCE, "it took {:?} to end; it said:\n{}", began.elapsed(), ended.output);
     // Refused for the moment, such as during an election; or done before the signal came.
-    let codes = [Some(WELL), Some(CONFLICT), Some(crate::command::UNAVAILABLE), Some(INTERRUPTED), Some(TERMINATED)];
+    let codes = [Some(SUCCESS), Some(CONFLICT), Some(crate::command::UNAVAILABLE), Some(INTERRUPTED), Some(TERMINATED)];
     let is_an_end = codes.contains(&ended.status.code()) || matches!(signal, Signal::Kill);
     assert!(is_an_end, "{}: {}", ended.status, ended.output);
-    if ended.status.code() != Some(WELL) && !matches!(signal, Signal::Kill) {
+    if ended.status.code() != Some(SUCCESS) && !matches!(signal, Signal::Kill) {
         assert!(ended.output.contains("\n  -> "), "it doesn't say what to do next: {}", ended.output);
     }
     ended
@@ -488,7 +488,7 @@ async fn typed_until_done(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) 
     jangbu_tests::until_ok(format!("jangbu {} is done", arguments.join(" ")), async || {
         let output = run_command_at(cluster, nodes, arguments);
         match output.status.code() {
-            Some(WELL) => Ok(()),
+            Some(SUCCESS) => Ok(()),
             _ => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
         }
     })
@@ -520,8 +520,8 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
         assert!(code.is_none() || ended.output.contains("stays, and isn't copied again"), "{}", ended.output);
         assert!(!place.join("full").exists(), "no backup that isn't whole");
     }
-    exits(WELL, &cluster, &back_up);
-    exits(WELL, &cluster, &["backup", "verify", &named]);
+    exits(SUCCESS, &cluster, &back_up);
+    exits(SUCCESS, &cluster, &["backup", "verify", &named]);
 
     let export = ["export", &exported];
     let work = beside("books.exporting");
@@ -534,7 +534,7 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
         assert_eq!(work.exists(), code.is_none(), "only what is killed leaves its directory");
         assert!(!out.exists(), "nothing that isn't whole bears its name");
     }
-    exits(WELL, &cluster, &export);
+    exits(SUCCESS, &cluster, &export);
     let books: Vec<_> = fs::read_dir(&out).expect("it is there").flatten().map(|entry| entry.file_name()).collect();
     assert_eq!(books.len(), 5, "four tables and the manifest: {books:?}");
     assert!(!work.exists());
@@ -551,12 +551,12 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
             stand_still(pid);
         }
         let ended = interrupted(running, signal).await;
-        assert!(ended.status.code() != Some(WELL), "{}", ended.output);
+        assert!(ended.status.code() != Some(SUCCESS), "{}", ended.output);
         until("no node is left", async || nodes_in(&scratch).is_empty().then_some(())).await;
         let left = fs::read_dir(&scratch).expect("a directory").count();
         assert_eq!(left, usize::from(matches!(signal, Signal::Kill)), "{}", ended.output);
     }
-    exits(WELL, &cluster, &test_restore);
+    exits(SUCCESS, &cluster, &test_restore);
     let mut cluster = cluster;
     check_history(&mut cluster, &history).await;
 }
@@ -611,7 +611,7 @@ async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
     }
     let done = run_command(&cluster, &recover);
     let said = String::from_utf8_lossy(&done.stderr).into_owned();
-    assert!(done.status.code() == Some(WELL) || said.contains("the only voter already"), "{said}");
+    assert!(done.status.code() == Some(SUCCESS) || said.contains("the only voter already"), "{said}");
     for id in [2, 3] {
         let _lost = cluster.detach(id);
     }

@@ -100,7 +100,7 @@ async fn a_wiped_node_is_refused_under_its_old_id_with_advice() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_removed_while_it_was_away_is_notified_and_ends() {
-    let mut cluster = Cluster::start_patient().await;
+    let mut cluster = Cluster::start_with_slow_elections().await;
     let leader = cluster.leader().await;
     let gone = cluster.other_than(&[leader]);
     let others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != gone).collect();

@@ -32,7 +32,7 @@ use tonic::{Code, Status};
 
 use crate::{
     access_control::{bearer, create, metrics},
-    command::{WELL, exits},
+    command::{SUCCESS, exits},
 };
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -258,7 +258,7 @@ async fn an_admin_is_named_in_the_audit_trail_and_creates_no_api_token() {
     admin.operator().revoke_token(RevokeTokenRequest { token_id: "leaked".into() }).await.unwrap();
     let name = format!("\"oidc:corp:{}\"", "%C3%A9%0A".repeat(85));
     until("the audit trail names the subject", async || {
-        let trail = exits(WELL, &fixture.cluster, &["audit", "list", "-o", "json"]);
+        let trail = exits(SUCCESS, &fixture.cluster, &["audit", "list", "-o", "json"]);
         String::from_utf8_lossy(&trail.stdout).contains(&name).then_some(())
     })
     .await;

@@ -14,7 +14,7 @@ use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::command::{CONFLICT, UNAVAILABLE, UNHEALTHY, WELL, exits, json_output};
+use crate::command::{CONFLICT, SUCCESS, UNAVAILABLE, UNHEALTHY, exits, json_output};
 use crate::export::read_table;
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
@@ -41,21 +41,21 @@ async fn the_transactions_of_an_older_binary_are_read_retried_and_continued() {
             let line = format!("jangbu transaction {arguments} --ledger 978 -o json");
             parse(&old.ask(expected, &cluster, &line))
         };
-        assert_includes(&transaction(WELL, "get ride-17"), &old.json("transaction.json"));
+        assert_includes(&transaction(SUCCESS, "get ride-17"), &old.json("transaction.json"));
 
-        let retried = transaction(WELL, "refund ride-17 case-4 --item fare --amount 700");
+        let retried = transaction(SUCCESS, "refund ride-17 case-4 --item fare --amount 700");
         assert_eq!(retried["status"], "exists", "{retried}");
 
         // The fare was 1,800, of which 700 are refunded. Its split was 287, of which 111 are refunded.
-        let rest = transaction(WELL, "refund ride-17 case-5 --all");
+        let rest = transaction(SUCCESS, "refund ride-17 case-5 --all");
         assert_eq!(rest["items"][0]["amount"], "1100", "{rest}");
         assert_eq!(rest["legs"][0]["amount"], "176", "{rest}");
 
         // The stored refusal is repeated although the payer now has the money.
-        transaction(WELL, "pay top-up --amount 5 --from 22 --to 21 --code 3");
+        transaction(SUCCESS, "pay top-up --amount 5 --from 22 --to 21 --code 3");
         let pay = "pay ride-18 --amount 5 --from-balance 21 --to 22 --code 3";
         assert_eq!(transaction(CONFLICT, pay)["status"], "sources_insufficient");
-        transaction(WELL, &format!("{pay} --attempt 2"));
+        transaction(SUCCESS, &format!("{pay} --attempt 2"));
 
         let backdated = "pay ride-19 --amount 5 --from 21 --to 22 --code 3 --effective-at 2025-12-31T00:00:00Z";
         assert_eq!(transaction(CONFLICT, backdated)["status"], "period_closed");
@@ -70,7 +70,7 @@ async fn the_backups_of_an_older_binary_are_restored() {
             let addresses = cluster.new_node(4).addresses.clone();
             let reached = format!("--peer-address {} --client-address {}", addresses.peer, addresses.client);
             let mut restore = old.command(&format!("jangbu backup restore {place} --node-id 4 {reached}"));
-            run(WELL, restore.args(["--data-center", "dc-4", "--into"]).arg(&cluster.node(4).data));
+            run(SUCCESS, restore.args(["--data-center", "dc-4", "--into"]).arg(&cluster.node(4).data));
             cluster.node_mut(4).start();
             cluster.until_serving().await;
             assert_includes(&accounts(&cluster), &old.json("accounts.json"));
@@ -81,7 +81,7 @@ async fn the_backups_of_an_older_binary_are_restored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_keeps_the_columns_and_values_of_an_older_binary() {
     for old in Fixture::all() {
-        run(WELL, &mut old.command("jangbu export export-now --from backup"));
+        run(SUCCESS, &mut old.command("jangbu export export-now --from backup"));
         for table in ["accounts", "transfers", "expiries", "postings"] {
             let rows = |export: &str| serde_json::json!(read_table(&old.0.path().join(export), table));
             assert_includes(&rows("export-now"), &rows("export-csv"));
@@ -93,9 +93,9 @@ async fn an_export_keeps_the_columns_and_values_of_an_older_binary() {
 async fn the_configurations_of_an_older_binary_are_accepted() {
     for old in Fixture::all() {
         // Certificates expire, so the fixture has none.
-        run(WELL, &mut old.command("jangbu cert authority --cluster example"));
-        run(WELL, &mut old.command("jangbu cert node 1 --host node1.example.org"));
-        run(WELL, &mut old.command("jangbud --config jangbud-tls.toml --check"));
+        run(SUCCESS, &mut old.command("jangbu cert authority --cluster example"));
+        run(SUCCESS, &mut old.command("jangbu cert node 1 --host node1.example.org"));
+        run(SUCCESS, &mut old.command("jangbud --config jangbud-tls.toml --check"));
 
         // A file that isn't understood would end with USAGE, before any connection.
         let mut assess = old.command("jangbu migrate assess migrate-postgres.toml --endpoints 127.0.0.1:1");
@@ -107,17 +107,18 @@ async fn the_configurations_of_an_older_binary_are_accepted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_receipt_of_an_older_binary_is_verified_offline_and_its_log_is_continued() {
     for old in Fixture::all() {
-        let proven = run(WELL, &mut old.command("jangbu-tlog verify --policy policy 112.tlog-proof -o json"));
+        let proven = run(SUCCESS, &mut old.command("jangbu-tlog verify --policy policy 112.tlog-proof -o json"));
         assert_includes(&parse(&proven), &old.json("receipt.json"));
 
         let cluster = old.start().await;
         let audit =
             "jangbu-tlog audit tlog --policy policy --signing-key auditor.key --salt-file salt --out cosigned --full";
-        let before = old.ask(WELL, &cluster, audit).stdout;
-        old.ask(WELL, &cluster, "jangbu transfer create --id 9000 --from 1 --to 2 --amount 1 --ledger 410 --code 1");
-        let written = old.ask(WELL, &cluster, "jangbu-tlog write tlog --signing-key log.key --salt-file salt").stdout;
+        let before = old.ask(SUCCESS, &cluster, audit).stdout;
+        old.ask(SUCCESS, &cluster, "jangbu transfer create --id 9000 --from 1 --to 2 --amount 1 --ledger 410 --code 1");
+        let written =
+            old.ask(SUCCESS, &cluster, "jangbu-tlog write tlog --signing-key log.key --salt-file salt").stdout;
         assert_ne!(written, before);
-        assert_eq!(old.ask(WELL, &cluster, audit).stdout, written);
+        assert_eq!(old.ask(SUCCESS, &cluster, audit).stdout, written);
     }
 }
 
@@ -125,7 +126,7 @@ async fn the_receipt_of_an_older_binary_is_verified_offline_and_its_log_is_conti
 async fn services_read_the_settings_and_records_of_their_older_binaries() {
     for old in Fixture::all() {
         let cluster = old.start().await;
-        let ask = |line: &str| old.ask(WELL, &cluster, line);
+        let ask = |line: &str| old.ask(SUCCESS, &cluster, line);
 
         let message = ask("jangbu-publish exec --cursor-file cursor --ledger 410 --once -- cat");
         assert_includes(&parse(&message), &old.json("message.json"));

@@ -18,7 +18,7 @@ use tokio::{net::TcpSocket, sync::mpsc, task::JoinSet, time::sleep};
 use tonic::{Code, Request, Status, metadata::MetadataValue};
 use tonic_prost::ProstCodec;
 
-use crate::command::{WELL, exits, exits_at};
+use crate::command::{SUCCESS, exits, exits_at};
 
 /// The calls of `cluster.v1.Operator` that the peer port serves, written down independently of the node's list.
 const SERVED: [&str; 10] = [
@@ -76,7 +76,7 @@ async fn silent_connections_from_many_addresses_do_not_keep_the_nodes_apart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_node_is_refused_on_every_call_and_on_every_open_stream() {
-    let mut cluster = Cluster::start_patient().await;
+    let mut cluster = Cluster::start_with_slow_elections().await;
     let leader = cluster.leader().await;
     let gone = cluster.other_than(&[leader]);
     let thief = KeyHolder::of(&cluster, gone, leader).await;
@@ -137,7 +137,7 @@ async fn a_removed_node_is_refused_on_every_call_and_on_every_open_stream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_never_a_member_or_names_another_cluster_id_is_refused_on_every_call() {
-    let mut cluster = Cluster::start_patient().await;
+    let mut cluster = Cluster::start_with_slow_elections().await;
     cluster.certs.as_ref().expect("it has TLS").node(9);
     for id in cluster.ids() {
         let stranger = KeyHolder::of(&cluster, 9, id).await;
@@ -154,7 +154,7 @@ async fn a_node_that_was_never_a_member_or_names_another_cluster_id_is_refused_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_gets_only_the_forwarded_calls_and_the_audit_trail_names_it() {
-    let mut cluster = Cluster::start_patient().await;
+    let mut cluster = Cluster::start_with_slow_elections().await;
     let leader = cluster.leader().await;
     let follower = cluster.other_than(&[leader]);
     let member = KeyHolder::of(&cluster, follower, leader).await;
@@ -174,13 +174,13 @@ async fn a_member_gets_only_the_forwarded_calls_and_the_audit_trail_names_it() {
     cluster.client(follower).admin().revoke_token(revoke).await.expect("the follower forwards it");
     cluster.client(leader).admin().create_token(token("direct")).await.expect("an admin may");
 
-    let listed = exits_at(WELL, &cluster, &[leader], &["audit", "list", "--last", "3", "-o", "json"]);
+    let listed = exits_at(SUCCESS, &cluster, &[leader], &["audit", "list", "--last", "3", "-o", "json"]);
     let records: Vec<serde_json::Value> = serde_json::from_slice(&listed.stdout).expect("JSON was asked for");
     let callers: Vec<_> =
         records.iter().map(|record| (record["who"].as_str(), record["forwarded_by"].as_u64())).collect();
     let admin = Some("test-admin");
     assert_eq!(callers, [(Some("anna"), Some(follower)), (admin, Some(follower)), (admin, None)]);
-    let listed = exits(WELL, &cluster, &["audit", "list"]);
+    let listed = exits(SUCCESS, &cluster, &["audit", "list"]);
     assert!(String::from_utf8_lossy(&listed.stdout).contains(&format!("{leader} via {follower}")), "{listed:?}");
 }
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{
-    command::{CONFLICT, DENIED, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, run_command, until_healthy},
+    command::{CONFLICT, DENIED, SUCCESS, UNAVAILABLE, UNHEALTHY, USAGE, exits, run_command, until_healthy},
     drill,
     interrupted_commands::nodes_in,
 };
@@ -29,14 +29,14 @@ async fn a_cluster_is_made_of_fresh_nodes_by_hand_and_grows() {
     }
     let unmade = exits(UNAVAILABLE, &cluster, &["cluster", "health"]);
     assert!(complaint(&unmade).contains("jangbu cluster init"), "{}", complaint(&unmade));
-    assert!(said(&exits(WELL, &cluster, &["cluster", "status"])).contains("in no cluster"));
+    assert!(said(&exits(SUCCESS, &cluster, &["cluster", "status"])).contains("in no cluster"));
 
     let peers: Vec<&str> = cluster.ids().into_iter().map(|id| cluster.node(id).addresses.peer.as_str()).collect();
     let with_a_stranger = [&peers[..], &["127.0.0.1:1"]].concat().join(",");
     let peers = peers.join(",");
     let unreached = exits(UNAVAILABLE, &cluster, &["cluster", "init", &with_a_stranger]);
     assert!(complaint(&unreached).contains("no node responds at 127.0.0.1:1"), "{}", complaint(&unreached));
-    exits(WELL, &cluster, &["cluster", "init", &peers]);
+    exits(SUCCESS, &cluster, &["cluster", "init", &peers]);
     let made = exits(CONFLICT, &cluster, &["cluster", "init", &peers]);
     assert!(complaint(&made).contains("in a cluster already"), "{}", complaint(&made));
     cluster.until_serving().await;
@@ -47,10 +47,10 @@ async fn a_cluster_is_made_of_fresh_nodes_by_hand_and_grows() {
     exits(UNAVAILABLE, &cluster, &["member", "add", &fresh]);
     cluster.node_mut(4).start();
     until("the fresh node answers", async || cluster.client(4).status().await.ok()).await;
-    exits(WELL, &cluster, &["member", "add", &fresh]);
+    exits(SUCCESS, &cluster, &["member", "add", &fresh]);
     // Refused while it lags, which passes.
     until("node 4 votes", async || {
-        (run_command(&cluster, &["member", "promote", "4"]).status.code() == Some(WELL)).then_some(())
+        (run_command(&cluster, &["member", "promote", "4"]).status.code() == Some(SUCCESS)).then_some(())
     })
     .await;
     cluster.until_serving().await;
@@ -63,14 +63,14 @@ async fn a_hold_is_voided_by_command_once_and_load_keeps_to_the_given_node() {
     let cluster = Cluster::start().await;
     open_two_accounts(&cluster);
     let hold = ["transfer", "create", "--id", "77", "--from", "1", "--to", "2", "--amount", "50", "--ledger", "1"];
-    exits(WELL, &cluster, &[&hold[..], &["--code", "1", "--pending"]].concat());
+    exits(SUCCESS, &cluster, &[&hold[..], &["--code", "1", "--pending"]].concat());
     assert_eq!(held(&cluster), "50");
 
     exits(USAGE, &cluster, &["transfer", "void"]);
     exits(USAGE, &cluster, &["transfer", "void", "seventy-seven"]);
     exits(CONFLICT, &cluster, &["transfer", "void", "99"]);
     for status in ["created", "exists"] {
-        let voided = exits(WELL, &cluster, &["transfer", "void", "77", "--id", "78"]);
+        let voided = exits(SUCCESS, &cluster, &["transfer", "void", "77", "--id", "78"]);
         assert_eq!(said(&voided).trim(), format!("78  {status}  50 released"));
     }
     assert_eq!(held(&cluster), "0");
@@ -80,13 +80,13 @@ async fn a_hold_is_voided_by_command_once_and_load_keeps_to_the_given_node() {
     }
 
     let hold = hold.map(|word| if word == "77" { "79" } else { word });
-    let reserved = exits(WELL, &cluster, &[&hold[..], &["--code", "1", "--pending"]].concat());
+    let reserved = exits(SUCCESS, &cluster, &[&hold[..], &["--code", "1", "--pending"]].concat());
     assert_eq!(said(&reserved).trim(), "79  created  50 reserved");
-    let posted = exits(WELL, &cluster, &["transfer", "post", "79", "--id", "80", "--amount", "0"]);
+    let posted = exits(SUCCESS, &cluster, &["transfer", "post", "79", "--id", "80", "--amount", "0"]);
     assert_eq!(said(&posted).trim(), "80  created  0 posted, 50 released");
 
     let load = ["load", "--node", "2", "--count", "50", "--clients", "2", "--duration", "60s", "-o", "json"];
-    let report = json(&exits(WELL, &cluster, &load));
+    let report = json(&exits(SUCCESS, &cluster, &load));
     assert_eq!(report["transfers_acknowledged"], 50);
     let through: Vec<&String> = report["by_endpoint"].as_object().expect("by node").keys().collect();
     assert_eq!(through, [&cluster.node(2).addresses.client]);
@@ -103,13 +103,13 @@ async fn a_load_has_ids_of_the_chosen_kind_that_no_other_run_repeats() {
     let acks = path.to_str().expect("a plain path");
     for kind in ["time", "random", "random"] {
         let size = ["--count", "100", "--batch", "50", "--clients", "1", "--duration", "60s"];
-        exits(WELL, &cluster, &[&["load", "--ids", kind, "--ack-log", acks][..], &size].concat());
+        exits(SUCCESS, &cluster, &[&["load", "--ids", kind, "--ack-log", acks][..], &size].concat());
         let log = fs::read(&path).expect("it was written");
         // The first record is the header.
         let ids = log.as_chunks().0[1..].iter().map(|record| Transfer::decode(record).id);
         assert_eq!((ids.len(), ids.is_sorted()), (100, kind == "time"));
     }
-    exits(WELL, &cluster, &["verify", "--acknowledged", acks]);
+    exits(SUCCESS, &cluster, &["verify", "--acknowledged", acks]);
     assert_eq!(cluster.status(1).await.events_count, 300);
 }
 
@@ -122,7 +122,7 @@ async fn a_load_of_transactions_is_verified_and_a_forged_ack_log_fails() {
     let load = |options: &str| {
         let mut command = vec!["load", "--transactions", "--two-phase", "50%", "--ack-log", acks, "-o", "json"];
         command.extend(options.split_whitespace());
-        json(&exits(WELL, &cluster, &command))
+        json(&exits(SUCCESS, &cluster, &command))
     };
     exits(USAGE, &cluster, &["load", "--transactions", "--batch", "128"]);
 
@@ -134,13 +134,13 @@ async fn a_load_of_transactions_is_verified_and_a_forged_ack_log_fails() {
         assert!(report["finish"]["answered"].as_u64().expect("a count") > 0, "some holds were captured");
         legs_count += report["transfers_acknowledged"].as_u64().expect("a count");
 
-        let verified = json(&exits(WELL, &cluster, &verify));
+        let verified = json(&exits(SUCCESS, &cluster, &verify));
         assert_eq!(verified["audit"]["acknowledged_steps"], 60);
         assert_eq!(verified["audit"]["events"], legs_count);
     }
 
     load("--rate 100 --batch 5 --clients 1 --duration 1s --retry-timeout 30s");
-    exits(WELL, &cluster, &verify);
+    exits(SUCCESS, &cluster, &verify);
 
     // The first leg follows the header, which is as long as a record.
     let mut log = fs::read(&path).expect("it was written");
@@ -197,7 +197,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     };
     let well = |arguments: &[&str]| {
         let output = jangbu(arguments);
-        assert_eq!(output.status.code(), Some(WELL), "{arguments:?}: {}", complaint(&output));
+        assert_eq!(output.status.code(), Some(SUCCESS), "{arguments:?}: {}", complaint(&output));
         output
     };
     assert!(said(&well(&["dev", "start", "--nodes", "1"])).contains("HTTP API"));
@@ -206,7 +206,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     let in_another_directory = r#"eval "$("$0" dev env)" && cd / && "$0" cluster status"#;
     let mut shell = Command::new("sh");
     let ended = shell.args(["-c", in_another_directory]).arg(&binary).current_dir(directory.path()).output();
-    assert_eq!(ended.expect("the shell starts").status.code(), Some(WELL));
+    assert_eq!(ended.expect("the shell starts").status.code(), Some(SUCCESS));
     well(&["token", "create", "shop", "--role", "reader", "--ledgers", "7", "--out", "shop.token"]);
     let status = json(&well(&["cluster", "status", "-o", "json"]));
     let endpoint = status[0]["endpoint"].as_str().expect("it has an address");
@@ -218,7 +218,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     assert_eq!(not_granted.status.code(), Some(DENIED), "only the authority is a default");
     well(&["cert", "client", "eight", "--roles", "reader", "--ledgers", "8", "--dir", "jangbu-dev/certs"]);
     let certificate = ["--cert", "jangbu-dev/certs/client-eight.crt", "--key", "jangbu-dev/certs/client-eight.key"];
-    for (token, code) in [(&[][..], WELL), (&["--token-file", "shop.token"][..], DENIED)] {
+    for (token, code) in [(&[][..], SUCCESS), (&["--token-file", "shop.token"][..], DENIED)] {
         let mut command = Command::new(&binary);
         command.env_clear().env("JANGBU_TOKEN_FILE", "shop.token").current_dir(directory.path());
         let ended = command.args(["account", "list", "--ledger", "8"]).args(certificate).args(token).output();
@@ -330,7 +330,7 @@ fn dev_commands_print_the_addresses_in_use_also_after_a_restart() {
     let assert_api_port = |port: u16| {
         let api = format!("127.0.0.1:{port}");
         for command in ["start", "env", "status"] {
-            let printed = said(&dev.exits(WELL, command));
+            let printed = said(&dev.exits(SUCCESS, command));
             assert!(printed.contains(&api) && printed.contains(&format!("127.0.0.1:{first}")), "{command}: {printed}");
         }
         TcpStream::connect(&api).expect("the node listens there");
@@ -338,7 +338,7 @@ fn dev_commands_print_the_addresses_in_use_also_after_a_restart() {
     let old_port = first + 4;
     let new_port = first + 5;
     let listeners = format!("--set listen.client=0.0.0.0:{first} --set listen.api=0.0.0.0:{old_port}");
-    dev.exits(WELL, &format!("start --nodes 1 --port {first} {listeners}"));
+    dev.exits(SUCCESS, &format!("start --nodes 1 --port {first} {listeners}"));
     assert_api_port(old_port);
 
     // An edit has no effect until the node restarts.
@@ -350,7 +350,7 @@ fn dev_commands_print_the_addresses_in_use_also_after_a_restart() {
     let other_process = TcpListener::bind(("127.0.0.1", new_port)).expect("it is free");
     assert!(complaint(&dev.exits(CONFLICT, "restart 1")).contains("is in use"));
     drop(other_process);
-    dev.exits(WELL, "restart");
+    dev.exits(SUCCESS, "restart");
     assert_api_port(new_port);
 }
 
@@ -397,18 +397,18 @@ fn start_without_nodes(directory: &Path) -> Output {
 fn pay(cluster: &Cluster) {
     open_two_accounts(cluster);
     let payment = ["transfer", "create", "--from", "1", "--to", "2", "--amount", "5", "--ledger", "1", "--code", "1"];
-    exits(WELL, cluster, &payment);
+    exits(SUCCESS, cluster, &payment);
 }
 
 fn open_two_accounts(cluster: &Cluster) {
     for id in ["1", "2"] {
-        exits(WELL, cluster, &["account", "create", "--id", id, "--ledger", "1", "--code", "1"]);
+        exits(SUCCESS, cluster, &["account", "create", "--id", id, "--ledger", "1", "--code", "1"]);
     }
 }
 
 /// What account 1 holds for others.
 fn held(cluster: &Cluster) -> String {
-    let accounts = json(&exits(WELL, cluster, &["account", "show", "1", "-o", "json"]));
+    let accounts = json(&exits(SUCCESS, cluster, &["account", "show", "1", "-o", "json"]));
     accounts[0]["debits_pending"].as_str().expect("an amount").to_owned()
 }
 

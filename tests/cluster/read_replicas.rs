@@ -21,7 +21,7 @@ use prost::Message as _;
 use tokio::task::JoinSet;
 
 use crate::{
-    command::{CONFLICT, WELL, exits, until_healthy},
+    command::{CONFLICT, SUCCESS, exits, until_healthy},
     durability::heavy,
     http,
     peer_port::{KeyHolder, methods, refusal},
@@ -31,7 +31,7 @@ const REPLICA: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_replica_serves_reads_and_its_key_changes_nothing() {
-    let mut cluster = Cluster::start_patient().await;
+    let mut cluster = Cluster::start_with_slow_elections().await;
     let leader = cluster.leader().await;
     let workload = Workload::start_at(&cluster, &cluster.ids(), heavy()).await;
     cluster.purges_what_is_needed_by(REPLICA).await;
@@ -113,7 +113,7 @@ async fn check_absence_is_a_warning(cluster: &Cluster) {
     until_healthy(cluster).await;
     for command in [&["cluster", "health"][..], &["verify"], &["upgrade", "status"], &["upgrade", "finalize"]] {
         until(format!("{command:?} warns"), async || {
-            let output = exits(WELL, cluster, command);
+            let output = exits(SUCCESS, cluster, command);
             let said = [output.stdout, output.stderr].concat();
             String::from_utf8_lossy(&said).contains("warning: read replica 4 doesn't answer").then_some(())
         })

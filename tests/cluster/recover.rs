@@ -3,7 +3,7 @@
 use jangbu_tests::{Cluster, Payments, Workload, check_history, replicas_agree};
 use serde_json::Value;
 
-use crate::command::{CONFLICT, USAGE, WELL, exits, exits_standalone, json_standalone};
+use crate::command::{CONFLICT, SUCCESS, USAGE, exits, exits_standalone, json_standalone};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_again() {
@@ -48,10 +48,10 @@ async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_a
     cluster.node_mut(leader).start();
     cluster.until_serving().await;
     check_history(&mut cluster, &history).await;
-    let trail = exits(WELL, &cluster, &["audit", "list"]);
+    let trail = exits(SUCCESS, &cluster, &["audit", "list"]);
     let trail = String::from_utf8_lossy(&trail.stdout);
     assert!(trail.contains("recover") && trail.contains(&format!("single member after entry {last}")), "{trail}");
-    exits(WELL, &cluster, &["audit", "verify"]);
+    exits(SUCCESS, &cluster, &["audit", "verify"]);
 
     // A node that wasn't lost after all doesn't belong to the new cluster.
     lost.start();

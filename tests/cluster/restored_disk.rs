@@ -7,7 +7,7 @@ use jangbu_proto::convert::Consistency;
 use jangbu_raft_store::{log, vfs::StdVfs};
 use jangbu_tests::{Cluster, Node, Sizes, open_accounts, payment, until, until_ok};
 
-use crate::command::{CONFLICT, UNHEALTHY, WELL, exits, exits_at, json_output};
+use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, exits, exits_at, json_output};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_lost_an_acknowledged_transfer_stops_for_good() {
@@ -57,15 +57,15 @@ async fn a_node_keeps_committed_entries_that_the_others_have_lost() {
     fs::remove_file(data.join("group-0/FENCED")).unwrap();
     let dir = data.display().to_string();
     let last_index = json_output(&cluster, &["inspect", "vote", &dir])["last_index"].to_string();
-    exits(WELL, &cluster, &["recover", &dir, "--i-understand", &last_index]);
+    exits(SUCCESS, &cluster, &["recover", &dir, "--i-understand", &last_index]);
     cluster.node_mut(leader).start();
     cluster.until_serving().await;
-    exits(WELL, &cluster, &["transfer", "show", &transfer.0.to_string()]);
+    exits(SUCCESS, &cluster, &["transfer", "show", &transfer.0.to_string()]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_gets_a_new_address_only_when_no_process_answers_at_the_old_one() {
-    let mut cluster = Cluster::start_patient().await;
+    let mut cluster = Cluster::start_with_slow_elections().await;
     let leader = cluster.leader().await;
     let moved = cluster.other_than(&[leader]);
     let directory = tempfile::tempdir().unwrap();
@@ -88,7 +88,7 @@ async fn a_member_gets_a_new_address_only_when_no_process_answers_at_the_old_one
     copy_directory(&cluster.node(moved).data, &copy.data);
     copy.start();
     until("the moved node answers", async || copy.client.status().await.ok()).await;
-    exits_at(WELL, &cluster, &[leader], &update);
+    exits_at(SUCCESS, &cluster, &[leader], &update);
     until("the moved node is ready", async || copy.client.status().await.ok().filter(|status| status.ready)).await;
 }
 
@@ -105,7 +105,7 @@ struct Incident {
 
 impl Incident {
     async fn prepare() -> Incident {
-        let mut cluster = Cluster::start_patient().await;
+        let mut cluster = Cluster::start_with_slow_elections().await;
         open_accounts(&cluster, 1).await;
         let leader = cluster.leader().await;
         let restored = cluster.other_than(&[leader]);

@@ -7,10 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_tests::{Cluster, Payments, Settings, Sizes, Workload, check_history, jangbu, until, until_ok_nearer};
+use jangbu_tests::{
+    Cluster, Payments, Settings, Sizes, Workload, check_history, jangbu, until, until_ok_with_progress,
+};
 use tempfile::TempDir;
 
-use crate::command::{CONFLICT, UNAVAILABLE, WELL, exits, run_command_at};
+use crate::command::{CONFLICT, SUCCESS, UNAVAILABLE, exits, run_command_at};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_grows_to_five_shrinks_back_and_moves_to_other_machines_without_a_clients_error() {
@@ -71,7 +73,7 @@ async fn a_cluster_grows_to_five_shrinks_back_and_moves_to_other_machines_withou
 
     assert_eq!(cluster.ids(), elsewhere, "nothing is left where the cluster was");
     let history = workload.stop().await;
-    assert_eq!(history.troubles(), Vec::<String>::new(), "clients' errors");
+    assert_eq!(history.errors(), Vec::<String>::new(), "clients' errors");
     check_history(&mut cluster, &history).await;
 }
 
@@ -88,11 +90,11 @@ async fn two_nodes_are_promoted_in_one_change_and_then_any_two_may_be_lost() {
     exits(UNAVAILABLE, &cluster, &["member", "add", &fourth, "127.0.0.1:1"]);
     assert_eq!(cluster.status(1).await.members.len(), 3, "all are added or none");
     exits(CONFLICT, &cluster, &["member", "add", &fourth, &fourth]);
-    exits(WELL, &cluster, &["member", "add", &fourth, &fifth]);
+    exits(SUCCESS, &cluster, &["member", "add", &fourth, &fifth]);
     exits(CONFLICT, &cluster, &["member", "promote", "4", "99"]);
     // Refused while one of them lags, which passes.
     typed_until_done(&cluster, &[1, 2, 3], &["member", "promote", "4", "5"]).await;
-    exits(WELL, &cluster, &["member", "promote", "4", "5"]);
+    exits(SUCCESS, &cluster, &["member", "promote", "4", "5"]);
     cluster.until_serving().await;
 
     let leader = cluster.leader().await;
@@ -134,11 +136,11 @@ async fn typed_until_done(cluster: &Cluster, nodes: &[u64], command: &[&str]) {
     let ask = async || {
         let output = run_command_at(cluster, nodes, command);
         match output.status.code() {
-            Some(WELL) => Ok(()),
+            Some(SUCCESS) => Ok(()),
             _ => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
         }
     };
-    until_ok_nearer(format!("jangbu {} is done", command.join(" ")), ask, async || laggard(cluster).await).await;
+    until_ok_with_progress(format!("jangbu {} is done", command.join(" ")), ask, async || laggard(cluster).await).await;
 }
 
 /// How far the slowest node is: while that changes, it makes progress.
@@ -181,5 +183,6 @@ async fn serve_healthily(cluster: &Cluster, voters: &[u64]) {
         let health: serde_json::Value = serde_json::from_str(&told).unwrap_or_default();
         if health["healthy"] == true && health["voters"] == voters.len() { Ok(()) } else { Err(told) }
     };
-    until_ok_nearer(format!("nodes {voters:?} are a healthy cluster"), ask, async || laggard(cluster).await).await;
+    until_ok_with_progress(format!("nodes {voters:?} are a healthy cluster"), ask, async || laggard(cluster).await)
+        .await;
 }

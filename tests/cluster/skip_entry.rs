@@ -17,7 +17,7 @@ use openraft::{
 use serde_json::Value;
 
 use crate::backup::{Bank, restored};
-use crate::command::{CONFLICT, WELL, exits, exits_standalone, json_standalone};
+use crate::command::{CONFLICT, SUCCESS, exits, exits_standalone, json_standalone};
 
 /// The assertion that the planted requests violate: the second of them would be later than log time can be.
 const ASSERTION: &str = "log time fits in 63 bits";
@@ -40,7 +40,7 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
     let _archiver = bank.follow("archiver.log");
     // After that, the archiver adds nothing to the log.
     until("the full backup is in the audit trail", async || {
-        let trail = exits(WELL, &bank.cluster, &["audit", "list"]).stdout;
+        let trail = exits(SUCCESS, &bank.cluster, &["audit", "list"]).stdout;
         ["to entry", "log read"].iter().all(|words| String::from_utf8_lossy(&trail).contains(words)).then_some(())
     })
     .await;
@@ -108,8 +108,8 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
 
     cluster.start_all();
     cluster.until_serving().await;
-    exits(WELL, cluster, &["audit", "verify"]);
-    let trail = exits(WELL, cluster, &["audit", "list"]);
+    exits(SUCCESS, cluster, &["audit", "verify"]);
+    let trail = exits(SUCCESS, cluster, &["audit", "list"]);
     assert!(String::from_utf8_lossy(&trail.stdout).contains("skip-entry"), "{trail:?}");
 
     // The full backup is from before the entry, so a restore applies the mark.

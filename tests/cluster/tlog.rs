@@ -27,7 +27,7 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 use crate::backup::signing_storage;
-use crate::command::{UNHEALTHY, WELL};
+use crate::command::{SUCCESS, UNHEALTHY};
 
 const WRITE: &str = "write --signing-key log.key --salt-file salt";
 const AUDIT: &str = "audit --policy policy --signing-key auditor.key --salt-file salt";
@@ -46,8 +46,8 @@ async fn a_log_in_a_bucket_is_written_and_audited_and_gives_receipts() {
     // The second round replaces both checkpoints, and a partial tile by a full one.
     for (count, size, option) in [(200, "200 ", "--init"), (100, "300 ", "--full")] {
         let id = pay(&cluster, count).await[0].id.to_string();
-        let (written, _) = tlog.run(WELL, &format!("{WRITE} {place}"));
-        let (audited, _) = tlog.run(WELL, &format!("{AUDIT} {place} --out {cosigned} {option}"));
+        let (written, _) = tlog.run(SUCCESS, &format!("{WRITE} {place}"));
+        let (audited, _) = tlog.run(SUCCESS, &format!("{AUDIT} {place} --out {cosigned} {option}"));
         assert!(written.starts_with(size), "{written}");
         assert_eq!(audited, written);
 
@@ -55,9 +55,9 @@ async fn a_log_in_a_bucket_is_written_and_audited_and_gives_receipts() {
         // Followed, this link would cost the log its key.
         let planted = tlog.directory.join(format!("{id}.tlog-proof"));
         std::os::unix::fs::symlink("log.key", &planted).expect("a link");
-        tlog.run(WELL, &format!("{receipt} --transfer {id}"));
+        tlog.run(SUCCESS, &format!("{receipt} --transfer {id}"));
         assert!(!planted.is_symlink());
-        let (proven, _) = tlog.run(WELL, &format!("verify --policy policy {id}.tlog-proof -o json"));
+        let (proven, _) = tlog.run(SUCCESS, &format!("verify --policy policy {id}.tlog-proof -o json"));
         let proven: Value = serde_json::from_str(&proven).expect("JSON was asked for");
         assert_eq!(proven["transfer"]["id"], id.as_str(), "{proven}");
     }
@@ -71,8 +71,8 @@ async fn a_log_in_a_bucket_is_written_and_audited_and_gives_receipts() {
 async fn only_a_full_audit_finds_an_altered_old_event() {
     let (cluster, honest) = start().await;
     pay(&cluster, 600).await;
-    honest.run(WELL, &format!("{WRITE} log"));
-    honest.run(WELL, &format!("{AUDIT} log --out cosigned --init"));
+    honest.run(SUCCESS, &format!("{WRITE} log"));
+    honest.run(SUCCESS, &format!("{AUDIT} log --out cosigned --init"));
 
     let alter_amount: Lie = |reply| {
         if let Some(event) = reply.events.iter_mut().find(|event| event.number == ALTERED) {
@@ -82,22 +82,22 @@ async fn only_a_full_audit_finds_an_altered_old_event() {
     let deceived = honest.deceived(&cluster, alter_amount).await;
 
     pay(&cluster, 10).await;
-    deceived.run(WELL, &format!("{WRITE} log"));
-    let (audited, _) = deceived.run(WELL, &format!("{AUDIT} log --out cosigned"));
+    deceived.run(SUCCESS, &format!("{WRITE} log"));
+    let (audited, _) = deceived.run(SUCCESS, &format!("{AUDIT} log --out cosigned"));
     assert!(audited.starts_with("610 "), "{audited}");
     let cosigned = || fs::read(honest.directory.join("cosigned/checkpoint")).expect("there is one");
     let before = cosigned();
     // The operator writes a second log with its own key, to match the altered event.
-    deceived.run(WELL, &format!("{WRITE} rewritten"));
+    deceived.run(SUCCESS, &format!("{WRITE} rewritten"));
 
     pay(&cluster, 10).await;
-    honest.run(WELL, &format!("{WRITE} log"));
+    honest.run(SUCCESS, &format!("{WRITE} log"));
     let named = format!("at event {ALTERED}\n");
     let (_, errors) = deceived.run(UNHEALTHY, &format!("{AUDIT} log --out cosigned --full"));
     assert!(errors.contains(&named), "{errors}");
 
     // An unaltered replica shows which event it is. Without one, the auditor's last checkpoint shows that there is one.
-    deceived.run(WELL, &format!("{WRITE} rewritten"));
+    deceived.run(SUCCESS, &format!("{WRITE} rewritten"));
     let (_, errors) = honest.run(UNHEALTHY, &format!("{AUDIT} rewritten --out cosigned --full"));
     assert!(errors.contains(&named), "{errors}");
     for options in ["--out cosigned --full", "--out cosigned"] {
@@ -106,14 +106,14 @@ async fn only_a_full_audit_finds_an_altered_old_event() {
     }
     assert_eq!(cosigned(), before);
 
-    honest.run(WELL, &format!("{AUDIT} log --out cosigned --full"));
+    honest.run(SUCCESS, &format!("{AUDIT} log --out cosigned --full"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backdated_event_and_a_withheld_one_are_alarms() {
     let (cluster, honest) = start().await;
     pay(&cluster, 3).await;
-    honest.run(WELL, &format!("{WRITE} log"));
+    honest.run(SUCCESS, &format!("{WRITE} log"));
 
     let backdate: Lie = |reply| reply.events[1].timestamp = reply.events[0].timestamp;
     // Once only, so that an auditor that just asks again ends, and fails the test.
@@ -137,7 +137,7 @@ async fn a_backdated_event_and_a_withheld_one_are_alarms() {
 async fn an_event_that_is_dated_in_the_future_does_not_escape_the_merge_delay() {
     const DAY_NS: u64 = 86_400 * 1_000_000_000;
     let (cluster, honest) = start().await;
-    honest.run(WELL, &format!("{WRITE} log"));
+    honest.run(SUCCESS, &format!("{WRITE} log"));
     pay(&cluster, 1).await;
 
     let postdate: Lie = |reply| {
@@ -191,10 +191,10 @@ async fn start() -> (Cluster, Tlog) {
     ];
     let tlog = Tlog { directory: cluster.node(1).data.with_file_name("tlog"), environment };
     fs::create_dir(&tlog.directory).expect("the test's directory takes directories");
-    let (log_key, _) = tlog.run(WELL, "keygen ledger.example/1 --out log.key");
-    let (auditor_key, _) = tlog.run(WELL, "keygen auditor.example --out auditor.key --cosigner");
+    let (log_key, _) = tlog.run(SUCCESS, "keygen ledger.example/1 --out log.key");
+    let (auditor_key, _) = tlog.run(SUCCESS, "keygen auditor.example --out auditor.key --cosigner");
     fs::write(tlog.directory.join("policy"), [log_key, auditor_key].concat()).expect("the directory takes files");
-    tlog.run(WELL, "saltgen --out salt");
+    tlog.run(SUCCESS, "saltgen --out salt");
     (cluster, tlog)
 }
 

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, time::Duration};
 use jangbu_ledger::{Text, Transfer};
 use jangbu_tests::{Cluster, Process, Settings, Signal, Sizes, open_accounts, payment, until, until_ok};
 
-use crate::command::{WELL, exits};
+use crate::command::{SUCCESS, exits};
 
 fn path(cluster: &Cluster, name: &str) -> PathBuf {
     cluster.certs.as_ref().expect("it is secured").dir.join(name)
@@ -15,10 +15,10 @@ fn path(cluster: &Cluster, name: &str) -> PathBuf {
 fn rotate(cluster: &Cluster, number: u32) {
     let name = format!("job-{number}");
     let file = path(cluster, &name).display().to_string();
-    exits(WELL, cluster, &["token", "create", &name, "--role", "admin", "--ledgers", "all", "--out", &file]);
+    exits(SUCCESS, cluster, &["token", "create", &name, "--role", "admin", "--ledgers", "all", "--out", &file]);
     fs::rename(file, path(cluster, "token")).unwrap();
     if number > 0 {
-        exits(WELL, cluster, &["token", "revoke", &format!("job-{}", number - 1)]);
+        exits(SUCCESS, cluster, &["token", "revoke", &format!("job-{}", number - 1)]);
     }
 }
 
@@ -62,5 +62,5 @@ async fn a_backup_reopens_its_streams_with_the_new_token() {
     .await;
     backup.signal(Signal::Terminate);
     backup.ended("it was told to").await.assert_clean();
-    exits(WELL, &cluster, &["backup", "verify", &place]);
+    exits(SUCCESS, &cluster, &["backup", "verify", &place]);
 }

@@ -71,7 +71,7 @@ async fn a_trace_spans_both_nodes_shows_quorum_latency_and_never_blocks_on_the_c
     serving.abort();
     let workload = Workload::start_at(&cluster, &[3], patient).await;
     workload.until_progress(2_000, "though nobody takes their spans").await;
-    assert_eq!(workload.stop().await.troubles(), Vec::<String>::new());
+    assert_eq!(workload.stop().await.errors(), Vec::<String>::new());
 }
 
 /// A transfer whose client requests a trace.

@@ -14,7 +14,7 @@ use jangbu_tests::{Cluster, DEADLINE, Settings, jangbu, replicas_agree, until};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::command::{CONFLICT, GENERAL, USAGE, WELL, exits, json_output};
+use crate::command::{CONFLICT, GENERAL, SUCCESS, USAGE, exits, json_output};
 
 const LEDGER: u32 = 7;
 const BANK: AccountId = AccountId(1);
@@ -210,7 +210,7 @@ async fn the_commands_book_each_kind_of_step_and_their_exit_codes_are_true() {
     shows(&cluster, GENERAL, "transaction get ride", "attempt 1 was refused with exceeds_credits");
     shows(&cluster, CONFLICT, &hold("ride", 800), "use --attempt 2");
     shows(&cluster, CONFLICT, &hold("ride", 9_000), "stored for attempt 1");
-    shows(&cluster, WELL, &format!("{} --attempt 2", hold("ride", 800)), "the transaction is held");
+    shows(&cluster, SUCCESS, &format!("{} --attempt 2", hold("ride", 800)), "the transaction is held");
     shows(&cluster, CONFLICT, &hold("ride", 801), "is booked already");
     shows(&cluster, CONFLICT, "transaction pay ride --amount 800 --from 3 --to 4 --code 1", "capture or void");
 
@@ -229,12 +229,12 @@ async fn the_commands_book_each_kind_of_step_and_their_exit_codes_are_true() {
     assert_eq!((&refunded["status"], &refunded["booked"]), (&json!("created"), &json!(true)));
     let found = json_output(&cluster, &words("transaction get ride"));
     assert_eq!(found["items"], json!([{"name": "fare", "amount": "700", "refunded": "100"}]));
-    shows(&cluster, WELL, "transfer list", "refund case-4");
-    shows(&cluster, WELL, "events", "transaction ride");
+    shows(&cluster, SUCCESS, "transfer list", "refund case-4");
+    shows(&cluster, SUCCESS, "events", "transaction ride");
     shows(&cluster, CONFLICT, "transaction void ride", "transaction_posted");
 
-    shows(&cluster, WELL, &hold("cancelled", 50), "created");
-    shows(&cluster, WELL, "transaction void cancelled", "the transaction is voided");
+    shows(&cluster, SUCCESS, &hold("cancelled", 50), "created");
+    shows(&cluster, SUCCESS, "transaction void cancelled", "the transaction is voided");
     shows(&cluster, CONFLICT, &hold("cancelled", 50), "nothing is paid or reserved");
     assert_eq!(available(&client, &[PROMO, WALLET, DRIVER, FEES]).await, [0, 900, 540, 60]);
 }
@@ -247,12 +247,12 @@ async fn effective_balances_include_backdated_legs_until_their_period_is_closed(
     // The period ends between the two legs of this payment, which are both effective with the first.
     let end = orders.pay("ride", [fare(600)]).await.unwrap().legs[0].timestamp;
 
-    shows(&cluster, WELL, "account create --id 6 --code 1 --reference newcomer", "created");
+    shows(&cluster, SUCCESS, "account create --id 6 --code 1 --reference newcomer", "created");
     let pay = |id: &str, amount: u32, at: u64| {
         format!("transaction pay {id} --amount {amount} --from 1 --to 6 --code 1 --effective-at {at}")
     };
     for line in [pay("oldest", 1, before_accounts), pay("late", 20, end), pay("next-period", 300, end + 1)] {
-        shows(&cluster, WELL, &line, "created");
+        shows(&cluster, SUCCESS, &line, "created");
     }
     // A backdated payment of another ledger must stay out of the reports.
     let [payer, payee] = [8, 9].map(AccountId);
@@ -279,9 +279,9 @@ async fn effective_balances_include_backdated_legs_until_their_period_is_closed(
         controller.certificate.display(),
         controller.key.display(),
     );
-    shows(&cluster, WELL, &close, "closed ledger 7 until");
+    shows(&cluster, SUCCESS, &close, "closed ledger 7 until");
     shows(&cluster, CONFLICT, &close, "closed_until_must_advance");
-    shows(&cluster, WELL, "transfer list", "CLOSED UNTIL");
+    shows(&cluster, SUCCESS, "transfer list", "CLOSED UNTIL");
     shows(&cluster, CONFLICT, &pay("too-late", 4_000, end), "period_closed");
     let closed = report(format!("--at {end} --effective"));
     assert_eq!((&closed["closed"], &closed["rows"]), (&json!(true), &open["rows"]));

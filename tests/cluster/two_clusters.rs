@@ -3,7 +3,7 @@
 use jangbu_client::{Client, ClientConfig, ClientError, ClusterId, CreateTransferStatus, reason};
 use jangbu_tests::{Cluster, DEADLINE, Settings, open_accounts, payment};
 
-use crate::command::{CONFLICT, WELL, exits};
+use crate::command::{CONFLICT, SUCCESS, exits};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_is_not_booked_in_another_cluster_and_the_error_says_what_to_do() {
@@ -51,8 +51,8 @@ async fn the_command_keeps_to_the_cluster_that_it_is_given() {
         exits(code, &own, &words);
     };
 
-    run(WELL, "load --count 10 --accounts 2 --clients 2", &foreign_first);
-    run(WELL, "member list", &foreign_first);
+    run(SUCCESS, "load --count 10 --accounts 2 --clients 2", &foreign_first);
+    run(SUCCESS, "member list", &foreign_first);
     run(CONFLICT, "member list", foreign_address);
     run(CONFLICT, "transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1", foreign_address);
     assert_eq!(own.status(1).await.events_count, 10);
@@ -60,6 +60,6 @@ async fn the_command_keeps_to_the_cluster_that_it_is_given() {
 
     let backups = tempfile::tempdir().unwrap();
     let place = backups.path().to_str().unwrap();
-    exits(WELL, &foreign, &["backup", "run", place]);
+    exits(SUCCESS, &foreign, &["backup", "run", place]);
     run(CONFLICT, &format!("backup prune {place} --keep 1"), &foreign_first);
 }

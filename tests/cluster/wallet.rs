@@ -5,7 +5,7 @@ use std::{fs::File, process::Command};
 use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 
-use crate::command::{CONFLICT, DENIED, GENERAL, USAGE, WELL, exits};
+use crate::command::{CONFLICT, DENIED, GENERAL, SUCCESS, USAGE, exits};
 
 /// Runs commands with one token.
 struct Caller<'a> {
@@ -20,7 +20,7 @@ impl<'a> Caller<'a> {
         let path = |name: &str| directory.join(name).display().to_string();
         let authority = path("client-authority.crt");
         let token_file = path(&format!("{role}.token"));
-        exits(WELL, cluster, &["token", "create", role, "--role", role, "--ledgers", "7", "--out", &token_file]);
+        exits(SUCCESS, cluster, &["token", "create", role, "--role", role, "--ledgers", "7", "--out", &token_file]);
         Caller { cluster, authority, token_file }
     }
 
@@ -37,7 +37,7 @@ impl<'a> Caller<'a> {
     }
 
     fn json(&self, line: &str) -> Value {
-        serde_json::from_str(&self.run(WELL, &format!("{line} -o json"))).expect("JSON was asked for")
+        serde_json::from_str(&self.run(SUCCESS, &format!("{line} -o json"))).expect("JSON was asked for")
     }
 }
 
@@ -50,7 +50,7 @@ async fn start() -> Cluster {
         "account create --id 3 --ledger 7 --code 3",
         "transfer create --id 10 --from 1 --to 2 --amount 100 --ledger 7 --code 1",
     ] {
-        exits(WELL, &cluster, &line.split(' ').collect::<Vec<_>>());
+        exits(SUCCESS, &cluster, &line.split(' ').collect::<Vec<_>>());
     }
     cluster
 }
@@ -81,53 +81,57 @@ async fn only_a_controller_sets_limits_and_a_frozen_account_names_its_freeze() {
     writer.run(DENIED, freeze);
     freezer.run(DENIED, limit);
     controller.run(DENIED, &payment(11, 1));
-    controller.shows(WELL, limit, &["set the limit of account 2 to 50"]);
+    controller.shows(SUCCESS, limit, &["set the limit of account 2 to 50"]);
     controller.shows(CONFLICT, "account set-limit 3 --limit 50 --against 1", &["account_has_no_limit"]);
     freezer.shows(GENERAL, "account freeze 9 --against 1", &["there is no account 9"]);
-    writer.run(WELL, &payment(11, 120));
+    writer.run(SUCCESS, &payment(11, 120));
 
     for status in ["created", "exists"] {
-        freezer.shows(WELL, &format!("{freeze} --id 20 --memo stolen"), &[&format!("20  {status}  froze account 2")]);
+        freezer.shows(
+            SUCCESS,
+            &format!("{freeze} --id 20 --memo stolen"),
+            &[&format!("20  {status}  froze account 2")],
+        );
     }
     assert!(freezer.json(&format!("{freeze} --id 20 --memo stolen")).get("superseded").is_none());
     writer.shows(CONFLICT, &payment(12, 1), &["debit_account_frozen", "jangbu account show"]);
     // The freeze is no longer the newest control transfer.
-    controller.run(WELL, "account set-limit 2 --limit 60 --against 1");
+    controller.run(SUCCESS, "account set-limit 2 --limit 60 --against 1");
     let shown = freezer.json("account show 2");
     let wallet = &shown[0];
     assert_eq!([&wallet["balance"], &wallet["limit"], &wallet["available"]], ["-20", "60", "0"]);
     assert_eq!([&wallet["frozen_by"]["id"], &wallet["frozen_by"]["memo"]], ["20", "stolen"]);
-    freezer.shows(WELL, "account show 2", &["AVAILABLE", "wallet:2", "지갑", "account 2 was frozen by", "stolen"]);
+    freezer.shows(SUCCESS, "account show 2", &["AVAILABLE", "wallet:2", "지갑", "account 2 was frozen by", "stolen"]);
     assert_eq!(freezer.json("account history 2 --debits --control").as_array().map(Vec::len), Some(3));
     assert_eq!(freezer.json("account history 2 --open").as_array().map(Vec::len), Some(0));
 
-    freezer.shows(WELL, "account unfreeze 2 --against 1", &["unfroze account 2"]);
-    freezer.shows(WELL, &format!("{freeze} --id 20 --memo stolen"), &["exists", "account 2 is not frozen now"]);
-    freezer.shows(WELL, &format!("{freeze} --id 20 --memo stolen -o json"), &[r#""superseded": true"#]);
+    freezer.shows(SUCCESS, "account unfreeze 2 --against 1", &["unfroze account 2"]);
+    freezer.shows(SUCCESS, &format!("{freeze} --id 20 --memo stolen"), &["exists", "account 2 is not frozen now"]);
+    freezer.shows(SUCCESS, &format!("{freeze} --id 20 --memo stolen -o json"), &[r#""superseded": true"#]);
     freezer.shows(CONFLICT, "account unfreeze 2 --against 1", &["debit_account_not_frozen"]);
     assert_eq!(freezer.json("account show 2")[0]["available"], "40");
-    writer.run(WELL, &payment(13, 40));
+    writer.run(SUCCESS, &payment(13, 40));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
     let cluster = start().await;
     let [writer, reader] = ["writer", "reader"].map(|role| Caller::new(&cluster, role));
-    writer.run(WELL, &format!("{} --pending", payment(11, 80)));
-    writer.run(WELL, "transfer post 11 --id 12 --reference A-17 --memo apples");
+    writer.run(SUCCESS, &format!("{} --pending", payment(11, 80)));
+    writer.run(SUCCESS, "transfer post 11 --id 12 --reference A-17 --memo apples");
     writer.shows(CONFLICT, "transfer post 11 --id 12 --reference A-17", &["exists_with_different_text", "--memo"]);
     let refused = writer.run(USAGE, &format!("{} --memo private\u{1b}[2J", payment(13, 1)));
     assert!(refused.contains("--memo") && !refused.contains("private"), "{refused}");
 
     writer.run(USAGE, "transfer refund 12");
     writer.shows(CONFLICT, "transfer refund 11 --all", &["original_not_refundable"]);
-    writer.shows(WELL, "transfer refund 12 --id 13 --amount 30 --memo bruised", &["13  created  30 refunded"]);
+    writer.shows(SUCCESS, "transfer refund 12 --id 13 --amount 30 --memo bruised", &["13  created  30 refunded"]);
     writer.shows(CONFLICT, "transfer refund 12 --amount 51", &["exceeds_refundable_amount", "jangbu transfer show"]);
     let reused = "transfer refund 12 --id 13 --all --memo bruised -o json";
-    writer.shows(WELL, reused, &[r#""refundable": "50""#, "50 of transfer 12 is still refundable"]);
-    writer.shows(WELL, "transfer refund 12 --id 14 --all", &["50 refunded"]);
+    writer.shows(SUCCESS, reused, &[r#""refundable": "50""#, "50 of transfer 12 is still refundable"]);
+    writer.shows(SUCCESS, "transfer refund 12 --id 14 --all", &["50 refunded"]);
     assert!(writer.json("transfer refund 12 --id 14 --all").get("refundable").is_none());
-    reader.shows(WELL, "transfer show 12", &["A-17", "apples", "80 of 80 refunded", "bruised"]);
+    reader.shows(SUCCESS, "transfer show 12", &["A-17", "apples", "80 of 80 refunded", "bruised"]);
     let shown = reader.json("transfer show 12");
     assert_eq!([&shown[0]["refunded"], &shown[0]["refunds"][0]["id"]], ["80", "14"]);
 
@@ -137,20 +141,20 @@ async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
     }
     reader.shows(DENIED, "account list", &["add --ledger"]);
     reader.shows(USAGE, "account show wallet:2", &["account list --reference"]);
-    reader.shows(WELL, "account list --ledger 7 --reference wallet:9", &["nothing matches"]);
-    reader.shows(WELL, "transfer show 11", &["hold 11: posted by", "HOLD", "apples", "80 of 80 refunded"]);
-    assert_eq!(reader.run(WELL, "transfer show 11 12").matches("80 of 80 refunded").count(), 1);
+    reader.shows(SUCCESS, "account list --ledger 7 --reference wallet:9", &["nothing matches"]);
+    reader.shows(SUCCESS, "transfer show 11", &["hold 11: posted by", "HOLD", "apples", "80 of 80 refunded"]);
+    assert_eq!(reader.run(SUCCESS, "transfer show 11 12").matches("80 of 80 refunded").count(), 1);
     assert_eq!(reader.json("transfer show 11")[0]["pending"]["by"], "12");
-    reader.shows(WELL, "account history 2", &["A-17", "apples"]);
+    reader.shows(SUCCESS, "account history 2", &["A-17", "apples"]);
     reader.shows(GENERAL, "account history 999", &["there is no account 999"]);
     reader.shows(GENERAL, "account history 999 --balances", &["there is no account 999"]);
-    reader.shows(WELL, "account history 2 --balances", &["BALANCE", "apples"]);
+    reader.shows(SUCCESS, "account history 2 --balances", &["BALANCE", "apples"]);
     assert_eq!(reader.json("account history 2 --balances")[2]["balance_after"], "20");
-    reader.shows(WELL, "events", &["80  by ", "  A-17  apples", "30  by ", "  refund  bruised"]);
-    let from_the_post = reader.run(WELL, "events --from-transfer 12 -o json");
+    reader.shows(SUCCESS, "events", &["80  by ", "  A-17  apples", "30  by ", "  refund  bruised"]);
+    let from_the_post = reader.run(SUCCESS, "events --from-transfer 12 -o json");
     let first_event: Value = serde_json::from_str(from_the_post.lines().next().unwrap()).unwrap();
     assert_eq!(first_event["transfer"]["id"], "12");
-    reader.shows(WELL, "events --from-transfer 12 --limit 0", &["jangbu events --from-transfer 12"]);
-    reader.shows(WELL, "balances --ledger 7", &["100  wallet:2\n"]);
-    reader.shows(WELL, "balances --ledger 7 --csv", &["balance,reference\n", ",-100,'=1+1\n", ",100,wallet:2\n"]);
+    reader.shows(SUCCESS, "events --from-transfer 12 --limit 0", &["jangbu events --from-transfer 12"]);
+    reader.shows(SUCCESS, "balances --ledger 7", &["100  wallet:2\n"]);
+    reader.shows(SUCCESS, "balances --ledger 7 --csv", &["balance,reference\n", ",-100,'=1+1\n", ",100,wallet:2\n"]);
 }

@@ -96,7 +96,7 @@ impl Certs {
     }
 
     /// Issues a client certificate with any URI as its identity, also one that nodes refuse.
-    pub fn strange_client(&self, name: &str, uri: &str) -> CertificateFiles {
+    pub fn client_with_uri(&self, name: &str, uri: &str) -> CertificateFiles {
         self.sign("client", &format!("client-{name}"), CertificateParams::default(), uri)
     }
 

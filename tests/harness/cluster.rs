@@ -78,7 +78,7 @@ impl Cluster {
 
     /// Starts three nodes that replace a silent leader only after seconds: for tests in which the leader must stay the
     /// same, also on a machine that stalls.
-    pub async fn start_patient() -> Cluster {
+    pub async fn start_with_slow_elections() -> Cluster {
         let mut cluster = Cluster::not_started(Settings::default());
         let long_timeouts = [("JANGBU__NETWORK", "continent".to_owned())];
         for node in cluster.nodes.values_mut() {

@@ -37,7 +37,7 @@ pub struct History {
 struct Inner {
     payments: BTreeMap<TransferId, SentTransfer>,
     acknowledged_count: usize,
-    troubles: Vec<String>,
+    errors: Vec<String>,
 }
 
 impl History {
@@ -49,7 +49,7 @@ impl History {
     }
 
     /// Records the final outcome of a transfer. Panics if the transfer already has one.
-    pub fn told(&self, id: TransferId, outcome: TransferOutcome) {
+    pub fn record_outcome(&self, id: TransferId, outcome: TransferOutcome) {
         let mut inner = self.inner();
         let sent = inner.payments.get_mut(&id).expect("only a transfer that was sent has an outcome");
         assert_eq!(sent.outcome, TransferOutcome::Unknown, "{id} has a second outcome: {outcome:?}");
@@ -67,17 +67,17 @@ impl History {
             CreateTransferStatus::Created | CreateTransferStatus::Exists => TransferOutcome::Acknowledged { timestamp },
             refused => TransferOutcome::Refused(refused),
         };
-        self.told(id, outcome);
+        self.record_outcome(id, outcome);
         outcome
     }
 
     /// Records the error of a call. Some tests allow none.
-    pub fn trouble(&self, message: String) {
-        self.inner().troubles.push(message);
+    pub fn record_error(&self, message: String) {
+        self.inner().errors.push(message);
     }
 
-    pub fn troubles(&self) -> Vec<String> {
-        self.inner().troubles.clone()
+    pub fn errors(&self) -> Vec<String> {
+        self.inner().errors.clone()
     }
 
     pub fn acknowledged_count(&self) -> usize {

@@ -52,5 +52,5 @@ pub use node::{Addresses, Node, Sizes};
 pub use node_client::NodeClient;
 pub use process::{Ended, Process, Signal};
 pub use s3::{Storage, StorageFault};
-pub use wait::{DEADLINE, until, until_ok, until_ok_nearer};
+pub use wait::{DEADLINE, until, until_ok, until_ok_with_progress};
 pub use workload::{ACCOUNTS, AnswerTimes, LEDGER, Latencies, Payments, Workload, open_accounts, payment};

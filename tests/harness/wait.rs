@@ -22,12 +22,12 @@ pub async fn until<T>(what: impl Display, mut poll: impl AsyncFnMut() -> Option<
 
 /// Waits until `attempt` succeeds. Panics with `what` and the last error after the deadline.
 pub async fn until_ok<T, E: Display>(what: impl Display, attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
-    until_ok_nearer(what, attempt, async || ()).await
+    until_ok_with_progress(what, attempt, async || ()).await
 }
 
 /// Waits until `attempt` succeeds, for conditions that take much longer on a busy machine. The deadline restarts
 /// whenever the value of `progress` changes, up to `DEADLINES_MAX` deadlines in all.
-pub async fn until_ok_nearer<T, E: Display, P: PartialEq>(
+pub async fn until_ok_with_progress<T, E: Display, P: PartialEq>(
     what: impl Display,
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
     mut progress: impl AsyncFnMut() -> P,

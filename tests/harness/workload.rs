@@ -119,11 +119,11 @@ impl Workload {
     /// Creates the test accounts, and starts clients that use only these nodes. The clients begin at different nodes.
     pub async fn start_at(cluster: &Cluster, nodes: &[u64], payments: Payments) -> Workload {
         open_accounts(cluster, nodes[0]).await;
-        Workload::go_on_at(cluster, nodes, payments, History::default())
+        Workload::continue_at(cluster, nodes, payments, History::default())
     }
 
     /// Starts clients at these nodes that add to the history of earlier clients. The test accounts must exist.
-    pub fn go_on_at(cluster: &Cluster, nodes: &[u64], payments: Payments, history: History) -> Workload {
+    pub fn continue_at(cluster: &Cluster, nodes: &[u64], payments: Payments, history: History) -> Workload {
         let mut workload = Workload {
             history: Arc::new(history),
             pace: Arc::default(),
@@ -304,7 +304,7 @@ impl Caller {
 
     /// Records a request's error, and what the error says about the transfers. Panics if no fault explains the error.
     async fn handle_error(&self, batch: &[Transfer], error: ClientError) {
-        self.history.trouble(error.to_string());
+        self.history.record_error(error.to_string());
         match error {
             ClientError::InvalidRequest(_)
             | ClientError::NotAllowed { .. }
@@ -315,7 +315,7 @@ impl Caller {
             ClientError::OutcomeUnknown { .. } => {}
             ClientError::Overloaded { .. } | ClientError::Unavailable { .. } => {
                 for transfer in batch {
-                    self.history.told(transfer.id, TransferOutcome::NotDone);
+                    self.history.record_outcome(transfer.id, TransferOutcome::NotDone);
                 }
                 tokio::time::sleep(UNAVAILABLE_PAUSE).await;
             }

@@ -128,7 +128,7 @@ impl Arguments {
 /// Has the fault once. Returns when all nodes serve again.
 async fn measure_once(cluster: &mut FaultyCluster<'_>, fault: &Fault, history: History) -> (Waits, History) {
     let ids = cluster.nodes.ids();
-    let library = Workload::go_on_at(&cluster.nodes, &ids, LIBRARY_CLIENTS, history);
+    let library = Workload::continue_at(&cluster.nodes, &ids, LIBRARY_CLIENTS, history);
     let plain = PlainClients::start(&cluster.nodes, &library.history);
     let started_at = Instant::now();
     let all_served = |nodes: &[u64], since| plain.resumed_after(nodes, since).zip(library.resumed_after(since));

@@ -50,7 +50,7 @@ async fn cluster() -> (Cluster, [WrongBy; 3]) {
     let kept = clocks.clone();
     let world =
         move |id| Environment { clock: Arc::new(kept[(id as usize - 1) % 3].clone()), ..Environment::production() };
-    let cluster = Cluster::in_world(3, |config| config.storage.digest_interval_ms = 100, world).await;
+    let cluster = Cluster::in_environments(3, |config| config.storage.digest_interval_ms = 100, world).await;
     cluster.open_accounts().await;
     (cluster, clocks)
 }

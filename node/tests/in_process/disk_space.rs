@@ -128,7 +128,7 @@ async fn node_on(disk: &Arc<Disk>, adjust: fn(&mut NodeConfig)) -> Cluster {
         environment.store.log_vfs = disk.clone();
         environment
     };
-    let cluster = Cluster::in_world(1, adjust, world).await;
+    let cluster = Cluster::in_environments(1, adjust, world).await;
     cluster.open_accounts().await;
     cluster
 }

@@ -63,7 +63,7 @@ async fn carry(
 
 async fn elects_holds_and_elects_again(adjust: fn(&mut jangbu_node::NodeConfig), one_way: Duration) {
     let world = move |_| Environment { transport: Arc::new(Far(one_way)), ..Environment::production() };
-    let mut cluster = Cluster::in_world(3, adjust, world).await;
+    let mut cluster = Cluster::in_environments(3, adjust, world).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;
     let term = cluster.status(leader).await.expect("it runs").term;

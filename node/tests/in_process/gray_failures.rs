@@ -144,7 +144,7 @@ async fn adjusted(adjust: fn(&mut NodeConfig)) -> (Cluster, [Arc<Faults>; 3]) {
         environment.transport = Arc::new(Network(faults.clone()));
         intercepted(environment, move |lane, work| Some(on_faulty_disk(faults.clone(), lane, work)))
     };
-    let cluster = Cluster::in_world(3, adjust, world).await;
+    let cluster = Cluster::in_environments(3, adjust, world).await;
     cluster.open_accounts().await;
     (cluster, faults)
 }
@@ -453,7 +453,7 @@ async fn a_change_of_the_voters_is_completed_after_its_caller_has_given_up() {
         let faults = if id == 1 { Arc::default() } else { of_new_nodes.clone() };
         intercepted(Environment::production(), move |lane, work| Some(on_faulty_disk(faults.clone(), lane, work)))
     };
-    let mut cluster = Cluster::in_world(1, long_leases, world).await;
+    let mut cluster = Cluster::in_environments(1, long_leases, world).await;
     cluster.start(2).await;
     cluster.start(3).await;
     let mut operator = cluster.operator(1).await;

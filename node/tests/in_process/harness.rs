@@ -140,7 +140,7 @@ impl Cluster {
     }
 
     /// Starts a cluster of nodes 1 to `count`, each in the environment that `environment_of` returns for its id.
-    pub async fn in_world(
+    pub async fn in_environments(
         count: u64,
         adjust: fn(&mut NodeConfig),
         environment_of: impl Fn(u64) -> Environment + Send + Sync + 'static,

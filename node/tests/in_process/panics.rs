@@ -45,7 +45,7 @@ async fn a_panic_in_a_query_aborts_only_its_call() {
         let bug = planted.clone();
         intercepted(Environment::production(), move |lane, work| Some(bug.filter(lane, work)))
     };
-    let cluster = Cluster::in_world(1, |_| {}, world).await;
+    let cluster = Cluster::in_environments(1, |_| {}, world).await;
     cluster.open_accounts().await;
     let mut ledger = cluster.ledger(1).await;
     // The search for a time reads the disk.

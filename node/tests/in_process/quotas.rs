@@ -192,7 +192,7 @@ async fn a_lagging_follower_does_not_refuse_an_id_that_exists() {
         let held = kept[id as usize - 1].clone();
         intercepted(Environment::production(), move |lane, work| hold_back(&held, lane, work))
     };
-    let cluster = Cluster::in_world(3, slow_elections, world).await;
+    let cluster = Cluster::in_environments(3, slow_elections, world).await;
     let leader = cluster.leader(1).await;
     let follower = cluster.a_follower().await;
     cluster.open_accounts().await;

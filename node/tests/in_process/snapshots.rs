@@ -63,7 +63,7 @@ async fn a_node_is_alive_at_each_step_of_loading_a_snapshot() {
             })
         }
     };
-    let mut cluster = Cluster::in_world(1, |config| config.storage.log_entries_kept = 0, world).await;
+    let mut cluster = Cluster::in_environments(1, |config| config.storage.log_entries_kept = 0, world).await;
     cluster.open_accounts().await;
     let mut operator = cluster.operator(1).await;
     operator.take_snapshot(TakeSnapshotRequest {}).await.unwrap();

@@ -8,7 +8,7 @@ use jangbu_ledger::{
 use jangbu_tests::{Cluster, DEADLINE, until};
 
 use super::{ONE, account, assert_exported, create, create_accounts, export, read_table, rows_by, transfer};
-use crate::command::{CONFLICT, WELL, exits, exits_standalone};
+use crate::command::{CONFLICT, SUCCESS, exits, exits_standalone};
 
 /// A time in 2020, at which a payment is effective, and up to which the books are then closed.
 const PAST: u64 = 1_600_000_000_000_000_000;
@@ -108,7 +108,7 @@ impl Written {
 
         let late = Step { effective_at: Some(PAST), ..self.payment("late") };
         assert_eq!(status(&client, &late).await, StepStatus::PeriodClosed);
-        exits(WELL, cluster, &["verify", "--audit"]);
+        exits(SUCCESS, cluster, &["verify", "--audit"]);
     }
 
     /// Checks the records that have no legs: a stored refusal, and a void that came before its payment.

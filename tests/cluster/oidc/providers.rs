@@ -11,7 +11,7 @@ use tonic::Code;
 use super::{Fixture, claims_with, now_s, open_stream, pay};
 use crate::{
     access_control::{bearer, create},
-    command::{WELL, exits},
+    command::{SUCCESS, exits},
 };
 
 const GUIDE: &str = include_str!("../../../docs/operating/oidc.md");
@@ -196,7 +196,7 @@ async fn the_longest_token_works_over_each_protocol_through_a_follower_and_from_
     let ca = certs.dir.join("client-authority.crt").display().to_string();
     let file = certs.dir.join("shop.token").display().to_string();
     fs::write(&file, &token).unwrap();
-    exits(WELL, &fixture.cluster, &["--ca", &ca, "--token-file", &file, "account", "show", "1"]);
+    exits(SUCCESS, &fixture.cluster, &["--ca", &ca, "--token-file", &file, "account", "show", "1"]);
 
     let by_certificate = certs.transport(Some(certs.client("boss", "admin", "all")));
     let boss = NodeClient::new(by_certificate, &fixture.cluster.node(leader).addresses.client);
