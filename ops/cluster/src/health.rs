@@ -242,7 +242,9 @@ mod tests {
     fn uninitialized_nodes_are_reported_with_advice() {
         let mut fresh = node(1, "Uninitialized", 0);
         let status = fresh.status.as_mut().unwrap();
-        (status.cluster_id, status.voters, status.ready) = (String::new(), Vec::new(), false);
+        status.cluster_id = String::new();
+        status.voters = Vec::new();
+        status.ready = false;
         let failure = Health::of(&[fresh]).verdict().unwrap_err();
         assert_eq!(failure.kind, Kind::Unavailable);
         assert!(failure.advice.unwrap().contains("jangbu cluster init"));
@@ -280,10 +282,12 @@ mod tests {
 
     #[test]
     fn of_two_leaders_of_one_term_the_one_with_the_higher_id_knows_the_voters() {
-        let (mut earlier, mut later) = (node(1, "Leader", 7), node(2, "Leader", 7));
+        let mut earlier = node(1, "Leader", 7);
+        let mut later = node(2, "Leader", 7);
         earlier.status.as_mut().unwrap().leader_id = 1;
         let status = later.status.as_mut().unwrap();
-        (status.leader_id, status.voters) = (2, vec![2]);
+        status.leader_id = 2;
+        status.voters = vec![2];
         let health = Health::of(&[later, earlier]);
         assert_eq!((health.leader_id, health.voters_serving), (Some(2), 1));
     }
@@ -292,7 +296,8 @@ mod tests {
     fn a_drained_voter_counts_for_the_quorum() {
         let mut drained = node(1, "Follower", 7);
         let status = drained.status.as_mut().unwrap();
-        (status.ready, status.draining) = (false, true);
+        status.ready = false;
+        status.draining = true;
         let health = Health::of(&[drained, node(2, "Leader", 7), gone("c")]);
         assert_eq!((health.voters_serving, health.quorum_margin), (2, Some(0)));
     }
@@ -310,7 +315,8 @@ mod tests {
     fn a_leader_without_a_quorum_does_not_count() {
         let mut cut_off = node(1, "Leader", 7);
         let status = cut_off.status.as_mut().unwrap();
-        (status.ready, status.staleness_ns) = (false, "2500000000".into());
+        status.ready = false;
+        status.staleness_ns = "2500000000".into();
         let health = Health::of(&[cut_off.clone(), gone("b"), gone("c")]);
         assert_eq!((health.leader_id, health.verdict().unwrap_err().kind), (None, Kind::Unavailable));
         // The others have elected one of them.
@@ -323,7 +329,8 @@ mod tests {
     fn a_draining_leader_leads_until_another_one_does() {
         let mut draining = node(1, "Leader", 7);
         let status = draining.status.as_mut().unwrap();
-        (status.ready, status.draining) = (false, true);
+        status.ready = false;
+        status.draining = true;
         assert_eq!(Health::of(&[draining]).leader_id, Some(1));
     }
 

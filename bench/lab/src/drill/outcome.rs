@@ -213,13 +213,15 @@ const OUTAGE_MIN: usize = 8;
 /// An outage is [`OUTAGE_MIN`] or more seconds in a row in each of which less than half of a function's requests were
 /// answered.
 fn status_outages(outcome: &Outcome) -> Vec<(String, bool)> {
-    let (people, mut outages) = (&outcome.experience.tally, Vec::new());
+    let people = &outcome.experience.tally;
+    let mut outages = Vec::new();
     let [payment, purchase, inquiry] = [Ask::Payment, Ask::Purchase, Ask::Balance].map(|ask| (people, ask as usize));
     for (index, (tally, class)) in [payment, purchase, inquiry, (&outcome.shops, REDEMPTION)].into_iter().enumerate() {
         let summaries = (0..outcome.seconds()).map(|second| (second, tally.summary(class, second..second + 1)));
         let bad: Vec<usize> = summaries.filter(|(_, it)| 2 * it.answered < it.offered).map(|it| it.0).collect();
         for seconds in bad.chunk_by(|one, next| one + 1 == *next).filter(|seconds| seconds.len() >= OUTAGE_MIN) {
-            let (start, end) = (seconds[0], seconds[0] + seconds.len());
+            let start = seconds[0];
+            let end = seconds[0] + seconds.len();
             let mut samples = outcome.timeline.iter().skip(start).take(DELAY_MAX);
             let delay = samples.position(|sample| sample.status[index] > Some(State::Ok));
             let shown = delay.map_or("not shown".into(), |delay| format!("shown after {delay} s"));

@@ -404,7 +404,8 @@ pub fn timeline_table(outcome: &Outcome) -> String {
     );
     for (second, Sample { lag, queue, busy_percent: [cpu_0, cpu_1], .. }) in outcome.timeline.iter().enumerate() {
         let [payments, balances] = [Ask::Payment, Ask::Balance].map(|ask| outcome.summary(ask, second..second + 1));
-        let (lag, queue) = (lag.as_millis(), queue.as_millis());
+        let lag = lag.as_millis();
+        let queue = queue.as_millis();
         writeln!(
             table,
             "{second:>6}{:>10}{:>8}{:>8.0}{:>8.0}{:>10}{:>8.0}{lag:>8}{cpu_1:>9}{queue:>10}{cpu_0:>9}",
