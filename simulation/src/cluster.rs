@@ -84,9 +84,6 @@ const STOPPING_MAX_MS: u64 = 60_000;
 /// A run fails if the cluster isn't ready for its load within this time.
 const FOUNDING_MAX_MS: u64 = 60_000;
 
-/// A node that is to need a snapshot is down at least this long, so that the others can purge the log that it lacks.
-pub(crate) const STARVE_MIN_MS: u64 = 1_500;
-
 /// Fewer voters than this have no majority without their leader, so their leader can't be deposed.
 const DEPOSITION_VOTERS_MIN: usize = 3;
 

@@ -23,7 +23,9 @@ mod torn_log;
 mod validate;
 
 pub use drill::{Crowd, Import, LoadPhase, MEASURING_MS, RequestMix};
-pub use faults::{Act, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival};
+pub use faults::{
+    Act, DOWN_FOR_SNAPSHOT_MS_MIN, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival,
+};
 pub use limits::{PendingsQuota, QuotaScope, RoomFor};
 pub use places::{DataCenter, Latency, Network};
 use serde::{Deserialize, Serialize};

@@ -6,6 +6,8 @@
 //!
 //! Not here: how the trace is shown (`printer.rs`, `report.rs`).
 
+mod member_changes;
+
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,8 +18,8 @@ use jangbu_client::Cursor;
 use jangbu_proto::cluster::v1::StatusReply;
 use serde::{Deserialize, Serialize};
 
+pub use self::member_changes::{HostAction, MemberChanges};
 use crate::{
-    actors::member_changes::MemberChanges,
     auditor::{Books, limits::Limits, records::*},
     call_text,
     coverage::{self, Lasted},
@@ -26,6 +28,9 @@ use crate::{
     plan::{GrowthStage, Network},
     printer::{Printer, Verbosity},
 };
+
+/// The kind of the trace's lines about faults that didn't happen as planned.
+pub const SKIPPED: &str = "skipped";
 
 // The parameters of the 64-bit FNV-1a hash, which is enough to tell two traces apart.
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;

@@ -22,14 +22,11 @@ use crate::{
     plan::Plan,
     printer::Verbosity,
     race_story::{self, RaceStory},
-    recorder::{Line, Recorder, Violation},
+    recorder::{Line, Recorder, SKIPPED, Violation},
 };
 
 /// The invariant that a run violates if it doesn't reach the situation that its scenario is for.
 pub const SCENARIO_HAPPENS: &str = "the_scenario_happens";
-
-/// The kind of the trace's lines about faults that didn't happen as planned.
-pub const SKIPPED: &str = "skipped";
 
 /// The outcome of a run, which the child process reports to its parent.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

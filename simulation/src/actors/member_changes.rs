@@ -45,7 +45,7 @@ use crate::{
     marks,
     plan::Plan,
     random::Rng,
-    recorder::{Phase, Recorder},
+    recorder::{HostAction, Phase, Recorder},
 };
 
 /// How many of the first nodes may be removed. Two let a cluster of three shrink to a single voter.
@@ -62,48 +62,6 @@ const APPLY_BACKOFF_MS: [u64; 5] = [0, 10, 40, 150, 400];
 
 /// Part of the error of a leader that has begun a transfer of the leadership, and so has accepted the request.
 const TRANSFER_BEGUN: &str = "did not take over";
-
-/// What this operator and the cluster tell each other. Nodes are named by their indexes.
-#[derive(Default)]
-pub struct MemberChanges {
-    pub began_ns: Option<u64>,
-    /// Whether a promotion or a removal is in flight or in doubt.
-    pub voters_may_change: bool,
-    /// The actions that the cluster performs at its next step.
-    pub actions: Vec<HostAction>,
-    /// The result of [`HostAction::ReadVoters`]. It has two sets if the configuration is joint.
-    pub logged_voters: Vec<BTreeSet<u64>>,
-    /// The nodes that have ended because they consider themselves removed, until that is checked.
-    pub ended_as_removed: Vec<usize>,
-    /// The nodes that the watcher doesn't poll, because they are unfit or switched off for good.
-    pub unwatched: BTreeSet<usize>,
-}
-
-/// Something that the operator asks the cluster to do to a host.
-#[derive(Debug, Clone, Copy)]
-pub enum HostAction {
-    StartSpare,
-    /// Starts a node with an empty disk under an id that isn't its own.
-    StartWithId(u64),
-    StartOlderBinary,
-    Kill {
-        node: usize,
-        after_ms: u64,
-        for_ms: u64,
-    },
-    CutOff {
-        node: usize,
-        for_ms: u64,
-    },
-    /// Restarts a node, which then advertises its second address.
-    Move(usize),
-    SwitchOff(usize),
-    /// Reads the newest voters in a node's durable log, if they were logged after an index.
-    ReadVoters {
-        node: usize,
-        after_index: u64,
-    },
-}
 
 /// Returns another spelling of a node's peer address. Peers take it for a new address, and the old one still works.
 pub fn second_peer_address(node: usize) -> String {

@@ -9,12 +9,7 @@ use super::{
     hosts::{OLDER_VERSION_MAX, durable_log},
     revert::FollowUp,
 };
-use crate::{
-    actors::member_changes::{HostAction, second_peer_address},
-    links::Link,
-    marks,
-    plan::Survival,
-};
+use crate::{actors::member_changes::second_peer_address, links::Link, marks, plan::Survival, recorder::HostAction};
 
 impl Cluster<'_> {
     /// Performs the actions that the operator has requested since the last step.

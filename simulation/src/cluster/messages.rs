@@ -1,7 +1,7 @@
 //! Message faults: duplicates, replays, and interrupted or damaged snapshot transfers.
 
 use super::{
-    Cluster, STARVE_MIN_MS,
+    Cluster,
     hosts::NodeState,
     revert::{FollowUp, Revert},
     settings::Setting,
@@ -9,7 +9,7 @@ use super::{
 use crate::{
     marks,
     message_faults::{Incident, MessageFaults, SnapshotFault},
-    plan::{End, Survival, Target},
+    plan::{DOWN_FOR_SNAPSHOT_MS_MIN, End, Survival, Target},
     recorder::Command,
 };
 
@@ -34,7 +34,7 @@ impl Cluster<'_> {
     /// `next` happens just before that.
     pub(super) fn force_snapshot_transfer(&mut self, for_ms: u64, now_ms: u64, next: FollowUp) -> Revert {
         let node_index = self.resolve(Target::Follower(0));
-        let up_at_ms = now_ms + for_ms.max(STARVE_MIN_MS);
+        let up_at_ms = now_ms + for_ms.max(DOWN_FOR_SNAPSHOT_MS_MIN);
         let revert = self.take_down(node_index, Survival::Some);
         self.revert_at(up_at_ms, revert);
         self.schedule(up_at_ms - SNAPSHOT_AHEAD_MS, FollowUp::TakeSnapshot);

@@ -6,7 +6,7 @@ use super::{Cluster, DEPOSITION_VOTERS_MIN, NodeBits, has_node, revert::Revert};
 use crate::{
     marks,
     plan::{Kind, Target, file},
-    run::SKIPPED,
+    recorder::SKIPPED,
 };
 
 impl Cluster<'_> {

@@ -5,7 +5,7 @@ use crate::{
     disk::DiskFaults,
     plan::{RoomFor, Target},
     printer::Verbosity,
-    run::SKIPPED,
+    recorder::SKIPPED,
 };
 
 const N1: Target = Target::Node(0);

@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Extent, SecondCrash, Target, Tear};
 
+/// A fault that forces a snapshot transfer keeps its follower down at least this long, so that the other nodes can
+/// purge the entries that the follower lacks.
+pub const DOWN_FOR_SNAPSHOT_MS_MIN: u64 = 1_500;
+
 /// What survives a crash of the writes that were not synced.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]

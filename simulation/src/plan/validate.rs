@@ -11,11 +11,11 @@ use anyhow::{Result, anyhow, bail, ensure};
 use jangbu_vouchers::terms::Scheme;
 
 use super::{
-    ClientPlan, Crowd, Engine, Fault, GrowthStage, Kind, MEASURING_MS, Plan, QuotaScope, RequestMix, STEPS, Target,
-    Tuning, file,
+    ClientPlan, Crowd, DOWN_FOR_SNAPSHOT_MS_MIN, Engine, Fault, GrowthStage, Kind, MEASURING_MS, Plan, QuotaScope,
+    RequestMix, STEPS, Target, Tuning, file,
     reference::{self, Values},
 };
-use crate::{cluster::STARVE_MIN_MS, marks};
+use crate::marks;
 
 /// No time in a plan exceeds a day, so that sums of times fit into nanoseconds.
 const TIME_MS_MAX: u64 = 86_400_000;
@@ -215,7 +215,7 @@ fn last_step_ms(fault: &Fault, voters_count: usize) -> u64 {
         Kind::RollingUpgrade { finalize_percent: Some(percent), .. } => last_turn_ms.max(all_turns_ms * percent / 100),
         Kind::RollingRestart | Kind::RollingUpgrade { .. } => last_turn_ms,
         Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign => {
-            fault.for_ms.max(STARVE_MIN_MS)
+            fault.for_ms.max(DOWN_FOR_SNAPSHOT_MS_MIN)
         }
         Kind::DiskRestored { .. } | Kind::CrashLoop { .. } | Kind::TornLog { .. } => fault.for_ms,
         _ => 0,

@@ -8,11 +8,11 @@ use jangbu_raft_store::control::VERSION_MAX;
 use tokio::time::sleep;
 
 use super::{
-    HostAction, Operator, index_of,
+    Operator, index_of,
     model::{Request, Role},
     rounds::{HUGE_ID, SPARES_MAX, split_off_largest_minority},
 };
-use crate::time::now_ns;
+use crate::{recorder::HostAction, time::now_ns};
 
 /// The time that a new learner gets to answer the leader. Until then, its promotion is refused because of its lag.
 const CATCHING_UP: Duration = Duration::from_millis(150);

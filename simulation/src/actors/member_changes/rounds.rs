@@ -5,10 +5,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{
-    DEADLINE_MS, FOUNDERS_REMOVED_MAX, HostAction, Operator, index_of,
+    DEADLINE_MS, FOUNDERS_REMOVED_MAX, Operator, index_of,
     model::{Request, Role},
 };
-use crate::time::{NS_PER_MS, now_ns};
+use crate::{
+    recorder::HostAction,
+    time::{NS_PER_MS, now_ns},
+};
 
 /// The most spare nodes of a run. Each host costs CPU time.
 pub(super) const SPARES_MAX: usize = 5;
