@@ -23,8 +23,10 @@
 #![expect(clippy::disallowed_types, reason = "these maps are never iterated")]
 
 mod blanks;
+pub mod call_text;
 pub mod codes;
 mod difference;
+pub mod history;
 pub mod limits;
 pub mod model;
 mod real_time;
@@ -42,13 +44,14 @@ use difference::{describe_row, describe_rows};
 use limits::Limits;
 use model::{Model, is_over_limit};
 use real_time::Responses;
-use records::{Account, Answer, Balance, CREATED, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer};
+use records::{Account, Answer, Balance, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer};
 use unacknowledged::Effect;
-
-use crate::call_text;
 
 /// The only ledger whose quota of accounts a run reaches (`actors/quota.rs`).
 pub const QUOTA_LEDGER: u32 = 7;
+
+/// The ledger that has the quota of pending transfers, if only one ledger has it (`actors/pendings_quota.rs`).
+pub const PENDINGS_QUOTA_LEDGER: u32 = 5;
 
 /// The final state of the replicas.
 #[derive(Debug, Clone, Default)]
@@ -533,27 +536,6 @@ fn repeats_id_of_own_chain(op: &Op, index: usize) -> bool {
 /// Returns the name of a status in the response to `op`. Accounts and transfers number their statuses differently.
 pub fn status_name(op: &Op, status: u32) -> &'static str {
     if matches!(op, Op::CreateAccounts(_)) { codes::account::name(status) } else { codes::transfer::name(status) }
-}
-
-/// Describes a response in one line, for the trace and for violations.
-pub fn describe(answer: &Answer) -> String {
-    match answer {
-        Answer::Written { log_index, timestamp, steps, .. } if !steps.is_empty() => {
-            let statuses = Vec::from_iter(steps.iter().map(|result| codes::step_status_name(result.status)));
-            format!("{} at log index {log_index}, log time {timestamp}", statuses.join(", "))
-        }
-        Answer::Written { log_index, timestamp, results, .. } => {
-            let created = results.iter().filter(|result| result.status == CREATED).count();
-            format!("{created} of {} created at log index {log_index}, log time {timestamp}", results.len())
-        }
-        Answer::Read { log_index, rows, .. } => format!("{} rows at log index {log_index}", rows.count()),
-        Answer::Malformed(why) => format!("malformed: {why}"),
-        // These errors already name their outcome.
-        Answer::Unavailable(why) if why.starts_with("unavailable") => why.clone(),
-        Answer::Unknown(why) if why.starts_with("the outcome is unknown") => why.clone(),
-        Answer::Unavailable(why) => format!("unavailable: {why}"),
-        Answer::Unknown(why) => format!("unknown: {why}"),
-    }
 }
 
 fn describe_difference(actual: &Rows, expected: &Rows) -> String {

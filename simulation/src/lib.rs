@@ -8,7 +8,6 @@
 
 pub mod actors;
 pub mod auditor;
-pub mod call_text;
 pub mod client_adapter;
 pub mod cluster;
 pub mod coverage;
@@ -16,7 +15,6 @@ pub mod cpu;
 pub mod determinism;
 pub mod disk;
 pub mod environment;
-pub mod history;
 pub mod http_adapter;
 pub mod invariants;
 pub mod links;

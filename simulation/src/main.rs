@@ -223,7 +223,7 @@ fn replay(options: ReplayOptions) -> anyhow::Result<bool> {
 
     print_summary(&story.outcome, which.scenario.as_deref());
     if let Some(file) = history {
-        std::fs::write(&file, jangbu_simulation::history::json_lines(&story.history))
+        std::fs::write(&file, jangbu_simulation::auditor::history::json_lines(&story.history))
             .with_context(|| format!("the history could not be written to {}", file.display()))?;
     }
     if json {

@@ -8,8 +8,7 @@
 use std::{collections::BTreeMap, fmt::Write};
 
 use crate::{
-    auditor::records::Call,
-    call_text,
+    auditor::{call_text, records::Call},
     plan::{Engine, Fault, Plan, file},
 };
 

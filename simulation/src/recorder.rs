@@ -20,8 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::member_changes::{HostAction, MemberChanges};
 use crate::{
-    auditor::{Books, limits::Limits, records::*},
-    call_text,
+    auditor::{Books, call_text, limits::Limits, records::*},
     coverage::{self, Lasted},
     invariants::{self, AcknowledgedMember, Disks, Invariant, Notice, Observation, payments_go_on::Healthy},
     marks::{self, Mark},

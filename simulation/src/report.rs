@@ -8,7 +8,8 @@
 use std::{collections::BTreeSet, fmt::Write};
 
 use crate::{
-    call_text, coverage, invariants, printer,
+    auditor::call_text,
+    coverage, invariants, printer,
     recorder::{Line, Violation},
     run::Story,
     wording::counted,

@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    auditor::{self, Books, Verdict, records::*},
-    call_text,
+    auditor::{self, Books, Verdict, call_text, records::*},
     cluster::{Cluster, RunStats},
     coverage::{self, Coverage, Lasted},
     invariants::{

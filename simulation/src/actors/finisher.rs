@@ -17,7 +17,7 @@ use super::{
     race, read_replicas, recorded_call, small_payment,
 };
 use crate::{
-    auditor::{self, Books, codes, records::*},
+    auditor::{Books, call_text::describe_answer, codes, records::*},
     client_adapter, marks,
     recorder::{Phase, Recorder},
     workload::{SECOND_NS, SharedWorkload},
@@ -288,7 +288,7 @@ async fn read_accounts(client: &Client) -> Result<Vec<Account>, String> {
                     return Ok(accounts);
                 }
             }
-            answer => return Err(auditor::describe(&answer)),
+            answer => return Err(describe_answer(&answer)),
         }
     }
 }
@@ -302,7 +302,7 @@ async fn read_events(client: &Client, events: &mut Vec<ChangeEvent>) -> Result<u
         match client_adapter::call(client, &Op::ChangeEvents(filter), Level::Linearizable).await {
             Answer::Read { rows: Rows::Events(page), .. } if page.events.is_empty() => return Ok(events.len() - before),
             Answer::Read { rows: Rows::Events(page), .. } => events.extend(page.events),
-            answer => return Err(auditor::describe(&answer)),
+            answer => return Err(describe_answer(&answer)),
         }
     }
 }

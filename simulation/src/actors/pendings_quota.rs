@@ -24,12 +24,12 @@ use super::{
     recorded_call,
 };
 use crate::{
-    auditor::{limits::limit_in, records::*},
+    auditor::{PENDINGS_QUOTA_LEDGER, limits::limit_in, records::*},
     marks,
     plan::{ClientPlan, Habit, PendingsQuota, QuotaScope},
     random::Rng,
     recorder::{Phase, Recorder},
-    workload::{Generator, SharedWorkload, TRANSACTION_LEDGERS},
+    workload::{Generator, SharedWorkload},
 };
 
 /// The client's number. The ids of its transfers derive from it.
@@ -216,7 +216,7 @@ async fn lift_quota(operator: &Nodes, scope: QuotaScope, was_acknowledged: bool)
 /// Sets the quota of pending transfers, or restores its default if `max` is `None`.
 async fn set_quota(operator: &Nodes, scope: QuotaScope, max: Option<u64>) -> Result<(), Status> {
     let ledger = match scope {
-        QuotaScope::OneLedger => Some(TRANSACTION_LEDGERS[0]),
+        QuotaScope::OneLedger => Some(PENDINGS_QUOTA_LEDGER),
         QuotaScope::EachLedger => Some(EACH_LEDGER),
         QuotaScope::Cluster => None,
     };

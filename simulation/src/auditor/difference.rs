@@ -7,7 +7,8 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{history::ToJson, wording::counted};
+use super::history::ToJson;
+use crate::wording::counted;
 
 /// Describes the first row that differs.
 pub(super) fn describe_rows<T: PartialEq + Debug + ToJson>(actual: &[T], expected: &[T]) -> String {

@@ -11,8 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Auditor, Happening, TimedWrite, codes, describe_rows, first_write_from, records::*};
-use crate::call_text::describe_steps;
+use super::{
+    Auditor, Happening, TimedWrite, call_text::describe_steps, codes, describe_rows, first_write_from, records::*,
+};
 
 /// A group as one call has sent it.
 #[derive(Clone, Copy)]

@@ -503,6 +503,6 @@ fn an_effect_is_attributed_to_the_call_that_also_explains_the_next_one() {
 
 #[test]
 fn a_failed_call_names_its_outcome_once() {
-    assert_eq!(super::describe(&Answer::Unavailable("unavailable: n1".into())), "unavailable: n1");
-    assert_eq!(super::describe(&Answer::Unknown("the outcome is unknown".into())), "the outcome is unknown");
+    assert_eq!(call_text::describe_answer(&Answer::Unavailable("unavailable: n1".into())), "unavailable: n1");
+    assert_eq!(call_text::describe_answer(&Answer::Unknown("the outcome is unknown".into())), "the outcome is unknown");
 }

@@ -20,7 +20,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{
-    Auditor, Books, Happening, TimedWrite, blanks::blank_transfers, codes, describe, first_write_from, records::*,
+    Auditor, Books, Happening, TimedWrite, blanks::blank_transfers, call_text::describe_answer, codes,
+    first_write_from, records::*,
 };
 
 /// An account or a transfer in the final state that belongs to no response.
@@ -213,7 +214,7 @@ impl Auditor<'_> {
     /// Reports a record that none of the calls with its id can have created. `call` is the first of these calls.
     fn report_effect_despite_response(&mut self, record: StoredRecord, call: usize) {
         let id = record.id.number();
-        let answer = describe(&self.history[call].answer);
+        let answer = describe_answer(&self.history[call].answer);
         let text = format!("id {id} took effect at {}; its call was answered: {answer}", record.created_at);
         self.violate("nothing_done_means_nothing_done", Some(call), text);
     }

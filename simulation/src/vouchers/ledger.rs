@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::POLL_INTERVAL;
 use crate::{
-    auditor::{describe, records::*},
+    auditor::{call_text::describe_answer, records::*},
     client_adapter::{self, account_filter_in, account_in, account_out, transfer_in, transfer_out},
     random::Rng,
     recorder::{Phase, Recorder},
@@ -126,7 +126,7 @@ impl RecordingLedger {
         match open.call.answer.clone() {
             answer @ (Answer::Written { .. } | Answer::Read { .. }) => Ok(answer),
             Answer::Unavailable(message) => Err(ClientError::Unavailable { reason: String::new(), message }),
-            answer => Err(ClientError::OutcomeUnknown { ids: Vec::new(), message: describe(&answer) }),
+            answer => Err(ClientError::OutcomeUnknown { ids: Vec::new(), message: describe_answer(&answer) }),
         }
     }
 

@@ -7,11 +7,15 @@
 //! parts of the amount on to other accounts.
 
 use crate::{
-    auditor::records::{account_flags as af, *},
+    auditor::{
+        PENDINGS_QUOTA_LEDGER,
+        records::{account_flags as af, *},
+    },
     random::Rng,
 };
 
-pub(crate) const LEDGERS: [u32; 2] = [5, 6];
+/// The ledgers of transactions. Most steps are in the first, so that they reach its quota if it has one.
+pub(crate) const LEDGERS: [u32; 2] = [PENDINGS_QUOTA_LEDGER, 6];
 
 /// The code of a split that pays a tax or a fee.
 const CHARGE_CODE: u16 = 5;

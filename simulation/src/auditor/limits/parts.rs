@@ -2,16 +2,14 @@
 
 use std::fmt;
 
-use crate::{
-    auditor::{
-        blanks::chains_of,
-        codes::{
-            self,
-            transfer::{LOW_DISK_SPACE, QUOTA_EXCEEDED},
-        },
-        records::{transfer_flags as tf, *},
-    },
+use crate::auditor::{
+    blanks::chains_of,
     call_text::{PARTS_MAX, describe_step, describe_transfer},
+    codes::{
+        self,
+        transfer::{LOW_DISK_SPACE, QUOTA_EXCEEDED},
+    },
+    records::{transfer_flags as tf, *},
 };
 
 /// A chain, a group, or a lone event or step.

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::parts::can_expire;
 use crate::{
-    auditor::records::{transfer_flags as tf, *},
+    auditor::{
+        PENDINGS_QUOTA_LEDGER,
+        records::{transfer_flags as tf, *},
+    },
     plan::{PendingsQuota, QuotaScope},
-    workload::TRANSACTION_LEDGERS,
 };
 
 /// The pending transfers that count against the same maximum.
@@ -69,7 +71,7 @@ impl Usage {
     /// Returns the pool of a ledger's pending transfers, or `None` if the ledger has no quota.
     fn pool_of(&self, ledger: u32) -> Option<Pool> {
         match self.quota.scope {
-            QuotaScope::OneLedger if ledger != TRANSACTION_LEDGERS[0] => None,
+            QuotaScope::OneLedger if ledger != PENDINGS_QUOTA_LEDGER => None,
             QuotaScope::OneLedger | QuotaScope::EachLedger => Some(Pool::Ledger(ledger)),
             QuotaScope::Cluster => Some(Pool::Cluster),
         }

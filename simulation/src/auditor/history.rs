@@ -5,7 +5,7 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::auditor::{codes, records::*, status_name};
+use super::{codes, records::*, status_name};
 
 /// Returns the whole file. Its first line has the number of calls, so that a reader notices a truncated file.
 pub fn json_lines(history: &[Call]) -> String {
@@ -42,7 +42,7 @@ struct Line {
 }
 
 /// A value as the history file spells it.
-pub(crate) trait ToJson {
+pub(super) trait ToJson {
     fn to_json(&self) -> Value;
 }
 

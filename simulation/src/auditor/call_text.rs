@@ -2,7 +2,7 @@
 //!
 //! Ids are decimal numbers, as in violations and in the history file, so one search finds an id everywhere.
 
-use crate::auditor::{self, codes, records::*};
+use super::{codes, records::*, status_name};
 
 /// How many events, steps or ids of a request a short description has.
 pub const PARTS_MAX: usize = 4;
@@ -43,9 +43,30 @@ fn describe(call: &Call, parts_max: usize) -> String {
 
     words.push(match &call.answer {
         Answer::Written { log_index, timestamp, .. } => format!("at log index {log_index}, log time {timestamp}"),
-        answer => format!("-> {}", auditor::describe(answer)),
+        answer => format!("-> {}", describe_answer(answer)),
     });
     words.join(" ")
+}
+
+/// Describes a response in one line, for the trace and for violations.
+pub fn describe_answer(answer: &Answer) -> String {
+    match answer {
+        Answer::Written { log_index, timestamp, steps, .. } if !steps.is_empty() => {
+            let statuses = Vec::from_iter(steps.iter().map(|result| codes::step_status_name(result.status)));
+            format!("{} at log index {log_index}, log time {timestamp}", statuses.join(", "))
+        }
+        Answer::Written { log_index, timestamp, results, .. } => {
+            let created = results.iter().filter(|result| result.status == CREATED).count();
+            format!("{created} of {} created at log index {log_index}, log time {timestamp}", results.len())
+        }
+        Answer::Read { log_index, rows, .. } => format!("{} rows at log index {log_index}", rows.count()),
+        Answer::Malformed(why) => format!("malformed: {why}"),
+        // These errors already name their outcome.
+        Answer::Unavailable(why) if why.starts_with("unavailable") => why.clone(),
+        Answer::Unknown(why) if why.starts_with("the outcome is unknown") => why.clone(),
+        Answer::Unavailable(why) => format!("unavailable: {why}"),
+        Answer::Unknown(why) => format!("unknown: {why}"),
+    }
 }
 
 /// Returns how many events, steps or ids a request has. Any other read counts as one part.
@@ -133,7 +154,7 @@ fn result(call: &Call, index: usize) -> Option<String> {
         }
         (op, Answer::Written { results, .. }) => {
             let status = results.get(index)?.status;
-            Some(auditor::status_name(op, status).to_lowercase())
+            Some(status_name(op, status).to_lowercase())
         }
         (Op::LookupAccounts(ids), Answer::Read { rows: Rows::Accounts(accounts), .. }) => {
             let account = accounts.iter().find(|account| account.id == ids[index])?;
