@@ -18,6 +18,7 @@ pub mod environment;
 pub mod http_adapter;
 pub mod invariants;
 pub mod links;
+pub mod mark_detection;
 pub mod marks;
 pub mod message_faults;
 pub mod minimize;

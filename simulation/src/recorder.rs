@@ -23,7 +23,8 @@ use crate::{
     auditor::{Books, call_text, limits::Limits, records::*},
     coverage::{self, Lasted},
     invariants::{self, AcknowledgedMember, Disks, Invariant, Notice, Observation, payments_go_on::Healthy},
-    marks::{self, Mark},
+    mark_detection,
+    marks::Mark,
     plan::{GrowthStage, Network},
     printer::{Printer, Verbosity},
 };
@@ -310,7 +311,8 @@ impl Recorder {
             return;
         }
         data.note_new_leader(&observation);
-        let reached = marks::seen(&observation, data.observations.get(&observation.node), &data.observations);
+        let previous = data.observations.get(&observation.node);
+        let reached = mark_detection::in_status(&observation, previous, &data.observations);
         drop(data);
 
         for mark in reached {

@@ -17,7 +17,7 @@ use crate::{
         each_event_arrives_once,
         payments_go_on::{self, Pause},
     },
-    marks,
+    mark_detection, marks,
     plan::Plan,
     printer::Verbosity,
     race_story::{self, RaceStory},
@@ -215,10 +215,11 @@ impl<'a> FinishedRun<'a> {
     fn count_marks(&self) {
         let mut data = self.recorder.data();
         let history = &self.history;
-        let mut counts = marks::look_back(history, self.books.as_ref().unwrap_or(&Books::default()), &data.leaders);
-        let reads_count = marks::places::reads_in_lost_data_center(self.plan, history, &data.faults);
+        let mut counts =
+            mark_detection::in_history(history, self.books.as_ref().unwrap_or(&Books::default()), &data.leaders);
+        let reads_count = mark_detection::places::reads_in_lost_data_center(self.plan, history, &data.faults);
         counts.push((&marks::READ_IN_LOST_DATA_CENTER, reads_count));
-        for mark in marks::limits::reached(history) {
+        for mark in mark_detection::limits::in_history(history) {
             counts.push((mark, 1));
         }
         if self.race.races_count >= race_story::RACES_MIN {

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Returns each mark as often as it was reached.
-pub fn reached(history: &[Call]) -> Vec<&'static Mark> {
+pub fn in_history(history: &[Call]) -> Vec<&'static Mark> {
     let mut reached = Vec::new();
     let mut refused_attempts = BTreeSet::new();
     for parts in history.iter().map(parts_of) {

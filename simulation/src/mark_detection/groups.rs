@@ -4,10 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use super::Mark;
 use crate::{
     auditor::{codes::step as status, records::*},
-    marks,
+    marks::{self, Mark},
 };
 
 /// A group or a lone step, with the results of its members.
@@ -17,7 +16,7 @@ struct Answered<'a> {
 }
 
 /// Counts how often the responses show each mark.
-pub(super) fn look_back(history: &[Call]) -> Vec<(&'static Mark, u64)> {
+pub(super) fn in_history(history: &[Call]) -> Vec<(&'static Mark, u64)> {
     let answered = answered_in(history);
     let count = |matches: fn(&Answered<'_>) -> bool| {
         let groups = answered.iter().filter(|group| group.members.len() > 1);
