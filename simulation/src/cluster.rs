@@ -152,6 +152,13 @@ pub struct Cluster<'a> {
     system_clock: SystemClock,
 }
 
+/// Whether a node's process runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NodeState {
+    Up,
+    Down,
+}
+
 /// A set of nodes. Bit i is set if the node with the index i belongs to it.
 type NodeBits = u32;
 

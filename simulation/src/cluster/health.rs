@@ -7,7 +7,7 @@
 //!
 //! Not here: what such a majority must achieve (`invariants/payments_go_on.rs`).
 
-use super::{Cluster, NodeBits, has_node, hosts::NodeState, node_bit, revert::Revert, settings::Setting};
+use super::{Cluster, NodeBits, NodeState, has_node, node_bit, revert::Revert, settings::Setting};
 use crate::{disk::DiskFaults, invariants::payments_go_on::Healthy, links::Link, recorder::Phase, time::NS_PER_MS};
 
 /// The simulated time between two checks of the majorities.

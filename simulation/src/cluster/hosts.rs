@@ -25,7 +25,7 @@ use jangbu_raft_store::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Cluster, has_node, recovery::Recovery, torn_log::TornLog};
+use super::{Cluster, NodeState, has_node, recovery::Recovery, torn_log::TornLog};
 use crate::{
     cpu::Cpu,
     disk::SimDisk,
@@ -82,12 +82,6 @@ pub(super) struct Node {
     pub(super) stop_requested_ms: Option<u64>,
     /// How often another state directory came into use.
     pub(super) state_switches: u64,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NodeState {
-    Up,
-    Down,
 }
 
 impl Node {

@@ -2,7 +2,7 @@
 
 use jangbu_raft_store::control::VERSION_MAX;
 
-use super::{Cluster, STOPPING_MAX_MS, hosts::NodeState, recovery::Recovery, revert::Revert};
+use super::{Cluster, NodeState, STOPPING_MAX_MS, recovery::Recovery, revert::Revert};
 use crate::{
     invariants::{Binary, Notice},
     marks,

@@ -3,8 +3,8 @@
 use jangbu_raft_store::{ChecksumKey, LogSetup, control::VERSION_MAX};
 
 use super::{
-    Cluster,
-    hosts::{NodeState, OLDER_VERSION_MAX, durable_log},
+    Cluster, NodeState,
+    hosts::{OLDER_VERSION_MAX, durable_log},
     revert::{FollowUp, Revert},
     settings::Setting,
 };

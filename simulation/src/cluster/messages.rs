@@ -1,8 +1,7 @@
 //! Message faults: duplicates, replays, and interrupted or damaged snapshot transfers.
 
 use super::{
-    Cluster,
-    hosts::NodeState,
+    Cluster, NodeState,
     revert::{FollowUp, Revert},
     settings::Setting,
 };

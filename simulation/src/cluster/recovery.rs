@@ -7,7 +7,7 @@
 
 use jangbu_raft_store::log::record::HEADER_BYTES;
 
-use super::{Cluster, hosts::NodeState};
+use super::{Cluster, NodeState};
 use crate::{
     disk::{DiskStats, LogTail, SimDisk},
     marks,

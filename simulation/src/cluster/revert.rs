@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jangbu_raft_store::engine::memory::SavedRows;
 
-use super::{Cluster, hosts::NodeState, settings::Setting};
+use super::{Cluster, NodeState, settings::Setting};
 use crate::{
     coverage::Lasted,
     disk::{DiskFaults, SavedDisk},
@@ -142,7 +142,10 @@ impl Cluster<'_> {
             Revert::CrashLoopCrash { node_index, crashes_left } => {
                 self.crash_in_crash_loop(node_index, crashes_left, now_ms)
             }
-            Revert::Setting(setting) => self.end_setting(setting, now_ms),
+            Revert::Setting(setting) => {
+                self.reset_setting(setting, now_ms);
+                self.apply_active_settings(now_ms);
+            }
             Revert::JumpClocks { node_indexes, ns } => {
                 for node_index in node_indexes {
                     self.nodes[node_index].clock.jump(ns);
@@ -150,6 +153,17 @@ impl Cluster<'_> {
             }
             Revert::Then(next) => self.follow_up(*next, now_ms),
         }
+    }
+
+    /// Applies the settings of all active faults, from the oldest to the newest.
+    pub(super) fn apply_active_settings(&mut self, now_ms: u64) {
+        let active_faults = std::mem::take(&mut self.active_faults);
+        for active in &active_faults {
+            if let Revert::Setting(setting) = &active.revert {
+                self.apply_setting(setting, now_ms);
+            }
+        }
+        self.active_faults = active_faults;
     }
 
     /// Starts a node unless another fault keeps it down, and schedules its next crash if any is left.

@@ -1,13 +1,13 @@
 //! The settings that faults change while they last, such as the delay of a disk.
 //!
 //! Invariants
-//! * A setting has the value of the newest active fault that changes it, or else its default.
+//! * A setting has the value of the newest active fault that changes it, or else its default (`revert.rs`).
 //!
 //! Not here: cut and held links, which are counted (`links.rs`).
 
 use std::time::Duration;
 
-use super::{Cluster, hosts::NodeState, revert::Revert};
+use super::{Cluster, NodeState};
 use crate::{disk::DiskFaults, links::Link, plan::RoomFor, time::NS_PER_MS};
 
 /// A setting, with the value that one fault gives it.
@@ -27,17 +27,6 @@ pub(super) enum Setting {
 }
 
 impl Cluster<'_> {
-    /// Applies the settings of all active faults, from the oldest to the newest.
-    pub(super) fn apply_active_settings(&mut self, now_ms: u64) {
-        let active_faults = std::mem::take(&mut self.active_faults);
-        for active in &active_faults {
-            if let Revert::Setting(setting) = &active.revert {
-                self.apply_setting(setting, now_ms);
-            }
-        }
-        self.active_faults = active_faults;
-    }
-
     pub(super) fn apply_setting(&mut self, setting: &Setting, now_ms: u64) {
         match setting {
             Setting::SlowDisk { node_index, ms } => self.nodes[*node_index].pace.slow_down(*ms),
@@ -70,8 +59,8 @@ impl Cluster<'_> {
         self.sim.set_link_fail_rate(link.from.as_str(), link.to.as_str(), permille as f64 / 1_000.0);
     }
 
-    /// Ends the setting of a fault that is no longer active, and keeps those of the other faults.
-    pub(super) fn end_setting(&mut self, setting: Setting, now_ms: u64) {
+    /// Gives a setting its default. The caller then applies the settings of the faults that are still active.
+    pub(super) fn reset_setting(&mut self, setting: Setting, now_ms: u64) {
         match setting {
             Setting::SlowDisk { node_index, .. } => self.nodes[node_index].pace.slow_down(0),
             Setting::SlowNode { node_index, .. } => {
@@ -99,7 +88,6 @@ impl Cluster<'_> {
             Setting::Firewall { host } => self.message_faults().firewall(&host, false),
             Setting::Storm => self.workload.borrow_mut().storm = false,
         }
-        self.apply_active_settings(now_ms);
     }
 }
 

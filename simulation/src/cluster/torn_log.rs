@@ -6,7 +6,7 @@
 //!
 //! Not here: the shapes of a tear (`disk/tears.rs`), and the check of each recovery (`recovery.rs`).
 
-use super::{Cluster, hosts::NodeState, recovery::Recovery, revert::Revert};
+use super::{Cluster, NodeState, recovery::Recovery, revert::Revert};
 use crate::{
     disk::{LogTrap, Moment},
     marks,
