@@ -22,6 +22,7 @@ use jangbu_simulation::{
     run::{self, Outcome},
     runner::{self, Finished, OUTCOME_MARK},
     scenarios::{self, Scenario},
+    time::as_seconds,
     totals::Totals,
     wording::counted,
 };
@@ -443,7 +444,7 @@ fn describe_failure(outcome: &Outcome, scenario: Option<&str>) -> String {
     let of_scenario = scenario.map_or(String::new(), |name| format!("  scenario {name}"));
     let mut lines = vec![format!("\nFAILED  seed {}{of_scenario}  commit {}", outcome.seed, runner::commit())];
     for violation in outcome.violations.iter().take(VIOLATIONS_MAX) {
-        lines.push(format!("  {} at {:.3} s", violation.invariant, violation.at_ns as f64 / 1e9));
+        lines.push(format!("  {} at {:.3} s", violation.invariant, as_seconds(violation.at_ns)));
         lines.push(format!("    {}", violation.text));
     }
     if outcome.violations.len() > VIOLATIONS_MAX {

@@ -12,6 +12,7 @@ use crate::{
     auditor::{Books, codes, model::is_over_limit, records::*},
     invariants::Observation,
     marks::{self, Mark},
+    time::NS_PER_SECOND,
 };
 
 /// Two nodes count as leaders at the same time if both have reported that role within this time.
@@ -19,8 +20,6 @@ const SAME_TIME_NS: u64 = 300_000_000;
 
 /// A read counts as stale from this replica staleness on.
 const STALE_NS_MIN: u64 = 1_000_000;
-
-const SECOND_NS: u64 = 1_000_000_000;
 
 /// Returns the marks that a node's new status shows. `before` is its previous status, and `all` has the latest status
 /// of each node.
@@ -158,7 +157,7 @@ fn is_unavailable_with(call: &Call, words: &str) -> bool {
 }
 
 fn is_acknowledged_late(call: &Call) -> bool {
-    matches!(call.answer, Answer::Written { .. }) && call.answered_ns > call.invoked_ns + SECOND_NS / 2
+    matches!(call.answer, Answer::Written { .. }) && call.answered_ns > call.invoked_ns + NS_PER_SECOND / 2
 }
 
 fn is_stale_read(call: &Call) -> bool {
@@ -212,11 +211,11 @@ fn count_posts_close_to_expiry(books: &Books) -> u64 {
     for event in books.events.iter().filter(|event| event.kind != EXPIRED) {
         let transfer = &event.transfer;
         if transfer.flags & transfer_flags::PENDING != 0 && transfer.timeout > 0 {
-            expiries.insert(transfer.id, transfer.timestamp + u64::from(transfer.timeout) * SECOND_NS);
+            expiries.insert(transfer.id, transfer.timestamp + u64::from(transfer.timeout) * NS_PER_SECOND);
         }
         if transfer.flags & transfer_flags::POST != 0
             && let Some(expires_at) = expiries.get(&transfer.pending_id)
-            && expires_at.saturating_sub(transfer.timestamp) < SECOND_NS
+            && expires_at.saturating_sub(transfer.timestamp) < NS_PER_SECOND
         {
             count += 1;
         }

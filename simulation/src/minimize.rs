@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::{
     plan::{Plan, file, fit_faults},
     run::{Outcome, SCENARIO_HAPPENS},
+    time::NS_PER_MS,
 };
 
 /// The load is not halved below this duration. It also continues this long after its last fault.
@@ -105,7 +106,7 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
 
     /// Tries to end the load at the time of the violation, if that time is known and within the load.
     fn end_load_at(&mut self, violation_ns: u64) {
-        let at_ms = violation_ns / 1_000_000;
+        let at_ms = violation_ns / NS_PER_MS;
         if at_ms > 0 && at_ms < self.plan().duration_ms {
             self.attempt_duration(at_ms);
         }

@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, fmt::Write};
 use crate::{
     auditor::{call_text, records::Call},
     plan::{Engine, Fault, Plan, file},
+    time::{NS_PER_SECOND, as_seconds},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +41,7 @@ impl Printer {
             return out;
         }
 
-        let second = at_ns / 1_000_000_000;
+        let second = at_ns / NS_PER_SECOND;
         if second != self.second {
             out.push_str(&self.sum_up());
             self.second = second;
@@ -50,7 +51,7 @@ impl Printer {
             *self.sums.entry(kind).or_default() += 1;
             return out;
         }
-        writeln!(out, "{:>10.3} s  {lane:<9} {kind:<12} {text}", at_ns as f64 / 1e9).expect(WRITES);
+        writeln!(out, "{:>10.3} s  {lane:<9} {kind:<12} {text}", as_seconds(at_ns)).expect(WRITES);
         out
     }
 

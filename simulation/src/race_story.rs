@@ -11,6 +11,7 @@ use crate::{
     auditor::{Books, codes, records::*},
     coverage::Lasted,
     plan::{DataCenter, Plan},
+    time::as_seconds,
     wording::counted,
     workload::race::{BANK, LEDGER, Movement, SHOP},
 };
@@ -85,8 +86,8 @@ pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> 
 
     let spends = Vec::from_iter(history.iter().filter_map(Spend::of));
     for fault in faults {
-        let from_s = fault.from_ns as f64 / 1e9;
-        let to_s = fault.to_ns as f64 / 1e9;
+        let from_s = as_seconds(fault.from_ns);
+        let to_s = as_seconds(fault.to_ns);
         let heading = format!("From {from_s:.3} s to {to_s:.3} s: {}", fault.text);
         let cut_off = clients_in(plan, &fault.cut_off);
         if cut_off.is_empty() {

@@ -12,6 +12,7 @@ use crate::{
     coverage, invariants, printer,
     recorder::{Line, Violation},
     run::Story,
+    time::{NS_PER_MS, NS_PER_SECOND, as_seconds},
     wording::counted,
 };
 
@@ -54,7 +55,7 @@ pub fn html(story: &Story, commit: &str, replay_command: &str) -> String {
          <style>\n{STYLE}</style></head>\n<body data-end=\"{end_ns}\">\n\
          <header><h1>{title}</h1><span class=\"badge {class}\">{verdict}</span></header>\n",
         title = escape(&title),
-        end_ns = story.outcome.simulated_ms * 1_000_000,
+        end_ns = story.outcome.simulated_ms * NS_PER_MS,
     )
     .expect(WRITES);
     write_summary(&mut out, story, commit);
@@ -106,7 +107,7 @@ fn write_violations(out: &mut String, story: &Story, replay_command: &str) {
             if index == 0 { "First bad response: " } else { "" },
             escape(&violation.invariant),
             violation.at_ns,
-            violation.at_ns as f64 / 1e9,
+            as_seconds(violation.at_ns),
             escape(about),
             escape(&violation.text),
         )
@@ -158,7 +159,7 @@ struct Bar<'a> {
 
 /// Writes the timeline: lanes for the faults, the nodes and the clients, and a vertical line at the first violations.
 fn write_timeline(out: &mut String, story: &Story) {
-    let axis = Axis { end_ns: story.outcome.simulated_ms.max(1) * 1_000_000 };
+    let axis = Axis { end_ns: story.outcome.simulated_ms.max(1) * NS_PER_MS };
     out.push_str(TIMELINE_HEAD);
     out.push_str("<div class=\"scroll\"><div id=\"canvas\">\n");
 
@@ -185,8 +186,8 @@ fn write_timeline(out: &mut String, story: &Story) {
 /// Writes a lane with a label for each second.
 fn write_scale(out: &mut String, axis: &Axis) {
     open_lane(out, "", "seconds");
-    for second in 0..=axis.end_ns / 1_000_000_000 {
-        let left = axis.percent(second * 1_000_000_000);
+    for second in 0..=axis.end_ns / NS_PER_SECOND {
+        let left = axis.percent(second * NS_PER_SECOND);
         write!(out, "<span style=\"left:{left:.4}%\">{second} s</span>").expect(WRITES);
     }
     close_lane(out);
@@ -340,7 +341,7 @@ fn write_bar(out: &mut String, bar: Bar<'_>) {
 
 /// Formats a time, as in `1.500 s`.
 fn seconds(ns: u64) -> String {
-    format!("{:.3} s", ns as f64 / 1e9)
+    format!("{:.3} s", as_seconds(ns))
 }
 
 fn write_plan(out: &mut String, story: &Story) {
@@ -381,7 +382,7 @@ fn write_trace(out: &mut String, story: &Story) {
             out,
             "<tr class=\"{class}\" data-at=\"{}\"><td>{:.3}</td><td>{}</td><td>{}</td><td>{}</td></tr>",
             line.at_ns,
-            line.at_ns as f64 / 1e9,
+            as_seconds(line.at_ns),
             escape(&line.lane),
             line.kind,
             escape(&line.text)
@@ -406,7 +407,7 @@ mod tests {
 
     fn story() -> Story {
         let line = |at_ms: u64, lane: &str, kind, text: &str| Line {
-            at_ns: at_ms * 1_000_000,
+            at_ns: at_ms * NS_PER_MS,
             lane: lane.into(),
             kind,
             text: text.into(),
@@ -415,8 +416,8 @@ mod tests {
             client: 0,
             op: Op::LookupAccounts(vec![1]),
             level: Level::Linearizable,
-            invoked_ns: 1_000_000_000,
-            answered_ns: answered_ms * 1_000_000,
+            invoked_ns: NS_PER_SECOND,
+            answered_ns: answered_ms * NS_PER_MS,
             answer,
             retried: false,
         };

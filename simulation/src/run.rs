@@ -22,6 +22,7 @@ use crate::{
     printer::Verbosity,
     race_story::{self, RaceStory},
     recorder::{Line, Recorder, SKIPPED, Violation},
+    time::as_seconds,
 };
 
 /// The invariant that a run violates if it doesn't reach the situation that its scenario is for.
@@ -331,8 +332,8 @@ fn describe_call(call: &Call, index: usize) -> String {
     format!(
         "\n    call {index} of c{}, called at {:.3} s, answered at {:.3} s{}:\n    {}",
         call.client,
-        call.invoked_ns as f64 / 1e9,
-        call.answered_ns as f64 / 1e9,
+        as_seconds(call.invoked_ns),
+        as_seconds(call.answered_ns),
         if call.retried { ", may have been attempted more than once" } else { "" },
         call_text::short(call)
     )

@@ -62,7 +62,7 @@ use crate::{
     plan::Plan,
     random::Rng,
     recorder::{Phase, Recorder},
-    time::EPOCH_NS,
+    time::{EPOCH_NS, NS_PER_DAY},
 };
 
 /// The merchant of the honest workloads.
@@ -78,10 +78,8 @@ const OPERATOR_INSTANCE: u64 = 0;
 const ATTACKER_INSTANCE: u64 = 100;
 const RECOVERY_INSTANCE: u64 = 101;
 
-const DAY_NS: i64 = 24 * 3_600 * 1_000_000_000;
-
 /// Faults of the nodes' clocks move log time ahead by less than a week.
-const WEEK_NS: i64 = 7 * DAY_NS;
+const WEEK_NS: i64 = 7 * NS_PER_DAY as i64;
 
 /// A pass leaves an operation open only if the bank loses a message, or by a bug.
 const RECOVERY_PASSES_MAX: usize = 30;

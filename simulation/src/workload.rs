@@ -66,8 +66,6 @@ const REMEMBERED_TRANSFERS_MAX: usize = 4 * REMEMBERED_MAX;
 /// How many transfers of one request are remembered, so that a large request doesn't displace all others.
 const REMEMBERED_TRANSFERS_PER_REQUEST: usize = 8;
 
-pub(crate) const SECOND_NS: u64 = 1_000_000_000;
-
 /// What all clients of a run know together.
 #[derive(Default)]
 pub struct Workload {

@@ -20,7 +20,8 @@ use crate::{
     auditor::{Books, call_text::describe_answer, codes, records::*},
     client_adapter, marks,
     recorder::{Phase, Recorder},
-    workload::{SECOND_NS, SharedWorkload},
+    time::NS_PER_SECOND,
+    workload::SharedWorkload,
 };
 
 /// The number of the client that pays through the first node. The other nodes' clients have the numbers that follow.
@@ -132,7 +133,7 @@ async fn check_hold_expires(recorder: &Recorder, client: &Client) {
     let [Outcome { status: CREATED, timestamp }] = results[..] else { return };
 
     let limit = recorder.network().scale(HOLD_MAX);
-    let expired = timeout(limit, wait_for_expiry(recorder, client, timestamp + SECOND_NS)).await;
+    let expired = timeout(limit, wait_for_expiry(recorder, client, timestamp + NS_PER_SECOND)).await;
     if expired.is_err() {
         let text = format!("a pending transfer with a timeout of one second is still there after {limit:?}");
         recorder.violation("holds_end", text);

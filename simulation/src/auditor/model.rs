@@ -22,8 +22,8 @@ use super::{
     records::{account_flags as af, transfer_flags as tf, *},
     text::{names_bytes, text_bytes},
 };
+use crate::time::NS_PER_SECOND;
 
-const SECOND_NS: u64 = 1_000_000_000;
 const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
 const REFUNDS_LISTED_MAX: usize = 100;
 const LIMITED: u16 = af::DEBITS_MUST_NOT_EXCEED_CREDITS | af::CREDITS_MUST_NOT_EXCEED_DEBITS;
@@ -690,7 +690,7 @@ impl Model {
         refuse_if(sum_overflows(&[amount, credit.credits_posted]), tc::OVERFLOWS_CREDITS_POSTED)?;
         refuse_if(sum_overflows(&[amount, debit.debits_pending, debit.debits_posted]), tc::OVERFLOWS_DEBITS)?;
         refuse_if(sum_overflows(&[amount, credit.credits_pending, credit.credits_posted]), tc::OVERFLOWS_CREDITS)?;
-        let timeout_ns = u64::from(event.timeout) * SECOND_NS;
+        let timeout_ns = u64::from(event.timeout) * NS_PER_SECOND;
         refuse_if(timestamp.saturating_add(timeout_ns) > TIMESTAMP_MAX, tc::OVERFLOWS_TIMEOUT)?;
 
         if pending {
@@ -1171,7 +1171,7 @@ fn is_leg_id(id: u128) -> bool {
 fn expires_at(transfer: &Transfer) -> u64 {
     let leg_index = transfer.leg.map_or(0, |leg| leg.index);
     let began_at = transfer.timestamp - u64::from(leg_index);
-    began_at + u64::from(transfer.timeout) * SECOND_NS
+    began_at + u64::from(transfer.timeout) * NS_PER_SECOND
 }
 
 /// Returns whether a scan that stopped at `scanned_to` has passed a timestamp. A complete scan has `scanned_to` 0.

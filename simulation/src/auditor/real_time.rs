@@ -11,8 +11,7 @@ use super::{
     TimedWrite, Violation,
     records::{Answer, Call, Level},
 };
-
-const MILLISECOND_NS: u64 = 1_000_000;
+use crate::time::NS_PER_MS;
 
 /// Checks all calls, and then the attempts that were applied without a response.
 pub(super) fn check(history: &[Call], responses: &Responses, unacknowledged: &[TimedWrite]) -> Vec<Violation> {
@@ -90,7 +89,7 @@ impl Checker<'_> {
         }
 
         if let Level::Bounded { max_ms } = self.history[call].level
-            && staleness_ns > u64::from(max_ms) * MILLISECOND_NS
+            && staleness_ns > u64::from(max_ms) * NS_PER_MS
         {
             let text = format!("{staleness_ns} ns stale, the bound was {max_ms} ms");
             self.violate("a_stale_read_is_within_its_bound", call, text);

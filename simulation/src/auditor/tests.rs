@@ -8,8 +8,7 @@ use super::{
     records::{account_flags as af, transfer_flags as tf, *},
     *,
 };
-
-const SECOND_NS: u64 = 1_000_000_000;
+use crate::time::NS_PER_SECOND;
 
 const NO_VIOLATIONS: [&str; 0] = [];
 
@@ -114,11 +113,11 @@ fn expiry_is_exact_for_a_post_and_waits_for_the_sweep_for_balances() {
     let mut model = model();
     let held = Transfer { timeout: 1, ..flagged(pay(2, 1, 3, 9), tf::PENDING) };
     model.create_transfers(20, &[held]);
-    assert_eq!(statuses(&model.create_transfers(20 + SECOND_NS, &[post(3, 2, 4)])), [tc::PENDING_TRANSFER_EXPIRED]);
+    assert_eq!(statuses(&model.create_transfers(20 + NS_PER_SECOND, &[post(3, 2, 4)])), [tc::PENDING_TRANSFER_EXPIRED]);
     assert_eq!(model.account(3).unwrap().credits_pending, 9);
-    assert!(model.expire(2, 21 + SECOND_NS).is_ok());
+    assert!(model.expire(2, 21 + NS_PER_SECOND).is_ok());
     assert_eq!(model.account(3).unwrap().credits_pending, 0);
-    assert!(model.expire(2, 22 + SECOND_NS).is_err());
+    assert!(model.expire(2, 22 + NS_PER_SECOND).is_err());
 }
 
 #[test]
@@ -126,7 +125,7 @@ fn a_sweep_out_of_order_is_noticed() {
     let mut model = model();
     let held = |id, timeout| Transfer { timeout, ..flagged(pay(id, 1, 3, 9), tf::PENDING) };
     model.create_transfers(20, &[held(2, 2), held(3, 1)]);
-    assert!(model.expire(2, 5 * SECOND_NS).unwrap_err().contains("before transfer 3"));
+    assert!(model.expire(2, 5 * NS_PER_SECOND).unwrap_err().contains("before transfer 3"));
 }
 
 #[test]

@@ -103,8 +103,7 @@ mod tests {
     use jangbu_proto::cluster::v1::StatusReply;
 
     use super::*;
-
-    const SECOND_NS: u64 = 1_000_000_000;
+    use crate::time::NS_PER_SECOND;
 
     fn started(at_ns: u64, id: u64) -> Notice {
         Notice::Binary(Binary { at_ns, id, knows: Some(1) })
@@ -122,9 +121,9 @@ mod tests {
         }
 
         let written = Notice::Written {
-            invoked_ns: 10 * SECOND_NS,
-            answered_ns: 10 * SECOND_NS,
-            timestamp: (EPOCH_NS + 10 * SECOND_NS).saturating_add_signed(off_ns),
+            invoked_ns: 10 * NS_PER_SECOND,
+            answered_ns: 10 * NS_PER_SECOND,
+            timestamp: (EPOCH_NS + 10 * NS_PER_SECOND).saturating_add_signed(off_ns),
         };
         invariant.hear(&written);
         invariant.check(&Observation { at_ns: 0, node: 0, life: 0, status: StatusReply::default() }).is_some()
@@ -133,7 +132,7 @@ mod tests {
     #[test]
     fn only_a_majority_of_wrong_clocks_permits_wrong_log_time() {
         let wrong = |id| Notice::Clock { id, is_right: false };
-        for off_ns in [2 * SECOND_NS as i64, -2 * SECOND_NS as i64] {
+        for off_ns in [2 * NS_PER_SECOND as i64, -2 * NS_PER_SECOND as i64] {
             assert!(is_violation(&[], off_ns));
             assert!(is_violation(&[wrong(1)], off_ns));
             assert!(
@@ -142,11 +141,11 @@ mod tests {
             );
             assert!(!is_violation(&[wrong(1), wrong(2)], off_ns));
             assert!(
-                !is_violation(&[wrong(1), started(SECOND_NS, 1)], off_ns),
+                !is_violation(&[wrong(1), started(NS_PER_SECOND, 1)], off_ns),
                 "it may lead before the clocks are compared"
             );
-            assert!(is_violation(&[wrong(1), started(SECOND_NS, 2)], off_ns));
+            assert!(is_violation(&[wrong(1), started(NS_PER_SECOND, 2)], off_ns));
         }
-        assert!(!is_violation(&[], SECOND_NS as i64), "within the bound");
+        assert!(!is_violation(&[], NS_PER_SECOND as i64), "within the bound");
     }
 }

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use crate::{
     auditor::{codes::transfer::LOW_DISK_SPACE, limits::limit_in, records::*},
     coverage::{Lasted, NO_FAULT},
+    time::{NS_PER_MS, as_seconds},
 };
 
 /// The longest pause. A leader whose entries are lost waits for up to 4.4 s before it lets another lead
@@ -47,7 +48,7 @@ pub struct Pause {
 
 impl Pause {
     pub fn ms(&self) -> u64 {
-        (self.to_ns - self.from_ns) / 1_000_000
+        (self.to_ns - self.from_ns) / NS_PER_MS
     }
 }
 
@@ -135,7 +136,7 @@ pub fn check(longest: &BTreeMap<&'static str, Pause>, bound_ms: u64) -> Option<(
         "no payment was acknowledged in the {} ms from {:.3} s on, \
          although a majority was healthy and connected (fault: {fault})",
         pause.ms(),
-        pause.from_ns as f64 / 1e9
+        as_seconds(pause.from_ns)
     );
     Some((text, pause.to_ns))
 }
@@ -143,8 +144,7 @@ pub fn check(longest: &BTreeMap<&'static str, Pause>, bound_ms: u64) -> Option<(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const SECOND_NS: u64 = 1_000_000_000;
+    use crate::time::NS_PER_SECOND;
 
     fn paid(at_s: u64) -> Call {
         let answer = Answer::Written { log_index: 0, term: 0, timestamp: 0, results: Vec::new(), steps: Vec::new() };
@@ -153,7 +153,7 @@ mod tests {
             op: Op::CreateTransfers(Vec::new()),
             level: Level::Linearizable,
             invoked_ns: 0,
-            answered_ns: at_s * SECOND_NS,
+            answered_ns: at_s * NS_PER_SECOND,
             answer,
             retried: false,
         }
@@ -163,13 +163,15 @@ mod tests {
     /// each healthy period, are given in seconds.
     fn pauses(paid_s: &[u64], healthy_s: &[(u64, u64)], faults: &[Lasted]) -> Vec<(&'static str, u64)> {
         let history: Vec<Call> = paid_s.iter().map(|at| paid(*at)).collect();
-        let healthy: Vec<Healthy> =
-            healthy_s.iter().map(|(from, to)| Healthy { from_ns: from * SECOND_NS, to_ns: to * SECOND_NS }).collect();
+        let healthy: Vec<Healthy> = healthy_s
+            .iter()
+            .map(|(from, to)| Healthy { from_ns: from * NS_PER_SECOND, to_ns: to * NS_PER_SECOND })
+            .collect();
         longest(&history, &healthy, faults).into_iter().map(|(fault, pause)| (fault, pause.ms())).collect()
     }
 
     fn fault(fault: &'static str, from_s: u64, to_s: u64) -> Lasted {
-        Lasted { fault, from_ns: from_s * SECOND_NS, to_ns: to_s * SECOND_NS, ..Lasted::default() }
+        Lasted { fault, from_ns: from_s * NS_PER_SECOND, to_ns: to_s * NS_PER_SECOND, ..Lasted::default() }
     }
 
     #[test]
@@ -193,10 +195,11 @@ mod tests {
 
     #[test]
     fn a_pause_above_the_bound_is_a_violation() {
-        let longest_of = |to_s| BTreeMap::from([("kill", Pause { from_ns: SECOND_NS, to_ns: to_s * SECOND_NS })]);
+        let longest_of =
+            |to_s| BTreeMap::from([("kill", Pause { from_ns: NS_PER_SECOND, to_ns: to_s * NS_PER_SECOND })]);
         assert_eq!(check(&longest_of(11), PAUSE_MAX_MS), None);
         let (text, at_ns) = check(&longest_of(12), PAUSE_MAX_MS).unwrap();
         assert!(text.contains("11000 ms from 1.000 s") && text.contains("kill"), "{text}");
-        assert_eq!(at_ns, 12 * SECOND_NS);
+        assert_eq!(at_ns, 12 * NS_PER_SECOND);
     }
 }

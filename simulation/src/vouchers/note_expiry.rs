@@ -20,11 +20,16 @@ use jangbu_vouchers::{
 use tokio::time::{sleep, timeout};
 
 use super::{
-    DAY_NS, MERCHANT, Platform, Service, is_transient, notes,
+    MERCHANT, Platform, Service, is_transient, notes,
     requests::{Response, response_of},
     retry,
 };
-use crate::{auditor::records::ChangeEvent, marks, random::Rng, time::EPOCH_NS};
+use crate::{
+    auditor::records::ChangeEvent,
+    marks,
+    random::Rng,
+    time::{EPOCH_NS, NS_PER_DAY},
+};
 
 pub(super) const INVARIANT: &str = "notes_expire_by_their_terms";
 
@@ -93,7 +98,7 @@ async fn expire_notes(service: &Service) -> Result<(), Failure> {
 /// selling instance. Returns `None` if the sale failed for every buyer.
 async fn sell(platform: &Platform, counter: u64, days_left: i64) -> Option<OldNote> {
     let valid_days = 365 * i64::from(platform.scheme.on(Day::at(EPOCH_NS)).valid_years);
-    let service = platform.service_with_clock_offset(counter, (days_left - valid_days) * DAY_NS);
+    let service = platform.service_with_clock_offset(counter, (days_left - valid_days) * NS_PER_DAY as i64);
     let serial = Serial::new("OLD", FIRST_AMOUNT + counter as u32, counter as u32).expect("a serial");
 
     let first_buyer = FIRST_BUYER + u128::from(counter) * BUYERS_COUNT;

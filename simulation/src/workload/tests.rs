@@ -9,7 +9,7 @@ use crate::{
     auditor::model::Model,
     client_adapter::{account_in, account_out, outcomes_in, step_out, step_result_in, transfer_out},
     plan::HABITS,
-    time::EPOCH_NS,
+    time::{EPOCH_NS, NS_PER_SECOND},
 };
 
 /// The least log time between two entries. No request here takes as long.
@@ -91,7 +91,7 @@ fn compare(seed: u64, habits: &[Habit], requests_count: usize, statuses: &mut BT
 /// Draws the log time of a request, up to about a second after `previous`.
 fn next_time(rng: &mut Rng, previous: u64, op: &Op, next_expiry: Option<u64>) -> u64 {
     let earliest = previous + GAP_NS_MIN;
-    let delay_ns_max = *rng.clone().pick(&[1_000, SECOND_NS]);
+    let delay_ns_max = *rng.clone().pick(&[1_000, NS_PER_SECOND]);
     let time = earliest + rng.below(delay_ns_max);
 
     // Steps that would pass an expiry are moved onto it, so that the hold expires within the request's nanoseconds.

@@ -9,13 +9,14 @@ mod at_quota;
 mod groups;
 
 use super::{
-    Generator, Request, SECOND_NS, draw_text,
+    Generator, Request, draw_text,
     items::{self, Items, LEDGERS, LIMITED, Party},
 };
 use crate::{
     auditor::records::{transfer_flags as tf, *},
     client_adapter::labelled_step,
     random::Rng,
+    time::NS_PER_SECOND,
 };
 
 /// How many of a list's last elements count as recent. With few, the clients' steps often meet in one transaction.
@@ -122,7 +123,7 @@ impl Generator {
     /// Draws a read of recent change events. Its page is small, so that it often ends between the legs of a step.
     fn recent_events_query(&mut self) -> Op {
         let log_time = self.workload.borrow().log_time;
-        let timestamp_min = log_time - self.rng.below(2 * SECOND_NS);
+        let timestamp_min = log_time - self.rng.below(2 * NS_PER_SECOND);
         let limit = self.rng.range(1, 12) as u32;
         Op::ChangeEvents(EventsFilter { timestamp_min, limit, ..EventsFilter::default() })
     }
@@ -312,9 +313,9 @@ impl Generator {
     fn reporting_time(&mut self) -> u64 {
         let workload = self.workload.borrow();
         match (self.rng.below(10), workload.transactions.closed_until) {
-            (0, _) => workload.log_time + SECOND_NS,
+            (0, _) => workload.log_time + NS_PER_SECOND,
             (1..4, Some(closed_until)) => closed_until + self.rng.below(2),
-            _ => workload.log_time - self.rng.below(3 * SECOND_NS),
+            _ => workload.log_time - self.rng.below(3 * NS_PER_SECOND),
         }
     }
 
@@ -356,7 +357,7 @@ impl Generator {
 
         if self.rng.percent(30) {
             // A leg's id contains its timestamp, so this is either the leg's id or that of a possible later leg.
-            let later_ns = *self.rng.pick(&[0, SECOND_NS]);
+            let later_ns = *self.rng.pick(&[0, NS_PER_SECOND]);
             return Some(Transfer { id: leg.id + u128::from(later_ns), ..self.interference() });
         }
         Some(Transfer { id: self.new_id(), pending_id: leg.id, amount: leg.amount, flags, ..Transfer::default() })

@@ -6,10 +6,12 @@
 //! Not here: the accounts, and which habit uses which function (`workload.rs`).
 
 use super::{
-    BANK, FIRST_FUNDING_ID, FOREIGN_ACCOUNTS, FOREIGN_LEDGER, Generator, MAIN_LEDGER, MERCHANTS, SECOND_NS, VAULTS,
-    draw_text,
+    BANK, FIRST_FUNDING_ID, FOREIGN_ACCOUNTS, FOREIGN_LEDGER, Generator, MAIN_LEDGER, MERCHANTS, VAULTS, draw_text,
 };
-use crate::auditor::records::{transfer_flags as tf, *};
+use crate::{
+    auditor::records::{transfer_flags as tf, *},
+    time::NS_PER_SECOND,
+};
 
 /// All clients refund the same original, and move on after so many refunds: more than most originals allow.
 const REFUNDS_PER_ORIGINAL: usize = 8;
@@ -262,7 +264,7 @@ impl Generator {
     pub(super) fn imports(&mut self) -> Op {
         let log_time = self.workload.borrow().log_time;
         let long_ago = 1_500;
-        let in_an_hour = log_time + 3_600 * SECOND_NS;
+        let in_an_hour = log_time + 3_600 * NS_PER_SECOND;
         let invalid_timestamps = [0, long_ago, u64::MAX, in_an_hour];
 
         let mut rising_timestamp = log_time + self.rng.range(1, 1_000);

@@ -54,8 +54,8 @@ fn run_with_lost_response(lost: &[Step], answered: &[Step]) -> Run {
 fn a_group_is_one_chain_whose_holds_expire_separately() {
     let mut model = model();
     assert_eq!(together(&mut model, 1_000, &[top_up(1, 5), hold(2, 2), hold(3, 3)]).status, CREATED);
-    model.expire(LEG_IDS + 1_001, 2 * SECOND_NS).unwrap();
-    model.expire(LEG_IDS + 1_002, 2 * SECOND_NS + 1).unwrap();
+    model.expire(LEG_IDS + 1_001, 2 * NS_PER_SECOND).unwrap();
+    model.expire(LEG_IDS + 1_002, 2 * NS_PER_SECOND + 1).unwrap();
 
     let mut events = books_of(&model).events;
     let continues = Vec::from_iter(events.iter().map(|event| event.continues));
@@ -105,7 +105,7 @@ fn a_linked_void_needs_a_hold_that_is_open_at_the_end_of_the_group() {
     assert_eq!(model.create_step(3_000, &hold(1, 5)).status, CREATED);
 
     // A group of two steps takes 128 ns, so this group ends in the nanosecond in which the hold expires.
-    let expires_at = 3_000 + SECOND_NS;
+    let expires_at = 3_000 + NS_PER_SECOND;
     assert_eq!(together(&mut model, expires_at - 127, &void_with_top_up(4)).status, sc::TRANSACTION_EXPIRED);
 }
 
