@@ -45,7 +45,7 @@ pub use self::{
 use crate::{
     auditor::records::*,
     client_adapter,
-    environment::{CLIENT_PORT, PEER_PORT, SimClock, SimEntropy, SimTransport, http2},
+    environment::{CLIENT_PORT, PEER_PORT, RelayConfig, SimClock, SimEntropy, SimTransport, http2},
     invariants::{Notice, Observation},
     message_faults::MessageFaults,
     plan::DataCenter,
@@ -159,9 +159,9 @@ impl CallerConfig {
 
     /// Returns the library's configuration for this client, with its read endpoints and message faults.
     fn client_config(&self) -> ClientConfig {
-        let relayed = self.message_faults.clone().map(|faults| (self.host(), faults));
+        let relay = self.message_faults.clone().map(|faults| RelayConfig { host: self.host(), faults });
         ClientConfig {
-            transport: Arc::new(SimTransport { relayed, ..SimTransport::default() }),
+            transport: Arc::new(SimTransport { relay, ..SimTransport::default() }),
             read_endpoints: self.read_endpoints.iter().copied().map(client_address).collect(),
             ..client_config(self.seed, &format!("caller {}", self.number), self.deadline, self.attempts_max)
         }

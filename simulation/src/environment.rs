@@ -52,17 +52,25 @@ pub fn http2() -> Http2Settings {
 /// The simulated network. Addresses are host:port, with turmoil's host names.
 #[derive(Clone, Default)]
 pub struct SimTransport {
-    /// The client's host and the faults on its messages, if the plan has any.
-    pub relayed: Option<(String, MessageFaults)>,
+    /// Outgoing connections pass through a relay if the plan has faults on messages.
+    pub relay: Option<RelayConfig>,
     pub cpu: Cpu,
+}
+
+/// What a relay needs to apply faults to the connections that one host opens.
+#[derive(Clone)]
+pub struct RelayConfig {
+    /// The name of the host that opens the connections.
+    pub host: String,
+    pub faults: MessageFaults,
 }
 
 impl SimTransport {
     /// Returns whether a firewall fault drops a new connection to `address`. The client port is never blocked.
     fn is_firewalled(&self, address: &str) -> bool {
-        let Some((own_host, faults)) = &self.relayed else { return false };
+        let Some(RelayConfig { host, faults }) = &self.relay else { return false };
         let Some((other_host, port)) = address.rsplit_once(':') else { return false };
-        port.parse() != Ok(CLIENT_PORT) && faults.blocks(own_host, other_host)
+        port.parse() != Ok(CLIENT_PORT) && faults.blocks(host, other_host)
     }
 }
 
@@ -97,8 +105,8 @@ impl Transport for SimTransport {
 
             let connection = Box::new(turmoil::net::TcpStream::connect(address.as_str()).await?) as Io;
             let connection = transport.cpu.throttle(Core::Peers, connection);
-            Ok(match transport.relayed {
-                Some((host, faults)) => relay::intercept(faults, &host, address, connection),
+            Ok(match transport.relay {
+                Some(RelayConfig { host, faults }) => relay::intercept(faults, &host, address, connection),
                 None => connection,
             })
         })

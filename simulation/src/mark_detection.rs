@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use crate::{
     auditor::{Books, codes, model::is_over_limit, records::*},
     invariants::Observation,
-    marks::{self, Mark},
+    marks::{self, Mark, MarkCount},
     time::NS_PER_SECOND,
 };
 
@@ -77,38 +77,35 @@ fn is_second_leader(now: &Observation, before: Option<&Observation>, others: &[&
 
 /// Counts how often the responses and the final state show each mark. `leaders` has the time at which each term's
 /// leader was first seen.
-pub fn in_history(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'static Mark, u64)> {
+pub fn in_history(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<MarkCount> {
     let mut counts = vec![
-        (&marks::OVERLOADED, count_matching(history, |call| is_unavailable_with(call, "overloaded"))),
-        (&marks::LIMITED, count_matching(history, |call| is_unavailable_with(call, "more calls than this node"))),
-        (&marks::ACKNOWLEDGED_LATE, count_matching(history, is_acknowledged_late)),
-        (&marks::LEADER_DEPOSED, count_leader_changes_during_writes(history, leaders)),
-        (&marks::STALE_READ, count_matching(history, is_stale_read)),
-        (&marks::POOR, count_transfers(history, codes::transfer::EXCEEDS_CREDITS)),
-        (&marks::OVERDRAWN, count_matching(&books.events, draws_on_overdraft)),
-        (&marks::FROZEN_REFUSED, count_transfers(history, codes::transfer::DEBIT_ACCOUNT_FROZEN)),
-        (&marks::POSTED_FROZEN, count_matching(&books.events, is_post_while_frozen)),
-        (&marks::REFUND_EXCEEDED, count_transfers(history, codes::transfer::EXCEEDS_REFUNDABLE_AMOUNT)),
-        (&marks::REFUND_UNDONE, count_matching(history, has_refund_in_failed_chain)),
-        (&marks::TEXT_DIFFERED, count_transfers(history, codes::transfer::EXISTS_WITH_DIFFERENT_TEXT)),
-        (&marks::REFERENCE_FOUND, count_matching(history, found_by_reference)),
-        (&marks::PAGE_CUT, count_matching(history, is_short_page)),
-        (&marks::CHAIN_UNDONE, count_transfers(history, codes::transfer::LINKED_EVENT_FAILED)),
-        (&marks::EXPIRY_LATE, count_transfers(history, codes::transfer::PENDING_TRANSFER_EXPIRED)),
-        (&marks::EXPIRY_CLOSE, count_posts_close_to_expiry(books)),
-        (
-            &marks::STEP_REPEATED,
-            count_steps(history, |_, result| result.status == codes::step::EXISTS_WITH_DIFFERENT_BODY),
-        ),
-        (&marks::ATTEMPT_LATE, count_steps(history, |_, result| result.status == codes::step::ATTEMPT_ALREADY_REFUSED)),
-        (&marks::ATTEMPT_BOOKED, count_steps(history, |step, result| step.attempt > 1 && result.status == CREATED)),
-        (
-            &marks::VOID_OVERTOOK,
-            count_steps(history, |_, result| matches!(result.refusal, Some(Refusal::Final { .. }))),
-        ),
-        (&marks::PERIOD_CLOSED, count_steps(history, |_, result| result.status == codes::step::PERIOD_CLOSED)),
-        (&marks::HOLD_EXPIRED, count_matching(&books.events, is_expiry_of_second_leg)),
-        (&marks::SPLIT_REFUNDED, count_matching(&books.events, is_refund_of_split)),
+        marks::OVERLOADED.times(count_matching(history, |call| is_unavailable_with(call, "overloaded"))),
+        marks::LIMITED.times(count_matching(history, |call| is_unavailable_with(call, "more calls than this node"))),
+        marks::ACKNOWLEDGED_LATE.times(count_matching(history, is_acknowledged_late)),
+        marks::LEADER_DEPOSED.times(count_leader_changes_during_writes(history, leaders)),
+        marks::STALE_READ.times(count_matching(history, is_stale_read)),
+        marks::POOR.times(count_transfers(history, codes::transfer::EXCEEDS_CREDITS)),
+        marks::OVERDRAWN.times(count_matching(&books.events, draws_on_overdraft)),
+        marks::FROZEN_REFUSED.times(count_transfers(history, codes::transfer::DEBIT_ACCOUNT_FROZEN)),
+        marks::POSTED_FROZEN.times(count_matching(&books.events, is_post_while_frozen)),
+        marks::REFUND_EXCEEDED.times(count_transfers(history, codes::transfer::EXCEEDS_REFUNDABLE_AMOUNT)),
+        marks::REFUND_UNDONE.times(count_matching(history, has_refund_in_failed_chain)),
+        marks::TEXT_DIFFERED.times(count_transfers(history, codes::transfer::EXISTS_WITH_DIFFERENT_TEXT)),
+        marks::REFERENCE_FOUND.times(count_matching(history, found_by_reference)),
+        marks::PAGE_CUT.times(count_matching(history, is_short_page)),
+        marks::CHAIN_UNDONE.times(count_transfers(history, codes::transfer::LINKED_EVENT_FAILED)),
+        marks::EXPIRY_LATE.times(count_transfers(history, codes::transfer::PENDING_TRANSFER_EXPIRED)),
+        marks::EXPIRY_CLOSE.times(count_posts_close_to_expiry(books)),
+        marks::STEP_REPEATED
+            .times(count_steps(history, |_, result| result.status == codes::step::EXISTS_WITH_DIFFERENT_BODY)),
+        marks::ATTEMPT_LATE
+            .times(count_steps(history, |_, result| result.status == codes::step::ATTEMPT_ALREADY_REFUSED)),
+        marks::ATTEMPT_BOOKED.times(count_steps(history, |step, result| step.attempt > 1 && result.status == CREATED)),
+        marks::VOID_OVERTOOK
+            .times(count_steps(history, |_, result| matches!(result.refusal, Some(Refusal::Final { .. })))),
+        marks::PERIOD_CLOSED.times(count_steps(history, |_, result| result.status == codes::step::PERIOD_CLOSED)),
+        marks::HOLD_EXPIRED.times(count_matching(&books.events, is_expiry_of_second_leg)),
+        marks::SPLIT_REFUNDED.times(count_matching(&books.events, is_refund_of_split)),
     ];
     counts.extend(groups::in_history(history));
     counts

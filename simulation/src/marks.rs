@@ -8,11 +8,25 @@
 
 use std::collections::BTreeMap;
 
+/// A rare situation that runs should reach.
 pub struct Mark {
     pub name: &'static str,
     /// A run of at least this many seeds must have reached the mark. The number is about eight times the measured
     /// average, so that a run fails by chance only once in thousands.
     pub within: u64,
+}
+
+/// How often a run has reached a mark.
+pub struct MarkCount {
+    pub name: &'static str,
+    pub count: u64,
+}
+
+impl Mark {
+    /// Returns this mark with the number of times that it was reached.
+    pub fn times(&self, count: u64) -> MarkCount {
+        MarkCount { name: self.name, count }
+    }
 }
 
 /// The `within` of a mark that random seeds need not reach. A scenario can still require it.

@@ -160,8 +160,10 @@ pub struct RunData {
     last_leader_term: u64,
     /// Nodes that lost unsynced writes in their last crash.
     pub torn: BTreeSet<usize>,
-    trace_hash: u64,
-    trace_lines: u64,
+    /// A hash of everything that was recorded.
+    pub trace_hash: u64,
+    /// How many lines the hash covers. That includes the statuses and responses that the trace doesn't show.
+    pub trace_lines: u64,
     invariants: Vec<Box<dyn Invariant>>,
     /// The indexes of the nodes that are read replicas. They report no status.
     pub read_replicas: Vec<usize>,
@@ -381,12 +383,6 @@ impl Recorder {
         let leaders = data.observations.values().filter(|observation| observation.status.role == "Leader");
         let newest = leaders.max_by_key(|observation| observation.status.term)?;
         Some(newest.node)
-    }
-
-    /// Returns a hash of everything that was recorded, and the number of lines.
-    pub fn trace(&self) -> (u64, u64) {
-        let data = self.data();
-        (data.trace_hash, data.trace_lines)
     }
 }
 

@@ -15,9 +15,10 @@ use crate::{
     coverage::{self, Coverage, Lasted},
     invariants::{
         each_event_arrives_once,
-        payments_go_on::{self, Pause},
+        payments_go_on::{self, LongPause, Pause},
     },
-    mark_detection, marks,
+    mark_detection,
+    marks::{self, MarkCount},
     plan::Plan,
     printer::Verbosity,
     race_story::{self, RaceStory},
@@ -193,8 +194,8 @@ impl<'a> FinishedRun<'a> {
             None => payments_go_on::check(&self.pauses, plan_bound_ms),
         };
         let violation = violation.or_else(|| payments_go_on::check(&self.pauses, general_bound_ms));
-        if let Some((text, at_ns)) = violation {
-            self.recorder.violation_at("payments_go_on", text, at_ns, None);
+        if let Some(LongPause { text, ended_ns }) = violation {
+            self.recorder.violation_at("payments_go_on", text, ended_ns, None);
         }
     }
 
@@ -219,20 +220,20 @@ impl<'a> FinishedRun<'a> {
         let mut counts =
             mark_detection::in_history(history, self.books.as_ref().unwrap_or(&Books::default()), &data.leaders);
         let reads_count = mark_detection::places::reads_in_lost_data_center(self.plan, history, &data.faults);
-        counts.push((&marks::READ_IN_LOST_DATA_CENTER, reads_count));
+        counts.push(marks::READ_IN_LOST_DATA_CENTER.times(reads_count));
         for mark in mark_detection::limits::in_history(history) {
-            counts.push((mark, 1));
+            counts.push(mark.times(1));
         }
         if self.race.races_count >= race_story::RACES_MIN {
-            counts.push((&marks::RACED_OFTEN, self.race.races_count as u64));
+            counts.push(marks::RACED_OFTEN.times(self.race.races_count as u64));
         }
-        counts.push((&marks::SILENT, self.verdict.silent as u64));
-        counts.push((&marks::CHAIN_FOUND, self.verdict.chain_events_found as u64));
-        counts.push((&marks::CHAIN_CHANGED, self.verdict.chain_events_changed as u64));
+        counts.push(marks::SILENT.times(self.verdict.silent as u64));
+        counts.push(marks::CHAIN_FOUND.times(self.verdict.chain_events_found as u64));
+        counts.push(marks::CHAIN_CHANGED.times(self.verdict.chain_events_changed as u64));
 
-        for (mark, count) in counts {
+        for MarkCount { name, count } in counts {
             if count > 0 {
-                *data.marks.entry(mark.name).or_default() += count;
+                *data.marks.entry(name).or_default() += count;
             }
         }
     }
@@ -254,15 +255,14 @@ impl<'a> FinishedRun<'a> {
 
     /// Sums the run up, after all checks. Real time and CPU time are left for the runner to fill in.
     fn outcome(&self, stats: &RunStats) -> Outcome {
-        let (trace, trace_lines) = self.recorder.trace();
         let data = self.recorder.data();
         let status_name = |status: &u32| auditor::codes::transfer::name(*status).to_lowercase();
         Outcome {
             seed: self.plan.seed,
             violations: earliest_first(data.violations.clone()),
             simulated_ms: stats.simulated_ms,
-            trace: format!("{trace:016x}"),
-            trace_lines,
+            trace: format!("{:016x}", data.trace_hash),
+            trace_lines: data.trace_lines,
             calls: self.history.len() as u64,
             transfers: self.verdict.statuses.values().sum(),
             coverage: coverage::of(&self.history, &data.faults),

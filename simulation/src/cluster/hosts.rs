@@ -29,7 +29,9 @@ use super::{Cluster, NodeState, has_node, recovery::Recovery, torn_log::TornLog}
 use crate::{
     cpu::Cpu,
     disk::SimDisk,
-    environment::{API_PORT, CLIENT_PORT, PEER_PORT, Pace, SimBlocking, SimClock, SimEntropy, SimTransport},
+    environment::{
+        API_PORT, CLIENT_PORT, PEER_PORT, Pace, RelayConfig, SimBlocking, SimClock, SimEntropy, SimTransport,
+    },
     invariants::{Binary, Notice},
     plan::{DataCenter, Engine, Plan},
     random::Rng,
@@ -161,11 +163,11 @@ impl Cluster<'_> {
         let node = Node::new(&self.plan, id, root);
         let name = node.name.clone();
 
-        let relayed = self.message_faults.clone().map(|message_faults| (name.clone(), message_faults));
+        let relay = self.message_faults.clone().map(|faults| RelayConfig { host: name.clone(), faults });
         let host = Host {
             config: node.config.clone(),
             stop: node.stop.clone(),
-            transport: SimTransport { relayed, cpu: node.cpu.clone() },
+            transport: SimTransport { relay, cpu: node.cpu.clone() },
             disk: node.disk.clone(),
             clock: node.clock.clone(),
             pace: node.pace.clone(),

@@ -126,8 +126,16 @@ pub fn bound_ms(needs_only_an_election: bool) -> u64 {
     if needs_only_an_election { PAUSE_MAX_ALONE_MS } else { PAUSE_MAX_MS }
 }
 
-/// If the longest pause exceeds the bound, returns its description and the simulated time of its end.
-pub fn check(longest: &BTreeMap<&'static str, Pause>, bound_ms: u64) -> Option<(String, u64)> {
+/// A pause that exceeds its bound.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LongPause {
+    /// The description of the violation.
+    pub text: String,
+    pub ended_ns: u64,
+}
+
+/// Returns the longest pause, if it exceeds the bound.
+pub fn check(longest: &BTreeMap<&'static str, Pause>, bound_ms: u64) -> Option<LongPause> {
     let (fault, pause) = longest.iter().max_by_key(|(_, pause)| pause.ms())?;
     if pause.ms() <= bound_ms {
         return None;
@@ -138,7 +146,7 @@ pub fn check(longest: &BTreeMap<&'static str, Pause>, bound_ms: u64) -> Option<(
         pause.ms(),
         as_seconds(pause.from_ns)
     );
-    Some((text, pause.to_ns))
+    Some(LongPause { text, ended_ns: pause.to_ns })
 }
 
 #[cfg(test)]
@@ -198,8 +206,8 @@ mod tests {
         let longest_of =
             |to_s| BTreeMap::from([("kill", Pause { from_ns: NS_PER_SECOND, to_ns: to_s * NS_PER_SECOND })]);
         assert_eq!(check(&longest_of(11), PAUSE_MAX_MS), None);
-        let (text, at_ns) = check(&longest_of(12), PAUSE_MAX_MS).unwrap();
+        let LongPause { text, ended_ns } = check(&longest_of(12), PAUSE_MAX_MS).unwrap();
         assert!(text.contains("11000 ms from 1.000 s") && text.contains("kill"), "{text}");
-        assert_eq!(at_ns, 12 * NS_PER_SECOND);
+        assert_eq!(ended_ns, 12 * NS_PER_SECOND);
     }
 }

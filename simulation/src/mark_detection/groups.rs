@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     auditor::{codes::step as status, records::*},
-    marks::{self, Mark},
+    marks::{self, MarkCount},
 };
 
 /// A group or a lone step, with the results of its members.
@@ -16,23 +16,23 @@ struct Answered<'a> {
 }
 
 /// Counts how often the responses show each mark.
-pub(super) fn in_history(history: &[Call]) -> Vec<(&'static Mark, u64)> {
+pub(super) fn in_history(history: &[Call]) -> Vec<MarkCount> {
     let answered = answered_in(history);
     let count = |matches: fn(&Answered<'_>) -> bool| {
         let groups = answered.iter().filter(|group| group.members.len() > 1);
         groups.filter(|group| matches(group)).count() as u64
     };
     vec![
-        (&marks::HOLD_RAISED, count(|group| group.has_booked(&[StepKind::Void, StepKind::Hold]))),
-        (&marks::REST_HELD, count(|group| group.has_booked(&[StepKind::Capture, StepKind::Hold]))),
-        (&marks::GROUP_IN_TWO_LEDGERS, count(|group| group.status() == CREATED && group.has_one_id_twice())),
-        (&marks::GROUP_REFUNDED, count(|group| group.status() == CREATED && group.has_refund())),
-        (&marks::GROUP_UNDONE, count(|group| group.is_refused_for_later_member())),
-        (&marks::GROUP_PARTLY_BOOKED, count(|group| group.status() == status::STEP_ALREADY_BOOKED)),
-        (&marks::GROUP_ATTEMPT_LATE, count(|group| group.status() == status::ATTEMPT_ALREADY_REFUSED)),
-        (&marks::GROUP_ATTEMPT_BOOKED, count(|group| group.status() == CREATED && group.members[0].attempt > 1)),
-        (&marks::GROUP_MET_EXPIRY, count(|group| group.status() == status::TRANSACTION_EXPIRED)),
-        (&marks::MEMBER_BOOKED_ALONE, count_members_booked_alone(&answered)),
+        marks::HOLD_RAISED.times(count(|group| group.has_booked(&[StepKind::Void, StepKind::Hold]))),
+        marks::REST_HELD.times(count(|group| group.has_booked(&[StepKind::Capture, StepKind::Hold]))),
+        marks::GROUP_IN_TWO_LEDGERS.times(count(|group| group.status() == CREATED && group.has_one_id_twice())),
+        marks::GROUP_REFUNDED.times(count(|group| group.status() == CREATED && group.has_refund())),
+        marks::GROUP_UNDONE.times(count(|group| group.is_refused_for_later_member())),
+        marks::GROUP_PARTLY_BOOKED.times(count(|group| group.status() == status::STEP_ALREADY_BOOKED)),
+        marks::GROUP_ATTEMPT_LATE.times(count(|group| group.status() == status::ATTEMPT_ALREADY_REFUSED)),
+        marks::GROUP_ATTEMPT_BOOKED.times(count(|group| group.status() == CREATED && group.members[0].attempt > 1)),
+        marks::GROUP_MET_EXPIRY.times(count(|group| group.status() == status::TRANSACTION_EXPIRED)),
+        marks::MEMBER_BOOKED_ALONE.times(count_members_booked_alone(&answered)),
     ]
 }
 
