@@ -24,7 +24,7 @@ pub mod message_faults;
 pub mod minimize;
 pub mod plan;
 pub mod printer;
-pub mod race_story;
+pub mod race_summary;
 pub mod random;
 pub mod recorder;
 pub mod report;

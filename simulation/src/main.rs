@@ -220,17 +220,17 @@ fn replay(options: ReplayOptions) -> anyhow::Result<bool> {
 
     fail_on_panic(&which, history.as_deref(), json)?;
     let verbosity = if everything { Verbosity::Full } else { Verbosity::Brief };
-    let story = run::run(&plan, verbosity);
+    let recorded = run::run(&plan, verbosity);
 
-    print_summary(&story.outcome, which.scenario.as_deref());
+    print_summary(&recorded.outcome, which.scenario.as_deref());
     if let Some(file) = history {
-        std::fs::write(&file, jangbu_simulation::auditor::history::json_lines(&story.history))
+        std::fs::write(&file, jangbu_simulation::auditor::history::json_lines(&recorded.history))
             .with_context(|| format!("the history could not be written to {}", file.display()))?;
     }
     if json {
-        println!("{}", serde_json::to_string(&story.outcome)?);
+        println!("{}", serde_json::to_string(&recorded.outcome)?);
     }
-    Ok(story.outcome.violations.is_empty())
+    Ok(recorded.outcome.violations.is_empty())
 }
 
 /// Runs one seed in this process and writes its HTML report. Returns whether all invariants held.
@@ -238,13 +238,13 @@ fn write_report(which: &Which, out: Option<PathBuf>) -> anyhow::Result<bool> {
     let plan = which.plan()?;
     let out = out.unwrap_or_else(|| format!("seed-{}.html", which.seed).into());
     fail_on_panic(which, Some(out.as_path()), false)?;
-    let story = run::run(&plan, Verbosity::Silent);
+    let recorded = run::run(&plan, Verbosity::Silent);
 
     let command = replay_command(which.seed, which.scenario.as_deref());
-    let html = report::html(&story, &runner::commit(), &command);
+    let html = report::html(&recorded, &runner::commit(), &command);
     std::fs::write(&out, html).context("the report could not be written")?;
     println!("{}", out.display());
-    Ok(story.outcome.violations.is_empty())
+    Ok(recorded.outcome.violations.is_empty())
 }
 
 /// Runs the plan on standard input, and prints its outcome for the parent process (`runner.rs`).
@@ -252,8 +252,8 @@ fn run_as_child() -> anyhow::Result<()> {
     runner::report_time_of_panic();
     let input = std::io::read_to_string(std::io::stdin())?;
     let plan: Plan = serde_json::from_str(&input)?;
-    let story = run::run(&plan, Verbosity::Silent);
-    println!("{OUTCOME_MARK}{}", serde_json::to_string(&story.outcome)?);
+    let recorded = run::run(&plan, Verbosity::Silent);
+    println!("{OUTCOME_MARK}{}", serde_json::to_string(&recorded.outcome)?);
     Ok(())
 }
 
@@ -287,8 +287,9 @@ fn find(name: &str) -> anyhow::Result<Scenario> {
     }
 }
 
-fn save(path: &Path, story: &str, plan: &Plan) -> anyhow::Result<()> {
-    std::fs::write(path, file::write(story, plan)).with_context(|| format!("{} could not be written", path.display()))
+fn save(path: &Path, description: &str, plan: &Plan) -> anyhow::Result<()> {
+    std::fs::write(path, file::write(description, plan))
+        .with_context(|| format!("{} could not be written", path.display()))
 }
 
 /// Names the seed and the scenario of a plan.
@@ -324,7 +325,7 @@ fn run_many(plans: impl Iterator<Item = Plan>, options: &RunOptions) -> Totals {
         }
         let is_first = totals.seeds == 0;
         if is_first && plan.scenario.is_some() {
-            outcome.print_race_story();
+            outcome.print_race_summary();
         }
         totals.add(&outcome);
         show_progress(&totals, began);
@@ -398,7 +399,7 @@ fn print_summary(outcome: &Outcome, scenario: Option<&str>) {
     for (mark, count) in &outcome.marks {
         println!("  {mark} ({count})");
     }
-    outcome.print_race_story();
+    outcome.print_race_summary();
     for (fault, count) in &outcome.faults_skipped {
         println!("Skipped {fault} ({count})");
     }
@@ -497,8 +498,8 @@ fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Re
     };
 
     let out = out.unwrap_or_else(|| format!("seed-{}-minimal.toml", plan.seed).into());
-    let story = format!("Shrunk from {}, which violates {}.", origin(plan), found.invariant);
-    save(&out, &story, &found.plan)?;
+    let description = format!("Shrunk from {}, which violates {}.", origin(plan), found.invariant);
+    save(&out, &description, &found.plan)?;
     println!("{} after {} tries:\n  {}", found.invariant, found.tries, found.text);
     print!("{}", printer::plan(&found.plan));
     if found.unfinished {
@@ -517,7 +518,7 @@ fn describe_size(plan: &Plan) -> String {
 fn list() {
     println!("Scenarios");
     for scenario in scenarios::all() {
-        println!("  {:<28} {}", scenario.name, scenario.story);
+        println!("  {:<28} {}", scenario.name, scenario.description);
     }
     println!("\nFaults, and the fields that each has beside `at_ms` and `kind`\n{}", reference::faults());
     println!("\nClient habits\n{}", reference::habits());

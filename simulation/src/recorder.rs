@@ -116,7 +116,7 @@ pub enum Command {
 pub struct RunData {
     pub history: Vec<Call>,
     /// The lines of the trace.
-    pub story: Vec<Line>,
+    pub trace: Vec<Line>,
     pub violations: Vec<Violation>,
     /// The last status of each node.
     pub observations: BTreeMap<usize, Observation>,
@@ -240,7 +240,7 @@ impl Recorder {
         let mut data = self.data();
         data.hash_line(at_ns, lane, kind, &text);
         print!("{}", self.printer.borrow_mut().line(at_ns, lane, kind, &text));
-        data.story.push(Line { at_ns, lane: lane.into(), kind, text });
+        data.trace.push(Line { at_ns, lane: lane.into(), kind, text });
     }
 
     /// Counts that the run has reached a mark.

@@ -11,7 +11,7 @@ use crate::{
     auditor::call_text,
     coverage, invariants, printer,
     recorder::{Line, Violation},
-    run::Story,
+    run::RecordedRun,
     time::{NS_PER_MS, NS_PER_SECOND, as_seconds},
     wording::counted,
 };
@@ -37,11 +37,11 @@ const TIMELINE_HEAD: &str = "<h2>Timeline</h2>\n<div class=\"tools\">\
     <span class=\"key fault\">fault</span></div>\n";
 
 /// Returns the whole file. `replay_command` is the shell command that repeats the run.
-pub fn html(story: &Story, commit: &str, replay_command: &str) -> String {
-    let of_scenario = story.plan.scenario.as_ref().map_or(String::new(), |name| format!(", {name}"));
-    let title = format!("Seed {}{of_scenario}", story.plan.seed);
-    let class = if story.outcome.violations.is_empty() { "good" } else { "bad" };
-    let verdict = match story.outcome.violations.len() {
+pub fn html(run: &RecordedRun, commit: &str, replay_command: &str) -> String {
+    let of_scenario = run.plan.scenario.as_ref().map_or(String::new(), |name| format!(", {name}"));
+    let title = format!("Seed {}{of_scenario}", run.plan.seed);
+    let class = if run.outcome.violations.is_empty() { "good" } else { "bad" };
+    let verdict = match run.outcome.violations.len() {
         0 => "all invariants held".to_owned(),
         1 => "one violation".to_owned(),
         count => format!("{count} violations"),
@@ -55,25 +55,25 @@ pub fn html(story: &Story, commit: &str, replay_command: &str) -> String {
          <style>\n{STYLE}</style></head>\n<body data-end=\"{end_ns}\">\n\
          <header><h1>{title}</h1><span class=\"badge {class}\">{verdict}</span></header>\n",
         title = escape(&title),
-        end_ns = story.outcome.simulated_ms * NS_PER_MS,
+        end_ns = run.outcome.simulated_ms * NS_PER_MS,
     )
     .expect(WRITES);
-    write_summary(&mut out, story, commit);
-    write_violations(&mut out, story, replay_command);
-    write_race(&mut out, story);
-    write_timeline(&mut out, story);
-    write_plan(&mut out, story);
-    write_marks(&mut out, story);
-    write_trace(&mut out, story);
+    write_summary(&mut out, run, commit);
+    write_violations(&mut out, run, replay_command);
+    write_race(&mut out, run);
+    write_timeline(&mut out, run);
+    write_plan(&mut out, run);
+    write_marks(&mut out, run);
+    write_trace(&mut out, run);
     write!(out, "<script>\n{SCRIPT}</script>\n</body></html>\n").expect(WRITES);
     out
 }
 
-fn write_summary(out: &mut String, story: &Story, commit: &str) {
-    let outcome = &story.outcome;
+fn write_summary(out: &mut String, run: &RecordedRun, commit: &str) {
+    let outcome = &run.outcome;
     let figures = [
         ("commit", commit.to_owned()),
-        ("nodes", story.plan.nodes.to_string()),
+        ("nodes", run.plan.nodes.to_string()),
         ("simulated", format!("{:.1} s", outcome.simulated_ms as f64 / 1e3)),
         ("calls", outcome.calls.to_string()),
         ("transfers checked", outcome.transfers.to_string()),
@@ -89,9 +89,9 @@ fn write_summary(out: &mut String, story: &Story, commit: &str) {
 }
 
 /// Writes the first violation, the later violations in a folded section, and the command that repeats the run.
-fn write_violations(out: &mut String, story: &Story, replay_command: &str) {
-    let count = story.outcome.violations.len();
-    for (index, violation) in story.outcome.violations.iter().enumerate() {
+fn write_violations(out: &mut String, run: &RecordedRun, replay_command: &str) {
+    let count = run.outcome.violations.len();
+    for (index, violation) in run.outcome.violations.iter().enumerate() {
         if index == 1 {
             writeln!(out, "<details><summary>{}</summary>", counted(count - 1, "more violation")).expect(WRITES);
         }
@@ -119,9 +119,9 @@ fn write_violations(out: &mut String, story: &Story, replay_command: &str) {
     writeln!(out, "<p class=\"again\">To repeat it: <code>{}</code></p>", escape(replay_command)).expect(WRITES);
 }
 
-fn write_race(out: &mut String, story: &Story) {
-    if !story.outcome.race_story.is_empty() {
-        writeln!(out, "<h2>The race</h2>\n<pre>{}</pre>", escape(&story.outcome.race_story.join("\n"))).expect(WRITES);
+fn write_race(out: &mut String, run: &RecordedRun) {
+    if !run.outcome.race_summary.is_empty() {
+        writeln!(out, "<h2>The race</h2>\n<pre>{}</pre>", escape(&run.outcome.race_summary.join("\n"))).expect(WRITES);
     }
 }
 
@@ -158,18 +158,18 @@ struct Bar<'a> {
 }
 
 /// Writes the timeline: lanes for the faults, the nodes and the clients, and a vertical line at the first violations.
-fn write_timeline(out: &mut String, story: &Story) {
-    let axis = Axis { end_ns: story.outcome.simulated_ms.max(1) * NS_PER_MS };
+fn write_timeline(out: &mut String, run: &RecordedRun) {
+    let axis = Axis { end_ns: run.outcome.simulated_ms.max(1) * NS_PER_MS };
     out.push_str(TIMELINE_HEAD);
     out.push_str("<div class=\"scroll\"><div id=\"canvas\">\n");
 
     write_scale(out, &axis);
-    write_fault_lanes(out, story, &axis);
-    for node in node_names(story) {
-        write_node_lane(out, story, node, &axis);
+    write_fault_lanes(out, run, &axis);
+    for node in node_names(run) {
+        write_node_lane(out, run, node, &axis);
     }
-    write_client_lanes(out, story, &axis);
-    for Violation { invariant, at_ns, .. } in story.outcome.violations.iter().take(TIMELINE_VIOLATIONS_MAX) {
+    write_client_lanes(out, run, &axis);
+    for Violation { invariant, at_ns, .. } in run.outcome.violations.iter().take(TIMELINE_VIOLATIONS_MAX) {
         let left = axis.percent(*at_ns);
         writeln!(out, "<i class=\"broken\" style=\"left:{left:.4}%\" title=\"{}\"></i>", escape(invariant))
             .expect(WRITES);
@@ -193,8 +193,8 @@ fn write_scale(out: &mut String, axis: &Axis) {
     close_lane(out);
 }
 
-fn write_fault_lanes(out: &mut String, story: &Story, axis: &Axis) {
-    for (index, lane) in fault_lanes(story).into_iter().enumerate() {
+fn write_fault_lanes(out: &mut String, run: &RecordedRun, axis: &Axis) {
+    for (index, lane) in fault_lanes(run).into_iter().enumerate() {
         open_lane(out, if index == 0 { "faults" } else { "" }, "fault-lane");
         for fault in lane {
             let to_ns = fault.to_ns.min(axis.end_ns);
@@ -208,9 +208,9 @@ fn write_fault_lanes(out: &mut String, story: &Story, axis: &Axis) {
 }
 
 /// Distributes faults over as few lanes as possible without overlaps.
-fn fault_lanes(story: &Story) -> Vec<Vec<&coverage::Lasted>> {
+fn fault_lanes(run: &RecordedRun) -> Vec<Vec<&coverage::Lasted>> {
     let mut lanes: Vec<Vec<&coverage::Lasted>> = Vec::new();
-    for fault in &story.faults {
+    for fault in &run.faults {
         let free_lane = lanes.iter().position(|lane| lane.last().is_none_or(|last| last.to_ns < fault.from_ns));
         match free_lane {
             Some(index) => lanes[index].push(fault),
@@ -221,8 +221,8 @@ fn fault_lanes(story: &Story) -> Vec<Vec<&coverage::Lasted>> {
 }
 
 /// Returns the names of the nodes in the trace, in the order of their numbers.
-fn node_names(story: &Story) -> Vec<&str> {
-    let mut names: Vec<&str> = story.lines.iter().map(|line| line.lane.as_str()).collect();
+fn node_names(run: &RecordedRun) -> Vec<&str> {
+    let mut names: Vec<&str> = run.lines.iter().map(|line| line.lane.as_str()).collect();
     names.retain(|name| name.strip_prefix('n').is_some_and(|number| number.parse::<u32>().is_ok()));
     // Shorter names come first, so that n9 precedes n10.
     names.sort_unstable_by_key(|name| (name.len(), *name));
@@ -231,8 +231,8 @@ fn node_names(story: &Story) -> Vec<&str> {
 }
 
 /// Writes a node's lane: its states as bars, its other events as ticks, and an underline during each of its faults.
-fn write_node_lane(out: &mut String, story: &Story, node: &str, axis: &Axis) {
-    let lines: Vec<&Line> = story.lines.iter().filter(|line| line.lane == node).collect();
+fn write_node_lane(out: &mut String, run: &RecordedRun, node: &str, axis: &Axis) {
+    let lines: Vec<&Line> = run.lines.iter().filter(|line| line.lane == node).collect();
     open_lane(out, node, "node-lane");
 
     let mut states = lines.clone();
@@ -255,7 +255,7 @@ fn write_node_lane(out: &mut String, story: &Story, node: &str, axis: &Axis) {
         write_bar(out, Bar { position, class: &class, at_ns: line.at_ns, tooltip: &describe_line(line), label: "" });
     }
 
-    for fault in &story.faults {
+    for fault in &run.faults {
         if fault.nodes.iter().any(|index| format!("n{}", index + 1) == node) {
             let position = axis.position_of_fault(fault);
             write_bar(out, Bar { position, class: "struck", at_ns: fault.from_ns, tooltip: &fault.text, label: "" });
@@ -294,16 +294,16 @@ fn describe_line(line: &Line) -> String {
 }
 
 /// Writes a lane of calls for each client of the plan, and for any other caller that got the first wrong response.
-fn write_client_lanes(out: &mut String, story: &Story, axis: &Axis) {
-    let first_bad = story.outcome.violations.iter().find_map(|violation| violation.call);
-    let mut clients = BTreeSet::from_iter(0..story.plan.clients.len());
+fn write_client_lanes(out: &mut String, run: &RecordedRun, axis: &Axis) {
+    let first_bad = run.outcome.violations.iter().find_map(|violation| violation.call);
+    let mut clients = BTreeSet::from_iter(0..run.plan.clients.len());
     if let Some(index) = first_bad {
-        clients.insert(story.history[index].client as usize);
+        clients.insert(run.history[index].client as usize);
     }
 
     for client in clients {
         open_lane(out, &format!("c{client}"), "caller-lane");
-        for (index, call) in story.history.iter().enumerate() {
+        for (index, call) in run.history.iter().enumerate() {
             if call.client as usize != client {
                 continue;
             }
@@ -344,35 +344,35 @@ fn seconds(ns: u64) -> String {
     format!("{:.3} s", as_seconds(ns))
 }
 
-fn write_plan(out: &mut String, story: &Story) {
-    let json = serde_json::to_string_pretty(&story.plan).expect("a plan is serializable");
+fn write_plan(out: &mut String, run: &RecordedRun) {
+    let json = serde_json::to_string_pretty(&run.plan).expect("a plan is serializable");
     write!(
         out,
         "<h2>The plan</h2>\n<pre>{}</pre>\n<details><summary>as JSON</summary><pre>{}</pre></details>\n",
-        escape(&printer::plan(&story.plan)),
+        escape(&printer::plan(&run.plan)),
         escape(&json)
     )
     .expect(WRITES);
 }
 
-fn write_marks(out: &mut String, story: &Story) {
+fn write_marks(out: &mut String, run: &RecordedRun) {
     out.push_str("<h2>Marks reached</h2>\n<ul class=\"marks\">");
-    for (mark, count) in &story.outcome.marks {
+    for (mark, count) in &run.outcome.marks {
         write!(out, "<li>{} <b>{count}</b></li>", escape(mark)).expect(WRITES);
     }
     out.push_str("</ul>\n");
 }
 
 /// Writes the whole trace as a table, with the controls that filter it.
-fn write_trace(out: &mut String, story: &Story) {
+fn write_trace(out: &mut String, run: &RecordedRun) {
     out.push_str(
         "<h2>The trace</h2>\n<div class=\"tools\">\
          <label>only lines with <input id=\"filter\" placeholder=\"n1, unknown, …\"></label>\
          <label><input id=\"usual\" type=\"checkbox\"> also calls that were answered</label>\
          <span id=\"shown\"></span></div>\n\
-         <table id=\"story\" class=\"brief\"><tbody>\n",
+         <table id=\"trace\" class=\"brief\"><tbody>\n",
     );
-    for line in &story.lines {
+    for line in &run.lines {
         let class = match line.kind {
             "BROKEN" => "invariant",
             kind if printer::is_routine(kind) => "usual",
@@ -405,7 +405,7 @@ mod tests {
         run::Outcome,
     };
 
-    fn story() -> Story {
+    fn example_run() -> RecordedRun {
         let line = |at_ms: u64, lane: &str, kind, text: &str| Line {
             at_ns: at_ms * NS_PER_MS,
             lane: lane.into(),
@@ -423,7 +423,7 @@ mod tests {
         };
         let invariant = "every_read_is_right";
         let text = "3 rows came, <4> should have";
-        Story {
+        RecordedRun {
             plan: Plan::quiet(7, 3, 8_000).with(1_500, 300, Kind::Kill { node: Target::Leader }),
             outcome: Outcome {
                 seed: 7,
@@ -466,7 +466,7 @@ mod tests {
 
     #[test]
     fn a_report_is_self_contained() {
-        let html = html(&story(), "abc1234", "jangbu-sim replay 7");
+        let html = html(&example_run(), "abc1234", "jangbu-sim replay 7");
         for outside in ["http://", "https://", "src=", "<link", "@import", "url("] {
             assert!(!html.contains(outside), "{outside}");
         }
@@ -475,7 +475,7 @@ mod tests {
 
     #[test]
     fn a_report_shows_roles_terms_faults_outcomes_and_the_first_bad_response() {
-        let html = html(&story(), "abc1234", "jangbu-sim replay 7");
+        let html = html(&example_run(), "abc1234", "jangbu-sim replay 7");
         assert!(html.contains("First bad response: <b>every_read_is_right</b>"));
         assert!(html.contains("3 rows came, &lt;4&gt; should have"), "what nodes say is text and no markup");
         assert!(html.contains("abc1234") && html.contains("jangbu-sim replay 7"));
@@ -489,13 +489,13 @@ mod tests {
 
     #[test]
     fn no_fault_hides_another() {
-        let story = story();
-        assert_eq!(fault_lanes(&story).len(), 2);
+        let run = example_run();
+        assert_eq!(fault_lanes(&run).len(), 2);
     }
 
     #[test]
     fn every_tag_is_closed() {
-        let html = html(&story(), "abc1234", "jangbu-sim replay 7");
+        let html = html(&example_run(), "abc1234", "jangbu-sim replay 7");
         for tag in
             ["div", "span", "section", "table", "tbody", "tr", "td", "pre", "details", "ul", "dl", "script", "style"]
         {
@@ -507,10 +507,10 @@ mod tests {
 
     #[test]
     fn later_violations_are_folded_and_an_uninitialized_node_has_no_role() {
-        let mut story = story();
-        story.outcome.violations = vec![story.outcome.violations[0].clone(); 2];
-        story.lines[0].text = "Uninitialized term 0".into();
-        let html = html(&story, "abc1234", "jangbu-sim replay 7");
+        let mut run = example_run();
+        run.outcome.violations = vec![run.outcome.violations[0].clone(); 2];
+        run.lines[0].text = "Uninitialized term 0".into();
+        let html = html(&run, "abc1234", "jangbu-sim replay 7");
         assert!(html.contains("<details><summary>1 more violation</summary>"));
         assert!(!html.contains("class=\"learner\""));
     }

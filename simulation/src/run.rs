@@ -21,7 +21,7 @@ use crate::{
     marks::{self, MarkCount},
     plan::Plan,
     printer::Verbosity,
-    race_story::{self, RaceStory},
+    race_summary::{self, RaceSummary},
     recorder::{Line, Recorder, SKIPPED, Violation},
     time::as_seconds,
 };
@@ -54,7 +54,7 @@ pub struct Outcome {
     pub marks: BTreeMap<String, u64>,
     /// The summary of the race for the wallets, line by line, if clients race.
     #[serde(default)]
-    pub race_story: Vec<String>,
+    pub race_summary: Vec<String>,
     pub unknown_resolved: u64,
     /// How many requests were applied without a response to the client.
     pub silent: u64,
@@ -73,16 +73,16 @@ pub struct Outcome {
 
 impl Outcome {
     /// Prints the summary of the race, if there is one.
-    pub fn print_race_story(&self) {
-        if !self.race_story.is_empty() {
+    pub fn print_race_summary(&self) {
+        if !self.race_summary.is_empty() {
             let verdict = if self.violations.is_empty() { "passed" } else { "failed" };
-            println!("\nThe race of seed {}, which {verdict}\n  {}\n", self.seed, self.race_story.join("\n  "));
+            println!("\nThe race of seed {}, which {verdict}\n  {}\n", self.seed, self.race_summary.join("\n  "));
         }
     }
 }
 
 /// A run with its whole trace, for the report.
-pub struct Story {
+pub struct RecordedRun {
     pub plan: Plan,
     pub outcome: Outcome,
     pub lines: Vec<Line>,
@@ -91,7 +91,7 @@ pub struct Story {
 }
 
 /// Runs a plan, and then makes the checks that need the whole history.
-pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
+pub fn run(plan: &Plan, verbosity: Verbosity) -> RecordedRun {
     let recorder = Recorder::new(verbosity, plan.needs_relay());
     let mut cluster = Cluster::new(plan, recorder.clone());
     let stats = cluster.run();
@@ -110,9 +110,9 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     finished.check_required_marks();
 
     let outcome = finished.outcome(&stats);
-    let lines = std::mem::take(&mut recorder.data().story);
+    let lines = std::mem::take(&mut recorder.data().trace);
     let faults = std::mem::take(&mut recorder.data().faults);
-    Story { plan: plan.clone(), outcome, lines, history: finished.history, faults }
+    RecordedRun { plan: plan.clone(), outcome, lines, history: finished.history, faults }
 }
 
 /// The history of a run that has ended, and what follows from it. The checks report violations to the recorder.
@@ -125,7 +125,7 @@ struct FinishedRun<'a> {
     verdict: Verdict,
     /// For each fault, the longest time without an acknowledged payment while a majority was healthy.
     pauses: BTreeMap<&'static str, Pause>,
-    race: RaceStory,
+    race: RaceSummary,
 }
 
 impl<'a> FinishedRun<'a> {
@@ -143,8 +143,8 @@ impl<'a> FinishedRun<'a> {
         );
         let pauses = payments_go_on::longest(&history, &data.healthy, &data.faults);
         let race = match &books {
-            Some(books) => race_story::tell(plan, &history, &data.faults, books),
-            None => RaceStory::default(),
+            Some(books) => race_summary::summarize(plan, &history, &data.faults, books),
+            None => RaceSummary::default(),
         };
         Self { plan, recorder, history, books, verdict, pauses, race }
     }
@@ -224,7 +224,7 @@ impl<'a> FinishedRun<'a> {
         for mark in mark_detection::limits::in_history(history) {
             counts.push(mark.times(1));
         }
-        if self.race.races_count >= race_story::RACES_MIN {
+        if self.race.races_count >= race_summary::RACES_MIN {
             counts.push(marks::RACED_OFTEN.times(self.race.races_count as u64));
         }
         counts.push(marks::SILENT.times(self.verdict.silent as u64));
@@ -269,9 +269,9 @@ impl<'a> FinishedRun<'a> {
             pauses_ms: self.pauses.iter().map(|(fault, pause)| ((*fault).to_owned(), pause.ms())).collect(),
             statuses: self.verdict.statuses.iter().map(|(status, count)| (status_name(status), *count)).collect(),
             faults: stats.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect(),
-            faults_skipped: count_skipped(&data.story),
+            faults_skipped: count_skipped(&data.trace),
             marks: data.marks.iter().map(|(mark, count)| ((*mark).to_owned(), *count)).collect(),
-            race_story: self.race.lines.clone(),
+            race_summary: self.race.lines.clone(),
             unknown_resolved: data.unknown_resolved as u64,
             silent: self.verdict.silent as u64,
             assumed_burnt: self.verdict.assumed_burnt as u64,

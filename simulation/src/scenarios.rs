@@ -19,14 +19,14 @@ use crate::{
 
 pub struct Scenario {
     pub name: String,
-    /// The description: what went wrong, the sequence that leads there, and what must hold.
-    pub story: String,
+    /// What went wrong, the sequence that leads there, and what must hold.
+    pub description: String,
     plan: Box<dyn Fn(u64) -> Plan>,
 }
 
 struct SeededScenario {
     name: &'static str,
-    story: &'static str,
+    description: &'static str,
     plan: fn(seed: u64) -> Plan,
 }
 
@@ -46,14 +46,14 @@ const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"
 const SEEDED: &[SeededScenario] = &[
     SeededScenario {
         name: "stalls-with-one-dead",
-        story: "One of three nodes is dead, and the disks of the other two hang at random, one or both, for 0.1 to 10 \
-                seconds. No node can do better than the leader, so the leadership must not swing: it changes at most \
-                once for each long stall, and not for short ones. After each stall payments go on.",
+        description: "One of three nodes is dead, and the disks of the other two hang at random, one or both, for 0.1 \
+            to 10 seconds. No node can do better than the leader, so the leadership must not swing: it changes at most \
+            once for each long stall, and not for short ones. After each stall payments go on.",
         plan: stalls_with_one_dead,
     },
     SeededScenario {
         name: "purged-under-a-paused-follower",
-        story: "A follower is paused for two seconds while the log that it needs is purged, and its connections \
+        description: "A follower is paused for two seconds while the log that it needs is purged, and its connections \
                 survive. A replication command from before the purge must neither reach the follower with \
                 a gap nor keep the leader busy for ever.",
         plan: purged_under_a_paused_follower,
@@ -109,12 +109,12 @@ pub fn all() -> Vec<Scenario> {
     });
     let seeded = SEEDED.iter().map(|scenario| Scenario {
         name: scenario.name.into(),
-        story: scenario.story.into(),
+        description: scenario.description.into(),
         plan: Box::new(scenario.plan),
     });
     let alone = KINDS.iter().map(|kind| Scenario {
         name: format!("only-{}", kind.name),
-        story: format!("By itself: {}.", kind.about),
+        description: format!("By itself: {}.", kind.about),
         plan: Box::new(|seed| Plan::alone(seed, kind.name)),
     });
     let drills = DRILLS.iter().map(|(name, text)| {
@@ -144,12 +144,12 @@ impl Scenario {
         Scenario::parse(path, &text).with_context(|| path.to_owned())
     }
 
-    /// Parses the text of a scenario file, and joins its story into one line.
+    /// Parses the text of a scenario file, and joins its description into one line.
     fn parse(name: &str, text: &str) -> anyhow::Result<Scenario> {
         let parsed = file::parse(text)?;
-        let story = Vec::from_iter(parsed.story.split_whitespace()).join(" ");
+        let description = Vec::from_iter(parsed.description.split_whitespace()).join(" ");
         let plan = parsed.plan;
-        Ok(Scenario { name: name.into(), story, plan: Box::new(move |seed| Plan { seed, ..plan.clone() }) })
+        Ok(Scenario { name: name.into(), description, plan: Box::new(move |seed| Plan { seed, ..plan.clone() }) })
     }
 
     /// Reads a plan file of `jangbu-lab drill`, and the terms that it names.
@@ -164,7 +164,7 @@ impl Scenario {
     fn of_drill(name: &str, drill: Drill, terms: String) -> Scenario {
         Scenario {
             name: name.into(),
-            story: drill.about.clone(),
+            description: drill.about.clone(),
             plan: Box::new(move |seed| Plan::of_drill(seed, &drill, &terms)),
         }
     }
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn one_wrong_field_does_not_change_the_format_of_a_file() {
-        assert!(is_drill(&DRILLS[0].1.replace("title =", "story =")));
+        assert!(is_drill(&DRILLS[0].1.replace("title =", "description =")));
         assert!(!is_drill("title = 'Mine'\nnodes = 5"));
     }
 

@@ -48,7 +48,7 @@ fn faults_that_do_not_happen_are_reported() {
     let mut cluster = cluster();
     let mut rng = Rng::new(0, "test");
     let skipped_count =
-        |cluster: &Cluster<'_>| cluster.recorder.data().story.iter().filter(|line| line.kind == SKIPPED).count();
+        |cluster: &Cluster<'_>| cluster.recorder.data().trace.iter().filter(|line| line.kind == SKIPPED).count();
 
     inject(&mut cluster, 0, Kind::Replace { node: N1 });
     inject(&mut cluster, 100, Kind::Partition { first: 1 });

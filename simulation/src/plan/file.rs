@@ -18,12 +18,13 @@ use super::{Fault, KINDS, Kind, Plan};
 pub type Fields = Map<String, Value>;
 
 /// These fields are written first, and the others in alphabetical order.
-const FIRST_FIELDS: &[&str] = &["story", "nodes", "duration_ms", "habits", "at_ms", "for_ms", "kind", "node", "a", "b"];
+const FIRST_FIELDS: &[&str] =
+    &["description", "nodes", "duration_ms", "habits", "at_ms", "for_ms", "kind", "node", "a", "b"];
 
 /// The content of a scenario file.
 #[derive(Debug)]
 pub struct ScenarioFile {
-    pub story: String,
+    pub description: String,
     /// The plan, with the seed 0.
     pub plan: Plan,
 }
@@ -33,7 +34,7 @@ pub fn parse(text: &str) -> Result<ScenarioFile> {
     let mut given: Fields = toml::from_str(text)?;
     ensure!(!given.contains_key("seed"), "seed: a scenario has no seed; give it on the command line");
     let mut fields = plan_fields(&default_plan());
-    fields.insert("story".into(), json!(""));
+    fields.insert("description".into(), json!(""));
     if let Some(unknown) = given.keys().find(|name| !fields.contains_key(name.as_str())) {
         let known = Vec::from_iter(fields.keys().map(String::as_str));
         bail!("{unknown}: unknown field, expected one of {}", known.join(", "));
@@ -47,20 +48,22 @@ pub fn parse(text: &str) -> Result<ScenarioFile> {
     }
     overlay(&mut fields, given);
 
-    let Some(Value::String(story)) = fields.remove("story") else { bail!("story: expected a string") };
+    let Some(Value::String(description)) = fields.remove("description") else {
+        bail!("description: expected a string")
+    };
     fields.insert("seed".into(), json!(0));
     let mut plan: Plan = deserialize(Value::Object(fields))?;
     // The faults are sorted afterwards, so that an error has the position in the file.
     plan.validate()?;
     plan.faults.sort_by_key(|fault| fault.at_ms);
-    Ok(ScenarioFile { story, plan })
+    Ok(ScenarioFile { description, plan })
 }
 
 /// Returns the text of the scenario file of a plan.
-pub fn write(story: &str, plan: &Plan) -> String {
+pub fn write(description: &str, plan: &Plan) -> String {
     // In TOML, all plain values must come before the first table.
     let mut head = Fields::new();
-    head.insert("story".into(), json!(story));
+    head.insert("description".into(), json!(description));
     let mut tables = String::new();
     for (name, value) in settings(plan) {
         if let Value::Object(fields) = &value {
@@ -261,7 +264,7 @@ mod tests {
     use crate::{plan::TERMS, scenarios};
 
     fn assert_round_trip(plan: Plan) {
-        let text = write("A \"story\".", &plan);
+        let text = write("A \"description\".", &plan);
         let read = parse(&text).unwrap_or_else(|error| panic!("{:?} {}: {error}\n{text}", plan.scenario, plan.seed));
         assert_eq!(read.plan, Plan { seed: 0, scenario: None, ..plan });
     }
@@ -305,7 +308,7 @@ mod tests {
     fn defaults_are_not_written() {
         let mut plan = Plan { vouchers: Some(TERMS.into()), ..default_plan() };
         plan.tuning.wallets = 1;
-        assert_eq!(write("Short.", &plan), "story = \"Short.\"\nvouchers = true\n\n[tuning]\nwallets = 1\n");
+        assert_eq!(write("Short.", &plan), "description = \"Short.\"\nvouchers = true\n\n[tuning]\nwallets = 1\n");
     }
 
     #[test]

@@ -2,9 +2,9 @@
 const canvas = document.getElementById("canvas");
 const scroll = canvas.parentElement;
 const cursor = document.getElementById("cursor");
-const story = document.getElementById("story");
+const trace = document.getElementById("trace");
 const filter = document.getElementById("filter");
-const rows = Array.from(story.rows);
+const rows = Array.from(trace.rows);
 const end = Math.max(1, Number(document.body.dataset.end) || Number(rows.length ? rows[rows.length - 1].dataset.at : 1));
 
 // As many labels of seconds as there is room for.
@@ -30,7 +30,7 @@ function pointAt(at) {
   cursor.style.left = (at / end) * 100 + "%";
 }
 
-// From the timeline to the story: the first line that is shown and not earlier.
+// From the timeline to the trace: the first line that is shown and not earlier.
 function readAt(at) {
   const row = rows.find((row) => Number(row.dataset.at) >= at && row.offsetParent !== null);
   rows.forEach((other) => other.classList.toggle("here", other === row));
@@ -59,14 +59,14 @@ function select() {
     const text = row.textContent.toLowerCase();
     const other = words.length > 0 && !words.some((word) => text.includes(word));
     row.classList.toggle("other", other);
-    shown += !other && !(story.classList.contains("brief") && row.classList.contains("usual"));
+    shown += !other && !(trace.classList.contains("brief") && row.classList.contains("usual"));
   }
   document.getElementById("shown").textContent = shown + " of " + rows.length + " lines";
 }
 
 filter.addEventListener("input", select);
 document.getElementById("usual").addEventListener("change", (event) => {
-  story.classList.toggle("brief", !event.target.checked);
+  trace.classList.toggle("brief", !event.target.checked);
   select();
 });
 select();

@@ -8,7 +8,7 @@
 //! * A write touches one wallet, and its id is always sent with the same body.
 //! * At most `UNANSWERED_MAX` of the ids that clients draw for a wallet are without a response.
 //!
-//! Not here: the customers and the final calls of a race (`actors/race.rs`), and its summary (`race_story.rs`).
+//! Not here: the customers and the final calls of a race (`actors/race.rs`), and its summary (`race_summary.rs`).
 
 use super::{Generator, MAIN_LEDGER, initial_account, single_leg_payment};
 use crate::{

@@ -23,8 +23,8 @@ pub const RACES_MIN: usize = 10;
 const RACE_GAP_NS: u64 = 100_000_000;
 
 #[derive(Default)]
-pub struct RaceStory {
-    /// The story has no lines if no client races.
+pub struct RaceSummary {
+    /// The summary has no lines if no client races.
     pub lines: Vec<String>,
     pub races_count: usize,
 }
@@ -78,10 +78,10 @@ impl<'a> Spend<'a> {
 }
 
 /// Summarizes the race during each cut, and over the whole run. `books` is the final state.
-pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> RaceStory {
-    let mut story = RaceStory::default();
+pub fn summarize(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> RaceSummary {
+    let mut summary = RaceSummary::default();
     if !plan.races() {
-        return story;
+        return summary;
     }
 
     let spends = Vec::from_iter(history.iter().filter_map(Spend::of));
@@ -92,7 +92,7 @@ pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> 
         let cut_off = clients_in(plan, &fault.cut_off);
         if cut_off.is_empty() {
             if plan.only_races() {
-                story.lines.push(heading);
+                summary.lines.push(heading);
             }
             continue;
         }
@@ -100,8 +100,8 @@ pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> 
         let inside = Side::new(cut_off, &spends, fault);
         let outside = Side::new(clients_in(plan, &fault.other_side), &spends, fault);
         let races_count = inside.spends.iter().filter(|spend| is_race(spend, &outside, history, books)).count();
-        story.races_count += races_count;
-        story.lines.extend([
+        summary.races_count += races_count;
+        summary.lines.extend([
             heading,
             "  Only calls that began and ended during the cut count here.".to_owned(),
             format!("  Cut off, {}", inside.describe()),
@@ -113,10 +113,10 @@ pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> 
         ]);
     }
 
-    story.lines.push(format!("In the whole run, all callers {}", describe_spends(&spends)));
-    story.lines.push(describe_unknown(&spends));
-    story.lines.push(describe_money(&spends, books));
-    story
+    summary.lines.push(format!("In the whole run, all callers {}", describe_spends(&spends)));
+    summary.lines.push(describe_unknown(&spends));
+    summary.lines.push(describe_money(&spends, books));
+    summary
 }
 
 /// Returns the indexes of the plan's clients that run in these data centres.
@@ -266,11 +266,11 @@ mod tests {
         let mut plan = Plan::quiet(0, 3, 1_000);
         plan.clients[0].habits = vec![Habit::Race];
         let history = [call(1, Answer::Unknown(String::new()))];
-        let story = |cut_off: Vec<DataCenter>| {
+        let summary = |cut_off: Vec<DataCenter>| {
             let fault = Lasted { fault: "partition", to_ns: 3, nodes: vec![0], cut_off, ..Lasted::default() };
-            tell(&plan, &history, &[fault], &Books::default()).lines.join("\n")
+            summarize(&plan, &history, &[fault], &Books::default()).lines.join("\n")
         };
-        assert!(!story(Vec::new()).contains("Cut off"));
-        assert!(story(vec![DataCenter::Seoul]).contains("Cut off, c0 tried to spend 1 unit in 1 call:"));
+        assert!(!summary(Vec::new()).contains("Cut off"));
+        assert!(summary(vec![DataCenter::Seoul]).contains("Cut off, c0 tried to spend 1 unit in 1 call:"));
     }
 }
