@@ -3,8 +3,8 @@
 //! They share simulated hosts (`cluster/places.rs`), and use `jangbu_client` for the ledger, as an application would.
 //! This file has the founder, the plan's clients, the watcher, and the functions that several actors use.
 //!
-//! A node is named by its index, so node 0 runs on the host `n1`. A node's life is a counter that rises whenever the
-//! node stops or starts. An actor that the finisher must wait for counts itself in `callers_running`.
+//! A node is named by its index, so node 0 runs on the host `n1`. A node's incarnation is a counter that rises when
+//! the node stops or starts. An actor that the finisher must wait for counts itself in `callers_running`.
 //!
 //! Not here: which requests clients send (`workload.rs`), which faults there are (`cluster.rs`).
 
@@ -36,7 +36,7 @@ use jangbu_proto::{
 };
 use tokio::time::sleep;
 
-use self::operator_api::{Nodes, Stub};
+use self::operator_api::{OperatorApi, Stub};
 pub use self::{
     customer::{customer, customer_number},
     finisher::finisher,
@@ -88,9 +88,9 @@ const BURST_WRITES_MAX: usize = 4;
 
 /// Initializes the cluster, creates its accounts with the requests in `founding`, and then starts the load.
 pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<Op>, workload: SharedWorkload) {
-    let operator = Nodes::new([0], Duration::from_secs(3), 1);
+    let operator = OperatorApi::new([0], Duration::from_secs(3), 1);
     // Initializing a cluster also agrees on its first version.
-    recorder.hear(&Notice::FinalizeAsked { at_ns: now_ns() });
+    recorder.notify(&Notice::FinalizeRequested { at_ns: now_ns() });
     initialize_cluster(&recorder, &operator, nodes).await;
 
     let config = client_config(seed, "founder calls", Duration::from_secs(2), 1);
@@ -105,7 +105,7 @@ pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<
             }
         }
     }
-    recorder.hear(&Notice::FinalizeOver { at_ns: now_ns() });
+    recorder.notify(&Notice::FinalizeEnded { at_ns: now_ns() });
     read_replicas::add_to_cluster(&recorder, &operator).await;
 
     // During this pause the nodes compare their clocks, so that the clocks are confirmed before the first fault.
@@ -114,7 +114,7 @@ pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<
 }
 
 /// Asks a node to create a cluster of the first `nodes_count` nodes. Repeats the call until the cluster exists.
-async fn initialize_cluster(recorder: &Recorder, operator: &Nodes, nodes_count: usize) {
+async fn initialize_cluster(recorder: &Recorder, operator: &OperatorApi, nodes_count: usize) {
     let request = InitializeRequest { peer_addresses: (0..nodes_count).map(peer_address).collect() };
     while let Err(error) = operator.call(Stub::initialize, request.clone()).await {
         if reason::details(&error).reason == reason::ALREADY_INITIALIZED {
@@ -232,13 +232,13 @@ async fn burst(
 }
 
 /// Polls the status of every node until the run ends. The recorder checks the invariants on each status.
-pub async fn watcher(recorder: Recorder, lives: Rc<RefCell<Vec<u64>>>) {
-    let mut operators: Vec<Nodes> = Vec::new();
+pub async fn watcher(recorder: Recorder, incarnations: Rc<RefCell<Vec<u64>>>) {
+    let mut operators: Vec<OperatorApi> = Vec::new();
     while recorder.phase() != Phase::Done {
         // The plan may have started further nodes since the last round.
-        let nodes_count = lives.borrow().len();
+        let nodes_count = incarnations.borrow().len();
         for node in operators.len()..nodes_count {
-            operators.push(Nodes::new([node], WATCH_DEADLINE, 1));
+            operators.push(OperatorApi::new([node], WATCH_DEADLINE, 1));
         }
 
         for (node, operator) in operators.iter().enumerate() {
@@ -248,11 +248,11 @@ pub async fn watcher(recorder: Recorder, lives: Rc<RefCell<Vec<u64>>>) {
             if recorder.data().member_changes.unwatched.contains(&node) {
                 continue;
             }
-            let life = lives.borrow()[node];
+            let incarnation = incarnations.borrow()[node];
             let Ok(status) = operator.call(Stub::status, StatusRequest {}).await else { continue };
             // After a restart during the call, the status could be that of either process.
-            if lives.borrow()[node] == life {
-                recorder.observation(Observation { at_ns: now_ns(), node, life, status });
+            if incarnations.borrow()[node] == incarnation {
+                recorder.observation(Observation { at_ns: now_ns(), node, incarnation, status });
             }
         }
         sleep(WATCH_PAUSE).await;

@@ -80,7 +80,7 @@ pub struct Verdict {
     pub reads: usize,
     pub events: usize,
     /// Requests that were applied without a response to the client.
-    pub silent: usize,
+    pub unacknowledged_attempts: usize,
     /// Ids that an unacknowledged attempt must have burnt.
     pub assumed_burnt: usize,
     /// Events of repeated chains that were looked up and found.
@@ -95,18 +95,8 @@ pub struct Verdict {
 const VIOLATIONS_MAX: usize = 20;
 
 /// Audits a whole run. `page_text_bytes_max` is the amount of text that ends a page of change events, if the plan has
-/// lowered that limit.
-pub fn judge(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>) -> Verdict {
-    judge_at_limits(history, books, page_text_bytes_max, &Limits::default())
-}
-
-/// Audits a whole run, in which these limits may have refused requests.
-pub fn judge_at_limits(
-    history: &[Call],
-    books: &Books,
-    page_text_bytes_max: Option<usize>,
-    limits: &Limits,
-) -> Verdict {
+/// lowered that limit. `limits` has the quota and the low disks that may have refused requests.
+pub fn audit(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>, limits: &Limits) -> Verdict {
     let mut auditor = Auditor::new(history, books, page_text_bytes_max, limits);
     auditor.check_stored_legs();
     auditor.replay_history();
@@ -115,7 +105,7 @@ pub fn judge_at_limits(
     }
 
     let Auditor { mut verdict, responses, unacknowledged, .. } = auditor;
-    verdict.silent = unacknowledged.len();
+    verdict.unacknowledged_attempts = unacknowledged.len();
     verdict.violations.extend(real_time::check(history, &responses, &unacknowledged));
     verdict.violations.extend(limits::check(history, books, &responses, limits));
     verdict.violations.truncate(VIOLATIONS_MAX);
@@ -139,7 +129,7 @@ fn first_write_from(writes: &[TimedWrite], at: u64) -> Option<TimedWrite> {
 
 /// One thing that the replay applies to the model or compares with it, at a log time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Happening {
+enum ReplayItem {
     /// A request that was answered, applied at this time.
     Write { timestamp: u64, call: usize },
     /// An effect in the state that belongs to no response.
@@ -152,19 +142,19 @@ enum Happening {
     Read { timestamp: u64, call: usize },
 }
 
-impl Happening {
+impl ReplayItem {
     fn timestamp(&self) -> u64 {
         match *self {
-            Happening::Write { timestamp, .. }
-            | Happening::Effect { timestamp, .. }
-            | Happening::UnansweredStep { timestamp, .. }
-            | Happening::Expiry { timestamp, .. }
-            | Happening::Read { timestamp, .. } => timestamp,
+            ReplayItem::Write { timestamp, .. }
+            | ReplayItem::Effect { timestamp, .. }
+            | ReplayItem::UnansweredStep { timestamp, .. }
+            | ReplayItem::Expiry { timestamp, .. }
+            | ReplayItem::Read { timestamp, .. } => timestamp,
         }
     }
 
     fn is_read(&self) -> bool {
-        matches!(self, Happening::Read { .. })
+        matches!(self, ReplayItem::Read { .. })
     }
 }
 
@@ -215,33 +205,33 @@ impl<'a> Auditor<'a> {
 
     /// Returns all that is to be replayed, in the order of log time. It also reports writes whose log times contradict
     /// each other, and effects that no call can have had.
-    fn order_happenings(&mut self) -> Vec<Happening> {
+    fn items_in_log_order(&mut self) -> Vec<ReplayItem> {
         let mut writes = Vec::new();
-        let mut happenings = Vec::new();
+        let mut items = Vec::new();
         for (call, Call { answer, .. }) in self.history.iter().enumerate() {
             match answer {
                 Answer::Written { timestamp, .. } => writes.push(TimedWrite { timestamp: *timestamp, call }),
-                Answer::Read { timestamp, .. } => happenings.push(Happening::Read { timestamp: *timestamp, call }),
+                Answer::Read { timestamp, .. } => items.push(ReplayItem::Read { timestamp: *timestamp, call }),
                 _ => {}
             }
         }
         writes.sort_unstable();
         self.check_log_order(&writes);
 
-        happenings.extend(self.find_effects(&writes));
-        happenings.extend(self.find_unanswered_steps(&writes));
+        items.extend(self.find_effects(&writes));
+        items.extend(self.find_unanswered_steps(&writes));
         for TimedWrite { timestamp, call } in writes {
-            happenings.push(Happening::Write { timestamp, call });
+            items.push(ReplayItem::Write { timestamp, call });
         }
         for (index, event) in self.books.events.iter().enumerate() {
             if event.kind == EXPIRED {
-                happenings.push(Happening::Expiry { timestamp: event.timestamp, event: index });
+                items.push(ReplayItem::Expiry { timestamp: event.timestamp, event: index });
             }
         }
 
         // A read comes after the write with the same log time.
-        happenings.sort_by_key(|happening| (happening.timestamp(), happening.is_read()));
-        happenings
+        items.sort_by_key(|item| (item.timestamp(), item.is_read()));
+        items
     }
 
     /// Checks that requests occupy disjoint ranges of log time, and that log time grows with the log index.
@@ -279,14 +269,14 @@ impl<'a> Auditor<'a> {
 impl Auditor<'_> {
     /// Replays the whole history, and notes the log time of each violation, except for those of reads.
     fn replay_history(&mut self) {
-        for happening in self.order_happenings() {
+        for item in self.items_in_log_order() {
             let count_before = self.verdict.violations.len();
-            self.replay(&happening);
+            self.replay(&item);
             let count_after = self.verdict.violations.len();
 
-            if !happening.is_read() {
+            if !item.is_read() {
                 for index in count_before..count_after {
-                    self.verdict.log_times.insert(index, happening.timestamp());
+                    self.verdict.log_times.insert(index, item.timestamp());
                 }
             }
             if count_after >= VIOLATIONS_MAX {
@@ -295,18 +285,18 @@ impl Auditor<'_> {
         }
     }
 
-    fn replay(&mut self, happening: &Happening) {
-        match *happening {
-            Happening::Write { timestamp, call } => self.replay_write(timestamp, call),
-            Happening::Effect { effect, .. } => self.replay_effect(effect),
-            Happening::UnansweredStep { timestamp, event } => self.replay_unanswered_step(timestamp, event),
-            Happening::Expiry { timestamp, event } => {
+    fn replay(&mut self, item: &ReplayItem) {
+        match *item {
+            ReplayItem::Write { timestamp, call } => self.replay_write(timestamp, call),
+            ReplayItem::Effect { effect, .. } => self.replay_effect(effect),
+            ReplayItem::UnansweredStep { timestamp, event } => self.replay_unanswered_step(timestamp, event),
+            ReplayItem::Expiry { timestamp, event } => {
                 let id = self.books.events[event].transfer.id;
                 if let Err(text) = self.model.expire(id, timestamp) {
                     self.violate("expiry_by_log_time", None, text);
                 }
             }
-            Happening::Read { call, .. } => self.replay_read(call),
+            ReplayItem::Read { call, .. } => self.replay_read(call),
         }
     }
 
@@ -386,7 +376,8 @@ impl Auditor<'_> {
             if !earlier_in_chain.iter().any(id_exists) {
                 continue;
             }
-            let existing = self.model.repetition(op, index).filter(|existing| existing.timestamp < time_of(index));
+            let existing =
+                self.model.compare_with_existing(op, index).filter(|existing| existing.timestamp < time_of(index));
             match existing {
                 Some(same) if status_name(op, same.status) == "EXISTS" => {
                     expected[index] = same;

@@ -32,7 +32,7 @@ use crate::auditor::{
 
 /// Makes a call and returns its response.
 pub async fn call(client: &Client, op: &Op, level: Level) -> Answer {
-    try_call(client, op, level).await.unwrap_or_else(failed)
+    try_call(client, op, level).await.unwrap_or_else(answer_of_error)
 }
 
 /// Makes a call, and returns the library's error as it is.
@@ -111,7 +111,7 @@ fn consistency_out(level: Level) -> Consistency {
 }
 
 /// Returns the response that an error stands for: malformed, nothing was done, or outcome unknown.
-pub fn failed(error: ClientError) -> Answer {
+pub fn answer_of_error(error: ClientError) -> Answer {
     match error {
         ClientError::InvalidRequest(malformed) => Answer::Malformed(malformed.to_string()),
         error if error.nothing_was_done() => Answer::Unavailable(error.to_string()),

@@ -55,7 +55,7 @@ use crate::{
         self, CallerConfig,
         backup::Backup,
         consumer,
-        deposition::{self, Split},
+        deposition::{self, Partition},
         forger::{self, LogFiles},
         pendings_quota, quota, repeated_chains, shared_client,
     },
@@ -121,7 +121,7 @@ pub struct Cluster<'a> {
     has_distances: bool,
     links: Links,
     /// How often each node has stopped or restarted, by node index. The count is even while the node runs.
-    lives: Rc<RefCell<Vec<u64>>>,
+    incarnations: Rc<RefCell<Vec<u64>>>,
     /// The node ids, by node index.
     ids: Rc<RefCell<Vec<u64>>>,
     /// The indexes of the nodes that are voters, or are about to become voters.
@@ -145,7 +145,7 @@ pub struct Cluster<'a> {
     /// The faults on messages, if the plan has any.
     message_faults: Option<MessageFaults>,
     /// Tells the prober about each partition that deposes a leader, if the plan has any.
-    splits: Option<mpsc::UnboundedSender<Split>>,
+    partitions: Option<mpsc::UnboundedSender<Partition>>,
     /// The bank's books and the responses of the voucher service, if people used it.
     pub vouchers: Rc<RefCell<Option<vouchers::Record>>>,
     /// This field is the last, so that the hosts still see simulated time while they are dropped.
@@ -210,7 +210,7 @@ impl<'a> Cluster<'a> {
             callers: Vec::new(),
             has_distances: true,
             links: Links::default(),
-            lives: Rc::default(),
+            incarnations: Rc::default(),
             ids: Rc::default(),
             members: Rc::default(),
             workload,
@@ -226,7 +226,7 @@ impl<'a> Cluster<'a> {
             root,
             faults_injected: Default::default(),
             message_faults: plan.needs_relay().then(|| MessageFaults::new(Rng::new(plan.seed, "wiretap"))),
-            splits: None,
+            partitions: None,
             vouchers: Rc::default(),
             system_clock,
         };
@@ -303,7 +303,10 @@ impl<'a> Cluster<'a> {
 
         if self.plan.reaches_quota {
             let config = self.caller_config(quota::NUMBER, rng);
-            self.spawn_caller(config.host(), quota::fill_ledger(self.recorder.clone(), config, self.lives.clone()));
+            self.spawn_caller(
+                config.host(),
+                quota::fill_ledger(self.recorder.clone(), config, self.incarnations.clone()),
+            );
         }
 
         if let Some(quota) = self.plan.pendings_quota {
@@ -312,7 +315,7 @@ impl<'a> Cluster<'a> {
             let recorder = self.recorder.clone();
             self.spawn_caller(
                 host,
-                pendings_quota::caller(recorder, config, quota, self.workload.clone(), self.lives.clone()),
+                pendings_quota::caller(recorder, config, quota, self.workload.clone(), self.incarnations.clone()),
             );
         }
 
@@ -333,19 +336,19 @@ impl<'a> Cluster<'a> {
     fn add_prober(&mut self) {
         let deposes = |fault: &Fault| matches!(fault.kind, Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. });
         if self.plan.faults.iter().any(deposes) {
-            let (sender, splits) = mpsc::unbounded_channel();
-            self.splits = Some(sender);
-            self.spawn_observer("prober", deposition::prober(self.recorder.clone(), self.plan.seed, splits));
+            let (sender, partitions) = mpsc::unbounded_channel();
+            self.partitions = Some(sender);
+            self.spawn_observer("prober", deposition::prober(self.recorder.clone(), self.plan.seed, partitions));
         }
     }
 
     /// Adds the voucher service and its users, if the plan has them.
     fn add_voucher_service(&mut self) {
         if let Some(scheme) = vouchers::scheme(&self.plan) {
-            let people = vouchers::people(self.recorder.clone(), self.plan.clone(), scheme, self.vouchers.clone());
+            let users = vouchers::run(self.recorder.clone(), self.plan.clone(), scheme, self.vouchers.clone());
             // A crowd must be served whichever data centre is lost.
             let site = if self.plan.crowd.is_some() { Site::Outside } else { Site::In(DataCenter::Daejeon) };
-            self.spawn_at(site, "the voucher service".into(), people);
+            self.spawn_at(site, "the voucher service".into(), users);
         }
     }
 
@@ -353,11 +356,12 @@ impl<'a> Cluster<'a> {
     fn add_observers(&mut self) {
         let seed = self.plan.seed;
         if self.plan.takes_backups {
-            let backup = Backup::new(self.recorder.clone(), &self.plan, self.members.clone(), self.lives.clone());
+            let backup =
+                Backup::new(self.recorder.clone(), &self.plan, self.members.clone(), self.incarnations.clone());
             self.spawn_observer("backup", backup.run());
         }
 
-        let watcher = actors::watcher(self.recorder.clone(), self.lives.clone());
+        let watcher = actors::watcher(self.recorder.clone(), self.incarnations.clone());
         self.spawn_observer("watcher", watcher);
         self.spawn_observer(
             "operator",
@@ -366,7 +370,8 @@ impl<'a> Cluster<'a> {
         if self.plan.changes_members_from_ms.is_some() {
             let recorder = self.recorder.clone();
             let voters = self.members.clone();
-            let operator = actors::member_changes::operator(recorder, self.plan.clone(), self.lives.clone(), voters);
+            let operator =
+                actors::member_changes::operator(recorder, self.plan.clone(), self.incarnations.clone(), voters);
             self.spawn_observer("members", operator);
         }
 
@@ -503,7 +508,7 @@ impl<'a> Cluster<'a> {
 
     /// Checks the disks at regular intervals, and at once after an election or a change of members.
     fn check_disks_if_due(&mut self, now_ms: u64) {
-        let is_requested = self.recorder.data().wants_disks();
+        let is_requested = self.recorder.data().take_disk_check_request();
         if is_requested || now_ms >= self.next_disk_check_ms {
             self.next_disk_check_ms = now_ms + DISKS_EVERY_MS;
             self.check_disks();
@@ -512,10 +517,10 @@ impl<'a> Cluster<'a> {
 
     /// Checks the invariants on all logs, as a power failure would leave them now.
     fn check_disks(&mut self) {
-        let committed = self.recorder.data().committed;
+        let committed = self.recorder.data().committed_index;
         let nodes = Vec::from_iter((0..self.nodes.len()).map(|node_index| self.durable_node(node_index)));
         let acknowledged = std::mem::take(&mut self.recorder.data().acknowledged_members);
-        self.recorder.check_disks(&Disks { nodes: &nodes, committed, told: &acknowledged });
+        self.recorder.check_disks(&Disks { nodes: &nodes, committed, acknowledged_members: &acknowledged });
     }
 
     /// Returns a node's durable log, and how much of its synced data the faults have destroyed.

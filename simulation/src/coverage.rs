@@ -21,8 +21,9 @@ pub(crate) const NO_FAULT: &str = "no fault";
 
 /// A fault as it happened.
 #[derive(Debug, Clone, Default)]
-pub struct Lasted {
-    pub fault: &'static str,
+pub struct InjectedFault {
+    /// The name of the fault's kind, such as `kill`.
+    pub kind: &'static str,
     pub from_ns: u64,
     pub to_ns: u64,
     /// The indexes of the nodes that the fault struck. For a partition, they are the side that was cut off.
@@ -39,7 +40,7 @@ pub struct Lasted {
 const OUTCOMES: &[(&str, char)] = &[("answered", 'A'), ("refused", 'R'), ("unavailable", 'U'), ("unknown", '?')];
 
 /// Returns the name of a call's outcome, as the trace and the table show it.
-pub fn outcome(answer: &Answer) -> &'static str {
+pub fn outcome_name(answer: &Answer) -> &'static str {
     match answer {
         Answer::Written { .. } | Answer::Read { .. } => "answered",
         Answer::Malformed(_) => "refused",
@@ -49,16 +50,16 @@ pub fn outcome(answer: &Answer) -> &'static str {
 }
 
 /// Returns the coverage of one run. A call counts once for each kind of fault that overlapped it.
-pub fn of(history: &[Call], faults: &[Lasted]) -> Coverage {
+pub fn of(history: &[Call], faults: &[InjectedFault]) -> Coverage {
     let mut coverage = Coverage::new();
     for call in history {
-        let overlaps = |fault: &&Lasted| fault.from_ns <= call.answered_ns && call.invoked_ns <= fault.to_ns;
-        let mut names: BTreeSet<&str> = faults.iter().filter(overlaps).map(|fault| fault.fault).collect();
+        let overlaps = |fault: &&InjectedFault| fault.from_ns <= call.answered_ns && call.invoked_ns <= fault.to_ns;
+        let mut names: BTreeSet<&str> = faults.iter().filter(overlaps).map(|fault| fault.kind).collect();
         if names.is_empty() {
             names.insert(NO_FAULT);
         }
         for fault in names {
-            add_calls(&mut coverage, fault, call.op.name(), outcome(&call.answer), 1);
+            add_calls(&mut coverage, fault, call.op.name(), outcome_name(&call.answer), 1);
         }
     }
     coverage
@@ -130,9 +131,9 @@ mod tests {
             call(30, 31, Answer::Malformed(String::new())),
         ];
         let faults = [
-            Lasted { fault: "kill", from_ns: 4, to_ns: 10, ..Lasted::default() },
-            Lasted { fault: "pause", from_ns: 11, to_ns: 20, ..Lasted::default() },
-            Lasted { fault: "kill", from_ns: 9, to_ns: 9, ..Lasted::default() },
+            InjectedFault { kind: "kill", from_ns: 4, to_ns: 10, ..InjectedFault::default() },
+            InjectedFault { kind: "pause", from_ns: 11, to_ns: 20, ..InjectedFault::default() },
+            InjectedFault { kind: "kill", from_ns: 9, to_ns: 9, ..InjectedFault::default() },
         ];
         let coverage = of(&history, &faults);
         let op = history[0].op.name();

@@ -202,9 +202,9 @@ impl Entropy for SimEntropy {
 
 /// How long blocking work takes on a host. Faults can slow the work down or pause it. Clones share their state.
 #[derive(Clone)]
-pub struct Pace(Arc<Mutex<PaceState>>);
+pub struct WorkDelays(Arc<Mutex<DelayState>>);
 
-struct PaceState {
+struct DelayState {
     rng: Rng,
     /// The longest delay that a fault adds to each piece of work.
     slow_ms: u64,
@@ -214,7 +214,7 @@ struct PaceState {
     disk_hangs_until_ns: u64,
 }
 
-impl PaceState {
+impl DelayState {
     /// Returns the time before which no work of the lane begins.
     fn blocked_until_ns(&self, lane: Lane) -> u64 {
         match lane {
@@ -232,9 +232,9 @@ const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// On a slow host, each piece of work suffers at least this share of the longest delay.
 const SLOW_PERCENT_MIN: u64 = 30;
 
-impl Pace {
+impl WorkDelays {
     pub fn new(rng: Rng) -> Self {
-        Self(Arc::new(Mutex::new(PaceState { rng, slow_ms: 0, paused_until_ns: 0, disk_hangs_until_ns: 0 })))
+        Self(Arc::new(Mutex::new(DelayState { rng, slow_ms: 0, paused_until_ns: 0, disk_hangs_until_ns: 0 })))
     }
 
     /// Delays each piece of work by up to `ms`.
@@ -263,7 +263,7 @@ impl Pace {
     }
 
     /// Returns whether no fault delays any work at this time.
-    pub fn is_usual(&self, at_ns: u64) -> bool {
+    pub fn are_usual(&self, at_ns: u64) -> bool {
         let state = self.state();
         state.slow_ms == 0 && at_ns >= state.blocked_until_ns(Lane::Log)
     }
@@ -276,13 +276,13 @@ impl Pace {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, PaceState> {
+    fn state(&self) -> MutexGuard<'_, DelayState> {
         self.0.lock().expect("the lock is not poisoned")
     }
 
     /// Draws how long one piece of work takes: the usual time of its lane, plus the delay of a slow host.
     fn draw_duration(&self, lane: Lane) -> Duration {
-        let PaceState { rng, slow_ms, .. } = &mut *self.state();
+        let DelayState { rng, slow_ms, .. } = &mut *self.state();
         let usual_us = match lane {
             Lane::Log => rng.range(100, 1_500),
             Lane::Apply | Lane::Read | Lane::Scrub | Lane::Entries => rng.range(0, 1_000),
@@ -299,7 +299,7 @@ impl Pace {
 /// The lanes of one process. A lane is a queue of blocking work, which a real node gives to threads of its own.
 pub struct SimBlocking {
     lanes: [Arc<Mutex<LaneQueue>>; LANES.len()],
-    pace: Pace,
+    delays: WorkDelays,
 }
 
 #[derive(Default)]
@@ -315,8 +315,8 @@ struct Job {
 }
 
 impl SimBlocking {
-    pub fn new(pace: Pace) -> Self {
-        Self { lanes: Default::default(), pace }
+    pub fn new(delays: WorkDelays) -> Self {
+        Self { lanes: Default::default(), delays }
     }
 }
 
@@ -332,7 +332,7 @@ impl Blocking for SimBlocking {
 
         // In a crash there is no runtime any more: the work is lost, as it would be.
         if !had_worker && let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(drain_lane(queue, lane, self.pace.clone()));
+            runtime.spawn(drain_lane(queue, lane, self.delays.clone()));
         }
         Box::pin(async move {
             // Work that was lost in a crash never completes.
@@ -344,7 +344,7 @@ impl Blocking for SimBlocking {
 }
 
 /// Does the jobs of a lane in order, each after its delay, until the queue is empty.
-async fn drain_lane(queue: Arc<Mutex<LaneQueue>>, lane: Lane, pace: Pace) {
+async fn drain_lane(queue: Arc<Mutex<LaneQueue>>, lane: Lane, delays: WorkDelays) {
     loop {
         let next = {
             let mut queue = queue.lock().expect("no work is done under this lock");
@@ -353,7 +353,7 @@ async fn drain_lane(queue: Arc<Mutex<LaneQueue>>, lane: Lane, pace: Pace) {
             next
         };
         let Some(Job { work, done }) = next else { return };
-        pace.delay(lane).await;
+        delays.delay(lane).await;
         work();
         let _ = done.send(());
     }
@@ -365,17 +365,17 @@ mod tests {
 
     #[test]
     fn a_stalled_disk_delays_writes() {
-        let pace = Pace::new(Rng::new(1, "pace"));
-        pace.hang_disk_until(9);
-        pace.hang_disk_until(5);
-        let blocked_until = |lane| pace.state().blocked_until_ns(lane);
+        let delays = WorkDelays::new(Rng::new(1, "pace"));
+        delays.hang_disk_until(9);
+        delays.hang_disk_until(5);
+        let blocked_until = |lane| delays.state().blocked_until_ns(lane);
         assert_eq!([Lane::Log, Lane::Flush, Lane::Apply, Lane::Read].map(blocked_until), [9, 9, 0, 0]);
-        assert_eq!([8, 9].map(|at_ns| pace.is_usual(at_ns)), [false, true]);
-        pace.pause_until(12);
-        pace.pause_until(10);
+        assert_eq!([8, 9].map(|at_ns| delays.are_usual(at_ns)), [false, true]);
+        delays.pause_until(12);
+        delays.pause_until(10);
         assert_eq!([Lane::Log, Lane::Apply].map(blocked_until), [12, 12]);
-        pace.repair();
-        assert!(pace.is_usual(0));
+        delays.repair();
+        assert!(delays.are_usual(0));
     }
 
     #[test]
@@ -390,7 +390,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn every_lane_of_the_store_does_its_work() {
-        let blocking = SimBlocking::new(Pace::new(Rng::new(1, "lanes")));
+        let blocking = SimBlocking::new(WorkDelays::new(Rng::new(1, "lanes")));
         for lane in LANES {
             let (done, is_done) = oneshot::channel();
             blocking.run(lane, Box::new(move || done.send(lane).unwrap())).await;

@@ -35,7 +35,7 @@ pub struct Observation {
     /// The index of the node, counted over all nodes that ever were.
     pub node: usize,
     /// This number changes whenever the node crashes or is restarted.
-    pub life: u64,
+    pub incarnation: u64,
     pub status: StatusReply,
 }
 
@@ -43,7 +43,7 @@ pub struct Observation {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Process {
     node: usize,
-    life: u64,
+    incarnation: u64,
 }
 
 /// Returns the voters and the ordinary learners that a status names.
@@ -61,7 +61,7 @@ pub struct Disks<'a> {
     /// The highest log index that any node has reported as committed.
     pub committed: u64,
     /// Membership changes that were acknowledged to an operator since the last check.
-    pub told: &'a [AcknowledgedMember],
+    pub acknowledged_members: &'a [AcknowledgedMember],
 }
 
 /// An acknowledged membership change: a node is a voter now, or no member any more.
@@ -116,11 +116,11 @@ pub enum Notice {
         id: u64,
     },
     /// An operator asks for the newest version that all nodes know.
-    FinalizeAsked {
+    FinalizeRequested {
         at_ns: u64,
     },
-    /// The call of the last `FinalizeAsked` has ended, with whatever outcome.
-    FinalizeOver {
+    /// The call of the last `FinalizeRequested` has ended, with whatever outcome.
+    FinalizeEnded {
         at_ns: u64,
     },
     /// From now on, an operator asks for arbitrary changes of members.
@@ -152,8 +152,8 @@ pub enum Notice {
 pub struct Binary {
     pub at_ns: u64,
     pub id: u64,
-    /// The newest cluster version that it knows; `None`: the node is down.
-    pub knows: Option<u32>,
+    /// The newest cluster version that the binary supports, or `None` if the node is down.
+    pub version_max: Option<u32>,
 }
 
 /// A property that is checked throughout a run. Each check returns the description of a violation, or `None`.
@@ -161,7 +161,7 @@ pub trait Invariant {
     fn name(&self) -> &'static str;
 
     /// Takes note of an event. A violation that the event shows is returned by the next check.
-    fn hear(&mut self, _notice: &Notice) {}
+    fn on_notice(&mut self, _notice: &Notice) {}
 
     /// Checks the status of one node.
     fn check(&mut self, _observation: &Observation) -> Option<String> {

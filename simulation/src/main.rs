@@ -20,7 +20,7 @@ use jangbu_simulation::{
     recorder::Violation,
     report,
     run::{self, Outcome},
-    runner::{self, Finished, OUTCOME_MARK},
+    runner::{self, Finished, OUTCOME_PREFIX},
     scenarios::{self, Scenario},
     time::as_seconds,
     totals::Totals,
@@ -253,7 +253,7 @@ fn run_as_child() -> anyhow::Result<()> {
     let input = std::io::read_to_string(std::io::stdin())?;
     let plan: Plan = serde_json::from_str(&input)?;
     let recorded = run::run(&plan, Verbosity::Silent);
-    println!("{OUTCOME_MARK}{}", serde_json::to_string(&recorded.outcome)?);
+    println!("{OUTCOME_PREFIX}{}", serde_json::to_string(&recorded.outcome)?);
     Ok(())
 }
 
@@ -320,7 +320,7 @@ fn run_many(plans: impl Iterator<Item = Plan>, options: &RunOptions) -> Totals {
     let mut totals = Totals::default();
     runner::run_all(plans, options.jobs.get(), until, |Finished { index, plan, mut outcome }| {
         if outcome.violations.is_empty() && is_in_sample(index, options.twice_percent) {
-            totals.twice += 1;
+            totals.determinism_checks += 1;
             check_determinism(&plan, &mut outcome);
         }
         let is_first = totals.seeds == 0;
@@ -528,7 +528,7 @@ fn list() {
     }
     println!("\nMarks, and within how many seeds each must be reached");
     for mark in marks::TABLE {
-        let within = match mark.within {
+        let within = match mark.within_seeds {
             marks::NEVER => "not required of random seeds".to_owned(),
             seeds => seeds.to_string(),
         };

@@ -37,10 +37,10 @@ pub fn in_status(
         reached.push(&marks::DISK_HUNG);
     }
     if has_purged_needed_entries(now, before, &others) {
-        reached.push(&marks::PURGED_UNDER);
+        reached.push(&marks::NEEDED_LOG_PURGED);
     }
     if before.is_some_and(|before| is_downgraded(now, before, all)) {
-        reached.push(&marks::WENT_BACK);
+        reached.push(&marks::DOWNGRADED);
     }
     if is_second_leader(now, before, &others) {
         reached.push(&marks::TWO_LEADERS);
@@ -50,7 +50,7 @@ pub fn in_status(
 
 /// Returns whether a node's log has become shorter without a restart.
 fn has_truncated_log(now: &Observation, before: &Observation) -> bool {
-    now.life == before.life && now.status.last_log_index < before.status.last_log_index
+    now.incarnation == before.incarnation && now.status.last_log_index < before.status.last_log_index
 }
 
 /// Returns whether a node has just purged the entry that another node needs next.
@@ -80,11 +80,11 @@ fn is_second_leader(now: &Observation, before: Option<&Observation>, others: &[&
 pub fn in_history(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<MarkCount> {
     let mut counts = vec![
         marks::OVERLOADED.times(count_matching(history, |call| is_unavailable_with(call, "overloaded"))),
-        marks::LIMITED.times(count_matching(history, |call| is_unavailable_with(call, "more calls than this node"))),
+        marks::LOAD_SHED.times(count_matching(history, |call| is_unavailable_with(call, "more calls than this node"))),
         marks::ACKNOWLEDGED_LATE.times(count_matching(history, is_acknowledged_late)),
         marks::LEADER_DEPOSED.times(count_leader_changes_during_writes(history, leaders)),
         marks::STALE_READ.times(count_matching(history, is_stale_read)),
-        marks::POOR.times(count_transfers(history, codes::transfer::EXCEEDS_CREDITS)),
+        marks::INSUFFICIENT_BALANCE.times(count_transfers(history, codes::transfer::EXCEEDS_CREDITS)),
         marks::OVERDRAWN.times(count_matching(&books.events, draws_on_overdraft)),
         marks::FROZEN_REFUSED.times(count_transfers(history, codes::transfer::DEBIT_ACCOUNT_FROZEN)),
         marks::POSTED_FROZEN.times(count_matching(&books.events, is_post_while_frozen)),

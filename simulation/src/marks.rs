@@ -13,7 +13,7 @@ pub struct Mark {
     pub name: &'static str,
     /// A run of at least this many seeds must have reached the mark. The number is about eight times the measured
     /// average, so that a run fails by chance only once in thousands.
-    pub within: u64,
+    pub within_seeds: u64,
 }
 
 /// How often a run has reached a mark.
@@ -29,20 +29,20 @@ impl Mark {
     }
 }
 
-/// The `within` of a mark that random seeds need not reach. A scenario can still require it.
+/// The `within_seeds` of a mark that random seeds need not reach. A scenario can still require it.
 pub const NEVER: u64 = u64::MAX;
 
 macro_rules! marks {
     ($($id:ident = $name:literal within $within:expr;)*) => {
-        $(pub const $id: Mark = Mark { name: $name, within: $within };)*
+        $(pub const $id: Mark = Mark { name: $name, within_seeds: $within };)*
         pub const TABLE: &[Mark] = &[$($id),*];
     };
 }
 
 marks! {
     LEADER_DIED = "a leader died" within 30;
-    LEADERS_CLOCK = "a leader's clock was stepped by seconds or more" within 100;
-    LEADER_ALONE = "a leader was cut off from its peers" within 60;
+    LEADER_CLOCK_STEPPED = "a leader's clock was stepped by seconds or more" within 100;
+    LEADER_ISOLATED = "a leader was cut off from its peers" within 60;
     READ_IN_LOST_DATA_CENTER = "a client in a lost data centre read from a node there" within 400;
     LEADER_DEPOSED = "a leader was deposed with a write in flight" within 30;
     TWO_LEADERS = "two nodes were leader at the same time" within 60;
@@ -54,7 +54,7 @@ marks! {
     RESTORED_STOPPED = "a follower that had lost acknowledged entries was stopped" within NEVER;
     POWER_CUT = "all machines lost power" within 100;
     DIED_RECOVERING = "a node died while it recovered" within 100;
-    STEP_SPRUNG = "the power failed at a durability point" within 60;
+    CRASH_AT_DURABILITY_POINT = "the power failed at a durability point" within 60;
     WRITES_TORN = "unsynced writes were torn or lost" within 30;
     TORN_RECORD_FOUND = "recovery found a torn record" within 60;
     HOLE_FOUND = "recovery found intact records behind a hole" within 60;
@@ -66,7 +66,7 @@ marks! {
     CRASH_IN_NEXT_SEGMENT = "the power failed in the segment after a torn one" within 200;
     CRASH_AFTER_UNSYNCED = "the power failed after recovery had read unsynced records" within 100;
     TRUNCATED = "a follower's log was truncated" within 100;
-    PURGED_UNDER = "the log was purged under a follower that needed it" within 100;
+    NEEDED_LOG_PURGED = "the log was purged under a follower that needed it" within 100;
     SNAPSHOT_INSTALLED = "a snapshot was installed" within 60;
     SNAPSHOT_OVER_TORN = "a snapshot was installed over a torn log" within 400;
     SNAPSHOT_CUT_SENDER = "a snapshot's sender crashed during the transfer" within 2_000;
@@ -79,7 +79,7 @@ marks! {
     BACKUP_MET_PURGE = "a backup asked for entries that were purged" within 100;
     BACKUP_MET_STALE = "a stale node refused a backup" within 200;
     BACKUP_HISTORY_REFUSED = "a backup of another history was refused" within 60;
-    HEARD_AGAIN = "an old message was replayed" within 100;
+    MESSAGE_REPLAYED = "an old message was replayed" within 100;
     LARGE_LOST = "a leader's entries were lost, but not its heartbeats" within 800;
     DISK_HUNG = "a node reported a stalled disk" within 400;
     READ_STOPPED = "a node stopped at a failed read" within 800;
@@ -93,16 +93,16 @@ marks! {
     RESTARTED = "a node was restarted with other settings" within 100;
     FINALIZED_MIXED = "a newer version was refused while an older binary ran" within 600;
     FINALIZED = "the cluster's version was raised" within 600;
-    WENT_BACK = "a node was downgraded to an older binary" within 600;
+    DOWNGRADED = "a node was downgraded to an older binary" within 600;
     OLDER_REFUSED = "an older binary was refused after the version was raised" within 600;
-    UNKNOWN_WAS_DONE = "an outcome was unknown, and it had happened" within 60;
-    UNKNOWN_WAS_NOT = "an outcome was unknown, and it had not happened" within 60;
-    SILENT = "an attempt was applied without a response to its client" within 60;
+    UNKNOWN_APPLIED = "an outcome was unknown, and it had happened" within 60;
+    UNKNOWN_NOT_APPLIED = "an outcome was unknown, and it had not happened" within 60;
+    UNACKNOWLEDGED_ATTEMPT = "an attempt was applied without a response to its client" within 60;
     STALE_READ = "a stale read was answered" within 60;
     READ_ENDPOINT_ANSWERED = "a read endpoint answered a read" within 30;
     READ_FELL_BACK = "a read went from a read endpoint to the voters" within 30;
     READ_REPLICA_INSTALLED = "a read replica installed a snapshot" within 200;
-    POOR = "a transfer was refused for insufficient balance" within 30;
+    INSUFFICIENT_BALANCE = "a transfer was refused for insufficient balance" within 30;
     RACED_OFTEN = "both sides of a cut often raced for a wallet's last money" within NEVER;
     OVERDRAWN = "an account drew on its overdraft limit" within 30;
     FROZEN_REFUSED = "a frozen account refused a debit or another freeze" within 30;
@@ -116,12 +116,12 @@ marks! {
     CHAIN_CHANGED = "a chain was repeated with another body" within 30;
     CALLS_BATCHED = "calls of one client were batched" within 30;
     STEPS_BATCHED = "steps of one client were batched" within 40;
-    LIMIT_LEFT_DOUBT = "a limit refused the retry of a batched call" within 40;
+    LIMIT_REFUSED_RETRY = "a limit refused the retry of a batched call" within 40;
     CALL_CANCELLED = "a caller of a shared client cancelled its call" within 30;
     CALL_NOT_SENT = "a shared client refused a call for overload" within 30;
     EXPIRY_LATE = "a post came after its expiry" within 60;
     OVERLOADED = "a call was refused for overload, by a node or the library" within NEVER;
-    LIMITED = "a node shed load at its concurrency limit" within NEVER;
+    LOAD_SHED = "a node shed load at its concurrency limit" within NEVER;
     ACKNOWLEDGED_LATE = "a write was acknowledged after more than half a second" within 30;
     GROWN = "two nodes were promoted in one change" within NEVER;
     SPARE_PROMOTED = "a spare node was promoted" within 100;
@@ -185,7 +185,7 @@ marks! {
 
 /// Returns the marks that a run of this many seeds must have reached, and has not.
 pub fn missing(seeds: u64, reached: &BTreeMap<String, u64>) -> Vec<&'static Mark> {
-    TABLE.iter().filter(|mark| mark.within <= seeds && !reached.contains_key(mark.name)).collect()
+    TABLE.iter().filter(|mark| mark.within_seeds <= seeds && !reached.contains_key(mark.name)).collect()
 }
 
 #[cfg(test)]
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn longer_runs_require_more_marks() {
         let reached: BTreeMap<String, u64> =
-            TABLE.iter().filter(|mark| mark.within <= 100).map(|mark| (mark.name.to_owned(), 1)).collect();
+            TABLE.iter().filter(|mark| mark.within_seeds <= 100).map(|mark| (mark.name.to_owned(), 1)).collect();
         assert!(missing(100, &reached).is_empty());
         assert!(missing(10_000, &reached).iter().any(|mark| mark.name == SNAPSHOT_OVER_TORN.name));
         assert!(missing(30, &BTreeMap::new()).iter().any(|mark| mark.name == LEADER_DIED.name));

@@ -284,7 +284,7 @@ mod tests {
             Outcome { violations: vec![violation], ..Outcome::default() }
         };
         for seed in 0..50 {
-            let plan = Plan::of_seed(seed).reaching(&crate::marks::POWER_CUT);
+            let plan = Plan::of_seed(seed).requiring_mark(&crate::marks::POWER_CUT);
             let found = minimize(&plan, None, always_fails, |_, _| {}).unwrap();
             let mut settings = file::settings(&found.plan);
             settings.remove("duration_ms");

@@ -337,7 +337,7 @@ impl Plan {
 
     /// Returns the plan of the scenario `only-NAME`, which has one kind of fault three times. A fault that may change
     /// the members happens only once.
-    pub fn alone(seed: u64, name: &str) -> Plan {
+    pub fn of_single_fault(seed: u64, name: &str) -> Plan {
         let mut rng = Rng::new(seed, "alone");
         // These faults need five nodes. For example, a ring of three nodes would be fully connected.
         let nodes = if matches!(name, "bridge" | "ring" | "data-center-lost" | "leader-deposed") { 5 } else { 3 };
@@ -359,7 +359,7 @@ impl Plan {
         fit_faults(&mut plan.faults, nodes, plan.duration_ms);
 
         if plan.faults[0].kind == Kind::EntrySkipped {
-            plan = plan.reaching(&marks::SKIPPED_RETRIED);
+            plan = plan.requiring_mark(&marks::SKIPPED_RETRIED);
         }
         if plan.faults.iter().any(|fault| fault.kind.is_about_versions()) {
             plan.older = generate::draw_older_nodes(nodes, &mut rng);
@@ -384,7 +384,7 @@ impl Plan {
     }
 
     /// Makes the run fail unless it reaches this coverage mark.
-    pub fn reaching(mut self, mark: &Mark) -> Plan {
+    pub fn requiring_mark(mut self, mark: &Mark) -> Plan {
         self.must_reach.push(mark.name.into());
         self
     }

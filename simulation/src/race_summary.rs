@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     auditor::{Books, codes, records::*},
-    coverage::Lasted,
+    coverage::InjectedFault,
     plan::{DataCenter, Plan},
     time::as_seconds,
     wording::counted,
@@ -78,7 +78,7 @@ impl<'a> Spend<'a> {
 }
 
 /// Summarizes the race during each cut, and over the whole run. `books` is the final state.
-pub fn summarize(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> RaceSummary {
+pub fn summarize(plan: &Plan, history: &[Call], faults: &[InjectedFault], books: &Books) -> RaceSummary {
     let mut summary = RaceSummary::default();
     if !plan.races() {
         return summary;
@@ -131,7 +131,7 @@ struct Side<'a> {
 }
 
 impl<'a> Side<'a> {
-    fn new(clients: Vec<usize>, all: &[Spend<'a>], cut: &Lasted) -> Self {
+    fn new(clients: Vec<usize>, all: &[Spend<'a>], cut: &InjectedFault) -> Self {
         let mut spends = all.to_vec();
         spends.retain(|spend| clients.contains(&(spend.call.client as usize)));
         spends.retain(|spend| cut.from_ns < spend.call.invoked_ns && spend.call.answered_ns < cut.to_ns);
@@ -267,7 +267,8 @@ mod tests {
         plan.clients[0].habits = vec![Habit::Race];
         let history = [call(1, Answer::Unknown(String::new()))];
         let summary = |cut_off: Vec<DataCenter>| {
-            let fault = Lasted { fault: "partition", to_ns: 3, nodes: vec![0], cut_off, ..Lasted::default() };
+            let fault =
+                InjectedFault { kind: "partition", to_ns: 3, nodes: vec![0], cut_off, ..InjectedFault::default() };
             summarize(&plan, &history, &[fault], &Books::default()).lines.join("\n")
         };
         assert!(!summary(Vec::new()).contains("Cut off"));

@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 pub use self::member_changes::{HostAction, MemberChanges};
 use crate::{
     auditor::{Books, call_text, limits::Limits, records::*},
-    coverage::{self, Lasted},
-    invariants::{self, AcknowledgedMember, Disks, Invariant, Notice, Observation, payments_go_on::Healthy},
+    coverage::{self, InjectedFault},
+    invariants::{self, AcknowledgedMember, Disks, Invariant, Notice, Observation, payments_go_on::HealthyPeriod},
     mark_detection,
     marks::Mark,
     plan::{GrowthStage, Network},
@@ -38,7 +38,7 @@ const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
 /// What the consumer has stored.
 #[derive(Default)]
-pub struct Consumed {
+pub struct ConsumerState {
     /// The ledger whose events the consumer reads, or 0 for all ledgers.
     pub ledger: u32,
     pub events: Vec<ChangeEvent>,
@@ -128,7 +128,7 @@ pub struct RunData {
     pub acknowledged_members: Vec<AcknowledgedMember>,
     pub member_changes: MemberChanges,
     /// A new leader was seen: the votes for it must be durable already, so the disks are checked at once.
-    pub disks_wanted: bool,
+    pub needs_disk_check: bool,
     pub callers_running: usize,
     /// The plan's network, from which actors derive their time limits.
     pub network: Network,
@@ -137,29 +137,29 @@ pub struct RunData {
     /// Nodes that were told to stop and have not ended yet.
     pub stopping: BTreeSet<usize>,
     /// A binary was refused as too old for the cluster's version.
-    pub older_refused: bool,
+    pub has_refused_older_binary: bool,
     pub books: Option<Books>,
     /// The quota and the low disks that the run has had.
     pub limits: Limits,
     /// What the consumer of change events has stored, if the run has one.
-    pub consumed: Option<Consumed>,
+    pub consumed: Option<ConsumerState>,
     /// Requests with an unknown outcome, as indexes of `history`.
-    pub unknown: Vec<usize>,
+    pub unknown_writes: Vec<usize>,
     pub unknown_resolved: usize,
     /// How often each mark was reached.
     pub marks: BTreeMap<&'static str, u64>,
     /// The highest log index that a response or a status has shown as committed.
-    pub committed: u64,
+    pub committed_index: u64,
     /// When each fault began and ended.
-    pub faults: Vec<Lasted>,
+    pub faults: Vec<InjectedFault>,
     /// When which majorities were healthy.
-    pub healthy: Vec<Healthy>,
+    pub healthy_periods: Vec<HealthyPeriod>,
     /// When the leader of each term was first seen.
-    pub leaders: Vec<u64>,
+    pub leaders_seen_ns: Vec<u64>,
     /// The highest term in which a leader was seen.
     last_leader_term: u64,
     /// Nodes that lost unsynced writes in their last crash.
-    pub torn: BTreeSet<usize>,
+    pub torn_nodes: BTreeSet<usize>,
     /// A hash of everything that was recorded.
     pub trace_hash: u64,
     /// How many lines the hash covers. That includes the statuses and responses that the trace doesn't show.
@@ -170,7 +170,7 @@ pub struct RunData {
     /// Node ids by index.
     pub ids: BTreeMap<usize, u64>,
     /// Nodes whose synced data the plan took: no invariant applies to them until they are replaced.
-    pub lost: BTreeSet<usize>,
+    pub lost_nodes: BTreeSet<usize>,
 }
 
 /// The recorder of a run, shared by all its parts. Clones are the same recorder.
@@ -274,17 +274,17 @@ impl Recorder {
     pub fn call(&self, call: Call) {
         let call = self.allow_for_duplicates(call);
         if let Answer::Written { timestamp, .. } = call.answer {
-            self.hear(&Notice::Written { invoked_ns: call.invoked_ns, answered_ns: call.answered_ns, timestamp });
+            self.notify(&Notice::Written { invoked_ns: call.invoked_ns, answered_ns: call.answered_ns, timestamp });
         }
         self.trace_call(&call);
 
         let mut data = self.data();
         if let Answer::Written { log_index, .. } | Answer::Read { log_index, .. } = call.answer {
-            data.committed = data.committed.max(log_index);
+            data.committed_index = data.committed_index.max(log_index);
         }
         if matches!(call.answer, Answer::Unknown(_)) && call.op.is_write() {
             let index = data.history.len();
-            data.unknown.push(index);
+            data.unknown_writes.push(index);
         }
         data.history.push(call);
     }
@@ -299,7 +299,7 @@ impl Recorder {
         };
         self.data().hash_line(call.answered_ns, &lane, "answer", &content);
 
-        self.line(&lane, coverage::outcome(&call.answer), call_text::short(call));
+        self.line(&lane, coverage::outcome_name(&call.answer), call_text::short(call));
         print!("{}", self.printer.borrow_mut().whole_call(&lane, call));
     }
 
@@ -308,8 +308,8 @@ impl Recorder {
         self.trace_status(&observation);
 
         let mut data = self.data();
-        data.committed = data.committed.max(observation.status.committed_index);
-        if data.lost.contains(&observation.node) {
+        data.committed_index = data.committed_index.max(observation.status.committed_index);
+        if data.lost_nodes.contains(&observation.node) {
             return;
         }
         data.note_new_leader(&observation);
@@ -349,14 +349,14 @@ impl Recorder {
     }
 
     /// Notifies the invariants of an event that no node's status shows.
-    pub fn hear(&self, notice: &Notice) {
+    pub fn notify(&self, notice: &Notice) {
         // Where messages may be replayed, a call has ended only for its client.
-        if self.duplicates_messages && matches!(notice, Notice::FinalizeOver { .. }) {
+        if self.duplicates_messages && matches!(notice, Notice::FinalizeEnded { .. }) {
             return;
         }
         let mut data = self.data();
         for invariant in &mut data.invariants {
-            invariant.hear(notice);
+            invariant.on_notice(notice);
         }
     }
 
@@ -387,9 +387,9 @@ impl Recorder {
 }
 
 impl RunData {
-    /// Returns whether the disks must be checked now, and resets `disks_wanted`.
-    pub fn wants_disks(&mut self) -> bool {
-        let has_new_leader = std::mem::take(&mut self.disks_wanted);
+    /// Returns whether the disks must be checked now, and resets `needs_disk_check`.
+    pub fn take_disk_check_request(&mut self) -> bool {
+        let has_new_leader = std::mem::take(&mut self.needs_disk_check);
         has_new_leader || !self.acknowledged_members.is_empty()
     }
 
@@ -397,8 +397,8 @@ impl RunData {
     fn note_new_leader(&mut self, Observation { at_ns, status, .. }: &Observation) {
         if status.role == "Leader" && status.term > self.last_leader_term {
             self.last_leader_term = status.term;
-            self.leaders.push(*at_ns);
-            self.disks_wanted = true;
+            self.leaders_seen_ns.push(*at_ns);
+            self.needs_disk_check = true;
         }
     }
 

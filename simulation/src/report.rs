@@ -142,7 +142,7 @@ impl Axis {
     }
 
     /// Returns the CSS that positions the bar of a fault, which ends with the run at the latest.
-    fn position_of_fault(&self, fault: &coverage::Lasted) -> String {
+    fn position_of_fault(&self, fault: &coverage::InjectedFault) -> String {
         self.position(fault.from_ns, fault.to_ns.min(self.end_ns))
     }
 }
@@ -198,7 +198,7 @@ fn write_fault_lanes(out: &mut String, run: &RecordedRun, axis: &Axis) {
         open_lane(out, if index == 0 { "faults" } else { "" }, "fault-lane");
         for fault in lane {
             let to_ns = fault.to_ns.min(axis.end_ns);
-            let label = format!("{}: {}", fault.fault, fault.text);
+            let label = format!("{}: {}", fault.kind, fault.text);
             let tooltip = format!("{label}, from {} to {}", seconds(fault.from_ns), seconds(to_ns));
             let position = axis.position_of_fault(fault);
             write_bar(out, Bar { position, class: "fault", at_ns: fault.from_ns, tooltip: &tooltip, label: &label });
@@ -208,8 +208,8 @@ fn write_fault_lanes(out: &mut String, run: &RecordedRun, axis: &Axis) {
 }
 
 /// Distributes faults over as few lanes as possible without overlaps.
-fn fault_lanes(run: &RecordedRun) -> Vec<Vec<&coverage::Lasted>> {
-    let mut lanes: Vec<Vec<&coverage::Lasted>> = Vec::new();
+fn fault_lanes(run: &RecordedRun) -> Vec<Vec<&coverage::InjectedFault>> {
+    let mut lanes: Vec<Vec<&coverage::InjectedFault>> = Vec::new();
     for fault in &run.faults {
         let free_lane = lanes.iter().position(|lane| lane.last().is_none_or(|last| last.to_ns < fault.from_ns));
         match free_lane {
@@ -308,7 +308,7 @@ fn write_client_lanes(out: &mut String, run: &RecordedRun, axis: &Axis) {
                 continue;
             }
             let is_first_bad = first_bad == Some(index);
-            let outcome = coverage::outcome(&call.answer);
+            let outcome = coverage::outcome_name(&call.answer);
             let class = if is_first_bad { format!("{outcome} first-bad") } else { outcome.to_owned() };
             let text = if is_first_bad { call_text::full(call) } else { call_text::short(call) };
             let tooltip =
@@ -448,17 +448,17 @@ mod tests {
                 call(2_000, Answer::Unavailable("no leader".into())),
             ],
             faults: vec![
-                coverage::Lasted {
-                    fault: "kill",
+                coverage::InjectedFault {
+                    kind: "kill",
                     from_ns: 1_500_000_000,
                     to_ns: 1_800_000_000,
-                    ..coverage::Lasted::default()
+                    ..coverage::InjectedFault::default()
                 },
-                coverage::Lasted {
-                    fault: "pause",
+                coverage::InjectedFault {
+                    kind: "pause",
                     from_ns: 1_600_000_000,
                     to_ns: 1_900_000_000,
-                    ..coverage::Lasted::default()
+                    ..coverage::InjectedFault::default()
                 },
             ],
         }

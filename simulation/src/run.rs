@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     auditor::{self, Books, Verdict, call_text, records::*},
     cluster::{Cluster, RunStats},
-    coverage::{self, Coverage, Lasted},
+    coverage::{self, Coverage, InjectedFault},
     invariants::{
         each_event_arrives_once,
         payments_go_on::{self, LongPause, Pause},
@@ -57,7 +57,7 @@ pub struct Outcome {
     pub race_summary: Vec<String>,
     pub unknown_resolved: u64,
     /// How many requests were applied without a response to the client.
-    pub silent: u64,
+    pub unacknowledged_attempts: u64,
     /// How many ids an unacknowledged attempt must have used up.
     pub assumed_burnt: u64,
     pub change_events: u64,
@@ -87,7 +87,7 @@ pub struct RecordedRun {
     pub outcome: Outcome,
     pub lines: Vec<Line>,
     pub history: Vec<Call>,
-    pub faults: Vec<Lasted>,
+    pub faults: Vec<InjectedFault>,
 }
 
 /// Runs a plan, and then makes the checks that need the whole history.
@@ -135,13 +135,13 @@ impl<'a> FinishedRun<'a> {
         let history = std::mem::take(&mut data.history);
         let books = data.books.take();
 
-        let verdict = auditor::judge_at_limits(
+        let verdict = auditor::audit(
             &history,
             books.as_ref().unwrap_or(&Books::default()),
             plan.tuning.page_text_bytes_max,
             &data.limits,
         );
-        let pauses = payments_go_on::longest(&history, &data.healthy, &data.faults);
+        let pauses = payments_go_on::longest_pauses(&history, &data.healthy_periods, &data.faults);
         let race = match &books {
             Some(books) => race_summary::summarize(plan, &history, &data.faults, books),
             None => RaceSummary::default(),
@@ -202,12 +202,12 @@ impl<'a> FinishedRun<'a> {
     /// Returns the longest pause of each fault, as if the run had ended at `end_ns`.
     fn pauses_before(&self, end_ns: u64) -> BTreeMap<&'static str, Pause> {
         let data = self.recorder.data();
-        let healthy = payments_go_on::before(&data.healthy, end_ns);
-        payments_go_on::longest(&self.history, &healthy, &data.faults)
+        let healthy = payments_go_on::periods_before(&data.healthy_periods, end_ns);
+        payments_go_on::longest_pauses(&self.history, &healthy, &data.faults)
     }
 
     fn check_leaders_count(&self) {
-        let leaders_count = self.recorder.data().leaders.len();
+        let leaders_count = self.recorder.data().leaders_seen_ns.len();
         if self.plan.leaders_max.is_some_and(|max| leaders_count > max) {
             self.recorder.violation("leaders_stay", format!("{leaders_count} leaders were elected"));
         }
@@ -217,8 +217,9 @@ impl<'a> FinishedRun<'a> {
     fn count_marks(&self) {
         let mut data = self.recorder.data();
         let history = &self.history;
-        let mut counts =
-            mark_detection::in_history(history, self.books.as_ref().unwrap_or(&Books::default()), &data.leaders);
+        let no_books = Books::default();
+        let books = self.books.as_ref().unwrap_or(&no_books);
+        let mut counts = mark_detection::in_history(history, books, &data.leaders_seen_ns);
         let reads_count = mark_detection::places::reads_in_lost_data_center(self.plan, history, &data.faults);
         counts.push(marks::READ_IN_LOST_DATA_CENTER.times(reads_count));
         for mark in mark_detection::limits::in_history(history) {
@@ -227,7 +228,7 @@ impl<'a> FinishedRun<'a> {
         if self.race.races_count >= race_summary::RACES_MIN {
             counts.push(marks::RACED_OFTEN.times(self.race.races_count as u64));
         }
-        counts.push(marks::SILENT.times(self.verdict.silent as u64));
+        counts.push(marks::UNACKNOWLEDGED_ATTEMPT.times(self.verdict.unacknowledged_attempts as u64));
         counts.push(marks::CHAIN_FOUND.times(self.verdict.chain_events_found as u64));
         counts.push(marks::CHAIN_CHANGED.times(self.verdict.chain_events_changed as u64));
 
@@ -273,7 +274,7 @@ impl<'a> FinishedRun<'a> {
             marks: data.marks.iter().map(|(mark, count)| ((*mark).to_owned(), *count)).collect(),
             race_summary: self.race.lines.clone(),
             unknown_resolved: data.unknown_resolved as u64,
-            silent: self.verdict.silent as u64,
+            unacknowledged_attempts: self.verdict.unacknowledged_attempts as u64,
             assumed_burnt: self.verdict.assumed_burnt as u64,
             change_events: self.books.as_ref().map_or(0, |books| books.events.len() as u64),
             syncs: stats.syncs,

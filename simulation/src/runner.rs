@@ -19,7 +19,7 @@ use std::{
 use crate::{plan::Plan, recorder::Violation, run::Outcome, system_clock};
 
 /// Starts the line on which a child reports its outcome.
-pub const OUTCOME_MARK: &str = "OUTCOME ";
+pub const OUTCOME_PREFIX: &str = "OUTCOME ";
 
 /// Starts the line on which a child reports the simulated time of a panic, in nanoseconds.
 const PANIC_MARK: &str = "PANIC ";
@@ -173,7 +173,7 @@ fn read_report(stdout: ChildStdout) -> ChildReport {
         {
             report.panic_ns = text.parse().ok();
         }
-        if let Some(text) = line.strip_prefix(OUTCOME_MARK) {
+        if let Some(text) = line.strip_prefix(OUTCOME_PREFIX) {
             report.outcome = serde_json::from_str::<Outcome>(text).ok();
         }
     }

@@ -115,7 +115,7 @@ pub fn all() -> Vec<Scenario> {
     let alone = KINDS.iter().map(|kind| Scenario {
         name: format!("only-{}", kind.name),
         description: format!("By itself: {}.", kind.about),
-        plan: Box::new(|seed| Plan::alone(seed, kind.name)),
+        plan: Box::new(|seed| Plan::of_single_fault(seed, kind.name)),
     });
     let drills = DRILLS.iter().map(|(name, text)| {
         Scenario::of_drill(name, Drill::parse(text).expect("a shipped plan is right"), TERMS.into())

@@ -24,7 +24,7 @@ pub struct Totals {
     /// In how many seeds each invariant was violated.
     pub violations: BTreeMap<String, u64>,
     /// Seeds that were run twice and gave the same trace.
-    pub twice: u64,
+    pub determinism_checks: u64,
     pub simulated_hours: f64,
     pub real_seconds: f64,
     /// `gate` checks openraft's assertions, `sweep` is what is shipped.
@@ -40,7 +40,7 @@ pub struct Totals {
     pub transfers: u64,
     pub unknown_resolved: u64,
     /// Attempts that were applied without a response to the client.
-    pub silent: u64,
+    pub unacknowledged_attempts: u64,
     pub change_events: u64,
     pub syncs: u64,
     pub writes_lost: u64,
@@ -70,7 +70,7 @@ impl Totals {
         self.calls += outcome.calls;
         self.transfers += outcome.transfers;
         self.unknown_resolved += outcome.unknown_resolved;
-        self.silent += outcome.silent;
+        self.unacknowledged_attempts += outcome.unacknowledged_attempts;
         self.change_events += outcome.change_events;
         self.syncs += outcome.syncs;
         self.writes_lost += outcome.writes_lost;
@@ -124,7 +124,7 @@ impl Totals {
         };
         row("commit", &self.commit);
         row("build", &self.build);
-        row("determinism checks", &self.twice);
+        row("determinism checks", &self.determinism_checks);
         row("simulated hours", &format!("{:.3}", self.simulated_hours));
         row("real seconds", &format!("{:.1}", self.real_seconds));
         row("CPU seconds", &format!("{:.1}", self.cpu_seconds));
@@ -134,7 +134,7 @@ impl Totals {
         row("transfers checked", &format!("{} ({:.0} per CPU second)", self.transfers, self.transfers_per_cpu_second));
         row("change events", &self.change_events);
         row("unknown outcomes resolved", &self.unknown_resolved);
-        row("unacknowledged attempts", &self.silent);
+        row("unacknowledged attempts", &self.unacknowledged_attempts);
         row("disk: syncs", &self.syncs);
         row("disk: writes torn or lost", &self.writes_lost);
         row("disk: injected failures", &self.disk_failures);
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_run_that_misses_a_required_mark_fails() {
         let mut totals = Totals::default();
-        (0..marks::LEADER_DIED.within).for_each(|seed| totals.add(&outcome(seed, &[])));
+        (0..marks::LEADER_DIED.within_seeds).for_each(|seed| totals.add(&outcome(seed, &[])));
         totals.finish(String::new(), 1.0, true);
         assert!(totals.marks_missing.contains(&marks::LEADER_DIED.name));
         assert!(!totals.is_good());

@@ -87,7 +87,7 @@ struct Source {
     node: usize,
     stub: Stub,
     /// How often the node had stopped or started when the visit began.
-    life: u64,
+    incarnation: u64,
     /// The node's applied index before the current call.
     applied_index: u64,
     /// The node's purged index when the visit began.
@@ -106,7 +106,7 @@ pub struct Backup {
     recorder: Recorder,
     rng: Rng,
     members: Rc<RefCell<Vec<usize>>>,
-    lives: Rc<RefCell<Vec<u64>>>,
+    incarnations: Rc<RefCell<Vec<u64>>>,
     /// Whether the plan flips bits, so that two reads of a snapshot's file may differ.
     may_files_change: bool,
     /// The ids of the entries that were read and of those at which a snapshot ended, by their indexes.
@@ -124,14 +124,14 @@ impl Backup {
         recorder: Recorder,
         plan: &Plan,
         members: Rc<RefCell<Vec<usize>>>,
-        lives: Rc<RefCell<Vec<u64>>>,
+        incarnations: Rc<RefCell<Vec<u64>>>,
     ) -> Self {
         let flips_bits = |kind: &Kind| matches!(kind, Kind::ReadFlips { .. } | Kind::SnapshotDamaged { .. });
         Self {
             recorder,
             rng: Rng::new(plan.seed, "backup"),
             members,
-            lives,
+            incarnations,
             may_files_change: plan.faults.iter().any(|fault| flips_bits(&fault.kind)),
             archived: BTreeMap::new(),
             state_marks: Vec::new(),
@@ -157,7 +157,7 @@ impl Backup {
 
     /// Visits members until the backup has every entry that is now known as committed.
     async fn catch_up(&mut self) {
-        let final_index = self.recorder.data().committed;
+        let final_index = self.recorder.data().committed_index;
         self.final_index = Some(final_index);
 
         // The backup gives up before the finisher does, so that the violation names the backup.
@@ -214,7 +214,7 @@ impl Backup {
         let deadline = Instant::now() + WATCH_MAX;
         let mut was_stale = false;
         while self.recorder.phase() <= Phase::Load && Instant::now() < deadline {
-            let status = within(STATUS_MAX, self.status_in_same_life(source)).await?;
+            let status = within(STATUS_MAX, self.status_of_same_process(source)).await?;
             if status.applied_index > source.applied_index {
                 source.applied_index = status.applied_index;
                 let mode = if self.rng.percent(25) { ReadMode::Follow } else { ReadMode::ToEnd };
@@ -266,16 +266,16 @@ impl Backup {
     /// Opens a new connection to a node, and reads the status with which the visit begins.
     async fn connect(&self, node: usize) -> Result<Source, Failure> {
         let mut stub = stub_of(node).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        let life = self.lives.borrow()[node];
+        let incarnation = self.incarnations.borrow()[node];
         let Ok(reply) = timeout(STATUS_MAX, stub.status(StatusRequest {})).await else {
             return Err(Status::deadline_exceeded("no status in time").into());
         };
         let status = reply?.into_inner();
-        Ok(Source { node, stub, life, applied_index: status.applied_index, purged_index: status.purged_index })
+        Ok(Source { node, stub, incarnation, applied_index: status.applied_index, purged_index: status.purged_index })
     }
 
     fn lags(&self, source: &Source) -> bool {
-        source.applied_index + LAG_ENTRIES < self.recorder.data().committed
+        source.applied_index + LAG_ENTRIES < self.recorder.data().committed_index
     }
 
     /// Returns the highest archived index, or 0 if nothing is archived.
@@ -345,11 +345,11 @@ impl Backup {
             }
             position.last_index += 1;
             self.archived.insert(entry.log_id.index, entry.log_id);
-            self.recorder.hear(&Notice::EntryArchived(entry));
+            self.recorder.notify(&Notice::EntryArchived(entry));
         }
         // From now on, `committed_is_durable` demands these entries of a quorum.
-        let committed = self.recorder.data().committed;
-        self.recorder.data().committed = committed.max(position.last_index);
+        let committed = self.recorder.data().committed_index;
+        self.recorder.data().committed_index = committed.max(position.last_index);
 
         position.awaits_mark = reply.mark.is_none();
         let Some(mark) = reply.mark else { return Ok(()) };
@@ -357,14 +357,14 @@ impl Backup {
             return Err(format!("sent the mark of entry {} after entry {}", mark.log_index, position.last_index));
         }
         let state = State { log_index: mark.log_index, digest: hex(&mark.digest), timestamp: mark.timestamp };
-        self.recorder.hear(&Notice::StateArchived(state));
+        self.recorder.notify(&Notice::StateArchived(state));
         self.state_marks.push(mark);
         Ok(())
     }
 
     /// Checks a call that has ended without an error, and so claims that the backup is complete.
     async fn check_end(&self, source: &mut Source, position: &Position, began: Instant) -> Result<(), Failure> {
-        let status = self.status_in_same_life(source).await?;
+        let status = self.status_of_same_process(source).await?;
         let staleness = Duration::from_nanos(status.staleness_ns);
         let mistake = if position.awaits_mark {
             "without a mark".to_owned()
@@ -394,7 +394,7 @@ impl Backup {
         self.recorder.mark(&marks::BACKUP_MET_PURGE);
         self.needs_snapshot = last_index == self.last_index();
 
-        let status = self.status_in_same_life(source).await?;
+        let status = self.status_of_same_process(source).await?;
         // While a snapshot is installed, the state may be ahead of what the status says about the log.
         let is_installing = status.applied_index > status.committed_index.min(status.last_log_index);
         let has_next_entry = status.snapshot_index.max(status.purged_index) <= last_index;
@@ -405,9 +405,9 @@ impl Backup {
     }
 
     /// Returns the node's status. Fails if the node has restarted during the visit, because its indexes may then fall.
-    async fn status_in_same_life(&self, source: &mut Source) -> Result<StatusReply, Failure> {
+    async fn status_of_same_process(&self, source: &mut Source) -> Result<StatusReply, Failure> {
         let status = source.stub.status(StatusRequest {}).await?.into_inner();
-        if self.lives.borrow()[source.node] != source.life {
+        if self.incarnations.borrow()[source.node] != source.incarnation {
             return Err(Status::unavailable("the node has restarted").into());
         }
         Ok(status)
@@ -440,7 +440,7 @@ impl Backup {
     async fn check_audit_hashes(&self, source: &mut Source) -> Result<(), Failure> {
         let records = source.read_audit_trail().await?;
         // A node that has restarted may not have applied all archived entries again.
-        self.status_in_same_life(source).await?;
+        self.status_of_same_process(source).await?;
 
         for mark in &self.state_marks {
             let is_right = match records.iter().rfind(|record| record.log_index <= mark.log_index) {

@@ -16,7 +16,7 @@ use crate::{
     client_adapter,
     invariants::each_event_arrives_once,
     random::Rng,
-    recorder::{Consumed, Phase, Recorder},
+    recorder::{ConsumerState, Phase, Recorder},
     workload::{FOREIGN_LEDGER, MAIN_LEDGER, TRANSACTION_LEDGERS},
 };
 
@@ -36,7 +36,7 @@ const CONSISTENCIES: [Consistency; 3] =
 pub async fn consumer(recorder: Recorder, mut config: CallerConfig, has_groups: bool) {
     let mut rng = Rng::new(config.seed, "consumer");
     let ledger = draw_ledger(&mut rng, has_groups);
-    recorder.data().consumed = Some(Consumed { ledger, ..Consumed::default() });
+    recorder.data().consumed = Some(ConsumerState { ledger, ..ConsumerState::default() });
     wait_for_load(&recorder).await;
 
     while recorder.phase() == Phase::Load {

@@ -23,7 +23,8 @@ use tokio::{
 };
 
 use super::{
-    Nodes, Retries, Stub, balance_inquiry, client_config, connect, first_id, next_payment, peer_address, recorded_call,
+    OperatorApi, Retries, Stub, balance_inquiry, client_config, connect, first_id, next_payment, peer_address,
+    recorded_call,
 };
 use crate::{
     auditor::records::*,
@@ -36,7 +37,7 @@ use crate::{
 };
 
 /// A deposition that has begun.
-pub struct Split {
+pub struct Partition {
     pub deposition: Deposition,
     pub majority: Vec<usize>,
     pub began_ns: u64,
@@ -56,22 +57,22 @@ const STALL_MS: u64 = 40;
 /// The prober's number among the clients.
 const NUMBER: u32 = 8_000;
 
-/// Tests the reads of each split's minority.
-pub async fn prober(recorder: Recorder, seed: u64, mut splits: mpsc::UnboundedReceiver<Split>) {
+/// Tests the reads of each partition's minority.
+pub async fn prober(recorder: Recorder, seed: u64, mut partitions: mpsc::UnboundedReceiver<Partition>) {
     let mut ids = first_id(NUMBER)..;
-    while let Some(split) = splits.recv().await {
+    while let Some(partition) = partitions.recv().await {
         recorder.data().callers_running += 1;
-        probe(&recorder, seed, &split, &mut ids).await;
+        probe(&recorder, seed, &partition, &mut ids).await;
         recorder.data().callers_running -= 1;
     }
 }
 
-/// Makes the majority elect at once. Then pays through the majority while the split lasts, and reads from the minority
-/// after each acknowledged payment.
-async fn probe(recorder: &Recorder, seed: u64, split: &Split, ids: &mut RangeFrom<u128>) {
-    let deposition = &split.deposition;
-    let split_ends_ns = split.began_ns + deposition.for_ms * NS_PER_MS;
-    let lease_ends_ns = split.began_ns + recorder.network().scale_ms(LEASE_LEFT_MS) * NS_PER_MS;
+/// Makes the majority elect at once. Then pays through the majority while the partition lasts, and reads from the
+/// minority after each acknowledged payment.
+async fn probe(recorder: &Recorder, seed: u64, partition: &Partition, ids: &mut RangeFrom<u128>) {
+    let deposition = &partition.deposition;
+    let partition_ends_ns = partition.began_ns + deposition.for_ms * NS_PER_MS;
+    let lease_ends_ns = partition.began_ns + recorder.network().scale_ms(LEASE_LEFT_MS) * NS_PER_MS;
 
     let deadline = recorder.network().scale(DEADLINE);
     let client_of = |node: usize| connect([node], client_config(seed, &format!("prober {node}"), deadline, 1));
@@ -79,17 +80,17 @@ async fn probe(recorder: &Recorder, seed: u64, split: &Split, ids: &mut RangeFro
     minority.extend(deposition.companions.iter().copied().map(client_of));
     let old_leader = &minority[0];
     // This client gives up sooner, because its first write is forwarded to the old leader, and lost.
-    let writer = client_of(split.majority[0]).with_deadline(deadline / 3);
+    let writer = client_of(partition.majority[0]).with_deadline(deadline / 3);
 
-    let resets = split.majority.iter().copied().map(imitate_connection_reset);
+    let resets = partition.majority.iter().copied().map(imitate_connection_reset);
     let _ = timeout(deadline, join_all(resets)).await;
     // Reads before the election must be local, because a failed confirmation ends the leader's read confirmer.
     read_from_all(recorder, &minority, Level::Local).await;
 
-    while recorder.phase() == Phase::Load && now_ns() < split_ends_ns {
+    while recorder.phase() == Phase::Load && now_ns() < partition_ends_ns {
         let answer = pay(recorder, &writer, next_payment(ids)).await;
         if let Answer::Written { term, .. } = answer {
-            if term > split.term && now_ns() < lease_ends_ns {
+            if term > partition.term && now_ns() < lease_ends_ns {
                 recorder.mark(deposition.mark);
             }
             // Linearizability demands the payment only of reads that begin after its response.
@@ -126,7 +127,7 @@ async fn read_from_all(recorder: &Recorder, clients: &[Client], level: Level) {
 pub(super) async fn interrupt_growth(
     recorder: &Recorder,
     seed: u64,
-    cluster: &Nodes,
+    cluster: &OperatorApi,
     members: &[usize],
     new: [usize; 2],
     stage: GrowthStage,
@@ -134,7 +135,7 @@ pub(super) async fn interrupt_growth(
 ) {
     let Some(leader) = add_learners(recorder, cluster, members.len(), new).await else { return };
     let cut_duration = Duration::from_millis(for_ms);
-    let at_leader = Nodes::new([leader], cut_duration, 1);
+    let at_leader = OperatorApi::new([leader], cut_duration, 1);
     // This call opens the connection, so that the promotion arrives without delay.
     let _ = at_leader.call(Stub::status, StatusRequest {}).await;
 
@@ -173,7 +174,7 @@ fn request_cut(recorder: &Recorder, deposition: Deposition) {
 }
 
 /// Sends the promotion, and marks the run if the cut has left the leader in a joint configuration that it can't commit.
-async fn promote_during_stall(recorder: &Recorder, at_leader: &Nodes, promotion: PromoteMemberRequest) {
+async fn promote_during_stall(recorder: &Recorder, at_leader: &OperatorApi, promotion: PromoteMemberRequest) {
     let status_after_cut = async {
         sleep(Duration::from_millis(3 * STALL_MS)).await;
         at_leader.call(Stub::status, StatusRequest {}).await
@@ -190,7 +191,12 @@ fn leads_without_learners(status: &StatusReply) -> bool {
 
 /// Adds the `new` nodes as learners, and returns the leader once all members have caught up with it. Returns `None` if
 /// the load ends first.
-async fn add_learners(recorder: &Recorder, cluster: &Nodes, members_count: usize, new: [usize; 2]) -> Option<usize> {
+async fn add_learners(
+    recorder: &Recorder,
+    cluster: &OperatorApi,
+    members_count: usize,
+    new: [usize; 2],
+) -> Option<usize> {
     let cluster = cluster.with_deadline(Duration::from_secs(1));
     while recorder.phase() == Phase::Load {
         let request = AddMemberRequest { peer_addresses: new.map(peer_address).into() };

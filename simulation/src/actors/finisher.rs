@@ -13,8 +13,8 @@ use jangbu_raft_store::control::VERSION_MAX;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    HEALING_MAX, Nodes, PAGE_ROWS, RETRY_PAUSE, Retries, Stub, call_until_served, client_config, connect, consumer,
-    race, read_replicas, recorded_call, small_payment,
+    HEALING_MAX, OperatorApi, PAGE_ROWS, RETRY_PAUSE, Retries, Stub, call_until_served, client_config, connect,
+    consumer, race, read_replicas, recorded_call, small_payment,
 };
 use crate::{
     auditor::{Books, call_text::describe_answer, codes, records::*},
@@ -164,7 +164,7 @@ async fn wait_for_expiry(recorder: &Recorder, client: &Client, timestamp_min: u6
 
 /// Resolves every unknown outcome: sends the request again with the same ids.
 async fn resolve_unknown(recorder: &Recorder, client: &Client, workload: &SharedWorkload) {
-    let unknown = std::mem::take(&mut recorder.data().unknown);
+    let unknown = std::mem::take(&mut recorder.data().unknown_writes);
     for index in unknown {
         let op = recorder.data().history[index].op.clone();
         match timeout(HEALING_MAX, call_until_served(recorder, client, RESOLVER_NUMBER, &op)).await {
@@ -180,7 +180,7 @@ async fn resolve_unknown(recorder: &Recorder, client: &Client, workload: &Shared
         recorder.data().unknown_resolved += 1;
     }
     // Some of the repetitions may have had unknown outcomes too. Their requests have been answered since.
-    recorder.data().unknown.clear();
+    recorder.data().unknown_writes.clear();
 }
 
 /// Marks whether a write with an unknown outcome had been applied, as the response to its repetition shows.
@@ -189,9 +189,9 @@ fn mark_resolution(recorder: &Recorder, answer: &Answer) {
     let has_status = |status: u32| results.iter().any(|result| result.status == status);
     // The code is the same for accounts and transfers.
     if has_status(codes::transfer::EXISTS) {
-        recorder.mark(&marks::UNKNOWN_WAS_DONE);
+        recorder.mark(&marks::UNKNOWN_APPLIED);
     } else if has_status(CREATED) {
-        recorder.mark(&marks::UNKNOWN_WAS_NOT);
+        recorder.mark(&marks::UNKNOWN_NOT_APPLIED);
     }
 }
 
@@ -200,12 +200,12 @@ fn have_converged(recorder: &Recorder, members: &[usize]) -> bool {
     let data = recorder.data();
     let applied_index = |node: &usize| data.observations.get(node).map_or(0, |seen| seen.status.applied_index);
     let Some(first_index) = members.first().map(applied_index) else { return false };
-    first_index >= data.committed && members.iter().all(|node| applied_index(node) == first_index)
+    first_index >= data.committed_index && members.iter().all(|node| applied_index(node) == first_index)
 }
 
 /// Has a node recount its state, and checks the report: the running digest, the accounts' limits, and the totals.
 async fn verify(recorder: &Recorder, node: usize) -> Result<(), String> {
-    let operator = Nodes::new([node], Duration::from_secs(20), 3);
+    let operator = OperatorApi::new([node], Duration::from_secs(20), 3);
     let report = operator.call(Stub::verify, VerifyRequest { log_index: 0, deep: false }).await;
     let report = report.map_err(|error| format!("n{} could not be verified: {}", node + 1, error.message()))?;
 
@@ -227,7 +227,7 @@ async fn verify(recorder: &Recorder, node: usize) -> Result<(), String> {
 
 /// Checks that an older binary was refused only after the version was raised.
 fn check_downgrade_was_possible(recorder: &Recorder, members: &[usize]) {
-    let was_refused = recorder.data().older_refused;
+    let was_refused = recorder.data().has_refused_older_binary;
     let is_raised_at = |node: &usize| {
         let data = recorder.data();
         data.observations.get(node).is_some_and(|seen| seen.status.cluster_version == VERSION_MAX)

@@ -31,10 +31,10 @@ use jangbu_proto::cluster::v1::{
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
-use self::model::{Facts, Membership, Request, Role};
+use self::model::{Membership, NodeFacts, Request, Role};
 use super::{
     RETRY_PAUSE, balance_inquiry, client_config, connect,
-    operator_api::{Nodes, Stub},
+    operator_api::{OperatorApi, Stub},
     peer_address,
 };
 use crate::{
@@ -79,7 +79,12 @@ fn id_of(node: usize) -> u64 {
 }
 
 /// Changes the members from the plan's time until the load ends, and keeps `voters` up to date.
-pub async fn operator(recorder: Recorder, plan: Plan, lives: Rc<RefCell<Vec<u64>>>, voters: Rc<RefCell<Vec<usize>>>) {
+pub async fn operator(
+    recorder: Recorder,
+    plan: Plan,
+    incarnations: Rc<RefCell<Vec<u64>>>,
+    voters: Rc<RefCell<Vec<usize>>>,
+) {
     let Some(from_ms) = plan.changes_members_from_ms else { return };
     while recorder.phase() == Phase::Founding {
         sleep(Duration::from_millis(50)).await;
@@ -92,13 +97,13 @@ pub async fn operator(recorder: Recorder, plan: Plan, lives: Rc<RefCell<Vec<u64>
     recorder.data().callers_running += 1;
     let began_ns = recorder.now_ns();
     recorder.data().member_changes.began_ns = Some(began_ns);
-    recorder.hear(&Notice::MemberChangesBegin);
+    recorder.notify(&Notice::MemberChangesBegin);
 
-    let mut operator = Operator::new(recorder.clone(), plan, lives, voters);
+    let mut operator = Operator::new(recorder.clone(), plan, incarnations, voters);
     operator.read_membership().await;
     operator.provoke_refusals().await;
     while operator.should_continue() {
-        operator.play().await;
+        operator.run_rounds().await;
     }
     operator.finish().await;
     recorder.data().callers_running -= 1;
@@ -109,7 +114,7 @@ struct Operator {
     rng: Rng,
     plan: Plan,
     /// How often each node has stopped or started again. The count is odd while the node is down.
-    lives: Rc<RefCell<Vec<u64>>>,
+    incarnations: Rc<RefCell<Vec<u64>>>,
     /// The indexes of the voters, which faults strike and the finisher checks.
     voters: Rc<RefCell<Vec<usize>>>,
     connections: BTreeMap<u64, Rc<Connection>>,
@@ -119,7 +124,7 @@ struct Operator {
     confirmed_index: u64,
     cluster_version: u32,
     membership: Membership,
-    facts: Facts,
+    facts: NodeFacts,
     /// The requests that may still take effect at any time.
     in_doubt: BTreeSet<Request>,
     /// The ids of the nodes that were started in order to join.
@@ -133,19 +138,24 @@ struct Operator {
 }
 
 impl Operator {
-    fn new(recorder: Recorder, plan: Plan, lives: Rc<RefCell<Vec<u64>>>, voters: Rc<RefCell<Vec<usize>>>) -> Self {
+    fn new(
+        recorder: Recorder,
+        plan: Plan,
+        incarnations: Rc<RefCell<Vec<u64>>>,
+        voters: Rc<RefCell<Vec<usize>>>,
+    ) -> Self {
         Self {
             recorder,
             rng: Rng::new(plan.seed, "changes of members"),
             plan,
-            lives,
+            incarnations,
             voters,
             connections: BTreeMap::new(),
             leader: 1,
             confirmed_index: 0,
             cluster_version: 0,
             membership: Membership::default(),
-            facts: Facts::default(),
+            facts: NodeFacts::default(),
             in_doubt: BTreeSet::new(),
             spares: Vec::new(),
             next_outage_ns: 0,
@@ -165,7 +175,7 @@ impl Operator {
             return;
         }
         self.note_open_requests(&requests);
-        let lives_before = self.lives.borrow().clone();
+        let incarnations_before = self.incarnations.borrow().clone();
         let responses = self.send_all(&requests).await;
 
         // Without a definite response, only the leader's log shows what the leader has proposed.
@@ -173,9 +183,9 @@ impl Operator {
         if responses.iter().any(is_unknown) {
             self.act(HostAction::ReadVoters { node: index_of(self.leader), after_index: self.confirmed_index }).await;
         }
-        self.facts.silent = self.down_since(&lives_before);
+        self.facts.unreachable = self.down_since(&incarnations_before);
         if self.recorder.phase() == Phase::Load {
-            self.facts.silent.extend(cut_off);
+            self.facts.unreachable.extend(cut_off);
         }
         self.check_proposed_removal(&requests);
 
@@ -317,7 +327,7 @@ impl Operator {
         if voters != self.membership.ids(Role::Voter) {
             self.recorder.line("operator", "note", format!("the voters are {voters:?}"));
             *self.voters.borrow_mut() = voters.iter().copied().map(index_of).collect();
-            self.recorder.hear(&Notice::VotersCommitted { log_index: status.last_log_index, voters });
+            self.recorder.notify(&Notice::VotersCommitted { log_index: status.last_log_index, voters });
         }
         self.membership = membership;
         self.confirmed_index = status.last_log_index;
@@ -352,13 +362,13 @@ impl Operator {
 
     fn is_down(&self, id: u64) -> bool {
         // The counter starts at 0, and rises at each stop and at each restart.
-        self.lives.borrow()[index_of(id)] % 2 == 1
+        self.incarnations.borrow()[index_of(id)] % 2 == 1
     }
 
-    /// Returns the ids of the nodes that have been down all the time since `lives_before` was copied.
-    fn down_since(&self, lives_before: &[u64]) -> BTreeSet<u64> {
-        let is_unchanged = |id: u64| self.lives.borrow()[index_of(id)] == lives_before[index_of(id)];
-        (1..=lives_before.len() as u64).filter(|id| self.is_down(*id) && is_unchanged(*id)).collect()
+    /// Returns the ids of the nodes that have been down all the time since `incarnations_before` was copied.
+    fn down_since(&self, incarnations_before: &[u64]) -> BTreeSet<u64> {
+        let is_unchanged = |id: u64| self.incarnations.borrow()[index_of(id)] == incarnations_before[index_of(id)];
+        (1..=incarnations_before.len() as u64).filter(|id| self.is_down(*id) && is_unchanged(*id)).collect()
     }
 
     /// Returns the clients of a node, and creates them at their first use.
@@ -376,14 +386,17 @@ fn is_refusal(status: &Status) -> bool {
 
 /// The clients of one node. They make one attempt for each call, so that a refusal is definite.
 struct Connection {
-    operator: Nodes,
+    operator: OperatorApi,
     ledger: Client,
 }
 
 impl Connection {
     fn new(seed: u64, node: usize) -> Self {
         let config = client_config(seed, &format!("members at {node}"), READ_DEADLINE, 1);
-        Self { operator: Nodes::new([node], Duration::from_millis(DEADLINE_MS), 1), ledger: connect([node], config) }
+        Self {
+            operator: OperatorApi::new([node], Duration::from_millis(DEADLINE_MS), 1),
+            ledger: connect([node], config),
+        }
     }
 
     /// Makes the call of the operator API that a request stands for, and discards the reply's contents.

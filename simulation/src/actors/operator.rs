@@ -11,7 +11,7 @@ use jangbu_proto::cluster::v1::{
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::{Nodes, Stub, asking_all_peers_max, deposition, peer_address};
+use super::{OperatorApi, Stub, asking_all_peers_max, deposition, peer_address};
 use crate::{
     invariants::{AcknowledgedMember, Notice},
     marks,
@@ -62,12 +62,12 @@ async fn execute(
 ) -> Result<String, Status> {
     // A node that is in no cluster yet answers too, but knows no members.
     let serving = members.iter().copied().filter(|node| !is_added_by(&command, *node));
-    let cluster = Nodes::new(serving, DEADLINE, members.len().max(CALL_ATTEMPTS));
+    let cluster = OperatorApi::new(serving, DEADLINE, members.len().max(CALL_ATTEMPTS));
     let id_of = |node: usize| ids.borrow()[node];
 
     match command {
         Command::Snapshot { node } => {
-            let at_node = Nodes::new([node], DEADLINE, CALL_ATTEMPTS);
+            let at_node = OperatorApi::new([node], DEADLINE, CALL_ATTEMPTS);
             let reply = at_node.call(Stub::take_snapshot, TakeSnapshotRequest {}).await?;
             Ok(format!("snapshot at {}", reply.log_index))
         }
@@ -96,13 +96,13 @@ fn is_added_by(command: &Command, node: usize) -> bool {
 }
 
 /// Asks the cluster to raise its version, and tells the invariants during which time the version may rise.
-async fn finalize(recorder: &Recorder, cluster: &Nodes) -> Result<String, Status> {
-    recorder.hear(&Notice::FinalizeAsked { at_ns: now_ns() });
+async fn finalize(recorder: &Recorder, cluster: &OperatorApi) -> Result<String, Status> {
+    recorder.notify(&Notice::FinalizeRequested { at_ns: now_ns() });
     let request = FinalizeUpgradeRequest { dry_run: false };
     let result = cluster.with_deadline(FINALIZE_DEADLINE).call(Stub::finalize_upgrade, request).await;
     // If the call was cut off, the leader may still be asking its peers.
     let at_ns = now_ns() + asking_all_peers_max(recorder).as_nanos() as u64;
-    recorder.hear(&Notice::FinalizeOver { at_ns });
+    recorder.notify(&Notice::FinalizeEnded { at_ns });
 
     let reply = result?;
     if reply.version > reply.version_before {
@@ -124,7 +124,13 @@ enum ReplacementStep {
 }
 
 /// Adds the node with the index `new`, promotes it, and removes the old node. Repeats each step until it is done.
-async fn replace(recorder: &Recorder, cluster: &Nodes, old_id: u64, new_id: u64, new: usize) -> Result<String, Status> {
+async fn replace(
+    recorder: &Recorder,
+    cluster: &OperatorApi,
+    old_id: u64,
+    new_id: u64,
+    new: usize,
+) -> Result<String, Status> {
     for round in 0..ROUNDS_MAX {
         let status = cluster.call(Stub::status, StatusRequest {}).await;
         let members = status.map(|status| status.members).unwrap_or_default();
@@ -170,7 +176,7 @@ fn find_member(members: &[MemberStatus], id: u64) -> Option<&MemberStatus> {
 }
 
 /// Adds the nodes with the indexes `new`, and promotes them in one change. Repeats both steps until they succeed.
-async fn grow(recorder: &Recorder, cluster: &Nodes, new_ids: &[u64], new: &[usize]) -> Result<String, Status> {
+async fn grow(recorder: &Recorder, cluster: &OperatorApi, new_ids: &[u64], new: &[usize]) -> Result<String, Status> {
     for _ in 0..ROUNDS_MAX {
         let mut result = add(cluster, new).await;
         if result.is_ok() {
@@ -186,14 +192,14 @@ async fn grow(recorder: &Recorder, cluster: &Nodes, new_ids: &[u64], new: &[usiz
 }
 
 /// Adds nodes as learners. A node that is already a member keeps its role.
-async fn add(cluster: &Nodes, nodes: &[usize]) -> Result<(), Status> {
+async fn add(cluster: &OperatorApi, nodes: &[usize]) -> Result<(), Status> {
     let peer_addresses = nodes.iter().copied().map(peer_address).collect();
     cluster.call(Stub::add_member, AddMemberRequest { peer_addresses }).await?;
     Ok(())
 }
 
 /// Promotes learners, and records the acknowledgement, so that the disks are checked for the change.
-async fn promote(recorder: &Recorder, cluster: &Nodes, ids: &[u64]) -> Result<(), Status> {
+async fn promote(recorder: &Recorder, cluster: &OperatorApi, ids: &[u64]) -> Result<(), Status> {
     cluster.call(Stub::promote_member, PromoteMemberRequest { node_ids: ids.to_vec() }).await?;
     for &id in ids {
         recorder.data().acknowledged_members.push(AcknowledgedMember { id, voter: true });
@@ -202,7 +208,7 @@ async fn promote(recorder: &Recorder, cluster: &Nodes, ids: &[u64]) -> Result<()
 }
 
 /// Removes a member, and records the acknowledgement, so that the disks are checked for the change.
-async fn remove(recorder: &Recorder, cluster: &Nodes, id: u64) -> Result<(), Status> {
+async fn remove(recorder: &Recorder, cluster: &OperatorApi, id: u64) -> Result<(), Status> {
     cluster.call(Stub::remove_member, RemoveMemberRequest { node_id: id, force: true }).await?;
     recorder.data().acknowledged_members.push(AcknowledgedMember { id, voter: false });
     Ok(())

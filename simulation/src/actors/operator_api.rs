@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Connections to some nodes. Calls go to one of them until it fails, then to the next.
 #[derive(Clone)]
-pub(super) struct Nodes {
+pub(super) struct OperatorApi {
     stubs: Vec<Stub>,
     /// How many attempts have failed so far. It selects the node for the next attempt.
     failures_count: Cell<usize>,
@@ -34,7 +34,7 @@ pub(super) fn stub_of(node: usize) -> Stub {
     Stub::new(channel(transport, &client_address(node), &http2()).expect("the address is valid"))
 }
 
-impl Nodes {
+impl OperatorApi {
     pub(super) fn new(nodes: impl IntoIterator<Item = usize>, deadline: Duration, attempts_max: usize) -> Self {
         let stubs = nodes.into_iter().map(stub_of).collect();
         Self { stubs, failures_count: Cell::new(0), deadline, attempts_max }

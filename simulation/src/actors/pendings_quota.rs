@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 use self::breaking::BreakingTransport;
 use super::{
     CallerConfig, RETRY_PAUSE, Retries, balance_inquiry,
-    operator_api::{Nodes, Stub},
+    operator_api::{OperatorApi, Stub},
     recorded_call,
 };
 use crate::{
@@ -43,13 +43,13 @@ const PAUSE_MS_MAX: u64 = 60;
 /// One of this many rounds fills the quota, and the next one sends a batch.
 const CYCLE_ROUNDS: u64 = 10;
 
-/// Sends requests until the load ends. `lives` has a number for each node that changes when the node stops or starts.
+/// Sends requests until the load ends. `incarnations` counts how often each node has stopped or started.
 pub async fn caller(
     recorder: Recorder,
     config: CallerConfig,
     quota: PendingsQuota,
     workload: SharedWorkload,
-    lives: Rc<RefCell<Vec<u64>>>,
+    incarnations: Rc<RefCell<Vec<u64>>>,
 ) {
     let plan = ClientPlan { habits: HABITS.into(), ..ClientPlan::transacting(0) };
     let mut client = HoldsClient {
@@ -59,10 +59,10 @@ pub async fn caller(
         generator: Generator::new(NUMBER, plan, config.seed, workload.clone()),
         rng: Rng::new(config.seed, "holds at a quota"),
         workload,
-        lives,
+        incarnations,
         rounds_count: 0,
     };
-    let operator = Nodes::new(config.nodes.clone(), Duration::from_secs(2), 1);
+    let operator = OperatorApi::new(config.nodes.clone(), Duration::from_secs(2), 1);
     let mut is_quota_set = false;
 
     recorder.data().limits.quota = Some(quota);
@@ -91,15 +91,15 @@ struct HoldsClient<'a> {
     generator: Generator,
     rng: Rng,
     workload: SharedWorkload,
-    lives: Rc<RefCell<Vec<u64>>>,
+    incarnations: Rc<RefCell<Vec<u64>>>,
     rounds_count: u64,
 }
 
 /// A read that precedes a write to the same node.
 struct PriorRead {
     node: usize,
-    /// The node's number in `lives` before the read.
-    life: u64,
+    /// The node's incarnation before the read.
+    incarnation: u64,
     /// The log time that the read has shown.
     timestamp: u64,
 }
@@ -148,16 +148,16 @@ impl HoldsClient<'_> {
 
     /// Reads from a node to learn its log time. Returns `None` if the read fails.
     async fn read(&self, node: usize) -> Option<PriorRead> {
-        let life = self.lives.borrow()[node];
+        let incarnation = self.incarnations.borrow()[node];
         let Answer::Read { timestamp, .. } = self.call(node, balance_inquiry()).await else { return None };
-        Some(PriorRead { node, life, timestamp })
+        Some(PriorRead { node, incarnation, timestamp })
     }
 
     /// Calls the node that has served `read`. For a write, tells the auditor which state that node had seen before,
     /// unless the node has restarted since.
     async fn call_after(&self, read: &PriorRead, op: &Op) -> Answer {
         let answer = self.call_and_learn(read.node, op).await;
-        let is_same_process = self.lives.borrow()[read.node] == read.life;
+        let is_same_process = self.incarnations.borrow()[read.node] == read.incarnation;
         if is_same_process && let Answer::Written { timestamp, .. } = answer {
             self.recorder.data().limits.read_before_write.insert(timestamp, read.timestamp);
         }
@@ -193,7 +193,7 @@ async fn send_batch_in_doubt(recorder: &Recorder, config: &CallerConfig, ops: [O
     let answers = join_all(ops.map(call)).await;
     let large_call_answer = &answers[1];
     match large_call_answer {
-        Answer::Unknown(error) if limit_in(error).is_some() => recorder.mark(&marks::LIMIT_LEFT_DOUBT),
+        Answer::Unknown(error) if limit_in(error).is_some() => recorder.mark(&marks::LIMIT_REFUSED_RETRY),
         Answer::Unavailable(error) if limit_in(error).is_some() && transport.has_broken() => {
             let text = format!("a batched call was refused for good, although an attempt had no response: {error}");
             recorder.violation("nothing_done_means_nothing_done", text);
@@ -203,7 +203,7 @@ async fn send_batch_in_doubt(recorder: &Recorder, config: &CallerConfig, ops: [O
 }
 
 /// Restores the default, so that every unknown outcome can be resolved. Blocks until the cluster has healed.
-async fn lift_quota(operator: &Nodes, scope: QuotaScope, was_acknowledged: bool) {
+async fn lift_quota(operator: &OperatorApi, scope: QuotaScope, was_acknowledged: bool) {
     while let Err(status) = set_quota(operator, scope, None).await {
         // A cluster of the older version has no quotas.
         if !was_acknowledged && status.code() == Code::FailedPrecondition {
@@ -214,7 +214,7 @@ async fn lift_quota(operator: &Nodes, scope: QuotaScope, was_acknowledged: bool)
 }
 
 /// Sets the quota of pending transfers, or restores its default if `max` is `None`.
-async fn set_quota(operator: &Nodes, scope: QuotaScope, max: Option<u64>) -> Result<(), Status> {
+async fn set_quota(operator: &OperatorApi, scope: QuotaScope, max: Option<u64>) -> Result<(), Status> {
     let ledger = match scope {
         QuotaScope::OneLedger => Some(PENDINGS_QUOTA_LEDGER),
         QuotaScope::EachLedger => Some(EACH_LEDGER),

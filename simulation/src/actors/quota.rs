@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 use super::{
     CallerConfig, PAGE_ROWS, Retries, first_id,
-    operator_api::{Nodes, Stub},
+    operator_api::{OperatorApi, Stub},
     recorded_call,
 };
 use crate::{
@@ -50,23 +50,23 @@ struct QuotaClient {
     /// One client for each node. None of them retries, so each response is that of a known node.
     clients: Vec<Client>,
     /// A number for each node that changes whenever the node stops or starts.
-    lives: Rc<RefCell<Vec<u64>>>,
+    incarnations: Rc<RefCell<Vec<u64>>>,
     last_id: u128,
     /// Whether a new account was refused in an earlier round.
     was_refused: bool,
 }
 
 /// Plays rounds until the load ends.
-pub async fn fill_ledger(recorder: Recorder, config: CallerConfig, lives: Rc<RefCell<Vec<u64>>>) {
+pub async fn fill_ledger(recorder: Recorder, config: CallerConfig, incarnations: Rc<RefCell<Vec<u64>>>) {
     let mut client = QuotaClient {
         recorder: recorder.clone(),
         rng: Rng::new(config.seed, "quota"),
         clients: config.single_node_clients(),
-        lives,
+        incarnations,
         last_id: first_id(NUMBER),
         was_refused: false,
     };
-    let operator = Nodes::new(config.nodes.clone(), config.deadline, 1);
+    let operator = OperatorApi::new(config.nodes.clone(), config.deadline, 1);
     let mut is_quota_set = false;
 
     recorder.data().callers_running += 1;
@@ -86,7 +86,7 @@ pub async fn fill_ledger(recorder: Recorder, config: CallerConfig, lives: Rc<Ref
 
 /// Returns whether the quota was set. A cluster of the older version has no quotas, and refuses until its version is
 /// raised.
-async fn set_quota(operator: &Nodes) -> bool {
+async fn set_quota(operator: &OperatorApi) -> bool {
     let quota =
         Quota { resource: Resource::Accounts.into(), ledger: Some(QUOTA_LEDGER), max: Some(ACCOUNTS_MAX as u64) };
     operator.call(Stub::set_quota, SetQuotaRequest { quota: Some(quota) }).await.is_ok()
@@ -97,7 +97,7 @@ impl QuotaClient {
     async fn play_round(&mut self) {
         let reads_at = self.draw_node();
         let writes_at = if self.rng.percent(50) { reads_at } else { self.draw_node() };
-        let life_before = self.lives.borrow()[reads_at];
+        let incarnation_before = self.incarnations.borrow()[reads_at];
         let Some(existing_ids) = self.read_ids(reads_at).await else { return };
         let is_full = existing_ids.len() >= ACCOUNTS_MAX;
         if self.was_refused && !is_full {
@@ -107,7 +107,7 @@ impl QuotaClient {
         let ids = self.draw_ids(&existing_ids);
         let statuses = self.create(writes_at, &ids).await;
 
-        let is_same_process = writes_at == reads_at && self.lives.borrow()[reads_at] == life_before;
+        let is_same_process = writes_at == reads_at && self.incarnations.borrow()[reads_at] == incarnation_before;
         for (id, status) in ids.into_iter().zip(statuses) {
             let is_refused = status == codes::account::QUOTA_EXCEEDED;
             if is_refused && existing_ids.contains(&id) {
@@ -170,18 +170,18 @@ impl QuotaClient {
         if response.is_ok() && statuses.contains(&codes::account::QUOTA_EXCEEDED) {
             self.recorder.mark(&marks::QUOTA_REFUSED_PART);
         }
-        self.record(op, invoked_ns, response.unwrap_or_else(client_adapter::failed));
+        self.record(op, invoked_ns, response.unwrap_or_else(client_adapter::answer_of_error));
         statuses
     }
 
     /// Records a write for the auditor. If its outcome is unknown, it isn't repeated after healing: the quota could
     /// refuse it for ever.
     fn record(&self, op: Op, invoked_ns: u64, answer: Answer) {
-        let unknown_count = self.recorder.data().unknown.len();
+        let unknown_count = self.recorder.data().unknown_writes.len();
         let level = Level::Linearizable;
         let call = Call { client: NUMBER, op, level, invoked_ns, answered_ns: now_ns(), answer, retried: false };
         self.recorder.call(call);
-        self.recorder.data().unknown.truncate(unknown_count);
+        self.recorder.data().unknown_writes.truncate(unknown_count);
     }
 
     fn report_violation(&self, text: String) {

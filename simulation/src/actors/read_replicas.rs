@@ -20,7 +20,7 @@ use jangbu_proto::cluster::v1::{AddMemberRequest, StatusRequest};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    CallerConfig, HEALING_MAX, Nodes, RETRY_PAUSE, Retries, Stub, balance_inquiry, client_address, client_config,
+    CallerConfig, HEALING_MAX, OperatorApi, RETRY_PAUSE, Retries, Stub, balance_inquiry, client_address, client_config,
     connect, first_id, next_payment, peer_address, recorded_call,
 };
 use crate::{
@@ -53,7 +53,7 @@ const LOOSELY_BOUNDED: Level = Level::Bounded { max_ms: 10_000 };
 const LEVELS: [Level; 4] = [Level::Linearizable, Level::Bounded { max_ms: 100 }, LOOSELY_BOUNDED, Level::Local];
 
 /// Makes the read replicas members, if the run has any. Repeats the call until it succeeds.
-pub(super) async fn add_to_cluster(recorder: &Recorder, operator: &Nodes) {
+pub(super) async fn add_to_cluster(recorder: &Recorder, operator: &OperatorApi) {
     let peer_addresses: Vec<String> = recorder.data().read_replicas.iter().copied().map(peer_address).collect();
     if peer_addresses.is_empty() {
         return;
@@ -318,7 +318,7 @@ impl Session {
 /// an operator's call. Returns the indexes of these read replicas.
 pub(super) async fn catch_up(recorder: &Recorder, seed: u64) -> Result<Vec<usize>, String> {
     let mut replicas = recorder.data().read_replicas.clone();
-    replicas.retain(|replica| !recorder.data().lost.contains(replica));
+    replicas.retain(|replica| !recorder.data().lost_nodes.contains(replica));
 
     for &replica in &replicas {
         let name = format!("the read replica n{}", replica + 1);
@@ -328,7 +328,7 @@ pub(super) async fn catch_up(recorder: &Recorder, seed: u64) -> Result<Vec<usize
         let served = timeout(limit, wait_until_readable(&client)).await;
         served.map_err(|_| format!("{name} did not catch up within {limit:?}"))?;
 
-        let operator = Nodes::new([replica], DEADLINE, 1);
+        let operator = OperatorApi::new([replica], DEADLINE, 1);
         if operator.call(Stub::status, StatusRequest {}).await.is_ok() {
             recorder.violation(READ_REPLICAS_REFUSE_RIGHTLY, format!("{name} answered an operator's call"));
         }

@@ -187,7 +187,7 @@ impl Callers {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => {
                 self.check_error(&op, &error, Duration::from_nanos(now_ns() - invoked_ns), deadline);
-                client_adapter::failed(error)
+                client_adapter::answer_of_error(error)
             }
             Err(_) if is_cancelled => {
                 self.recorder.mark(&marks::CALL_CANCELLED);

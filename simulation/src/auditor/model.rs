@@ -894,7 +894,7 @@ impl Model {
 
     /// Compares event `index` of a write with the stored record that has its id, if there is one. The outcome has
     /// `exists` or the field that differs, and the stored record's timestamp.
-    pub fn repetition(&self, op: &Op, index: usize) -> Option<Outcome> {
+    pub fn compare_with_existing(&self, op: &Op, index: usize) -> Option<Outcome> {
         match op {
             Op::CreateTransfers(events) => {
                 let existing = self.transfer(events[index].id)?;

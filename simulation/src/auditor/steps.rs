@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Auditor, Happening, TimedWrite, call_text::describe_steps, codes, describe_rows, first_write_from, records::*,
+    Auditor, ReplayItem, TimedWrite, call_text::describe_steps, codes, describe_rows, first_write_from, records::*,
 };
 
 /// A group as one call has sent it.
@@ -99,7 +99,7 @@ impl<'a> Auditor<'a> {
     }
 
     /// Finds the booked groups that no response covers. `writes` are the answered writes, by log time.
-    pub(super) fn find_unanswered_steps(&self, writes: &[TimedWrite]) -> Vec<Happening> {
+    pub(super) fn find_unanswered_steps(&self, writes: &[TimedWrite]) -> Vec<ReplayItem> {
         let is_answered = |at: u64| {
             let next = first_write_from(writes, at);
             next.is_some_and(|write| write.timestamp - at < self.history[write.call].log_time_ns())
@@ -110,7 +110,7 @@ impl<'a> Auditor<'a> {
             let begins_step = *kind != EXPIRED && transfer.leg.is_some_and(|leg| leg.index == 0);
             let begins_chain = event == 0 || !self.books.events[event - 1].continues;
             if begins_step && begins_chain && !is_answered(*timestamp) {
-                found.push(Happening::UnansweredStep { timestamp: *timestamp, event });
+                found.push(ReplayItem::UnansweredStep { timestamp: *timestamp, event });
             }
         }
         found

@@ -13,20 +13,20 @@ use super::{
 };
 
 /// A violation, and the log time of the chain that shows it.
-pub(super) struct Found {
+pub(super) struct TimedViolation {
     pub(super) violation: Violation,
     pub(super) log_time: u64,
 }
 
 /// Returns the first violation, if there is one.
-pub(super) fn check(events: &[ChangeEvent]) -> Option<Found> {
+pub(super) fn check(events: &[ChangeEvent]) -> Option<TimedViolation> {
     let mut journal = Journal::default();
     for chain in events.split_inclusive(|event| !event.continues) {
         if let Err(invariant) = journal.add_chain(chain) {
             let text =
                 format!("the {} change events from {} on: {:?}", chain.len(), chain[0].number, chain[0].transfer);
             let violation = Violation { invariant, text, call: None };
-            return Some(Found { violation, log_time: chain[0].timestamp });
+            return Some(TimedViolation { violation, log_time: chain[0].timestamp });
         }
     }
     None

@@ -277,18 +277,18 @@ fn books_of(model: &Model) -> Books {
 
 /// Audits a run, and returns the names of the invariants that it violates.
 fn violated(run: &Run) -> Vec<&'static str> {
-    let verdict = judge(&run.history, &run.books, None);
+    let verdict = audit(&run.history, &run.books, None, &Limits::default());
     verdict.violations.iter().map(|violation| violation.invariant).collect()
 }
 
 #[test]
 fn a_good_run_passes() {
     let run = good_run();
-    let verdict = judge(&run.history, &run.books, None);
+    let verdict = audit(&run.history, &run.books, None, &Limits::default());
     assert!(verdict.violations.is_empty(), "{:?}", verdict.violations);
     assert_eq!(verdict.writes, 2);
     assert_eq!(verdict.reads, 1);
-    assert_eq!(verdict.silent, 0);
+    assert_eq!(verdict.unacknowledged_attempts, 0);
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn an_unrequested_payment_is_found() {
 fn a_payment_under_another_id_is_traced_to_its_call() {
     let mut run = good_run();
     run.books.events[0].transfer.id = 99;
-    let violations = judge(&run.history, &run.books, None).violations;
+    let violations = audit(&run.history, &run.books, None, &Limits::default()).violations;
     let phantom = violations.iter().find(|violation| violation.invariant == "no_phantom").unwrap();
     assert_eq!(phantom.call, Some(1));
     assert!(phantom.text.contains("log time 20") && phantom.text.ends_with("to id 7"), "{}", phantom.text);
@@ -345,7 +345,7 @@ fn an_unknown_outcome_may_take_effect_but_an_unavailable_call_may_not() {
     let mut run = good_run();
     run.history[1].answer = Answer::Unknown("no response in time".into());
     assert_eq!(violated(&run), NO_VIOLATIONS);
-    assert_eq!(judge(&run.history, &run.books, None).silent, 1);
+    assert_eq!(audit(&run.history, &run.books, None, &Limits::default()).unacknowledged_attempts, 1);
 
     run.history[1].answer = Answer::Unavailable("no leader".into());
     assert_eq!(violated(&run)[0], "nothing_done_means_nothing_done");
@@ -467,9 +467,9 @@ fn an_effect_is_attributed_to_the_call_that_matches_the_state_exactly() {
         ],
         books: books_of(&model),
     };
-    let verdict = judge(&run.history, &run.books, None);
+    let verdict = audit(&run.history, &run.books, None, &Limits::default());
     assert!(verdict.violations.is_empty(), "{:?}", verdict.violations);
-    assert_eq!(verdict.silent, 1);
+    assert_eq!(verdict.unacknowledged_attempts, 1);
     assert_eq!(verdict.assumed_burnt, 0);
 
     run.history.remove(3);

@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{
-    Auditor, Books, Happening, TimedWrite, blanks::blank_transfers, call_text::describe_answer, codes,
+    Auditor, Books, ReplayItem, TimedWrite, blanks::blank_transfers, call_text::describe_answer, codes,
     first_write_from, records::*,
 };
 
@@ -112,11 +112,11 @@ fn keep_latest(time_by_id: &mut HashMap<u128, u64>, id: u128, at: u64) {
 
 /// Finding the effects and their candidates. `writes` are always the answered writes, sorted by log time.
 impl Auditor<'_> {
-    /// Finds the effects without a response, and returns them as happenings at their log time. An effect that no call
+    /// Finds the effects without a response, and returns them as items at their log time. An effect that no call
     /// can have had is reported instead.
-    pub(super) fn find_effects(&mut self, writes: &[TimedWrite]) -> Vec<Happening> {
+    pub(super) fn find_effects(&mut self, writes: &[TimedWrite]) -> Vec<ReplayItem> {
         let sent_by_id = sent_events_by_id(self.history);
-        let mut happenings = Vec::new();
+        let mut items = Vec::new();
         for record in stored_records(self.books) {
             let answered = self.answered_event_at(writes, record.created_at);
             if answered.is_some_and(|event| event.id == record.id) {
@@ -133,11 +133,11 @@ impl Auditor<'_> {
                 continue;
             }
 
-            happenings.push(Happening::Effect { timestamp: record.created_at, effect: self.effects.len() });
+            items.push(ReplayItem::Effect { timestamp: record.created_at, effect: self.effects.len() });
             self.effects.push(Effect { happened_at: record.created_at, id: record.id.number(), candidates });
         }
         self.drop_overlapping_candidates();
-        happenings
+        items
     }
 
     /// Returns the event of an answered write that has the log time `at`, if there is one.

@@ -33,7 +33,7 @@ impl Cluster<'_> {
 
     pub(super) fn hang_disk(&mut self, node: Target, until_ms: u64) -> Revert {
         let node_index = self.resolve(node);
-        self.nodes[node_index].pace.hang_disk_until(until_ms * NS_PER_MS);
+        self.nodes[node_index].delays.hang_disk_until(until_ms * NS_PER_MS);
         Revert::Nothing
     }
 
@@ -42,10 +42,10 @@ impl Cluster<'_> {
     pub(super) fn hang_storage(&mut self, until_ms: u64) -> Revert {
         let members = self.members.borrow().clone();
         for &node_index in &members {
-            self.nodes[node_index].pace.hang_disk_until(until_ms * NS_PER_MS);
+            self.nodes[node_index].delays.hang_disk_until(until_ms * NS_PER_MS);
         }
         let leader = self.resolve(Target::Leader);
-        self.note_struck(&members);
+        self.note_affected(&members);
         self.take_down(leader, Survival::All)
     }
 
@@ -66,7 +66,7 @@ impl Cluster<'_> {
         let position = node_indexes.iter().position(|node_index| *node_index == first).unwrap_or(0);
         node_indexes.rotate_left(position);
         node_indexes.truncate(count);
-        self.note_struck(&node_indexes);
+        self.note_affected(&node_indexes);
 
         let mut data = self.recorder.data();
         let limits = &mut data.limits;
@@ -94,7 +94,7 @@ impl Cluster<'_> {
     pub(super) fn set_trap(&mut self, node: Target, step: Step, survival: Survival) -> Revert {
         let node_index = self.resolve(node);
         let text = format!("{} will lose power at a durability point", self.nodes[node_index].name);
-        self.describe_fault(&[node_index], text);
+        self.set_fault_description(&[node_index], text);
         self.nodes[node_index].disk.set_trap(step, survival);
         Revert::Nothing
     }
@@ -108,7 +108,7 @@ impl Cluster<'_> {
     }
 
     /// Corrupts the log of a running node.
-    pub(super) fn rot_alive(&mut self, node: Target) -> Revert {
+    pub(super) fn rot_while_running(&mut self, node: Target) -> Revert {
         let node_index = self.resolve(node);
         self.rot_log(node_index);
         Revert::Nothing
@@ -193,7 +193,7 @@ impl Cluster<'_> {
 
     /// Marks a node as never to be trusted again; another will replace it.
     fn mark_lost(&mut self, node_index: usize) {
-        self.recorder.data().lost.insert(node_index);
+        self.recorder.data().lost_nodes.insert(node_index);
         self.recorder.data().observations.remove(&node_index);
         self.nodes[node_index].had_disk_fault = true;
         self.nodes[node_index].lost = true;

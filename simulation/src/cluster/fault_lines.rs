@@ -1,7 +1,7 @@
 //! Says in the trace which nodes a fault struck, and when the fault ends.
 //!
 //! A fault is described at the end of the step in which it begins. Its nodes are those that its targets resolved to,
-//! and those that its reverts name. Its text comes from [`KINDS`], unless its effect calls `describe_fault`.
+//! and those that its reverts name. Its text comes from [`KINDS`], unless its effect calls `set_fault_description`.
 
 use super::{
     Cluster,
@@ -9,7 +9,7 @@ use super::{
     revert::{FollowUp, Revert},
 };
 use crate::{
-    coverage::Lasted,
+    coverage::InjectedFault,
     plan::{DataCenter, KINDS},
     time::NS_PER_MS,
 };
@@ -38,29 +38,29 @@ pub(super) struct FaultLines {
 
 impl Cluster<'_> {
     /// Notes that the current fault strikes these nodes. Does nothing if that fault has its text already.
-    pub(super) fn note_struck(&self, node_indexes: &[usize]) {
+    pub(super) fn note_affected(&self, node_indexes: &[usize]) {
         let mut data = self.recorder.data();
-        let Some(lasted) = data.faults.get_mut(self.current_fault) else { return };
-        if !lasted.text.is_empty() {
+        let Some(injected) = data.faults.get_mut(self.current_fault) else { return };
+        if !injected.text.is_empty() {
             return;
         }
         for node_index in node_indexes {
-            if !lasted.nodes.contains(node_index) {
-                lasted.nodes.push(*node_index);
+            if !injected.nodes.contains(node_index) {
+                injected.nodes.push(*node_index);
             }
         }
     }
 
     /// Notes the nodes that a fault strikes without having them as its target.
-    pub(super) fn note_struck_by(&self, revert: &Revert) {
+    pub(super) fn note_affected_by(&self, revert: &Revert) {
         match revert {
-            Revert::Up(node_indexes) | Revert::JumpClocks { node_indexes, .. } => self.note_struck(node_indexes),
+            Revert::Up(node_indexes) | Revert::JumpClocks { node_indexes, .. } => self.note_affected(node_indexes),
             Revert::Then(next) => {
                 if let FollowUp::Clog { node_index, .. }
                 | FollowUp::Restart { node_index }
                 | FollowUp::Install { node_index, .. } = **next
                 {
-                    self.note_struck(&[node_index]);
+                    self.note_affected(&[node_index]);
                 }
             }
             _ => {}
@@ -68,19 +68,19 @@ impl Cluster<'_> {
     }
 
     /// Sets the nodes and the text of the current fault.
-    pub(super) fn describe_fault(&self, node_indexes: &[usize], text: String) {
+    pub(super) fn set_fault_description(&self, node_indexes: &[usize], text: String) {
         let mut data = self.recorder.data();
-        let lasted = &mut data.faults[self.current_fault];
-        lasted.nodes = node_indexes.to_vec();
-        lasted.text = text;
+        let injected = &mut data.faults[self.current_fault];
+        injected.nodes = node_indexes.to_vec();
+        injected.text = text;
     }
 
     /// Notes the data centres whose callers the current fault separates.
     pub(super) fn note_sides(&self, cut_off: &[DataCenter], other_side: &[DataCenter]) {
         let mut data = self.recorder.data();
-        let lasted = &mut data.faults[self.current_fault];
-        lasted.cut_off = cut_off.to_vec();
-        lasted.other_side = other_side.to_vec();
+        let injected = &mut data.faults[self.current_fault];
+        injected.cut_off = cut_off.to_vec();
+        injected.other_side = other_side.to_vec();
     }
 
     /// Lists these nodes and the callers in these data centres, as in "n1, n4, c0".
@@ -105,8 +105,8 @@ impl Cluster<'_> {
         for index in std::mem::take(&mut self.fault_lines.lasting) {
             let is_over = self.recorder.data().faults[index].to_ns <= now_ms * NS_PER_MS;
             if is_over {
-                let lasted = self.recorder.data().faults[index].clone();
-                self.recorder.line("faults", "over", format!("{} ends ({})", lasted.fault, lasted.text));
+                let injected = self.recorder.data().faults[index].clone();
+                self.recorder.line("faults", "over", format!("{} ends ({})", injected.kind, injected.text));
             } else {
                 self.fault_lines.lasting.push(index);
             }
@@ -115,31 +115,31 @@ impl Cluster<'_> {
 
     /// Writes the first line of a fault. A fault with a duration is noted, so that it gets a last line too.
     fn trace_beginning(&mut self, index: usize) {
-        let mut lasted = self.recorder.data().faults[index].clone();
-        if lasted.text.is_empty() {
-            lasted.text = self.general_text(&lasted);
-            self.recorder.data().faults[index] = lasted.clone();
+        let mut injected = self.recorder.data().faults[index].clone();
+        if injected.text.is_empty() {
+            injected.text = self.general_text(&injected);
+            self.recorder.data().faults[index] = injected.clone();
         }
 
-        let for_ms = (lasted.to_ns - lasted.from_ns) / NS_PER_MS;
-        if for_ms == 0 || SINGLE_EVENTS.contains(&lasted.fault) {
-            self.recorder.line("faults", lasted.fault, lasted.text);
+        let for_ms = (injected.to_ns - injected.from_ns) / NS_PER_MS;
+        if for_ms == 0 || SINGLE_EVENTS.contains(&injected.kind) {
+            self.recorder.line("faults", injected.kind, injected.text);
         } else {
-            self.recorder.line("faults", lasted.fault, format!("{}, for {for_ms} ms", lasted.text));
+            self.recorder.line("faults", injected.kind, format!("{}, for {for_ms} ms", injected.text));
             self.fault_lines.lasting.push(index);
         }
     }
 
     /// Returns the text of a fault that has none of its own: its nodes, and the description of its kind.
-    fn general_text(&self, lasted: &Lasted) -> String {
-        let kind = KINDS.iter().find(|kind| kind.name == lasted.fault);
-        let about = kind.map_or(lasted.fault, |kind| kind.about);
-        if lasted.nodes.is_empty() {
+    fn general_text(&self, injected: &InjectedFault) -> String {
+        let kind = KINDS.iter().find(|kind| kind.name == injected.kind);
+        let about = kind.map_or(injected.kind, |kind| kind.about);
+        if injected.nodes.is_empty() {
             return about.to_owned();
         }
         let locate =
             |node_index: &usize| format!("{} in {}", self.nodes[*node_index].name, DataCenter::of_node(*node_index));
-        let nodes = Vec::from_iter(lasted.nodes.iter().map(locate));
+        let nodes = Vec::from_iter(injected.nodes.iter().map(locate));
         format!("{}: {about}", nodes.join(", "))
     }
 }

@@ -8,7 +8,9 @@
 //! Not here: what such a majority must achieve (`invariants/payments_go_on.rs`).
 
 use super::{Cluster, NodeBits, NodeState, has_node, node_bit, revert::Revert, settings::Setting};
-use crate::{disk::DiskFaults, invariants::payments_go_on::Healthy, links::Link, recorder::Phase, time::NS_PER_MS};
+use crate::{
+    disk::DiskFaults, invariants::payments_go_on::HealthyPeriod, links::Link, recorder::Phase, time::NS_PER_MS,
+};
 
 /// The simulated time between two checks of the majorities.
 const EVERY_MS: u64 = 10;
@@ -27,7 +29,7 @@ impl Cluster<'_> {
             if healthy.contains(&majority) {
                 self.healthy_since.insert(majority, from_ns);
             } else {
-                self.recorder.data().healthy.push(Healthy { from_ns, to_ns: now_ns });
+                self.recorder.data().healthy_periods.push(HealthyPeriod { from_ns, to_ns: now_ns });
             }
         }
         for majority in healthy {
@@ -87,7 +89,7 @@ impl Cluster<'_> {
         let keeps_up = !node.cpu.is_slow() || self.plan.crowd.is_some();
         runs && keeps_up
             && node.disk.faults() == DiskFaults::default()
-            && node.pace.is_usual(now_ns)
+            && node.delays.are_usual(now_ns)
             && node.clock.is_right(now_ns)
     }
 

@@ -30,7 +30,7 @@ use crate::{
     cpu::Cpu,
     disk::SimDisk,
     environment::{
-        API_PORT, CLIENT_PORT, PEER_PORT, Pace, RelayConfig, SimBlocking, SimClock, SimEntropy, SimTransport,
+        API_PORT, CLIENT_PORT, PEER_PORT, RelayConfig, SimBlocking, SimClock, SimEntropy, SimTransport, WorkDelays,
     },
     invariants::{Binary, Notice},
     plan::{DataCenter, Engine, Plan},
@@ -50,7 +50,7 @@ pub(super) struct Node {
     pub(super) clock: SimClock,
     /// What the invariants were last told about the clock.
     pub(super) clock_is_right: bool,
-    pub(super) pace: Pace,
+    pub(super) delays: WorkDelays,
     pub(super) cpu: Cpu,
     pub(super) engines: Arc<dyn EngineFactory>,
     /// The same engines, unless the plan uses RocksDB.
@@ -91,7 +91,7 @@ impl Node {
     fn new(plan: &Plan, id: u64, root: Option<&Path>) -> Self {
         let name = format!("n{id}");
         let disk = SimDisk::new(Rng::new(plan.seed, &format!("disk {name}")));
-        let pace = Pace::new(Rng::new(plan.seed, &format!("pace {name}")));
+        let delays = WorkDelays::new(Rng::new(plan.seed, &format!("pace {name}")));
         let data_dir = match root {
             Some(root) => root.join(&name),
             None => PathBuf::from("/data"),
@@ -112,7 +112,7 @@ impl Node {
             disk,
             clock: SimClock::default(),
             clock_is_right: true,
-            pace,
+            delays,
             cpu: Cpu::default(),
             engines,
             memory_engines,
@@ -170,7 +170,7 @@ impl Cluster<'_> {
             transport: SimTransport { relay, cpu: node.cpu.clone() },
             disk: node.disk.clone(),
             clock: node.clock.clone(),
-            pace: node.pace.clone(),
+            delays: node.delays.clone(),
             engines: node.engines.clone(),
             real_files: self.root.is_some(),
             is_read_replica: self.is_read_replica(node_index),
@@ -178,16 +178,16 @@ impl Cluster<'_> {
             exit_reason: node.exit_reason.clone(),
         };
 
-        let binary = Binary { at_ns: self.recorder.now_ns(), id, knows: Some(node.version_max()) };
-        self.recorder.hear(&Notice::Binary(binary));
-        self.lives.borrow_mut().push(0);
+        let binary = Binary { at_ns: self.recorder.now_ns(), id, version_max: Some(node.version_max()) };
+        self.recorder.notify(&Notice::Binary(binary));
+        self.incarnations.borrow_mut().push(0);
         self.ids.borrow_mut().push(id);
         self.recorder.data().ids.insert(node_index, id);
         self.nodes.push(node);
 
         self.sim.host(name.as_str(), move || host.clone().run_node());
         self.set_added_delay_of(node_index, Duration::ZERO);
-        self.note_struck(&[node_index]);
+        self.note_affected(&[node_index]);
         node_index
     }
 }
@@ -212,7 +212,7 @@ struct Host {
     transport: SimTransport,
     disk: SimDisk,
     clock: SimClock,
-    pace: Pace,
+    delays: WorkDelays,
     engines: Arc<dyn EngineFactory>,
     real_files: bool,
     is_read_replica: bool,
@@ -241,7 +241,7 @@ impl Host {
                 log_vfs: mount,
                 state_vfs,
                 engines: self.engines,
-                blocking: Arc::new(SimBlocking::new(self.pace)),
+                blocking: Arc::new(SimBlocking::new(self.delays)),
             },
         };
 

@@ -93,11 +93,11 @@ impl Cluster<'_> {
             }
             // A node that is being replaced is missing already: no quorum survives the loss of another.
             Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } if self.is_replacing() => {
-                self.describe_fault(&[], "nothing happens, because a node is being replaced".into());
+                self.set_fault_description(&[], "nothing happens, because a node is being replaced".into());
                 Revert::Nothing
             }
             Kind::BitRot { node } => self.rot_at_rest(node),
-            Kind::RotAlive { node } => self.rot_alive(node),
+            Kind::RotAlive { node } => self.rot_while_running(node),
             Kind::Wipe { node } => self.wipe(node),
             Kind::DiskRestored { node } => self.save_volume(node),
 
@@ -131,7 +131,7 @@ impl Cluster<'_> {
     /// Returns the index of the node that a target means now, and notes that the current fault strikes that node.
     pub(super) fn resolve(&mut self, target: Target) -> usize {
         let node_index = self.index_of_target(target);
-        self.note_struck(&[node_index]);
+        self.note_affected(&[node_index]);
         node_index
     }
 

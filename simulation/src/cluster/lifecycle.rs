@@ -53,7 +53,7 @@ impl Cluster<'_> {
     fn handle_sprung_trap(&mut self, node_index: usize, now_ms: u64) {
         let Some(step) = self.nodes[node_index].disk.take_sprung_step() else { return };
         self.recorder.line("faults", "power-off", format!("{}: {step:?}", self.nodes[node_index].name));
-        self.recorder.mark(&marks::STEP_SPRUNG);
+        self.recorder.mark(&marks::CRASH_AT_DURABILITY_POINT);
         self.begin_fault("crash-at-step", now_ms, 0);
         // The trap has already decided what survives on the disk.
         self.kill_until(node_index, now_ms + DOWN_AFTER_TRAP_MS);
@@ -89,7 +89,7 @@ impl Cluster<'_> {
             if self.plan.read_replica_indexes().contains(&node_index) {
                 self.recorder.mark(&marks::READ_REPLICA_INSTALLED);
             }
-            if self.recorder.data().torn.contains(&node_index) {
+            if self.recorder.data().torn_nodes.contains(&node_index) {
                 self.recorder.mark(&marks::SNAPSHOT_OVER_TORN);
             }
         }
@@ -102,7 +102,7 @@ impl Cluster<'_> {
         let is_right = node.clock.is_right(now_ms * NS_PER_MS);
         if node.clock_is_right != is_right {
             node.clock_is_right = is_right;
-            self.recorder.hear(&Notice::Clock { id: self.ids.borrow()[node_index], is_right });
+            self.recorder.notify(&Notice::Clock { id: self.ids.borrow()[node_index], is_right });
         }
     }
 
@@ -176,7 +176,7 @@ impl Cluster<'_> {
     /// error.
     fn restart_with_newer_binary(&mut self, node_index: usize, now_ms: u64) {
         self.recorder.mark(&marks::OLDER_REFUSED);
-        self.recorder.data().older_refused = true;
+        self.recorder.data().has_refused_older_binary = true;
         self.stop(node_index, Survival::All);
         let node = &mut self.nodes[node_index];
         node.install_binary(VERSION_MAX);
@@ -208,7 +208,7 @@ impl Cluster<'_> {
         node.recovery = Recovery::begin(&node.disk);
         node.state = NodeState::Up;
         node.up_at_ms = None;
-        self.lives.borrow_mut()[node_index] += 1;
+        self.incarnations.borrow_mut()[node_index] += 1;
 
         let name = node.name.clone();
         let version_max = node.version_max();
@@ -224,8 +224,8 @@ impl Cluster<'_> {
 
     /// Tells the invariants the newest cluster version that a node's process knows, or `None` if the node has stopped.
     fn note_binary(&self, node_index: usize, version_max: Option<u32>) {
-        let binary = Binary { at_ns: self.recorder.now_ns(), id: self.ids.borrow()[node_index], knows: version_max };
-        self.recorder.hear(&Notice::Binary(binary));
+        let binary = Binary { at_ns: self.recorder.now_ns(), id: self.ids.borrow()[node_index], version_max };
+        self.recorder.notify(&Notice::Binary(binary));
     }
 
     /// Ends a node's process at once. `survival` says what remains of its unsynced writes.
@@ -251,12 +251,12 @@ impl Cluster<'_> {
         self.note_binary(node_index, None);
         if has_lost_writes {
             self.recorder.mark(&marks::WRITES_TORN);
-            self.recorder.data().torn.insert(node_index);
+            self.recorder.data().torn_nodes.insert(node_index);
         } else {
-            self.recorder.data().torn.remove(&node_index);
+            self.recorder.data().torn_nodes.remove(&node_index);
         }
 
-        self.lives.borrow_mut()[node_index] += 1;
+        self.incarnations.borrow_mut()[node_index] += 1;
         self.sim.crash(name.as_str());
         self.nodes[node_index].exit_reason.take();
 

@@ -100,7 +100,7 @@ impl Cluster<'_> {
     /// Simulates a frozen process: pauses the node's blocking work, and holds back all its messages.
     pub(super) fn pause(&mut self, node: Target, until_ms: u64) -> Revert {
         let node_index = self.resolve(node);
-        self.nodes[node_index].pace.pause_until(until_ms * NS_PER_MS);
+        self.nodes[node_index].delays.pause_until(until_ms * NS_PER_MS);
         self.hold_links(self.all_links_of(node_index))
     }
 
@@ -135,7 +135,7 @@ impl Cluster<'_> {
         let node_index = self.resolve(node);
         self.nodes[node_index].clock.jump(ms * NS_PER_MS as i64);
         if ms.abs() >= LARGE_CLOCK_JUMP_MS && self.recorder.leader() == Some(node_index) {
-            self.recorder.mark(&marks::LEADERS_CLOCK);
+            self.recorder.mark(&marks::LEADER_CLOCK_STEPPED);
         }
         node_index
     }

@@ -37,7 +37,7 @@ impl Cluster<'_> {
             }
             HostAction::Kill { node, after_ms, for_ms } => {
                 self.begin_fault("kill", now_ms + after_ms, for_ms);
-                self.note_struck(&[node]);
+                self.note_affected(&[node]);
                 self.schedule(now_ms + after_ms, FollowUp::Kill { node_index: node, for_ms });
             }
             HostAction::CutOff { node, for_ms } => {
@@ -73,7 +73,7 @@ impl Cluster<'_> {
     /// Cuts a node off from all other nodes. Its callers still reach it.
     fn cut_off_until(&mut self, node_index: usize, until_ms: u64) {
         let own = self.nodes[node_index].name.clone();
-        self.describe_fault(&[node_index], format!("{own} is cut off from all other nodes"));
+        self.set_fault_description(&[node_index], format!("{own} is cut off from all other nodes"));
 
         let peers = self.nodes.iter().filter(|node| node.name != own);
         let links = Vec::from_iter(peers.map(|peer| Link::new(&own, &peer.name)));

@@ -11,7 +11,7 @@ use super::{
     settings::Setting,
 };
 use crate::{
-    actors::deposition::Split,
+    actors::deposition::Partition,
     links::Link,
     marks,
     plan::{DataCenter, Target},
@@ -41,7 +41,7 @@ impl Cluster<'_> {
         let lost = DataCenter::of_node(self.resolve(of));
         let side = Side { nodes: self.nodes_in(lost), data_centers: vec![lost] };
         let names = self.list_names(&side.nodes, &side.data_centers);
-        self.describe_fault(&side.nodes, format!("{lost} ({names}) is cut off"));
+        self.set_fault_description(&side.nodes, format!("{lost} ({names}) is cut off"));
         let others = Vec::from_iter(DataCenter::ALL.into_iter().filter(|data_center| *data_center != lost));
         self.note_sides(&side.data_centers, &others);
 
@@ -65,7 +65,7 @@ impl Cluster<'_> {
         self.note_sides(&smaller.data_centers, &larger.data_centers);
         let cut_off = self.list_names(&smaller.nodes, &smaller.data_centers);
         let rest = self.list_names(&larger.nodes, &larger.data_centers);
-        self.describe_fault(&smaller.nodes, format!("one side ({cut_off}) is cut off from the other ({rest})"));
+        self.set_fault_description(&smaller.nodes, format!("one side ({cut_off}) is cut off from the other ({rest})"));
         self.cut_both_ways(&links_between(&self.hosts_of_side(&smaller), &self.hosts_of_side(&larger)))
     }
 
@@ -98,7 +98,7 @@ impl Cluster<'_> {
         let ends = [self.resolve(from), self.resolve(to)];
         let sender = self.host_of(from);
         let receiver = self.host_of(to);
-        self.describe_fault(&ends, format!("messages from {sender} to {receiver} are lost"));
+        self.set_fault_description(&ends, format!("messages from {sender} to {receiver} are lost"));
         self.cut_links(vec![Link { from: sender, to: receiver }])
     }
 
@@ -114,14 +114,14 @@ impl Cluster<'_> {
         let others = self.hosts(&self.members_except(bridge));
         let (left, right) = others.split_at(others.len() / 2);
         let text = format!("only {} connects {} with {}", self.nodes[bridge].name, left.join(", "), right.join(", "));
-        self.describe_fault(&[bridge], text);
+        self.set_fault_description(&[bridge], text);
         self.cut_both_ways(&links_between(left, right))
     }
 
     /// Leaves each node connected to its two neighbours only.
     pub(super) fn leave_a_ring(&mut self) -> Revert {
         let members = self.members.borrow().clone();
-        self.note_struck(&members);
+        self.note_affected(&members);
         let hosts = self.hosts(&members);
 
         let mut links = Vec::new();
@@ -140,7 +140,7 @@ impl Cluster<'_> {
     /// Cuts the leader off from all other members. Its callers still reach it.
     pub(super) fn isolate_leader(&mut self) -> Revert {
         let leader = self.resolve(Target::Leader);
-        self.recorder.mark(&marks::LEADER_ALONE);
+        self.recorder.mark(&marks::LEADER_ISOLATED);
         let followers = self.hosts(&self.members_except(leader));
         self.cut_both_ways(&links_between(&self.hosts(&[leader]), &followers))
     }
@@ -155,14 +155,17 @@ impl Cluster<'_> {
         let mark = if companions.is_empty() { &marks::DEPOSED_ALONE } else { &marks::DEPOSED_WITH_VOTER };
         let deposition = Deposition { leader, companions, stall_ms: 0, for_ms, mark };
         self.describe_deposition(&deposition);
-        self.split(deposition)
+        self.cut_for_deposition(deposition)
     }
 
     fn describe_deposition(&self, deposition: &Deposition) {
         let minority = minority_of(deposition);
         let cut_off = self.list_names(&minority, &[]);
         let rest = self.list_names(&self.majority_of(deposition), &[]);
-        self.describe_fault(&minority, format!("the leader's side ({cut_off}) is cut off from its peers ({rest})"));
+        self.set_fault_description(
+            &minority,
+            format!("the leader's side ({cut_off}) is cut off from its peers ({rest})"),
+        );
     }
 
     /// Schedules the cut that the operator's command has timed, if there is one.
@@ -182,7 +185,7 @@ impl Cluster<'_> {
     fn depose_before_joint_configuration(&mut self, deposition: Deposition, now_ms: u64) {
         let synced_ms = now_ms + deposition.stall_ms;
         for node_index in self.majority_of(&deposition) {
-            self.nodes[node_index].pace.hang_disk_until(synced_ms * NS_PER_MS);
+            self.nodes[node_index].delays.hang_disk_until(synced_ms * NS_PER_MS);
             let leader = self.nodes[deposition.leader].name.as_str();
             self.sim.set_link_latency(leader, self.nodes[node_index].name.as_str(), Duration::from_millis(HOP_MS));
         }
@@ -221,12 +224,12 @@ impl Cluster<'_> {
     /// Makes the cut of a scheduled deposition, and schedules its repair.
     pub(super) fn depose(&mut self, deposition: Deposition, now_ms: u64) {
         let until_ms = now_ms + deposition.for_ms;
-        let revert = self.split(deposition);
+        let revert = self.cut_for_deposition(deposition);
         self.revert_at(until_ms, revert);
     }
 
     /// Cuts the links between both sides, and tells the prober.
-    fn split(&mut self, mut deposition: Deposition) -> Revert {
+    fn cut_for_deposition(&mut self, mut deposition: Deposition) -> Revert {
         // The read replicas stay with the deposed leader, which must not take them for a quorum.
         deposition.companions.extend(self.plan.read_replica_indexes());
         let minority = minority_of(&deposition);
@@ -236,9 +239,9 @@ impl Cluster<'_> {
         self.recorder.line("faults", "split", format!("{} from {}", cut_off.join(", "), rest.join(", ")));
 
         let term = self.recorder.data().observations.get(&deposition.leader).map_or(0, |seen| seen.status.term);
-        let split = Split { deposition, majority, began_ns: self.recorder.now_ns(), term };
-        let splits = self.splits.as_ref().expect("a plan with a deposition has a prober");
-        let sent = splits.send(split);
+        let partition = Partition { deposition, majority, began_ns: self.recorder.now_ns(), term };
+        let partitions = self.partitions.as_ref().expect("a plan with a deposition has a prober");
+        let sent = partitions.send(partition);
         assert!(sent.is_ok(), "the prober runs as long as the cluster");
 
         self.cut_both_ways(&links_between(&cut_off, &rest))

@@ -15,7 +15,7 @@ impl Cluster<'_> {
             let added = self.add_node();
             assert_eq!(added, node_index, "the read replicas directly follow the first voters");
             let id = self.ids.borrow()[node_index];
-            self.recorder.hear(&Notice::ReadReplica { id });
+            self.recorder.notify(&Notice::ReadReplica { id });
         }
     }
 
@@ -42,6 +42,6 @@ impl Cluster<'_> {
     pub(super) fn retire_read_replica(&mut self, node_index: usize) {
         self.stop(node_index, Survival::All);
         self.nodes[node_index].replaced = true;
-        self.recorder.data().lost.insert(node_index);
+        self.recorder.data().lost_nodes.insert(node_index);
     }
 }

@@ -6,7 +6,7 @@ use jangbu_raft_store::engine::memory::SavedRows;
 
 use super::{Cluster, NodeState, settings::Setting};
 use crate::{
-    coverage::Lasted,
+    coverage::InjectedFault,
     disk::{DiskFaults, SavedDisk},
     links::Link,
     marks,
@@ -85,20 +85,20 @@ pub(super) enum FollowUp {
 impl Cluster<'_> {
     /// Records that a fault begins, and makes it the current fault. Reverts that are scheduled from now on belong to
     /// it.
-    pub(super) fn begin_fault(&mut self, fault: &'static str, now_ms: u64, for_ms: u64) {
+    pub(super) fn begin_fault(&mut self, kind: &'static str, now_ms: u64, for_ms: u64) {
         let from_ns = now_ms * NS_PER_MS;
         let to_ns = (now_ms + for_ms) * NS_PER_MS;
         let mut data = self.recorder.data();
         self.current_fault = data.faults.len();
-        data.faults.push(Lasted { fault, from_ns, to_ns, ..Lasted::default() });
+        data.faults.push(InjectedFault { kind, from_ns, to_ns, ..InjectedFault::default() });
     }
 
     /// Reverts a part of the current fault at this time. The fault is active until then.
     pub(super) fn revert_at(&mut self, until_ms: u64, revert: Revert) {
-        self.note_struck_by(&revert);
+        self.note_affected_by(&revert);
         let mut data = self.recorder.data();
-        let lasted = &mut data.faults[self.current_fault];
-        lasted.to_ns = lasted.to_ns.max(until_ms * NS_PER_MS);
+        let injected = &mut data.faults[self.current_fault];
+        injected.to_ns = injected.to_ns.max(until_ms * NS_PER_MS);
         self.active_faults.push(ActiveFault { until_ms, revert, fault: self.current_fault });
     }
 
@@ -222,7 +222,7 @@ impl Cluster<'_> {
             node.disk.set_faults(DiskFaults::default());
             node.disk.set_low_space(None);
             node.disk.remove_trap();
-            node.pace.repair();
+            node.delays.repair();
             node.cpu.set_speed(None);
             node.clock.repair();
             node.outages_count = 0;

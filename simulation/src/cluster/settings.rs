@@ -29,9 +29,9 @@ pub(super) enum Setting {
 impl Cluster<'_> {
     pub(super) fn apply_setting(&mut self, setting: &Setting, now_ms: u64) {
         match setting {
-            Setting::SlowDisk { node_index, ms } => self.nodes[*node_index].pace.slow_down(*ms),
+            Setting::SlowDisk { node_index, ms } => self.nodes[*node_index].delays.slow_down(*ms),
             Setting::SlowNode { node_index, ms } => {
-                self.nodes[*node_index].pace.slow_down(*ms);
+                self.nodes[*node_index].delays.slow_down(*ms);
                 self.set_added_delay_of(*node_index, Duration::from_millis(*ms));
             }
             Setting::SlowCpu { node_index, bytes_per_ms } => self.nodes[*node_index].cpu.set_speed(Some(*bytes_per_ms)),
@@ -62,9 +62,9 @@ impl Cluster<'_> {
     /// Gives a setting its default. The caller then applies the settings of the faults that are still active.
     pub(super) fn reset_setting(&mut self, setting: Setting, now_ms: u64) {
         match setting {
-            Setting::SlowDisk { node_index, .. } => self.nodes[node_index].pace.slow_down(0),
+            Setting::SlowDisk { node_index, .. } => self.nodes[node_index].delays.slow_down(0),
             Setting::SlowNode { node_index, .. } => {
-                self.nodes[node_index].pace.slow_down(0);
+                self.nodes[node_index].delays.slow_down(0);
                 self.set_added_delay_of(node_index, Duration::ZERO);
             }
             Setting::SlowCpu { node_index, .. } => self.nodes[node_index].cpu.set_speed(None),

@@ -56,20 +56,20 @@ impl Cluster<'_> {
     /// Reports the faults that still wait for something at the end of the load.
     pub(super) fn report_unfinished_faults(&self) {
         let traps_count = self.faults_injected.get("crash-at-step").copied().unwrap_or(0);
-        let sprung_count = self.recorder.data().marks.get(marks::STEP_SPRUNG.name).copied().unwrap_or(0);
+        let sprung_count = self.recorder.data().marks.get(marks::CRASH_AT_DURABILITY_POINT.name).copied().unwrap_or(0);
         for _ in sprung_count..traps_count {
             self.report_skipped("crash-at-step", "the node didn't reach the step");
         }
 
         // A plan has at most one such fault. Its growth and its cut are recorded separately.
         let growth = "leader-deposed-growing";
-        let parts_count = self.recorder.data().faults.iter().filter(|lasted| lasted.fault == growth).count();
+        let parts_count = self.recorder.data().faults.iter().filter(|injected| injected.kind == growth).count();
         if parts_count == 1 {
             self.report_skipped(growth, "the growth didn't reach its stage during the load");
         }
 
         for active in self.active_faults.iter().filter(|active| matches!(active.revert, Revert::Then(_))) {
-            let fault = self.recorder.data().faults[active.fault].fault;
+            let fault = self.recorder.data().faults[active.fault].kind;
             self.report_skipped(fault, "the load ended before one of its steps");
         }
     }

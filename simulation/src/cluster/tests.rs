@@ -29,11 +29,11 @@ fn the_end_of_a_fault_leaves_the_others_in_force() {
 
     cluster.revert_expired_faults(100);
     assert_eq!(cluster.nodes[0].disk.faults(), DiskFaults { sync_fails: true, ..DiskFaults::default() });
-    assert!(!cluster.nodes[0].pace.is_usual(0));
+    assert!(!cluster.nodes[0].delays.are_usual(0));
 
     cluster.revert_expired_faults(200);
     assert_eq!(cluster.nodes[0].disk.faults(), DiskFaults::default());
-    assert!(cluster.nodes[0].pace.is_usual(0));
+    assert!(cluster.nodes[0].delays.are_usual(0));
 }
 
 #[test]

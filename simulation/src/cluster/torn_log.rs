@@ -69,7 +69,7 @@ impl Cluster<'_> {
             let moment = if crashes.at_new_segment {
                 Moment::NewSegment
             } else {
-                node.pace.hang_disk_until((now_ms + STALL_MS) * NS_PER_MS);
+                node.delays.hang_disk_until((now_ms + STALL_MS) * NS_PER_MS);
                 Moment::LargeWrite { skip_max: SMALL_WRITES_MAX }
             };
             node.disk.set_log_trap(Some(LogTrap { moment, tear: crashes.tear }));
@@ -80,7 +80,7 @@ impl Cluster<'_> {
                 has_crashed: false,
                 recovery: None,
             });
-            self.note_struck(&[node_index]);
+            self.note_affected(&[node_index]);
         }
         Revert::Nothing
     }

@@ -386,7 +386,7 @@ async fn replay(recorder: Recorder, channel: Channel, call: RecordedCall) {
     recorder.line("replayer", "again", format!("{method} is sent to {to} again: {answer}"));
 
     if let Ok(Ok(answers)) = done {
-        recorder.mark(&marks::HEARD_AGAIN);
+        recorder.mark(&marks::MESSAGE_REPLAYED);
         // A node that needs the snapshot asks for its files first.
         if is_snapshot && answers == 1 {
             recorder.mark(&marks::OLD_SNAPSHOT_KNOWN);

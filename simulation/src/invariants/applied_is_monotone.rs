@@ -20,9 +20,9 @@ impl Invariant for AppliedIsMonotone {
         "applied_is_monotone"
     }
 
-    fn check(&mut self, Observation { node, life, status, .. }: &Observation) -> Option<String> {
+    fn check(&mut self, Observation { node, incarnation, status, .. }: &Observation) -> Option<String> {
         let now = Applied { index: status.applied_index, log_time: status.last_timestamp };
-        let before = self.highest.entry(Process { node: *node, life: *life }).or_default();
+        let before = self.highest.entry(Process { node: *node, incarnation: *incarnation }).or_default();
         if now.index < before.index || now.log_time < before.log_time {
             return Some(format!(
                 "n{} had applied (index, log time) ({}, {}) and reports ({}, {})",

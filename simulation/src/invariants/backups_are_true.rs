@@ -37,7 +37,7 @@ impl Invariant for BackupsAreTrue {
         NAME
     }
 
-    fn hear(&mut self, notice: &Notice) {
+    fn on_notice(&mut self, notice: &Notice) {
         match notice {
             Notice::EntryArchived(entry) => {
                 let first = self.archived_entries.entry(entry.log_id.index).or_insert_with(|| entry.clone());

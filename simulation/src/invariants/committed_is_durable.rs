@@ -88,7 +88,7 @@ impl Invariant for CommittedIsDurable {
         "committed_is_durable"
     }
 
-    fn hear(&mut self, notice: &Notice) {
+    fn on_notice(&mut self, notice: &Notice) {
         self.voters.learn_from_notice(notice);
     }
 
@@ -117,7 +117,7 @@ impl Invariant for CommittedIsDurable {
                 _ => {}
             }
         }
-        if !disks.told.is_empty() {
+        if !disks.acknowledged_members.is_empty() {
             self.voters.acknowledge();
         }
 
@@ -292,7 +292,7 @@ mod tests {
             ..Default::default()
         };
         let status = StatusReply { role: "Leader".into(), members: (1..=3).map(voter).collect(), ..Default::default() };
-        invariant.check(&Observation { at_ns: 0, node: 0, life: 0, status });
+        invariant.check(&Observation { at_ns: 0, node: 0, incarnation: 0, status });
 
         let logs = [log(0, Loss::None, 1..5), log(1, Loss::None, 1..3)];
         assert_eq!(invariant.check_committed_entry(2, &logs, &BTreeSet::new()), None);

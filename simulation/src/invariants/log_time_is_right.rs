@@ -38,14 +38,14 @@ impl Invariant for LogTimeIsRight {
         "log_time_is_right"
     }
 
-    fn hear(&mut self, notice: &Notice) {
+    fn on_notice(&mut self, notice: &Notice) {
         match *notice {
             Notice::ReadReplica { id } => {
                 self.clocks.remove(&id);
                 self.read_replicas.insert(id);
             }
             Notice::Binary(Binary { id, .. }) | Notice::Clock { id, .. } if self.read_replicas.contains(&id) => return,
-            Notice::Binary(Binary { at_ns, id, knows: Some(_) }) => {
+            Notice::Binary(Binary { at_ns, id, version_max: Some(_) }) => {
                 let clock = self.clocks.entry(id).or_insert(Clock { is_right: true, started_late: false });
                 if at_ns > 0 {
                     clock.started_late = true;
@@ -106,7 +106,7 @@ mod tests {
     use crate::time::NS_PER_SECOND;
 
     fn started(at_ns: u64, id: u64) -> Notice {
-        Notice::Binary(Binary { at_ns, id, knows: Some(1) })
+        Notice::Binary(Binary { at_ns, id, version_max: Some(1) })
     }
 
     /// Returns whether a write at second 10 whose log time is off by `off_ns` is a violation, after these events in a
@@ -114,10 +114,10 @@ mod tests {
     fn is_violation(events: &[Notice], off_ns: i64) -> bool {
         let mut invariant = LogTimeIsRight::default();
         for id in 1..=3 {
-            invariant.hear(&started(0, id));
+            invariant.on_notice(&started(0, id));
         }
         for event in events {
-            invariant.hear(event);
+            invariant.on_notice(event);
         }
 
         let written = Notice::Written {
@@ -125,8 +125,8 @@ mod tests {
             answered_ns: 10 * NS_PER_SECOND,
             timestamp: (EPOCH_NS + 10 * NS_PER_SECOND).saturating_add_signed(off_ns),
         };
-        invariant.hear(&written);
-        invariant.check(&Observation { at_ns: 0, node: 0, life: 0, status: StatusReply::default() }).is_some()
+        invariant.on_notice(&written);
+        invariant.check(&Observation { at_ns: 0, node: 0, incarnation: 0, status: StatusReply::default() }).is_some()
     }
 
     #[test]

@@ -14,7 +14,7 @@ impl Invariant for MembershipChangesAreDurable {
     }
 
     fn check_disks(&mut self, disks: &Disks<'_>) -> Option<String> {
-        disks.told.iter().find_map(|change| check_change(change, disks.nodes))
+        disks.acknowledged_members.iter().find_map(|change| check_change(change, disks.nodes))
     }
 }
 
@@ -77,7 +77,9 @@ mod tests {
     }
 
     fn is_violation(nodes: &[DurableNode], change: AcknowledgedMember) -> bool {
-        MembershipChangesAreDurable.check_disks(&Disks { nodes, committed: 0, told: &[change] }).is_some()
+        MembershipChangesAreDurable
+            .check_disks(&Disks { nodes, committed: 0, acknowledged_members: &[change] })
+            .is_some()
     }
 
     #[test]

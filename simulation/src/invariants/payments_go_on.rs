@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     auditor::{codes::transfer::LOW_DISK_SPACE, limits::limit_in, records::*},
-    coverage::{Lasted, NO_FAULT},
+    coverage::{InjectedFault, NO_FAULT},
     time::{NS_PER_MS, as_seconds},
 };
 
@@ -34,7 +34,7 @@ const SEVERAL: &str = "several at once";
 
 /// A period in which one majority was healthy and connected.
 #[derive(Debug, Clone, Copy)]
-pub struct Healthy {
+pub struct HealthyPeriod {
     pub from_ns: u64,
     pub to_ns: u64,
 }
@@ -53,7 +53,11 @@ impl Pause {
 }
 
 /// Returns the longest pause of a run for each kind of fault. A pause belongs to the fault under which it began.
-pub fn longest(history: &[Call], healthy: &[Healthy], faults: &[Lasted]) -> BTreeMap<&'static str, Pause> {
+pub fn longest_pauses(
+    history: &[Call],
+    healthy: &[HealthyPeriod],
+    faults: &[InjectedFault],
+) -> BTreeMap<&'static str, Pause> {
     let payments = history.iter().filter(|call| is_served_payment(call));
     let mut paid_at_ns: Vec<u64> = payments.map(|call| call.answered_ns).collect();
     paid_at_ns.sort_unstable();
@@ -84,7 +88,7 @@ fn is_served_payment(call: &Call) -> bool {
 }
 
 /// Cuts a healthy period into pauses, at each payment within it. `paid_at_ns` must be sorted.
-fn pauses_within(period: &Healthy, paid_at_ns: &[u64]) -> Vec<Pause> {
+fn pauses_within(period: &HealthyPeriod, paid_at_ns: &[u64]) -> Vec<Pause> {
     let first = paid_at_ns.partition_point(|at_ns| *at_ns <= period.from_ns);
     let end = paid_at_ns.partition_point(|at_ns| *at_ns < period.to_ns);
 
@@ -99,19 +103,19 @@ fn pauses_within(period: &Healthy, paid_at_ns: &[u64]) -> Vec<Pause> {
 }
 
 /// Returns the parts of the healthy periods that lie before `end_ns`.
-pub fn before(healthy: &[Healthy], end_ns: u64) -> Vec<Healthy> {
+pub fn periods_before(healthy: &[HealthyPeriod], end_ns: u64) -> Vec<HealthyPeriod> {
     let begun = healthy.iter().filter(|period| period.from_ns < end_ns);
-    begun.map(|period| Healthy { from_ns: period.from_ns, to_ns: period.to_ns.min(end_ns) }).collect()
+    begun.map(|period| HealthyPeriod { from_ns: period.from_ns, to_ns: period.to_ns.min(end_ns) }).collect()
 }
 
 /// Returns the kind of fault that was active when a pause began, or the label for no fault or for several kinds.
-fn fault_of(pause: &Pause, faults: &[Lasted]) -> &'static str {
+fn fault_of(pause: &Pause, faults: &[InjectedFault]) -> &'static str {
     let mut active_kinds: Vec<&'static str> = Vec::new();
     for fault in faults {
         let has_begun = fault.from_ns <= pause.from_ns + FAULT_MARGIN_NS;
         let is_active = has_begun && pause.from_ns <= fault.to_ns + FAULT_MARGIN_NS;
-        if is_active && !active_kinds.contains(&fault.fault) {
-            active_kinds.push(fault.fault);
+        if is_active && !active_kinds.contains(&fault.kind) {
+            active_kinds.push(fault.kind);
         }
     }
     match active_kinds[..] {
@@ -169,17 +173,17 @@ mod tests {
 
     /// Returns the longest pause of each fault in milliseconds. The times of the payments, and the start and end of
     /// each healthy period, are given in seconds.
-    fn pauses(paid_s: &[u64], healthy_s: &[(u64, u64)], faults: &[Lasted]) -> Vec<(&'static str, u64)> {
+    fn pauses(paid_s: &[u64], healthy_s: &[(u64, u64)], faults: &[InjectedFault]) -> Vec<(&'static str, u64)> {
         let history: Vec<Call> = paid_s.iter().map(|at| paid(*at)).collect();
-        let healthy: Vec<Healthy> = healthy_s
+        let healthy: Vec<HealthyPeriod> = healthy_s
             .iter()
-            .map(|(from, to)| Healthy { from_ns: from * NS_PER_SECOND, to_ns: to * NS_PER_SECOND })
+            .map(|(from, to)| HealthyPeriod { from_ns: from * NS_PER_SECOND, to_ns: to * NS_PER_SECOND })
             .collect();
-        longest(&history, &healthy, faults).into_iter().map(|(fault, pause)| (fault, pause.ms())).collect()
+        longest_pauses(&history, &healthy, faults).into_iter().map(|(fault, pause)| (fault, pause.ms())).collect()
     }
 
-    fn fault(fault: &'static str, from_s: u64, to_s: u64) -> Lasted {
-        Lasted { fault, from_ns: from_s * NS_PER_SECOND, to_ns: to_s * NS_PER_SECOND, ..Lasted::default() }
+    fn fault(kind: &'static str, from_s: u64, to_s: u64) -> InjectedFault {
+        InjectedFault { kind, from_ns: from_s * NS_PER_SECOND, to_ns: to_s * NS_PER_SECOND, ..InjectedFault::default() }
     }
 
     #[test]

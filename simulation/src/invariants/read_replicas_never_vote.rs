@@ -17,7 +17,7 @@ impl Invariant for ReadReplicasNeverVote {
         "read_replicas_never_vote"
     }
 
-    fn hear(&mut self, notice: &Notice) {
+    fn on_notice(&mut self, notice: &Notice) {
         if let Notice::ReadReplica { id } = notice {
             self.ids.insert(*id);
         }

@@ -20,8 +20,8 @@ impl Invariant for TermIsMonotone {
         "term_is_monotone"
     }
 
-    fn check(&mut self, Observation { node, life, status, .. }: &Observation) -> Option<String> {
-        let seen = self.reported.entry(Process { node: *node, life: *life }).or_default();
+    fn check(&mut self, Observation { node, incarnation, status, .. }: &Observation) -> Option<String> {
+        let seen = self.reported.entry(Process { node: *node, incarnation: *incarnation }).or_default();
         if status.term < *seen {
             return Some(format!("n{} was in term {seen} and is in term {}", node + 1, status.term));
         }

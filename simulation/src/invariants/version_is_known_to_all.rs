@@ -30,11 +30,11 @@ impl Invariant for VersionIsKnownToAll {
         "version_is_known_to_all"
     }
 
-    fn hear(&mut self, notice: &Notice) {
+    fn on_notice(&mut self, notice: &Notice) {
         match notice {
             Notice::Binary(binary) => self.binaries.entry(binary.id).or_default().push(binary.clone()),
-            Notice::FinalizeAsked { at_ns } => self.calls.push(FinalizeCall { from_ns: *at_ns, to_ns: u64::MAX }),
-            Notice::FinalizeOver { at_ns } => {
+            Notice::FinalizeRequested { at_ns } => self.calls.push(FinalizeCall { from_ns: *at_ns, to_ns: u64::MAX }),
+            Notice::FinalizeEnded { at_ns } => {
                 if let Some(call) = self.calls.last_mut() {
                     call.to_ns = at_ns + GRACE_NS;
                 }
@@ -69,7 +69,7 @@ impl VersionIsKnownToAll {
         binaries.iter().enumerate().any(|(index, binary)| {
             let ended_ns = binaries.get(index + 1).map_or(u64::MAX, |next| next.at_ns);
             let ran_then = binary.at_ns <= to_ns && ended_ns >= from_ns;
-            let knows_version = binary.knows.is_some_and(|version_max| version_max >= version);
+            let knows_version = binary.version_max.is_some_and(|version_max| version_max >= version);
             ran_then && knows_version
         })
     }
@@ -81,8 +81,8 @@ mod tests {
 
     use super::*;
 
-    fn binary(at_ns: u64, id: u64, knows: Option<u32>) -> Notice {
-        Notice::Binary(Binary { at_ns, id, knows })
+    fn binary(at_ns: u64, id: u64, version_max: Option<u32>) -> Notice {
+        Notice::Binary(Binary { at_ns, id, version_max })
     }
 
     /// Returns the invariant for two nodes, after an operator's call at `asked_ns`. Node 2 begins with an older
@@ -96,10 +96,10 @@ mod tests {
             binary(500, 2, Some(2)),
             binary(600, 2, None),
             binary(700, 2, Some(1)),
-            Notice::FinalizeAsked { at_ns: asked_ns },
-            Notice::FinalizeOver { at_ns: asked_ns + 10 },
+            Notice::FinalizeRequested { at_ns: asked_ns },
+            Notice::FinalizeEnded { at_ns: asked_ns + 10 },
         ] {
-            invariant.hear(&notice);
+            invariant.on_notice(&notice);
         }
         invariant
     }
@@ -111,7 +111,7 @@ mod tests {
             ..MemberStatus::default()
         };
         let status = StatusReply { cluster_version: 2, members: vec![member(1), member(2)], ..StatusReply::default() };
-        Observation { at_ns, node: 0, life: 0, status }
+        Observation { at_ns, node: 0, incarnation: 0, status }
     }
 
     #[test]

@@ -46,7 +46,7 @@ mod tests {
 
     fn observation(applied_index: u64, cluster_version: u32) -> Observation {
         let status = StatusReply { applied_index, cluster_version, ..StatusReply::default() };
-        Observation { at_ns: 0, node: 0, life: 0, status }
+        Observation { at_ns: 0, node: 0, incarnation: 0, status }
     }
 
     #[test]

@@ -27,7 +27,7 @@ impl Invariant for VotesAreDurable {
         "votes_are_durable"
     }
 
-    fn hear(&mut self, notice: &Notice) {
+    fn on_notice(&mut self, notice: &Notice) {
         self.voters.learn_from_notice(notice);
     }
 

@@ -2,14 +2,14 @@
 
 use crate::{
     auditor::records::{Answer, Call},
-    coverage::Lasted,
+    coverage::InjectedFault,
     plan::{DataCenter, Plan},
 };
 
 /// Counts the reads of the plan's clients that began and were answered while the client's data centre was cut off.
-pub fn reads_in_lost_data_center(plan: &Plan, history: &[Call], faults: &[Lasted]) -> u64 {
+pub fn reads_in_lost_data_center(plan: &Plan, history: &[Call], faults: &[InjectedFault]) -> u64 {
     let mut count = 0;
-    for loss in faults.iter().filter(|lasted| lasted.fault == "data-center-lost") {
+    for loss in faults.iter().filter(|injected| injected.kind == "data-center-lost") {
         let lost = loss.nodes.first().copied().map(DataCenter::of_node);
         for call in history {
             let client = call.client as usize;

@@ -76,7 +76,7 @@ pub struct Import {
 
 impl Plan {
     /// Returns a plan with a crowd, on three nodes with slow CPUs. `terms` has the terms of the vouchers, as TOML.
-    pub fn crowded(seed: u64, terms: &str, crowd: Crowd) -> Plan {
+    pub fn with_crowd(seed: u64, terms: &str, crowd: Crowd) -> Plan {
         let phases_ms: u64 = crowd.phases.iter().map(|phase| phase.for_ms).sum();
         let mut plan = Plan::quiet(seed, 3, MEASURING_MS.end + phases_ms);
         plan.clients = vec![ClientPlan {
@@ -87,7 +87,7 @@ impl Plan {
         }];
         plan.tuning.flush_events = 5_000;
         if crowd.phases.iter().any(|phase| phase.percent >= OVERLOAD_PERCENT) {
-            plan = plan.reaching(&marks::OVERLOADED);
+            plan = plan.requiring_mark(&marks::OVERLOADED);
         }
         plan.vouchers = Some(terms.into());
         plan.crowd = Some(crowd);
@@ -111,7 +111,7 @@ impl Plan {
             phases: drill.phase.iter().map(phase).collect(),
             ..Crowd::default()
         };
-        let mut plan = Plan::crowded(seed, terms, crowd.clone());
+        let mut plan = Plan::with_crowd(seed, terms, crowd.clone());
 
         let mut events = drill.event.clone();
         events.sort_by_key(|event| event.at);
@@ -125,7 +125,8 @@ impl Plan {
                 }
                 What::Grow => {
                     let new_nodes = 3..5;
-                    plan = plan.with(at_ms, 0, Kind::Grow).with_slow_cpus(at_ms, new_nodes).reaching(&marks::GROWN);
+                    plan =
+                        plan.with(at_ms, 0, Kind::Grow).with_slow_cpus(at_ms, new_nodes).requiring_mark(&marks::GROWN);
                 }
                 What::SilenceLeader => plan = plan.with(at_ms, for_ms, Kind::DataCenterLost { of: Target::Leader }),
                 What::KillService => crowd.outages_ms.push(at_ms..at_ms + for_ms),

@@ -38,7 +38,7 @@ impl Backup {
         }
 
         let state = State { log_index: last.index, digest: manifest.digest.clone(), timestamp };
-        self.recorder.hear(&Notice::StateArchived(state));
+        self.recorder.notify(&Notice::StateArchived(state));
         self.needs_snapshot = false;
         Ok(())
     }

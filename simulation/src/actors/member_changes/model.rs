@@ -49,9 +49,9 @@ pub(super) struct Membership {
 
 /// What the simulator knows about the nodes without asking them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Facts {
+pub(super) struct NodeFacts {
     /// The nodes that were down or cut off from before the requests until their responses.
-    pub(super) silent: BTreeSet<u64>,
+    pub(super) unreachable: BTreeSet<u64>,
     /// The nodes that advertise their second address.
     pub(super) moved: BTreeSet<u64>,
     /// The nodes that must never become members, because of their id or their binary.
@@ -65,9 +65,9 @@ fn require(condition: bool, rule: Rule) -> Result<(), Rule> {
     if condition { Ok(()) } else { Err(rule) }
 }
 
-/// Requires that more than half of these voters aren't known to be silent.
-fn require_majority(voters: &BTreeSet<u64>, facts: &Facts) -> Result<(), Rule> {
-    let answering_count = voters.difference(&facts.silent).count();
+/// Requires that more than half of these voters aren't known to be unreachable.
+fn require_majority(voters: &BTreeSet<u64>, facts: &NodeFacts) -> Result<(), Rule> {
+    let answering_count = voters.difference(&facts.unreachable).count();
     require(answering_count * 2 > voters.len(), &marks::REFUSED_NO_QUORUM)
 }
 
@@ -106,7 +106,7 @@ impl Membership {
     }
 
     /// Returns the membership after a request, or the rule that forbids the request.
-    pub(super) fn after(&self, request: &Request, facts: &Facts) -> Result<Membership, Rule> {
+    pub(super) fn after(&self, request: &Request, facts: &NodeFacts) -> Result<Membership, Rule> {
         let mut next = self.clone();
         match request {
             Request::Add(ids) => next.add(ids, facts)?,
@@ -115,7 +115,7 @@ impl Membership {
             Request::Update(id) => next.update(*id, facts)?,
             Request::MoveLeader(id) => {
                 require(self.role(*id) == Some(Role::Voter), &marks::REFUSED_SUCCESSOR)?;
-                require(!facts.silent.contains(id), &marks::REFUSED_SUCCESSOR)?;
+                require(!facts.unreachable.contains(id), &marks::REFUSED_SUCCESSOR)?;
             }
             Request::Initialize(_) => return Err(&marks::REFUSED_INITIALIZE),
         }
@@ -123,7 +123,7 @@ impl Membership {
     }
 
     /// Adds nodes as learners. Each must be fit, not excluded, and named only once. Members keep their roles.
-    fn add(&mut self, ids: &[u64], facts: &Facts) -> Result<(), Rule> {
+    fn add(&mut self, ids: &[u64], facts: &NodeFacts) -> Result<(), Rule> {
         for (position, id) in ids.iter().enumerate() {
             require(!facts.unfit.contains(id), &marks::REFUSED_UNFIT)?;
             require(!self.excludes(*id), &marks::REFUSED_USED_ID)?;
@@ -137,12 +137,12 @@ impl Membership {
     }
 
     /// Makes learners voters. Each of them must answer, and so must a majority of the old voters.
-    fn promote(&mut self, ids: &[u64], facts: &Facts) -> Result<(), Rule> {
+    fn promote(&mut self, ids: &[u64], facts: &NodeFacts) -> Result<(), Rule> {
         let old_voters = self.ids(Role::Voter);
         for &id in ids.iter().filter(|id| !old_voters.contains(*id)) {
             require(self.role(id).is_some(), &marks::REFUSED_UNKNOWN)?;
             require(self.role(id) != Some(Role::ReadReplica), &marks::REFUSED_REPLICA_VOTE)?;
-            require(!facts.silent.contains(&id), &marks::REFUSED_SILENT_LEARNER)?;
+            require(!facts.unreachable.contains(&id), &marks::REFUSED_SILENT_LEARNER)?;
             require_majority(&old_voters, facts)?;
             self.roles.insert(id, Role::Voter);
         }
@@ -151,7 +151,7 @@ impl Membership {
 
     /// Removes a node. The removal of a voter needs a majority of the old and of the new voters, and `force` if a
     /// single voter remains.
-    fn remove(&mut self, id: u64, force: bool, facts: &Facts) -> Result<(), Rule> {
+    fn remove(&mut self, id: u64, force: bool, facts: &NodeFacts) -> Result<(), Rule> {
         require(id <= self.highest_id, &marks::REFUSED_UNKNOWN)?;
         let old_voters = self.ids(Role::Voter);
         self.roles.remove(&id);
@@ -167,7 +167,7 @@ impl Membership {
     }
 
     /// Records the address that a member now advertises.
-    fn update(&mut self, id: u64, facts: &Facts) -> Result<(), Rule> {
+    fn update(&mut self, id: u64, facts: &NodeFacts) -> Result<(), Rule> {
         require(!facts.unfit.contains(&id), &marks::REFUSED_UNFIT)?;
         require(self.role(id).is_some(), &marks::REFUSED_UNKNOWN)?;
         if facts.moved.contains(&id) {
@@ -182,10 +182,10 @@ impl Membership {
         goal: &Membership,
         accepted: &[Request],
         in_doubt: &BTreeSet<Request>,
-        facts: &Facts,
+        facts: &NodeFacts,
     ) -> bool {
-        // A request in doubt may have arrived at any time, so no node is known to have been silent then.
-        let lasting_facts = Facts { silent: BTreeSet::new(), ..facts.clone() };
+        // A request in doubt may have arrived at any time, so no node is known to have been unreachable then.
+        let lasting_facts = NodeFacts { unreachable: BTreeSet::new(), ..facts.clone() };
 
         // This is a depth-first search, in which each step applies one request.
         let mut visited = BTreeSet::new();
@@ -247,7 +247,7 @@ mod tests {
     fn only_a_request_in_doubt_may_or_may_not_take_effect() {
         let before = voters(&[1, 2, 3]);
         let after = voters(&[1, 2]);
-        let facts = Facts::default();
+        let facts = NodeFacts::default();
         let in_doubt = BTreeSet::from([removal(3)]);
         assert!(before.leads_to(&before, &[], &in_doubt, &facts));
         assert!(before.leads_to(&after, &[], &in_doubt, &facts));
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn of_three_voters_with_one_down_only_that_one_may_be_removed() {
         let before = voters(&[1, 2, 3]);
-        let facts = Facts { silent: BTreeSet::from([3]), ..Facts::default() };
+        let facts = NodeFacts { unreachable: BTreeSet::from([3]), ..NodeFacts::default() };
         assert!(before.after(&removal(3), &facts).is_ok());
         assert!(before.after(&removal(2), &facts).is_err());
     }

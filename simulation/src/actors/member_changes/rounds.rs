@@ -30,7 +30,7 @@ pub(super) const HUGE_ID: u64 = 5_000;
 
 impl Operator {
     /// Plays a few rounds of a random kind.
-    pub(super) async fn play(&mut self) {
+    pub(super) async fn run_rounds(&mut self) {
         sleep(Duration::from_millis(self.rng.range(10, 60))).await;
         let voters_count = self.membership.ids(Role::Voter).len();
         let may_disturb = now_ns() >= self.next_outage_ns && voters_count > 2;
@@ -211,7 +211,7 @@ impl Operator {
     }
 
     fn hosts_count(&self) -> u64 {
-        self.lives.borrow().len() as u64
+        self.incarnations.borrow().len() as u64
     }
 
     pub(super) fn any_host(&mut self) -> u64 {
