@@ -205,7 +205,7 @@ pub const TABLE: &[Entry] = &[
     Entry { name: "committed_is_durable", about: "committed entries are on a quorum's durable logs, the same on each" },
     Entry {
         name: "membership_changes_are_durable",
-        about: "an acknowledged membership change is on a majority's disks",
+        about: "an acknowledged membership change is missing from at most half of the members' disks",
     },
     Entry {
         name: MEMBERS_CHANGE_BY_THE_RULES,

@@ -1,5 +1,10 @@
-//! A membership change that was acknowledged to an operator is in the durable logs of a majority of the members.
+//! A membership change that was acknowledged to an operator is missing from at most half of the members' durable logs.
 //! Otherwise an operator could switch off a node that the cluster still counts on.
+//!
+//! Raft promises more: a majority of the voters has the change. But this check counts the nodes that are meant to be
+//! voters, which may include learners and exclude a voter that is being replaced. So it accepts exactly half.
+//!
+//! Not here: the exact quorum of each committed entry, membership entries included (`committed_is_durable.rs`).
 
 use openraft::EntryPayload;
 
@@ -83,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_the_remaining_members_must_store_the_change() {
+    fn a_change_that_most_remaining_members_lack_is_a_violation() {
         let change = || AcknowledgedMember { id: 3, voter: false };
         let before = [1, 2, 3];
         let after = [1, 2];
