@@ -200,7 +200,7 @@ pub const TABLE: &[Entry] = &[
     },
     Entry { name: "votes_are_durable", about: "a leader was elected by votes that survive a power failure" },
     Entry { name: "applied_is_monotone", about: "applied index and log time never go back while a node lives" },
-    Entry { name: "indexes_are_ordered", about: "purged <= snapshot <= applied <= last" },
+    Entry { name: "indexes_are_ordered", about: "purged <= snapshot <= applied" },
     Entry { name: "digests_agree", about: "replicas that applied the same index hold the same state" },
     Entry { name: "committed_is_durable", about: "committed entries are on a quorum's durable logs, the same on each" },
     Entry {

@@ -1,7 +1,7 @@
-//! Purged <= snapshot <= applied, and applied <= last: nothing is purged that no snapshot holds.
+//! A node's log indexes are ordered: purged <= snapshot <= applied. So no entry is purged that no snapshot holds.
 //!
-//! A status combines two readings a moment apart, Raft's first and the state's later. So applied may be ahead of what
-//! Raft reported, and only what that can't explain is a violation.
+//! The applied index is not compared with the last index of the log. A status combines two readings, Raft's first and
+//! the state's a moment later, so a correct node may report an applied index above its last index.
 
 use super::{Invariant, Observation};
 
