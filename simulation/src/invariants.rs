@@ -192,7 +192,7 @@ pub struct Entry {
 
 /// The invariants of the run, and those of the auditor.
 pub const TABLE: &[Entry] = &[
-    Entry { name: "leader_ids_rise", about: "a leader has a higher id (term, node) than those before it" },
+    Entry { name: "leader_ids_rise", about: "within a term, a leader has a higher node id than those before it" },
     Entry { name: "term_is_monotone", about: "a node's term never goes back, over any crash" },
     Entry {
         name: "recovery_repairs_the_log",

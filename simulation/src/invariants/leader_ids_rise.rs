@@ -1,6 +1,10 @@
-//! Each leader's id is above those of earlier ones. An id is a term and a node: openraft lets a node with a higher
-//! number follow another in the same term, which keeps Raft's Election Safety for ids instead of terms. Source:
-//! openraft, `leader_id_adv`.
+//! Within one term, each leader has a higher node number than the leaders before it.
+//!
+//! A leader's id is a term and a node: openraft lets a node with a higher number follow another in the same term, which
+//! keeps Raft's Election Safety for ids instead of terms. Source: openraft, `leader_id_adv`.
+//!
+//! Leaders of different terms are not compared. Statuses are polled and votes can be delayed, so the leader of an old
+//! term may first be seen after its successor.
 
 use std::collections::BTreeMap;
 
