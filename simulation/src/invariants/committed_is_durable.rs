@@ -203,15 +203,16 @@ impl CommittedIsDurable {
         let number = log.node + 1;
         let last = log.last();
         let cut_entries_max = if log.loss == Loss::Some { CUT_ENTRIES_MAX } else { 0 };
+        let may_be_cut = last + 1..=last + cut_entries_max;
 
         for (index, before) in held.range(log.purged + 1..) {
             match log.entries.get(index) {
                 Some(now) if now.leader == before.leader && now.payload_hash != before.payload_hash => {
                     return Some(format!("entry {index} of n{number} had another content when it became durable"));
                 }
-                None if self.committed.get(index) == Some(before) && index - last > cut_entries_max => {
+                None if self.committed.get(index) == Some(before) && !may_be_cut.contains(index) => {
                     return Some(format!(
-                        "n{number} held the committed entry {index} durably, and its log ends at {last}"
+                        "n{number} held the committed entry {index} durably, and has lost it; its log ends at {last}"
                     ));
                 }
                 _ => {}
@@ -256,6 +257,13 @@ mod tests {
         assert!(invariant.check_nothing_lost(&log(0, Loss::Some, 1..90)).is_some(), "a middle is missing");
         let purged = Log { purged: 199, ..log(0, Loss::None, 0..0) };
         assert_eq!(invariant.check_nothing_lost(&purged), None);
+    }
+
+    #[test]
+    fn a_committed_entry_that_is_lost_before_the_end_of_the_log_is_a_violation() {
+        let invariant = invariant(&log(0, Loss::None, 1..20));
+        assert!(invariant.check_nothing_lost(&log(0, Loss::None, 2..20)).is_some());
+        assert!(invariant.check_nothing_lost(&log(0, Loss::Some, 2..20)).is_some());
     }
 
     #[test]
