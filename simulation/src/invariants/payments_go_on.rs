@@ -90,11 +90,12 @@ fn is_served_payment(call: &Call) -> bool {
 /// Cuts a healthy period into pauses, at each payment within it. `paid_at_ns` must be sorted.
 fn pauses_within(period: &HealthyPeriod, paid_at_ns: &[u64]) -> Vec<Pause> {
     let first = paid_at_ns.partition_point(|at_ns| *at_ns <= period.from_ns);
-    let end = paid_at_ns.partition_point(|at_ns| *at_ns < period.to_ns);
+    let since_start = &paid_at_ns[first..];
+    let count = since_start.partition_point(|at_ns| *at_ns < period.to_ns);
 
     let mut pauses = Vec::new();
     let mut from_ns = period.from_ns;
-    for &to_ns in &paid_at_ns[first..end] {
+    for &to_ns in &since_start[..count] {
         pauses.push(Pause { from_ns, to_ns });
         from_ns = to_ns;
     }
@@ -193,6 +194,11 @@ mod tests {
         assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 4), (3, 10)], &[]), [(NO_FAULT, 6_000)], "one after the other");
         assert_eq!(pauses(&[], &[(3, 5)], &[]), [(NO_FAULT, 2_000)], "none is paid at all");
         assert!(pauses(&[1, 9], &[], &[]).is_empty());
+    }
+
+    #[test]
+    fn an_empty_period_at_the_time_of_a_payment_has_a_pause_of_zero() {
+        assert_eq!(pauses(&[3], &[(3, 3)], &[]), [(NO_FAULT, 0)]);
     }
 
     #[test]
