@@ -301,7 +301,7 @@ class Node:
 
 
 class Credentials:
-    """An authority, the certificates of a node and of a client, and another authority that has issued neither."""
+    """A CA, the certificates of a node and of a client, and another CA that has issued neither."""
 
     def __init__(self, directory):
         self.directory = directory

@@ -60,7 +60,7 @@ type Config struct {
 	// ClusterID is the only cluster that the client may use. The default is that of the first node that responds.
 	ClusterID string
 
-	// CAFile has the cluster's certificate authority, in PEM. The default is the system's authorities.
+	// CAFile has the cluster's certificate authority (CA), in PEM. The default is the system's CAs.
 	CAFile string
 	// CertFile and KeyFile have the client's certificate and its key, in PEM. They are read once.
 	CertFile, KeyFile string

@@ -97,9 +97,9 @@ def deployment() -> Drawing:
     page.arrow("M495 246 H540 V128 H585", both_ways=True)
     page.arrow("M495 270 H540 V318 H585", both_ways=True)
     page.arrow("M680 166 V280", both_ways=True)
-    page.box((20, 390, 345, 56), BLUE, "Client authority", "signs for clients, the client port and the HTTP API")
-    page.box((385, 390, 345, 56), AMBER, "Peer authority", "signs for the nodes' peer ports only")
-    page.label((375, 472), "Every node has the same ports. Keep the authorities' keys off the nodes.")
+    page.box((20, 390, 345, 56), BLUE, "Client CA", "signs for clients, the client port and the HTTP API")
+    page.box((385, 390, 345, 56), AMBER, "Peer CA", "signs for the nodes' peer ports only")
+    page.label((375, 472), "Every node has the same ports. Keep the CAs' keys off the nodes.")
     return page
 
 

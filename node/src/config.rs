@@ -88,7 +88,7 @@ pub struct Advertise {
     pub peer: Option<String>,
 }
 
-/// Mutual authentication with TLS 1.3: one authority for clients, another for nodes.
+/// Mutual authentication with TLS 1.3: one CA for clients, another for nodes.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Tls {
@@ -101,9 +101,9 @@ pub struct Tls {
     /// Whether a client needs a certificate to connect at all. A client with neither a certificate nor a token may only
     /// check health.
     pub client_certificates: ClientCertificates,
-    /// The authorities by which clients verify this node, if they aren't those of `client.authority`. The node checks
+    /// The CAs by which clients verify this node, if they aren't those of `client.ca`. The node checks
     /// its own certificate with this file, and accepts no client because of it.
-    pub server_authority: Option<PathBuf>,
+    pub server_ca: Option<PathBuf>,
     /// The files that the ports for clients use.
     pub client: Option<TlsFiles>,
     /// The files that the peer port and the calls to other nodes use.
@@ -141,8 +141,8 @@ pub struct TlsFiles {
     /// This node's certificate, followed by the intermediate ones, if any.
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// The authority whose certificates are accepted. While it is being replaced, the file holds the old and the new.
-    pub authority: PathBuf,
+    /// The CA whose certificates are accepted. While it is being replaced, the file holds the old and the new.
+    pub ca: PathBuf,
 }
 
 impl Tls {
@@ -174,7 +174,7 @@ impl Tls {
                 for (name, keys) in [("client", &self.client), ("peer", &self.peer)] {
                     if keys.is_none() {
                         return Err(format!(
-                            "tls.mode = \"on\" needs tls.{name}.certificate, tls.{name}.key and tls.{name}.authority"
+                            "tls.mode = \"on\" needs tls.{name}.certificate, tls.{name}.key and tls.{name}.ca"
                         ));
                     }
                 }
@@ -970,7 +970,7 @@ mod tests {
         assert!(read(&on).unwrap_err().contains("tls.client.certificate"));
         let unnamed = SMALLEST.replace("mode = \"off\"", "mode = \"on\"");
         assert!(read(&unnamed).unwrap_err().contains("tls.cluster"));
-        let keys = |port: &str| format!("\n[tls.{port}]\ncertificate = \"a\"\nkey = \"b\"\nauthority = \"c\"");
+        let keys = |port: &str| format!("\n[tls.{port}]\ncertificate = \"a\"\nkey = \"b\"\nca = \"c\"");
         let whole = read(&(on + &keys("client") + &keys("peer"))).unwrap();
         assert_eq!(whole.tls.accepted_cluster().as_deref(), Some("demo"));
     }

@@ -151,7 +151,7 @@ fn check(config: &NodeConfig, file: &Path) -> ExitCode {
     let verdict = if faults.is_empty() {
         "this configuration is valid"
     } else {
-        "the node can start, but peers or clients with the same authorities refuse its certificates"
+        "the node can start, but peers or clients with the same CAs refuse its certificates"
     };
     println!("{}: {verdict}", file.display());
     ExitCode::SUCCESS

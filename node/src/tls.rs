@@ -1,8 +1,8 @@
 //! Loads this node's TLS certificates and keys, and reloads them when their files change.
 //!
 //! ```text
-//! tls.client.*   shown to clients; accepts certificates of the clients' authority
-//! tls.peer.*     shown to nodes, as caller and as server; accepts certificates of the nodes' authority
+//! tls.client.*   shown to clients; accepts certificates of the clients' CA
+//! tls.peer.*     shown to nodes, as caller and as server; accepts certificates of the nodes' CA
 //! ```
 //!
 //! Invariants
@@ -10,7 +10,7 @@
 //! * The peer certificate at the start decides whether the node is a read replica. New files can't change that.
 //! * A node whose certificate has expired does start, and says so: no other node or client accepts it, so it does no
 //!   harm, and it is back as soon as the files are replaced, or the machine's clock is right.
-//! * New files apply to new connections. The removal of an authority also applies to open connections.
+//! * New files apply to new connections. The removal of a CA also applies to open connections.
 //! * New files that can't be used, or that clients or peers would refuse, are ignored, and the old files stay in use
 //!   (`lib/transport/src/tls/credentials.rs`).
 //!
@@ -59,7 +59,7 @@ impl TlsIdentity {
         let myself = OwnName::Node(myself);
         let address = OwnName::Address {
             address: config.advertise.client.as_ref().unwrap_or(&config.listen.client).clone(),
-            authority: tls.server_authority.clone(),
+            ca: tls.server_ca.clone(),
         };
         // Clients reach read replicas by a name that all of them share, and not at their advertised addresses.
         let address = if is_read_replica { None } else { Some(address) };
@@ -76,7 +76,7 @@ impl TlsIdentity {
         TlsTransport::to_nodes(below, self.peer.clone(), &self.cluster)
     }
 
-    /// Returns why clients or nodes with the same authorities would refuse the certificates at `now`, the time since
+    /// Returns why clients or nodes with the same CAs would refuse the certificates at `now`, the time since
     /// the Unix epoch.
     pub fn faults(&self, now: Duration) -> Vec<TlsFileError> {
         self.ports().into_iter().flat_map(|(_, credentials)| credentials.faults(now)).collect()
@@ -139,14 +139,14 @@ pub fn expiry_warnings(metrics: &Metrics, clock: &dyn Clock) -> impl Iterator<It
     })
 }
 
-/// Logs why clients or nodes with this node's authorities would refuse the certificate in use. Clients may still accept
-/// the certificate, if it is of an authority that only they know.
+/// Logs why clients or nodes with this node's CAs would refuse the certificate in use. Clients may still accept
+/// the certificate, if it is of a CA that only they know.
 fn report_faults(shown_to: &'static str, credentials: &TlsCredentials, now: Duration) {
     for fault in credentials.faults(now) {
         tracing::error!(
             shown_to,
             %fault,
-            "peers and clients with the same authorities refuse this certificate: replace its files; no restart is needed"
+            "peers and clients with the same CAs refuse this certificate: replace its files; no restart is needed"
         );
     }
 }
@@ -173,6 +173,6 @@ fn unusable(error: TlsFileError) -> NodeError {
 impl From<&TlsFiles> for jangbu_transport::TlsFiles {
     fn from(keys: &TlsFiles) -> Self {
         let own = jangbu_transport::CertificateFiles { certificate: keys.certificate.clone(), key: keys.key.clone() };
-        Self { authority: keys.authority.clone(), own: Some(own) }
+        Self { ca: keys.ca.clone(), own: Some(own) }
     }
 }

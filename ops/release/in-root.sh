@@ -67,7 +67,7 @@ check_package() {
     check_files /usr
     test -z "$(find /etc/systemd -name 'jangbu*')" # no unit is enabled
     cp /check/node.toml /etc/jangbu/
-    (cd /etc/jangbu && jangbu cert authority --cluster check >/dev/null)
+    (cd /etc/jangbu && jangbu cert ca --cluster check >/dev/null)
     start_node "${unit[@]}"
     jangbu cluster init 127.0.0.1:7401 --timeout 60s
     pay

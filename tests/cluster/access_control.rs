@@ -100,7 +100,7 @@ async fn every_call_is_refused_to_a_client_that_was_not_granted_it() {
     let foreign = elsewhere.client("foreign", &ROLES.join(","), "all");
     let strangers: Vec<(&str, Option<CertificateFiles>)> = vec![
         ("anonymous", None),
-        ("wrong authority", Some(foreign)),
+        ("wrong CA", Some(foreign)),
         ("expired", Some(certs.expired_client("late", &ROLES.join("+"), "all"))),
         (
             "another cluster",
@@ -115,7 +115,7 @@ async fn every_call_is_refused_to_a_client_that_was_not_granted_it() {
         for call in &calls {
             let answer = make(&client, call).await;
             let let_in = is_let_in(&answer);
-            let wanted = is_for_anybody(call) && !["wrong authority", "expired"].contains(&who);
+            let wanted = is_for_anybody(call) && !["wrong CA", "expired"].contains(&who);
             assert_eq!(let_in, wanted, "{who}: {call}: {answer:?}");
             tried += 1;
         }
@@ -266,10 +266,10 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
     let mut cluster = Cluster::start_with(SECURED).await;
     let certs = cluster.certs.clone().expect("it is secured");
     open_accounts(&cluster, 1).await;
-    let authority = certs.dir.join("client-authority.crt");
+    let ca_file = certs.dir.join("client-authority.crt");
     let admin = certs.client("boss", "admin", "all");
     let path = |path: &std::path::Path| path.to_str().expect("plain letters").to_owned();
-    let ca = path(&authority);
+    let ca = path(&ca_file);
     let cert = path(&admin.certificate);
     let key = path(&admin.key);
     let as_admin = ["--ca", &ca, "--cert", &cert, "--key", &key];
@@ -361,12 +361,12 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
         let (said, complained) = crate::command::exits_standalone(code, arguments);
         assert!(complained.contains(expected) && !said.contains("leader"), "{arguments:?}: {said}{complained}");
     }
-    let authority = certs.dir.join("client-authority.crt").display().to_string();
+    let ca = certs.dir.join("client-authority.crt").display().to_string();
     let out = certs.dir.join("out").display().to_string();
     for (ledgers, expected) in [("7", DENIED), ("all", SUCCESS)] {
         let operator = certs.client(&format!("operator-{ledgers}"), "operator", ledgers);
         let own = [operator.certificate, operator.key].map(|path| path.display().to_string());
-        let credentials = ["--ca", &authority, "--cert", &own[0], "--key", &own[1]];
+        let credentials = ["--ca", &ca, "--cert", &own[0], "--key", &own[1]];
         let place = format!("{out}-backup");
         for command in [["backup", "run", &place], ["export", &out, "--timeout=10s"]] {
             let told = exits(expected, &cluster, &[&credentials[..], &command[..]].concat());
@@ -697,18 +697,18 @@ async fn certificates_are_replaced_under_load_without_a_dropped_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replacing_the_clients_authority_revokes_a_certificate_on_its_open_connection() {
+async fn replacing_the_clients_ca_revokes_a_certificate_on_its_open_connection() {
     let cluster = Cluster::start_with(ONE).await;
     let certs = cluster.certs.clone().expect("it is secured");
     let stolen = certs.client("thief", "operator", "all");
     let next = Certs::new(&certs.dir.join("next"));
     next.node(1);
-    let authority = certs.dir.join("client-authority.crt");
+    let ca = certs.dir.join("client-authority.crt");
     let both = [&certs, &next].map(|of| std::fs::read_to_string(of.dir.join("client-authority.crt")).unwrap());
-    std::fs::write(authority, both.concat()).unwrap();
+    std::fs::write(ca, both.concat()).unwrap();
     let thief = client_of(&cluster, &certs, Some(stolen));
     let honest = client_of(&cluster, &certs, Some(next.client("anna", "operator", "all")));
-    until("the new authority is trusted", async || honest.status().await.ok()).await;
+    until("the new CA is trusted", async || honest.status().await.ok()).await;
     thief.status().await.expect("so is the old one");
 
     for name in ["node-1-client-port.key", "node-1-client-port.crt", "client-authority.crt"] {
@@ -716,7 +716,7 @@ async fn replacing_the_clients_authority_revokes_a_certificate_on_its_open_conne
     }
     until("the stolen certificate is refused", async || thief.status().await.err()).await;
     thief.status().await.expect_err("also on a new connection");
-    honest.status().await.expect("a connection of the remaining authority goes on");
+    honest.status().await.expect("a connection of the remaining CA goes on");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -804,7 +804,7 @@ async fn a_node_is_identified_by_its_certificate_alone() {
     assert!(peer(Arc::new(node_2.to_node(1))).pre_vote(vote_as(2)).await.is_ok());
     let refused = peer(Arc::new(node_2.to_node(3))).pre_vote(vote_as(2)).await.unwrap_err();
     assert!(refused.message().contains("expected node 3 of cluster test"), "{refused:?}");
-    // A client's certificate is not accepted between nodes, nor one of another authority, nor none.
+    // A client's certificate is not accepted between nodes, nor one of another CA, nor none.
     let client = certs.peer_transport(certs.client("boss", "admin", "all"));
     until_refused_for_its_certificate(peer(Arc::new(client)), vote_as(2)).await;
     let elsewhere = Certs::new(&certs.dir.join("elsewhere"));

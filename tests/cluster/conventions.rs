@@ -90,7 +90,7 @@ async fn all_programs_have_the_same_exit_codes_errors_and_signals() {
 fn a_closed_standard_output_ends_a_program_silently_with_141() {
     let directory = tempfile::tempdir().expect("there is room");
     for (program, arguments) in [
-        ("jangbu", "cert authority --cluster a"),
+        ("jangbu", "cert ca --cluster a"),
         ("jangbu-tlog", "keygen a --out log.key"),
         ("jangbu-vouchers", "paper new-key paper.key"),
     ] {

@@ -140,13 +140,13 @@ async fn a_later_transfer_that_the_credential_cannot_see_burns_no_id() {
     import(SUCCESS, &cluster, &format!("{ACCOUNTS}3,2,1,\n4,2,1,\n"), &of_ledger_2, "");
     let directory = &cluster.certs.as_ref().expect("it is secured").dir;
     let path = |name: &str| directory.join(name).display().to_string();
-    let authority = path("client-authority.crt");
+    let ca = path("client-authority.crt");
     let token = path("shop.token");
     run(SUCCESS, &cluster, &format!("token create shop --role writer --ledgers 1 --out {token}"));
 
     // Only the first row is earlier than transfer 2, and the second needs its money.
     let rows = dated("11,1,2,5,1,1,2020-02-01T00:00:00Z\n12,2,1,5,1,1,2020-04-01T00:00:00Z\n");
-    let as_shop = format!("--ca {authority} --token-file {token}");
+    let as_shop = format!("--ca {ca} --token-file {token}");
     let tried = import(SUCCESS, &cluster, ACCOUNTS, &rows, &format!("{as_shop} --dry-run"));
     assert!(tried["warnings"][0].as_str().is_some_and(|it| it.contains("all ledgers")), "{tried}");
     let refused = run(CONFLICT, &cluster, &format!("{} {as_shop}", command(&cluster, ACCOUNTS, &rows)));

@@ -58,7 +58,7 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("cluster init", Waiting("cluster init 127.0.0.1:1", PERHAPS)),
     ("cluster status", Waiting("cluster status", UNCHANGED)),
     ("cluster health", Waiting("cluster health", UNCHANGED)),
-    ("cert authority", Brief("files of this machine, each put whole")),
+    ("cert ca", Brief("files of this machine, each put whole")),
     ("cert node", Brief("files of this machine, each put whole")),
     ("cert client", Brief("files of this machine, each put whole")),
     ("cert show", Brief("reads files of this machine")),

@@ -93,7 +93,7 @@ async fn an_export_keeps_the_columns_and_values_of_an_older_binary() {
 async fn the_configurations_of_an_older_binary_are_accepted() {
     for old in Fixture::all() {
         // Certificates expire, so the fixture has none.
-        run(SUCCESS, &mut old.command("jangbu cert authority --cluster example"));
+        run(SUCCESS, &mut old.command("jangbu cert ca --cluster example"));
         run(SUCCESS, &mut old.command("jangbu cert node 1 --host node1.example.org"));
         run(SUCCESS, &mut old.command("jangbud --config jangbud-tls.toml --check"));
 

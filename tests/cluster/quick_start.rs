@@ -215,7 +215,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     well(&[&stranger[..], &["--token-file", "shop.token"], &ask].concat());
     well(&[&["--token-file", "shop.token"][..], &ask].concat());
     let not_granted = jangbu(&["--token-file", "shop.token", "account", "list", "--ledger", "8"]);
-    assert_eq!(not_granted.status.code(), Some(DENIED), "only the authority is a default");
+    assert_eq!(not_granted.status.code(), Some(DENIED), "only the CA is a default");
     well(&["cert", "client", "eight", "--roles", "reader", "--ledgers", "8", "--dir", "jangbu-dev/certs"]);
     let certificate = ["--cert", "jangbu-dev/certs/client-eight.crt", "--key", "jangbu-dev/certs/client-eight.key"];
     for (token, code) in [(&[][..], SUCCESS), (&["--token-file", "shop.token"][..], DENIED)] {
@@ -226,22 +226,22 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     }
     let elsewhere = jangbu(&[&["--endpoints", "127.0.0.1:1", "--token-file", "shop.token"][..], &ask].concat());
     assert_eq!(elsewhere.status.code(), Some(USAGE), "{}", complaint(&elsewhere));
-    // The first has the name of the nodes' authority and another key; the second has another name.
-    well(&["cert", "authority", "--cluster", "dev", "--dir", "other"]);
-    for authority in ["other/client-authority.crt", "other/peer-authority.crt"] {
+    // The first has the name of the nodes' CA and another key; the second has another name.
+    well(&["cert", "ca", "--cluster", "dev", "--dir", "other"]);
+    for ca in ["other/client-authority.crt", "other/peer-authority.crt"] {
         let with_dead_node = format!("{endpoint},127.0.0.1:1");
-        let listed = jangbu(&[&["--ca", authority, "--endpoints", &with_dead_node][..], &ask].concat());
+        let listed = jangbu(&[&["--ca", ca, "--endpoints", &with_dead_node][..], &ask].concat());
         assert_eq!(listed.status.code(), Some(DENIED), "{}", complaint(&listed));
 
-        let listed = jangbu(&[&["--ca", authority][..], &ask].concat());
+        let listed = jangbu(&[&["--ca", ca][..], &ask].concat());
         let told = complaint(&listed);
         assert_eq!(listed.status.code(), Some(DENIED), "{told}");
-        assert!(told.contains("another authority") && told.contains("check --ca"), "{told}");
+        assert!(told.contains("a CA other than") && told.contains("check --ca"), "{told}");
 
-        let export = jangbu(&["--ca", authority, "export", "books"]);
+        let export = jangbu(&["--ca", ca, "export", "books"]);
         let told = complaint(&export);
         assert_eq!(export.status.code(), Some(DENIED), "{told}");
-        assert!(told.contains("another authority") && told.contains("the one that signed it (jangbu: --ca"), "{told}");
+        assert!(told.contains("a CA other than") && told.contains("the one that signed it (jangbu: --ca"), "{told}");
     }
     well(&["backup", "run", "backup"]);
     let compared = said(&well(&["backup", "verify", "backup"]));

@@ -173,16 +173,16 @@ async fn an_admin_of_some_ledgers_gets_no_more_tokens_through_further_admins() {
 async fn a_revocation_succeeds_even_if_no_call_can_follow_it() {
     let bank = Bank::open().await;
     let file = bank.certs.dir.join("own.token");
-    let authority = bank.certs.dir.join("client-authority.crt");
+    let ca = bank.certs.dir.join("client-authority.crt");
     let file = file.to_str().unwrap();
-    let authority = authority.to_str().unwrap();
+    let ca = ca.to_str().unwrap();
     let reader = bank.client("reader", "reader", &[OWN]).await;
     let address = &bank.cluster.node(1).addresses.client;
     for names in [&["first"][..], &["reader", "second"]] {
         let own = names.last().unwrap();
         bank.token(own, "admin", &[OWN]).await;
         std::fs::write(file, bearer(own).to_secret().reveal()).unwrap();
-        let command = ["token", "revoke", "--endpoints", address, "--ca", authority, "--token-file", file];
+        let command = ["token", "revoke", "--endpoints", address, "--ca", ca, "--token-file", file];
         assert_eq!(crate::command::json_standalone(&[&command, names].concat()), json!({ "revoked": names }));
     }
     assert_refused(reader.accounts(&[OWN_ACCOUNT], Consistency::Linearizable).await, reason::IDENTITY_REVOKED);
@@ -393,24 +393,13 @@ async fn the_console_shows_a_token_only_its_names_and_an_invented_token_nothing(
     bank.token("all", "reader", &[]).await;
     let file = |name: &str| bank.certs.dir.join(name).display().to_string();
     let names = file("names.toml");
-    let authority = file("client-authority.crt");
+    let ca = file("client-authority.crt");
     let ledgers = format!("[ledgers.{OWN}]\ncurrency = 'own'\n[ledgers.{LEDGER}]\ncurrency = 'foreign'\n");
     let accounts = format!("[accounts]\n{} = 'own cash'\n{} = 'foreign cash'\n", OWN_ACCOUNT.0, ACCOUNTS[0].0);
     std::fs::write(&names, ledgers + &accounts).expect("it is written");
     let node = bank.cluster.node(1).addresses.client.clone();
-    let arguments = [
-        "console",
-        "--listen",
-        "127.0.0.1:0",
-        "--names",
-        &names,
-        "--ca",
-        &authority,
-        "--endpoints",
-        &node,
-        "--timeout",
-        "2s",
-    ];
+    let arguments =
+        ["console", "--listen", "127.0.0.1:0", "--names", &names, "--ca", &ca, "--endpoints", &node, "--timeout", "2s"];
     let console = Process::start(&jangbu(), &arguments, &bank.certs.dir.join("console.log"));
     let address = until("the console listens", async || {
         Some(console.output().split_once("http://")?.1.split_once('/')?.0.to_owned())

@@ -23,9 +23,9 @@ fn rotate(cluster: &Cluster, number: u32) {
 }
 
 fn start(cluster: &Cluster, arguments: &[&str]) -> Process {
-    let authority = path(cluster, "client-authority.crt").display().to_string();
+    let ca = path(cluster, "client-authority.crt").display().to_string();
     let token_file = path(cluster, "token").display().to_string();
-    let arguments = [arguments, &["--ca", &authority, "--token-file", &token_file, "-o", "json"]].concat();
+    let arguments = [arguments, &["--ca", &ca, "--token-file", &token_file, "-o", "json"]].concat();
     cluster.start_command(&[1], &arguments, &path(cluster, &format!("{}.log", arguments[0])))
 }
 

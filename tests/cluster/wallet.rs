@@ -10,7 +10,7 @@ use crate::command::{CONFLICT, DENIED, GENERAL, SUCCESS, USAGE, exits};
 /// Runs commands with one token.
 struct Caller<'a> {
     cluster: &'a Cluster,
-    authority: String,
+    ca: String,
     token_file: String,
 }
 
@@ -18,15 +18,15 @@ impl<'a> Caller<'a> {
     fn new(cluster: &'a Cluster, role: &str) -> Caller<'a> {
         let directory = &cluster.certs.as_ref().expect("it is secured").dir;
         let path = |name: &str| directory.join(name).display().to_string();
-        let authority = path("client-authority.crt");
+        let ca = path("client-authority.crt");
         let token_file = path(&format!("{role}.token"));
         exits(SUCCESS, cluster, &["token", "create", role, "--role", role, "--ledgers", "7", "--out", &token_file]);
-        Caller { cluster, authority, token_file }
+        Caller { cluster, ca, token_file }
     }
 
     /// Returns standard output, then standard error.
     fn run(&self, code: i32, line: &str) -> String {
-        let credentials = ["--ca", self.authority.as_str(), "--token-file", self.token_file.as_str()];
+        let credentials = ["--ca", self.ca.as_str(), "--token-file", self.token_file.as_str()];
         let output = exits(code, self.cluster, &line.split(' ').chain(credentials).collect::<Vec<_>>());
         String::from_utf8([output.stdout, output.stderr].concat()).expect("it is text")
     }

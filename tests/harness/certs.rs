@@ -55,7 +55,7 @@ impl Certs {
     /// Creates new CAs in `dir`, which no other cluster trusts.
     pub fn new(dir: &Path) -> Certs {
         let certs = Certs { dir: dir.to_owned() };
-        certs.make(&["authority", "--cluster", CLUSTER]);
+        certs.make(&["ca", "--cluster", CLUSTER]);
         certs
     }
 
@@ -108,12 +108,12 @@ impl Certs {
         self.sign("peer", &format!("node-{id}-peer"), params, &format!("jangbu://{CLUSTER}/node/{id}"));
     }
 
-    /// Issues the certificate `name` for the identity `uri`, without the checks of `jangbu cert`. `authority` is
+    /// Issues the certificate `name` for the identity `uri`, without the checks of `jangbu cert`. `ca` is
     /// "client" or "peer".
-    fn sign(&self, authority: &str, name: &str, mut params: CertificateParams, uri: &str) -> CertificateFiles {
-        let read = |file: &str| fs::read_to_string(self.dir.join(file)).expect("the authority is there");
-        let ca_key = KeyPair::from_pem(&read(&format!("{authority}-authority.key"))).expect("the CA's key is valid");
-        let ca_certificate = read(&format!("{authority}-authority.crt"));
+    fn sign(&self, ca: &str, name: &str, mut params: CertificateParams, uri: &str) -> CertificateFiles {
+        let read = |file: &str| fs::read_to_string(self.dir.join(file)).expect("the CA is there");
+        let ca_key = KeyPair::from_pem(&read(&format!("{ca}-authority.key"))).expect("the CA's key is valid");
+        let ca_certificate = read(&format!("{ca}-authority.crt"));
         let issuer = Issuer::from_ca_cert_pem(&ca_certificate, ca_key).expect("the CA's certificate is valid");
 
         params.distinguished_name = DistinguishedName::new();
@@ -160,14 +160,14 @@ impl Certs {
     }
 
     fn client_transport(&self, own: Option<CertificateFiles>) -> TlsTransport {
-        let files = TlsFiles { authority: self.dir.join("client-authority.crt"), own };
+        let files = TlsFiles { ca: self.dir.join("client-authority.crt"), own };
         let credentials = TlsCredentials::open(files, ClientAuth::Optional, None).expect("the files are valid");
         TlsTransport::to_hosts(Arc::new(TcpTransport), credentials)
     }
 
     /// Returns a transport to peer ports that presents the certificate `own`.
     pub fn peer_transport(&self, own: CertificateFiles) -> TlsTransport {
-        let files = TlsFiles { authority: self.dir.join("peer-authority.crt"), own: Some(own) };
+        let files = TlsFiles { ca: self.dir.join("peer-authority.crt"), own: Some(own) };
         let credentials = TlsCredentials::open(files, ClientAuth::Required, None).expect("the files are valid");
         TlsTransport::to_nodes(Arc::new(TcpTransport), credentials, CLUSTER)
     }
@@ -183,8 +183,8 @@ impl Certs {
     pub fn settings(&self, id: u64) -> String {
         let section = |port: &str, own: &str| {
             let CertificateFiles { certificate, key } = self.files(&format!("node-{id}-{own}"));
-            let authority = self.dir.join(format!("{port}-authority.crt"));
-            format!("[tls.{port}]\ncertificate = {certificate:?}\nkey = {key:?}\nauthority = {authority:?}\n")
+            let ca = self.dir.join(format!("{port}-authority.crt"));
+            format!("[tls.{port}]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {ca:?}\n")
         };
         let client = section("client", "client-port");
         let peer = section("peer", "peer");

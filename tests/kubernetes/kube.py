@@ -324,7 +324,7 @@ class Release(Namespace):
         return json.loads(output) if output else None
 
     def token(self, role="writer", ledgers="all"):
-        """Creates a token, and returns the path of its file. The authority is in ca.crt beside it."""
+        """Creates a token, and returns the path of its file. The CA is in ca.crt beside it."""
         file = self.directory / f"test-{secrets.token_hex(4)}"
         self.jangbu("token", "create", file.name, "--role", role, "--ledgers", ledgers, "--out", file)
         return file
@@ -387,12 +387,12 @@ def pay_from_another_namespace(release):
     """Pays from a pod of a new namespace: by gRPC and by HTTP, each with a token and with a certificate."""
     payer, payee = (release.toolbox("account", "create", "--ledger=800", "--code=1")["id"] for _ in range(2))
     token = release.toolbox("token", "create", "shop", "--role=writer", "--ledgers=800")["token"]
-    authority = release.get("configmap", "jangbu-ca")["data"]
+    ca = release.get("configmap", "jangbu-ca")["data"]
     service = f"jangbu.{release.name}.svc"
     certificate = ["--cert", "tls.crt", "--key", "tls.key"]
 
     with Namespace("shop") as shop:
-        shop.start_pod("client", release.secret("jangbu-client-admin") | authority | {"token": token})
+        shop.start_pod("client", release.secret("jangbu-client-admin") | ca | {"token": token})
         for credential in (["--token-file=token"], certificate):
             jangbu = ["jangbu", f"--endpoints={service}:7400", "--ca=ca.crt", *credential]
             payment = ["--from", payer, "--to", payee, "--amount=100", "--ledger=800", "--code=1"]

@@ -37,9 +37,9 @@ class Certificate:
         self.file.write_text(self.pem)
 
 
-def shown_certificate(host, port, authorities):
-    """Returns the certificate of a server, and fails unless one of these authorities (PEM) has signed it."""
-    context = ssl.create_default_context(cadata=authorities)
+def shown_certificate(host, port, ca_bundle):
+    """Returns the certificate of a server, and fails unless a CA of this bundle (PEM) has signed it."""
+    context = ssl.create_default_context(cadata=ca_bundle)
     with socket.create_connection((host, port), timeout=10) as plain:
         with context.wrap_socket(plain, server_hostname=host) as tls:
             return ssl.DER_cert_to_PEM_cert(tls.getpeercert(binary_form=True))
@@ -54,12 +54,12 @@ class Certificates(unittest.TestCase):
     def published(self, key):
         return self.release.get("configmap", "jangbu-ca")["data"][key]
 
-    def wait_until_shown(self, authority, certificate=None):
-        """Waits until both client ports of every voter show a certificate of this authority."""
+    def wait_until_shown(self, ca, certificate=None):
+        """Waits until both client ports of every voter show a certificate of this CA."""
 
         def is_shown():
             hosts = [f"jangbu-{ordinal}.{self.release.name}.svc" for ordinal in (1, 2, 3)]
-            shown = {shown_certificate(host, port, authority) for host in hosts for port in (7400, 7403)}
+            shown = {shown_certificate(host, port, ca) for host in hosts for port in (7400, 7403)}
             return certificate is None or shown == {certificate}
 
         wait_for("the voters' new certificates", is_shown, STEP_PATIENCE_S)
@@ -85,7 +85,7 @@ class Certificates(unittest.TestCase):
 
         with release.under_load("the rotation of both CAs"):
             supply(with_old=False)
-            release.upgrade_and_fail({"certificates": {"authoritiesSecret": "ours"}}, timeout_s=30)
+            release.upgrade_and_fail({"certificates": {"caSecret": "ours"}}, timeout_s=30)
             wait_for("the refusal", lambda: release.has_warning("CertificateRefused", "the members still use"))
             self.assertEqual(self.published("ca.crt"), old["client-authority"])
 

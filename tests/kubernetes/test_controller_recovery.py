@@ -8,11 +8,11 @@ from kube import Release, is_ready, wait_for
 
 class ControllerRecovery(unittest.TestCase):
     def test_a_copy_of_the_secret_revives_a_cluster_whose_certificates_have_expired(self):
-        values = {"certificates": {"lifetime": "90s", "authoritiesSecret": "ours"}}
+        values = {"certificates": {"lifetime": "90s", "caSecret": "ours"}}
         release = self.enterContext(Release("recovery", values))
         self.enterContext(release.explaining_failure())
         certs = release.directory / "certs"
-        run("jangbu", "cert", "authority", "--cluster=bank", "--days=30", "--dir", certs)
+        run("jangbu", "cert", "ca", "--cluster=bank", "--days=30", "--dir", certs)
         release.put_secret("ours", {file.name: file.read_text() for file in certs.glob("*-authority.*")})
         release.install()
         members = release.members()

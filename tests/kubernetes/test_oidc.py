@@ -59,7 +59,7 @@ class ServiceAccounts(unittest.TestCase):
         cls.shop.kubectl("create", "serviceaccount", "checkout")
         cls.release = cls.enterClassContext(Release("oidc", values(f"system:serviceaccount:{cls.shop.name}:checkout")))
         cls.release.install()
-        cls.authority = cls.release.get("configmap", "jangbu-ca")["data"]
+        cls.ca = cls.release.get("configmap", "jangbu-ca")["data"]
         for account_id in (1, 2):
             cls.release.jangbu("account", "create", f"--id={account_id}", "--ledger=700", "--code=1")
 
@@ -87,7 +87,7 @@ class ServiceAccounts(unittest.TestCase):
         wait_for("a payment", lambda: newest_payment() != before, patience_s=60)
 
     def test_a_pod_pays_without_a_secret(self):
-        self.shop.kubectl("create", "configmap", "jangbu-ca", f"--from-literal=ca.crt={self.authority['ca.crt']}")
+        self.shop.kubectl("create", "configmap", "jangbu-ca", f"--from-literal=ca.crt={self.ca['ca.crt']}")
         token = {"path": "token", "audience": AUDIENCE, "expirationSeconds": 3600}
         sources = [{"serviceAccountToken": token}, {"configMap": {"name": "jangbu-ca"}}]
         self.shop.start_pod_with_volume("checkout", {"projected": {"sources": sources}}, "checkout")
@@ -112,12 +112,12 @@ class ServiceAccounts(unittest.TestCase):
         # Kubernetes rotates a projected token after eight minutes at the earliest. So this pod begins with a shorter
         # token from a Secret, whose files the kubelet replaces in the same way.
         def give(token):
-            self.shop.put_secret("rotation", self.authority | {"token": token})
+            self.shop.put_secret("rotation", self.ca | {"token": token})
             # A change of the pod makes the kubelet update its volumes at once.
             self.shop.kubectl("annotate", "pod", "rotation", "--overwrite", f"change={secrets.token_hex(4)}")
             wait_for("the new token", lambda: self.shop.kubectl("exec", "rotation", "--", "cat", "token") == token)
 
-        self.shop.start_pod("rotation", self.authority)
+        self.shop.start_pod("rotation", self.ca)
         first = with_claims(self.token(), exp=int(time.time()) + SHORT_LIFETIME_S)
         give(first)
         shell = ["sh", "-c", 'echo $$ >/tmp/pid; exec "$@"', "sh"]

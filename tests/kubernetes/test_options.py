@@ -105,14 +105,14 @@ class Options(unittest.TestCase):
         release = self.release
         order = self.pay()
         self.wait_until_published(order)
-        authority = release.get("configmap", "jangbu-ca")["data"]
+        ca = release.get("configmap", "jangbu-ca")["data"]
         credential = release.secret("jangbu-client-admin")
 
         run("helm", "uninstall", "jangbu", "--namespace", release.name)
         wait_for("the end of all pods", lambda: not release.get("pods")["items"])
         release.install()
 
-        self.assertEqual(release.get("configmap", "jangbu-ca")["data"], authority)
+        self.assertEqual(release.get("configmap", "jangbu-ca")["data"], ca)
         self.assertTrue(release.secret("jangbu-client-admin") == credential, "the admin has another certificate")
         self.execute("toolbox", f"jangbu transaction get {order} --ledger 700")
         self.execute("toolbox", "jangbu verify")

@@ -33,7 +33,7 @@ class Postgres:
         for name in ("server", "other"):
             key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout"]
             request = functools.partial(run, "openssl", "req", "-x509", *key, cwd=self.directory)
-            request(f"{name}-ca.key", "-subj", "/CN=authority", "-out", f"{name}-ca.crt")
+            request(f"{name}-ca.key", "-subj", "/CN=ca", "-out", f"{name}-ca.crt")
             leaf = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
             issuer = ["-CA", f"{name}-ca.crt", "-CAkey", f"{name}-ca.key"]
             request(f"{name}.key", "-subj", "/CN=postgres", "-out", f"{name}.crt", *leaf, *issuer)

@@ -10,7 +10,7 @@ use jangbu_client::{
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let own = CertificateFiles { certificate: env::var("JANGBU_CERT")?.into(), key: env::var("JANGBU_KEY")?.into() };
-    let files = TlsFiles { authority: env::var("JANGBU_CA")?.into(), own: Some(own) };
+    let files = TlsFiles { ca: env::var("JANGBU_CA")?.into(), own: Some(own) };
     let tls = TlsTransport::to_hosts(Arc::new(TcpTransport), TlsCredentials::open(files, ClientAuth::Optional, None)?);
     let config = ClientConfig { transport: Arc::new(tls), ..ClientConfig::default() };
     let client = Client::connect(env::args().skip(1), config)?;

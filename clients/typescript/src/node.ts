@@ -1,4 +1,4 @@
-// HTTP for Node.js. `fetch` can't be used there: it takes no authority and no client certificate of its own.
+// HTTP for Node.js. `fetch` can't be used there: it takes no CA and no client certificate of its own.
 
 import { AsyncResource } from "node:async_hooks";
 import { createHmac } from "node:crypto";

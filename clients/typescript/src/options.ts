@@ -132,7 +132,7 @@ export interface Settings {
   token?: string;
   /** The path of a file, in place of `token`. The file is read again when it changes. Browsers refuse it. */
   tokenFile?: string;
-  /** The cluster's own authority, and a client certificate with its key, as PEM. Browsers can't use them. */
+  /** The cluster's own CA, and a client certificate with its key, as PEM. Browsers can't use them. */
   ca?: string | Uint8Array;
   certificate?: string | Uint8Array;
   key?: string | Uint8Array;

@@ -93,20 +93,17 @@ impl Credentials {
             _ => return Err(Failure::usage("--cert and --key go together")),
         };
         let token = self.token()?;
-        let Some(authority) = self.ca.clone() else {
+        let Some(ca) = self.ca.clone() else {
             return match (own, token) {
                 (None, None) => Ok(None),
-                _ => Err(Failure::usage(
-                    "--cert, --key and --token-file need --ca, the authority that identifies the nodes",
-                )),
+                _ => Err(Failure::usage("--cert, --key and --token-file need --ca, the CA that identifies the nodes")),
             };
         };
 
-        let credentials =
-            TlsCredentials::open(TlsFiles { authority, own }, ClientAuth::Optional, None).map_err(|error| {
-                Failure::new(Kind::Denied, error.to_string())
-                    .advise("issue certificates with `jangbu cert`, or name others")
-            })?;
+        let credentials = TlsCredentials::open(TlsFiles { ca, own }, ClientAuth::Optional, None).map_err(|error| {
+            Failure::new(Kind::Denied, error.to_string())
+                .advise("issue certificates with `jangbu cert`, or name others")
+        })?;
         let tls = TlsTransport::to_hosts(plain_text(), credentials.clone());
         let tls = match token {
             Some(token) => tls.with_token(token),

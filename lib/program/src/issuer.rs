@@ -43,11 +43,11 @@ impl Files {
         Files { certificate: dir.join(format!("{name}.crt")), key: dir.join(format!("{name}.key")) }
     }
 
-    pub fn client_authority(dir: &Path) -> Files {
+    pub fn client_ca(dir: &Path) -> Files {
         Files::of(dir, "client-authority")
     }
 
-    pub fn peer_authority(dir: &Path) -> Files {
+    pub fn peer_ca(dir: &Path) -> Files {
         Files::of(dir, "peer-authority")
     }
 
@@ -82,8 +82,8 @@ impl Files {
         }
     }
 
-    /// Fails if the certificate is an authority's. It checks the content, as an authority may be copied to any name.
-    fn refuse_to_replace_authority(&self) -> Result<(), Failure> {
+    /// Fails if the certificate is a CA's. It checks the content, as a CA may be copied to any name.
+    fn refuse_to_replace_ca(&self) -> Result<(), Failure> {
         let pem = atomic_file::read(&self.certificate).unwrap_or_default();
         if parse_x509_pem(&pem).is_ok_and(|(_, pem)| pem.parse_x509().is_ok_and(|parsed| parsed.is_ca())) {
             let message = format!("{} is a certificate authority, which is never replaced", self.certificate.display());
@@ -130,12 +130,12 @@ struct Installation {
 
 impl Installation {
     /// Removes what a killed command has left under this name, and checks that the wanted files may be written. With
-    /// `renew`, none of them may be an authority's. Without it, none of them may exist.
+    /// `renew`, none of them may be a CA's. Without it, none of them may exist.
     fn begin(dir: &Path, name: &str, wanted: &[&Files], renew: bool) -> Result<Installation, Failure> {
         let set = FileSet::begin(dir, name).during(|| dir.display().to_string())?;
         for files in wanted {
             if renew {
-                files.refuse_to_replace_authority()?;
+                files.refuse_to_replace_ca()?;
             } else {
                 files.refuse_to_replace()?;
             }
@@ -165,13 +165,13 @@ pub struct Validity {
 }
 
 /// Creates the certificate authorities for clients and for nodes.
-pub fn authorities(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> {
+pub fn create_cas(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> {
     check_name("--cluster", cluster)?;
     fs::create_dir_all(dir).during(|| dir.display().to_string())?;
-    let clients = Files::client_authority(dir);
-    let peers = Files::peer_authority(dir);
+    let clients = Files::client_ca(dir);
+    let peers = Files::peer_ca(dir);
     let installation = Installation::begin(dir, "authorities", &[&clients, &peers], false)?;
-    let make = |signs: &str| Authority::generate(cluster, signs, days);
+    let make = |signs: &str| Ca::generate(cluster, signs, days);
     installation.put(&[(&clients, make("clients")?), (&peers, make("nodes")?)])
 }
 
@@ -202,8 +202,8 @@ fn member(
     validity: Validity,
     identity_in: impl FnOnce(String) -> Identity,
 ) -> Result<[Files; 2], Failure> {
-    let peers = Authority::open(Files::peer_authority(dir))?;
-    let clients = Authority::open(Files::client_authority(dir))?;
+    let peers = Ca::open(Files::peer_ca(dir))?;
+    let clients = Ca::open(Files::client_ca(dir))?;
     let to_peers = Files::node_to_peers(dir, id);
     let to_clients = Files::node_to_clients(dir, id);
     let identity = identity_in(peers.cluster()?);
@@ -221,29 +221,29 @@ pub fn client(dir: &Path, grant: Grant, validity: Validity) -> Result<Files, Fai
     check_name("NAME", &grant.name)?;
     // Some file systems ignore case.
     if grant.name.eq_ignore_ascii_case("authority") {
-        return Err(Failure::usage("a client can't be named `authority`: its files would be those of the authority")
+        return Err(Failure::usage("a client can't be named `authority`: its files would be those of the CA")
             .advise("use another name"));
     }
-    let authority = Authority::open(Files::client_authority(dir))?;
+    let ca = Ca::open(Files::client_ca(dir))?;
     let files = Files::client(dir, &grant.name);
     let name = grant.name.clone();
     let installation = Installation::begin(dir, &format!("client-{name}"), &[&files], validity.renew)?;
-    let identity = Identity::Client { cluster: authority.cluster()?, grant: Arc::new(grant) };
-    let shown = authority.issue(&Subject { common_name: &name, identity: Some(&identity), hosts: &[] }, validity)?;
+    let identity = Identity::Client { cluster: ca.cluster()?, grant: Arc::new(grant) };
+    let shown = ca.issue(&Subject { common_name: &name, identity: Some(&identity), hosts: &[] }, validity)?;
     installation.put(&[(&files, shown)])?;
     Ok(files)
 }
 
-/// A certificate authority with its key, ready to sign.
-pub struct Authority {
-    /// The organization in the authority's subject. `jangbu cert authority` puts the cluster's name there.
+/// A certificate authority (CA) with its key, ready to sign.
+pub struct Ca {
+    /// The organization in the CA's subject. `jangbu cert ca` puts the cluster's name there.
     pub organization: Option<String>,
     pub expires_at_s: i64,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
-    /// Generates the key and the certificate of a new authority. `signs` says for whom it is: "clients" or "nodes".
+impl Ca {
+    /// Generates the key and the certificate of a new CA. `signs` says for whom it is: "clients" or "nodes".
     pub fn generate(cluster: &str, signs: &str, days: u32) -> Result<PemPair, Failure> {
         let mut params =
             params(&format!("{cluster} authority for {signs}"), Some(cluster), Duration::days(days.into()));
@@ -254,28 +254,27 @@ impl Authority {
         Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
     }
 
-    fn open(files: Files) -> Result<Authority, Failure> {
+    fn open(files: Files) -> Result<Ca, Failure> {
         let read = |path: &Path| {
-            fs::read_to_string(path).map_err(|error| {
-                Failure::unreadable(path, &error).advise("create the authorities first: jangbu cert authority")
-            })
+            fs::read_to_string(path)
+                .map_err(|error| Failure::unreadable(path, &error).advise("create the CAs first: jangbu cert ca"))
         };
-        Authority::parse(&read(&files.certificate)?, &read(&files.key)?, &files)
+        Ca::parse(&read(&files.certificate)?, &read(&files.key)?, &files)
     }
 
     fn cluster(&self) -> Result<String, Failure> {
         self.organization.clone().ok_or_else(|| {
-            Failure::usage("the authority's subject has no organization, which names the cluster")
-                .advise("use an authority of `jangbu cert authority`")
+            Failure::usage("the CA's subject has no organization, which names the cluster")
+                .advise("use a CA of `jangbu cert ca`")
         })
     }
 
-    /// Parses an authority's key (PKCS#8, PKCS#1 or SEC1) and the certificate of that key. Errors name the `files`.
-    pub fn parse(certificate: &str, key: &str, files: &Files) -> Result<Authority, Failure> {
+    /// Parses a CA's key (PKCS#8, PKCS#1 or SEC1) and the certificate of that key. Errors name the `files`.
+    pub fn parse(certificate: &str, key: &str, files: &Files) -> Result<Ca, Failure> {
         let invalid = |why: String| Failure::usage(format!("{}: {why}", files.certificate.display()));
         let key =
             KeyPair::from_pem(key).map_err(|error| Failure::usage(format!("{}: {error}", files.key.display())))?;
-        // The file has two certificates while an authority is replaced.
+        // The file has two certificates while a CA is replaced.
         let has_key = |pem: &Pem| {
             pem.parse_x509().is_ok_and(|parsed| parsed.public_key().subject_public_key.data == key.public_key_raw())
         };
@@ -286,16 +285,16 @@ impl Authority {
         let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)
             .map_err(|error| invalid(error.to_string()))?;
         let expires_at_s = parsed.validity().not_after.timestamp();
-        Ok(Authority { organization: organization.map(str::to_owned), issuer, expires_at_s })
+        Ok(Ca { organization: organization.map(str::to_owned), issuer, expires_at_s })
     }
 
-    /// Generates a key and signs its certificate. Fails if the certificate would outlive the authority.
+    /// Generates a key and signs its certificate. Fails if the certificate would outlive the CA.
     fn issue(&self, subject: &Subject, validity: Validity) -> Result<PemPair, Failure> {
         let lifetime_s = i64::from(validity.days) * 86_400;
         if OffsetDateTime::now_utc().unix_timestamp() + lifetime_s > self.expires_at_s {
             let days_left = (self.expires_at_s - OffsetDateTime::now_utc().unix_timestamp()) / 86_400;
-            return Err(Failure::usage(format!("the authority itself expires in {days_left} days"))
-                .advise(format!("use a shorter time, as --days {}, or create a new authority", days_left.max(0))));
+            return Err(Failure::usage(format!("the CA itself expires in {days_left} days"))
+                .advise(format!("use a shorter time, as --days {}, or create a new CA", days_left.max(0))));
         }
         let key = NewKey::generate()?;
         Ok(PemPair { certificate: self.sign(subject, &key.public, lifetime_s)?, key: key.private })
@@ -356,7 +355,7 @@ fn not_issued(error: rcgen::Error) -> Failure {
 pub struct CertificateInfo {
     pub identity: String,
     pub hosts: Vec<String>,
-    pub authority: String,
+    pub ca: String,
     pub expires_at_s: i64,
 }
 
@@ -380,7 +379,7 @@ pub fn read(pem: &[u8]) -> Result<CertificateInfo, String> {
     Ok(CertificateInfo {
         identity: identity.unwrap_or_else(|| common_name(certificate.subject())),
         hosts,
-        authority: common_name(certificate.issuer()),
+        ca: common_name(certificate.issuer()),
         expires_at_s: certificate.validity().not_after.timestamp(),
     })
 }
@@ -398,7 +397,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// Creates everything that a local cluster needs: authorities, nodes' certificates, and a client with all roles.
+/// Creates everything that a local cluster needs: CAs, nodes' certificates, and a client with all roles.
 /// `nodes` yields the id of each node, and the host on which it listens.
 pub fn for_local_cluster<'a>(
     dir: &Path,
@@ -407,7 +406,7 @@ pub fn for_local_cluster<'a>(
 ) -> Result<(), Failure> {
     fs::create_dir_all(dir).during(|| dir.display().to_string())?;
     let validity = Validity { days: 365, renew: false };
-    authorities(dir, cluster, 3_650)?;
+    create_cas(dir, cluster, 3_650)?;
     for (id, host) in nodes {
         let mut hosts = [host, "127.0.0.1", "::1", "localhost"].map(String::from).to_vec();
         hosts.dedup();
@@ -444,33 +443,33 @@ mod tests {
     const YEAR: Validity = Validity { days: 365, renew: false };
 
     #[test]
-    fn an_authority_signs_only_as_the_certificate_of_its_key() {
+    fn a_ca_signs_only_as_the_certificate_of_its_key() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        authorities(dir, "demo", 3_650).unwrap();
-        let own = Files::client_authority(dir).certificate;
-        let other = Files::peer_authority(dir).certificate;
+        create_cas(dir, "demo", 3_650).unwrap();
+        let own = Files::client_ca(dir).certificate;
+        let other = Files::peer_ca(dir).certificate;
         let both = [fs::read(&other).unwrap(), fs::read(&own).unwrap()];
         fs::write(&own, &both[0]).unwrap();
         assert!(client(dir, shop(), YEAR).unwrap_err().message.contains("no certificate of the key"));
         fs::write(&own, both.concat()).unwrap();
         let issued = fs::read(client(dir, shop(), YEAR).unwrap().certificate).unwrap();
-        assert_eq!(read(&issued).unwrap().authority, "demo authority for clients");
+        assert_eq!(read(&issued).unwrap().ca, "demo authority for clients");
     }
 
     #[test]
     fn certificates_have_their_identity_and_only_the_owner_reads_keys() {
         let dir = directory("made");
-        authorities(&dir, "demo", 3_650).unwrap();
+        create_cas(&dir, "demo", 3_650).unwrap();
         let [to_peers, to_clients] = node(&dir, 3, &["10.0.0.1".into(), "node3.example".into()], YEAR).unwrap();
         let shop = client(&dir, shop(), YEAR).unwrap();
         let seen = |files: &Files| read(&fs::read(&files.certificate).unwrap()).unwrap();
         assert_eq!(seen(&to_peers).identity, "jangbu://demo/node/3");
-        assert_eq!(seen(&to_peers).authority, "demo authority for nodes");
+        assert_eq!(seen(&to_peers).ca, "demo authority for nodes");
         assert_eq!(seen(&to_clients).hosts, ["10.0.0.1", "node3.example"]);
         assert_eq!(seen(&shop).identity, "jangbu://demo/client/shop?roles=writer&ledgers=700");
-        assert_eq!(seen(&shop).authority, "demo authority for clients");
-        for files in [&to_peers, &to_clients, &shop, &Files::client_authority(&dir), &Files::peer_authority(&dir)] {
+        assert_eq!(seen(&shop).ca, "demo authority for clients");
+        for files in [&to_peers, &to_clients, &shop, &Files::client_ca(&dir), &Files::peer_ca(&dir)] {
             let key = KeyPair::from_pem(&fs::read_to_string(&files.key).unwrap()).unwrap();
             assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256);
             let mode = fs::metadata(&files.key).unwrap().permissions().mode();
@@ -482,30 +481,30 @@ mod tests {
     #[test]
     fn only_renewed_certificates_are_overwritten() {
         let dir = directory("kept");
-        authorities(&dir, "demo", 3_650).unwrap();
+        create_cas(&dir, "demo", 3_650).unwrap();
         let files = client(&dir, shop(), YEAR).unwrap();
         let before = fs::read(&files.key).unwrap();
-        let authority = fs::read(Files::client_authority(&dir).key).unwrap();
+        let ca = fs::read(Files::client_ca(&dir).key).unwrap();
         assert_eq!(client(&dir, shop(), YEAR).unwrap_err().kind, Kind::Conflict);
-        assert_eq!(authorities(&dir, "demo", 3_650).unwrap_err().kind, Kind::Conflict);
+        assert_eq!(create_cas(&dir, "demo", 3_650).unwrap_err().kind, Kind::Conflict);
         assert_eq!(fs::read(&files.key).unwrap(), before);
         client(&dir, shop(), Validity { renew: true, ..YEAR }).unwrap();
         assert_ne!(fs::read(&files.key).unwrap(), before);
-        assert_eq!(fs::read(Files::client_authority(&dir).key).unwrap(), authority);
+        assert_eq!(fs::read(Files::client_ca(&dir).key).unwrap(), ca);
         let left: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert!(left.iter().all(|name| !name.to_string_lossy().starts_with('.')), "{left:?}");
         fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
-    fn a_renewal_never_replaces_an_authority() {
-        let dir = directory("authority");
-        authorities(&dir, "demo", 3_650).unwrap();
+    fn a_renewal_never_replaces_a_ca() {
+        let dir = directory("ca");
+        create_cas(&dir, "demo", 3_650).unwrap();
         let renew = |name: &str| client(&dir, Grant { name: name.into(), ..shop() }, Validity { renew: true, ..YEAR });
         for name in ["authority", "Authority"] {
             assert_eq!(renew(name).unwrap_err().kind, Kind::Usage, "{name}");
         }
-        fs::copy(Files::client_authority(&dir).certificate, Files::client(&dir, "old").certificate).unwrap();
+        fs::copy(Files::client_ca(&dir).certificate, Files::client(&dir, "old").certificate).unwrap();
         assert_eq!(renew("old").unwrap_err().kind, Kind::Conflict);
         fs::remove_dir_all(dir).unwrap();
     }
@@ -513,8 +512,8 @@ mod tests {
     #[test]
     fn a_renewal_replaces_a_link_and_not_its_target() {
         let dir = directory("link");
-        authorities(&dir, "demo", 3_650).unwrap();
-        let target = Files::peer_authority(&dir).key;
+        create_cas(&dir, "demo", 3_650).unwrap();
+        let target = Files::peer_ca(&dir).key;
         let before = fs::read(&target).unwrap();
         std::os::unix::fs::symlink(&target, Files::client(&dir, &shop().name).key).unwrap();
         client(&dir, shop(), Validity { renew: true, ..YEAR }).unwrap();
@@ -526,7 +525,7 @@ mod tests {
     #[test]
     fn certificates_of_a_killed_command_are_issued_again() {
         let dir = directory("killed");
-        authorities(&dir, "demo", 3_650).unwrap();
+        create_cas(&dir, "demo", 3_650).unwrap();
         let [to_peers, to_clients] = node(&dir, 3, &["old.example".into()], YEAR).unwrap();
         let all = [&to_peers.key, &to_peers.certificate, &to_clients.key, &to_clients.certificate];
         for put in [1, 3] {
@@ -546,9 +545,9 @@ mod tests {
     }
 
     #[test]
-    fn no_certificate_outlives_its_authority() {
+    fn no_certificate_outlives_its_ca() {
         let dir = directory("short");
-        authorities(&dir, "demo", 10).unwrap();
+        create_cas(&dir, "demo", 10).unwrap();
         let failure = client(&dir, shop(), YEAR).unwrap_err();
         assert!(failure.message.contains("expires in"), "{}", failure.message);
         assert!(client(&dir, shop(), Validity { days: 5, renew: false }).is_ok());
@@ -556,8 +555,8 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_authority_is_reported_with_advice() {
+    fn a_missing_ca_is_reported_with_advice() {
         let failure = client(&directory("none"), shop(), YEAR).unwrap_err();
-        assert!(failure.advice.unwrap().contains("jangbu cert authority"));
+        assert!(failure.advice.unwrap().contains("jangbu cert ca"));
     }
 }

@@ -104,7 +104,7 @@ fn explanation(error: &io::Error) -> Option<String> {
 fn tls_explanation(error: &TlsError) -> Option<String> {
     Some(match error {
         TlsError::AlertReceived(Alert::CertificateRequired) => {
-            "the node requires a client certificate: use one that its authority has signed; to accept a token alone, the node \
+            "the node requires a client certificate: use one that its CA has signed; to accept a token alone, the node \
              needs tls.client_certificates = \"optional\""
                 .into()
         }
@@ -119,12 +119,12 @@ fn tls_explanation(error: &TlsError) -> Option<String> {
             | Alert::DecryptError
             | Alert::AccessDenied),
         ) => format!(
-            "the node doesn't accept the client certificate ({alert:?}): use one that this cluster's authority for clients \
+            "the node doesn't accept the client certificate ({alert:?}): use one that this cluster's CA for clients \
              has signed"
         ),
-        // A bad signature: the configured authority has the same name and another key.
+        // A bad signature: the configured CA has the same name and another key.
         TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the node's certificate is signed by another authority than the configured one: configure the one that \
+            "the node's certificate is signed by a CA other than the configured one: configure the one that \
              signed it (jangbu: --ca; the peer port has another than the client port)"
                 .into()
         }
@@ -148,7 +148,7 @@ fn tls_explanation(error: &TlsError) -> Option<String> {
 fn other_protocol(first_byte: u8) -> Option<&'static str> {
     match first_byte {
         TLS_ALERT => Some(
-            "the node speaks TLS, not plain text: name the cluster's authority and your certificate (jangbu: --ca, \
+            "the node speaks TLS, not plain text: name the cluster's CA and your certificate (jangbu: --ca, \
              --cert and --key)",
         ),
         HTTP_1 => Some("this port doesn't serve gRPC: use the node's client port (listen.client), not its HTTP port"),

@@ -6,7 +6,7 @@
 //! Invariants
 //! * A node is identified by its certificate, whatever its address; a client port is identified by its address.
 //! * Credentials are only replaced by usable ones (`tls/credentials.rs`).
-//! * After an authority was removed, no byte is read from or written to an end that only this authority had signed for:
+//! * After a CA was removed, no byte is read from or written to an end that only this CA had signed for:
 //!   its connection fails at its next use, whichever end has opened it.
 //!
 //! Not here: what the holder of a certificate may do (`node/src/authorization.rs`).
@@ -132,7 +132,7 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
 struct EncryptedIo {
     state: State,
     credentials: Arc<TlsCredentials>,
-    /// The credentials' count of removed authorities when the other end was last verified. It starts at 0, because a
+    /// The credentials' count of removed CAs when the other end was last verified. It starts at 0, because a
     /// removal may overlap the handshake.
     removals_count: u64,
 }
@@ -168,7 +168,7 @@ impl EncryptedIo {
         })
     }
 
-    /// Verifies the other end again if an authority was removed since the last check, and closes the connection if that
+    /// Verifies the other end again if a CA was removed since the last check, and closes the connection if that
     /// fails.
     ///
     /// No alert is sent. The other end sees a lost connection, and retries its calls on a new one.

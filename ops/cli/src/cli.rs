@@ -59,7 +59,7 @@ pub enum Command {
     /// Create a cluster, and show its status and health.
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Issue certificates: for authorities, nodes and clients.
+    /// Issue certificates: for CAs, nodes and clients.
     #[command(subcommand)]
     Cert(cert::Command),
     /// Manage bearer tokens, for clients without a certificate: create, list, revoke.

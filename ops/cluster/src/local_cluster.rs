@@ -287,7 +287,7 @@ impl LocalCluster {
 
     fn credentials_with(&self, own: Files) -> Credentials {
         Credentials {
-            ca: Some(Files::client_authority(&self.certs()).certificate),
+            ca: Some(Files::client_ca(&self.certs()).certificate),
             cert: Some(own.certificate),
             key: Some(own.key),
             ..Credentials::default()
@@ -394,10 +394,10 @@ impl LocalCluster {
             ("tls.client_certificates", "optional".into()),
             ("tls.client.certificate", path(client.certificate)),
             ("tls.client.key", path(client.key)),
-            ("tls.client.authority", path(Files::client_authority(&certs).certificate)),
+            ("tls.client.ca", path(Files::client_ca(&certs).certificate)),
             ("tls.peer.certificate", path(peer.certificate)),
             ("tls.peer.key", path(peer.key)),
-            ("tls.peer.authority", path(Files::peer_authority(&certs).certificate)),
+            ("tls.peer.ca", path(Files::peer_ca(&certs).certificate)),
         ]
     }
 }

@@ -158,8 +158,8 @@ impl Arguments {
                 _ => Ok(credentials::plain_text()),
             };
         };
-        let authority = global.credentials()?.ca.ok_or_else(viewers::no_authority)?;
-        let files = TlsFiles { authority, own: Some(CertificateFiles { certificate, key }) };
+        let ca = global.credentials()?.ca.ok_or_else(viewers::no_ca)?;
+        let files = TlsFiles { ca, own: Some(CertificateFiles { certificate, key }) };
         let credentials = TlsCredentials::open(files, ClientAuth::Optional, None)
             .map_err(|error| Failure::new(Kind::Usage, error.to_string()))?;
         tokio::spawn(follow_renewals(credentials.clone()));

@@ -55,7 +55,7 @@ pub struct Viewer {
     is_accepted: AtomicBool,
 }
 
-pub fn no_authority() -> Failure {
+pub fn no_ca() -> Failure {
     Failure::usage("--listen needs nodes with TLS, which know what a token allows")
         .advise("name their certificate authority with --ca")
 }
@@ -66,7 +66,7 @@ impl Viewers {
     }
 
     pub fn with_tokens(global: &Global) -> Result<Viewers, Failure> {
-        global.credentials()?.ca.ok_or_else(no_authority)?;
+        global.credentials()?.ca.ok_or_else(no_ca)?;
         Ok(Viewers::Tokens {
             global: Box::new(global.clone()),
             known: Mutex::default(),

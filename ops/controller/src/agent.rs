@@ -38,7 +38,7 @@ use crate::{
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often `renew` asks whether the authorities have changed, and so reports which of them the node has.
+/// How often `renew` asks whether the CAs have changed, and so reports which of them the node has.
 const POLL_PAUSE: Duration = Duration::from_secs(10);
 
 const VOLUME_ID_FILE: &str = "volume-id";
@@ -99,7 +99,7 @@ async fn request_until_admitted(pod: &PodOptions, volume: &Volume, renew_at: Ins
 }
 
 /// Asks for the certificates of a new key, and stores them. Before `renew_at`, the controller issues them only if the
-/// authorities have changed.
+/// CAs have changed.
 async fn request(pod: &PodOptions, volume: &Volume, renew_at: Instant) -> Result<EnrollReply, Failure> {
     let key = NewKey::generate()?;
     let contents = volume.contents()?;
@@ -206,9 +206,9 @@ impl Volume {
     }
 
     fn install(&self, enrolled: &Enrolled, private_key: &str) -> Result<(), Failure> {
-        self.write("server-authority.crt", &enrolled.server_authority)?;
+        self.write("server-authority.crt", &enrolled.server_ca)?;
         for (port, certificates) in [("client", &enrolled.client), ("peer", &enrolled.peer)] {
-            self.write(&format!("{port}-authority.crt"), &certificates.authority)?;
+            self.write(&format!("{port}-authority.crt"), &certificates.ca)?;
             let key = certificates.key.as_deref().unwrap_or(private_key);
             self.write(&format!("{port}.pem"), &format!("{}{key}", certificates.certificate))?;
         }
@@ -226,9 +226,9 @@ impl Volume {
         set(&mut settings, "tls.mode", "on")?;
         set(&mut settings, "tls.cluster", enrolled.cluster.as_str())?;
         let directory = self.identity.display();
-        set(&mut settings, "tls.server_authority", format!("{directory}/server-authority.crt"))?;
+        set(&mut settings, "tls.server_ca", format!("{directory}/server-authority.crt"))?;
         for port in ["client", "peer"] {
-            set(&mut settings, &format!("tls.{port}.authority"), format!("{directory}/{port}-authority.crt"))?;
+            set(&mut settings, &format!("tls.{port}.ca"), format!("{directory}/{port}-authority.crt"))?;
             set(&mut settings, &format!("tls.{port}.certificate"), format!("{directory}/{port}.pem"))?;
             set(&mut settings, &format!("tls.{port}.key"), format!("{directory}/{port}.pem"))?;
         }

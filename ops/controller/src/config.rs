@@ -8,7 +8,7 @@
 //! canary_seconds = 120
 //! checksum = "5f1c…"
 //! extra_hosts = ["ledger.example.org"]    # optional
-//! authorities_secret = "my-authorities"   # optional
+//! ca_secret = "my-ca"                     # optional
 //! tls_secret = "my-certificate"           # optional
 //! restore_node_id = 1000                  # optional
 //! restore_source = "s3://backups/pay"     # with restore_node_id
@@ -53,9 +53,9 @@ pub(crate) struct Config {
     /// Further names by which clients reach the voters.
     #[serde(default)]
     pub(crate) extra_hosts: Vec<String>,
-    /// A Secret with the files of `jangbu cert authority`: `client-authority.crt` and `.key`, `peer-authority.crt` and
+    /// A Secret with the files of `jangbu cert ca`: `client-authority.crt` and `.key`, `peer-authority.crt` and
     /// `.key`, or both pairs. They take the place of the controller's own.
-    pub(crate) authorities_secret: Option<String>,
+    pub(crate) ca_secret: Option<String>,
     /// A Secret with `tls.crt`, `tls.key` and `ca.crt`, whose certificate the voters show to clients.
     pub(crate) tls_secret: Option<String>,
     /// If this is set, no cluster is founded: the first voter restores a backup under this id, which must be above all

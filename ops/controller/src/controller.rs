@@ -4,7 +4,7 @@
 //! * The state is stored by compare-and-set before a certificate is issued or a cluster is founded. So neither a crash
 //!   nor a second controller gives one id to two volumes.
 //! * A request is decided on an observation that began after the request arrived.
-//! * No new state and no new authorities are made while a marked claim, or the ConfigMap of earlier authorities,
+//! * No new state and no new CAs are made while a marked claim, or the ConfigMap of earlier CAs,
 //!   exists.
 //! * While the configuration contradicts the state, nothing is issued, published or done. A controller that starts so
 //!   doesn't open the enrolment port.
@@ -30,10 +30,10 @@ use tokio::time::sleep;
 
 use crate::{
     admission::{Admission, Refusal, accept_restore, admit},
-    authorities::{self, Authorities},
     config::Config,
     decision::{Action, decide, disruption_budget, learn},
     enrollment::{EnrollmentPort, Queued},
+    issuance::{self, Issuer},
     keyrings::Keyrings,
     kubernetes::{Document, EventType, Kubernetes, Store},
     metrics::Metrics,
@@ -118,9 +118,9 @@ impl Controller<'_> {
             return Ok(());
         }
         let Some(keyrings) = self.update_keyrings(&mut secret, &mut state).await? else { return Ok(()) };
-        let authorities = Authorities::new(self.config, &state.cluster, keyrings)?;
+        let issuer = Issuer::new(self.config, &state.cluster, keyrings)?;
         if self.refresh_at <= Instant::now() {
-            self.refresh(&authorities).await?;
+            self.refresh(&issuer).await?;
         }
 
         let mut seen = observe(self.config, &self.kubernetes, &self.transport, state.cluster_id()).await?;
@@ -128,7 +128,7 @@ impl Controller<'_> {
         learn(&mut state, &seen);
         self.store(&mut secret, &state).await?;
         self.metrics.voters_outdated.set(seen.voters.iter().filter(|voter| seen.is_outdated(voter)).count() as i64);
-        for problem in diagnose(&state, &seen).into_iter().chain(authorities.problems()) {
+        for problem in diagnose(&state, &seen).into_iter().chain(issuer.problems()) {
             self.problems.note(problem);
         }
 
@@ -142,7 +142,7 @@ impl Controller<'_> {
                     if let Some(node_id) = admission.node_id() {
                         self.spread.note_installed(node_id, &request.version);
                     }
-                    authorities.reply(admission, &request).map_err(|failure| failure.message)
+                    issuer.reply(admission, &request).map_err(|failure| failure.message)
                 }
                 Err(Refusal::Wait(why)) => Err(why.to_owned()),
                 Err(Refusal::Problem(problem)) => {
@@ -268,20 +268,20 @@ impl Controller<'_> {
     }
 
     /// Brings keys and certificates up to date. The first call also opens the enrolment port.
-    async fn refresh(&mut self, authorities: &Authorities<'_>) -> Result<(), Failure> {
+    async fn refresh(&mut self, issuer: &Issuer<'_>) -> Result<(), Failure> {
         self.port.set_keys(self.kubernetes.token_keys().await?);
         let directory = env::temp_dir();
-        self.transport = Arc::new(authorities.operator_transport(&directory)?);
-        let server_files = authorities.issue_server_files(&directory)?;
+        self.transport = Arc::new(issuer.operator_transport(&directory)?);
+        let server_files = issuer.issue_server_files(&directory)?;
         if let Some(credentials) = &self.server_credentials {
-            authorities::reload(credentials)?;
+            issuance::reload(credentials)?;
         } else {
-            let credentials = authorities::load(server_files)?;
+            let credentials = issuance::load(server_files)?;
             self.port.clone().start(TlsTransport::to_hosts(plain_text(), credentials.clone())).await?;
             self.server_credentials = Some(credentials);
         }
         // A client's Secret that can't be written must not keep the nodes from renewing.
-        match authorities.publish(&self.kubernetes).await {
+        match issuer.publish(&self.kubernetes).await {
             Ok(()) => {
                 self.spread.note_published(clock::now_s());
                 self.refresh_at = Instant::now() + REFRESH_EVERY;

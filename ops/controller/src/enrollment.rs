@@ -94,18 +94,20 @@ pub(crate) struct Enrolled {
     pub(crate) version: String,
     pub(crate) client: PortCertificates,
     pub(crate) peer: PortCertificates,
-    /// The authorities by which clients verify the node (PEM).
-    pub(crate) server_authority: String,
+    /// The CAs by which clients verify the node (PEM).
+    #[serde(rename = "server_authority")]
+    pub(crate) server_ca: String,
     pub(crate) renew_after_s: u64,
 }
 
-/// The certificate that a port shows, and the authorities that it trusts (PEM).
+/// The certificate that a port shows, and the CAs that it trusts (PEM).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PortCertificates {
     pub(crate) certificate: String,
     /// The key of a supplied certificate. Otherwise the certificate is for the key of the request.
     pub(crate) key: Option<String>,
-    pub(crate) authority: String,
+    #[serde(rename = "authority")]
+    pub(crate) ca: String,
 }
 
 #[cfg(test)]

@@ -33,8 +33,8 @@ pub(crate) struct Https {
 }
 
 impl Https {
-    pub(crate) fn new(address: &str, authority_file: &Path, token_file: &Path) -> Result<Https, Failure> {
-        let client = http_client::direct(Trust::File(authority_file), CALL_LIMIT)?;
+    pub(crate) fn new(address: &str, ca_file: &Path, token_file: &Path) -> Result<Https, Failure> {
+        let client = http_client::direct(Trust::File(ca_file), CALL_LIMIT)?;
         Ok(Https { client, address: address.to_owned(), token_file: token_file.to_owned() })
     }
 

@@ -2,8 +2,8 @@
 //!
 //! | keyring | keys in the controller's Secret | supplied by |
 //! |---|---|---|
-//! | clients | `client-authority.crt`, `.key` | the same keys in `authorities_secret` |
-//! | peers | `peer-authority.crt`, `.key` | the same keys in `authorities_secret` |
+//! | clients | `client-authority.crt`, `.key` | the same keys in `ca_secret` |
+//! | peers | `peer-authority.crt`, `.key` | the same keys in `ca_secret` |
 //! | server | `server.crt`, `.key`, `server-issuer.crt`, `server-authority.crt` | `tls.crt`, `tls.key`, `ca.crt` in `tls_secret` |
 //!
 //! The controller keeps its own copy of a supplied key, because it signs with the old key until the new CA is trusted.
@@ -16,7 +16,7 @@ use std::path::Path;
 
 use jangbu_program::{
     Failure,
-    issuer::{Authority, Files},
+    issuer::{Ca, Files},
     text,
 };
 use sha2::{Digest as _, Sha256};
@@ -28,10 +28,10 @@ use crate::{
     rotation::{Credential, Keyring},
 };
 
-pub(crate) const CLIENT_AUTHORITY: &str = "client-authority";
-pub(crate) const PEER_AUTHORITY: &str = "peer-authority";
+pub(crate) const CLIENT_CA: &str = "client-authority";
+pub(crate) const PEER_CA: &str = "peer-authority";
 
-const AUTHORITY_DAYS: u32 = 3_650;
+const CA_DAYS: u32 = 3_650;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Keyrings {
@@ -46,28 +46,28 @@ impl Keyrings {
     /// Makes new CAs.
     pub(crate) fn generate(cluster: &str) -> Result<Keyrings, Failure> {
         let generate = |name, signs| {
-            let pair = Authority::generate(cluster, signs, AUTHORITY_DAYS)?;
-            authority(name, &pair.certificate, &pair.key).map_err(Failure::general)
+            let pair = Ca::generate(cluster, signs, CA_DAYS)?;
+            ca_keyring(name, &pair.certificate, &pair.key).map_err(Failure::general)
         };
-        let clients = generate(CLIENT_AUTHORITY, "clients")?;
-        Ok(Keyrings { clients, peers: generate(PEER_AUTHORITY, "nodes")?, server: Keyring::default() })
+        let clients = generate(CLIENT_CA, "clients")?;
+        Ok(Keyrings { clients, peers: generate(PEER_CA, "nodes")?, server: Keyring::default() })
     }
 
     /// Reads the keyrings in use from the controller's Secret.
     pub(crate) fn read(secret: &Document) -> Result<Keyrings, String> {
         let get = |key: &str| secret.get(key).unwrap_or_default();
-        let stored_authority = |name| authority(name, &get(&format!("{name}.crt")), &get(&format!("{name}.key")));
+        let stored_ca = |name| ca_keyring(name, &get(&format!("{name}.crt")), &get(&format!("{name}.key")));
         let needs = bundle("server-issuer.crt", &get("server-issuer.crt"))?;
         let credential = Credential { certificate: get("server.crt"), key: get("server.key"), needs };
         let server = Keyring {
             trusted: bundle("server-authority.crt", &get("server-authority.crt"))?,
             credential: (!credential.certificate.is_empty()).then_some(credential),
         };
-        Ok(Keyrings { clients: stored_authority(CLIENT_AUTHORITY)?, peers: stored_authority(PEER_AUTHORITY)?, server })
+        Ok(Keyrings { clients: stored_ca(CLIENT_CA)?, peers: stored_ca(PEER_CA)?, server })
     }
 
     pub(crate) fn write(&self, secret: &mut Document) {
-        for (name, keyring) in [(CLIENT_AUTHORITY, &self.clients), (PEER_AUTHORITY, &self.peers)] {
+        for (name, keyring) in [(CLIENT_CA, &self.clients), (PEER_CA, &self.peers)] {
             secret.set(&format!("{name}.crt"), &keyring.trusted.pem());
             secret.set(&format!("{name}.key"), &signer(keyring).key);
         }
@@ -97,11 +97,11 @@ impl Keyrings {
     }
 
     /// Takes the CAs of the operator's Secret. It may lack one of the two CAs, or a key: these then stay as they are.
-    pub(crate) fn supply_authorities(&mut self, secret: &Document, now_s: i64) -> Result<(), String> {
-        let clients = supplied_authority(secret, CLIENT_AUTHORITY, &self.clients, now_s)?;
-        let peers = supplied_authority(secret, PEER_AUTHORITY, &self.peers, now_s)?;
+    pub(crate) fn supply_cas(&mut self, secret: &Document, now_s: i64) -> Result<(), String> {
+        let clients = supplied_ca(secret, CLIENT_CA, &self.clients, now_s)?;
+        let peers = supplied_ca(secret, PEER_CA, &self.peers, now_s)?;
         if clients.is_none() && peers.is_none() {
-            return Err(format!("it doesn't exist, or has neither {CLIENT_AUTHORITY}.crt nor {PEER_AUTHORITY}.crt"));
+            return Err(format!("it doesn't exist, or has neither {CLIENT_CA}.crt nor {PEER_CA}.crt"));
         }
         self.clients = clients.unwrap_or_else(|| self.clients.clone());
         self.peers = peers.unwrap_or_else(|| self.peers.clone());
@@ -111,7 +111,7 @@ impl Keyrings {
     /// Fails if these keyrings lack a CA that signs in the keyrings in use. Only the operator knows whether the clients
     /// are ready for its end, so the controller doesn't bridge such a change.
     pub(crate) fn check_keeps_signers_of(&self, in_use: &Keyrings) -> Result<(), String> {
-        let pairs = [(CLIENT_AUTHORITY, &self.clients, &in_use.clients), (PEER_AUTHORITY, &self.peers, &in_use.peers)];
+        let pairs = [(CLIENT_CA, &self.clients, &in_use.clients), (PEER_CA, &self.peers, &in_use.peers)];
         for (name, wanted, in_use) in pairs {
             if !wanted.trusted.includes(&in_use.needs()) {
                 let signer = in_use.needs().names();
@@ -148,13 +148,13 @@ pub(crate) fn supplied_server(secret: &Document) -> Result<Keyring, String> {
     Ok(Keyring { credential: Some(Credential { certificate, key: get("tls.key")?, needs: trusted.clone() }), trusted })
 }
 
-fn supplied_authority(secret: &Document, name: &str, in_use: &Keyring, now_s: i64) -> Result<Option<Keyring>, String> {
+fn supplied_ca(secret: &Document, name: &str, in_use: &Keyring, now_s: i64) -> Result<Option<Keyring>, String> {
     let (certificates, key) = match (secret.get(&format!("{name}.crt")), secret.get(&format!("{name}.key"))) {
         (None, None) => return Ok(None),
         (None, Some(_)) => return Err(format!("it has {name}.key, but no {name}.crt")),
         (Some(certificates), key) => (certificates, key.unwrap_or_else(|| signer(in_use).key.clone())),
     };
-    let keyring = authority(name, &certificates, &key)?;
+    let keyring = ca_keyring(name, &certificates, &key)?;
     for certificate in keyring.needs().certificates() {
         if !certificate.may_sign {
             return Err(format!("{name}.crt: {} is not a CA", certificate.name));
@@ -167,11 +167,11 @@ fn supplied_authority(secret: &Document, name: &str, in_use: &Keyring, now_s: i6
 }
 
 /// Parses the files `NAME.crt` and `NAME.key`. The key chooses the certificate that signs.
-fn authority(name: &str, certificates: &str, key: &str) -> Result<Keyring, String> {
+fn ca_keyring(name: &str, certificates: &str, key: &str) -> Result<Keyring, String> {
     let trusted = bundle(&format!("{name}.crt"), certificates)?;
     let files = Files::of(Path::new(""), name);
-    Authority::parse(&trusted.pem(), key, &files).map_err(|failure| failure.message)?;
-    let of_key = trusted.certificates().iter().filter(|own| Authority::parse(&own.pem, key, &files).is_ok());
+    Ca::parse(&trusted.pem(), key, &files).map_err(|failure| failure.message)?;
+    let of_key = trusted.certificates().iter().filter(|own| Ca::parse(&own.pem, key, &files).is_ok());
     let own = of_key.max_by_key(|own| own.expires_at_s).expect("the bundle has a certificate of the key");
     let credential = Credential { certificate: own.pem.clone(), key: key.to_owned(), needs: Bundle::of(own) };
     Ok(Keyring { trusted, credential: Some(credential) })
@@ -196,7 +196,7 @@ mod tests {
             secret.set("peer-authority.key", &signer(&key.peers).key);
         }
         let mut wanted = in_use.clone();
-        wanted.supply_authorities(&secret, clock::now_s())?;
+        wanted.supply_cas(&secret, clock::now_s())?;
         wanted.check_keeps_signers_of(in_use)?;
         Ok(wanted)
     }
@@ -240,7 +240,7 @@ mod tests {
             let mut params = CertificateParams::default();
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
-            authority("ca", &params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap()
+            ca_keyring("ca", &params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap()
         });
         let mut in_use = first;
         assert_eq!(in_use.advance(&reissued, false), None);
@@ -268,7 +268,7 @@ mod tests {
     fn a_key_in_a_bundle_is_refused() {
         let own = Keyrings::generate("bank").unwrap();
         let Credential { certificate, key, .. } = signer(&own.peers);
-        let refusal = authority(PEER_AUTHORITY, &format!("{certificate}{key}"), key).unwrap_err();
+        let refusal = ca_keyring(PEER_CA, &format!("{certificate}{key}"), key).unwrap_err();
         assert_eq!(refusal, "peer-authority.crt: it must contain only certificates");
     }
 }

@@ -4,7 +4,7 @@
 //!     a node's pod                     the controller's pod: one round a second (controller)
 //!                                      supply ─► rotation ─► keyrings ─────┐
 //!                                                                          ▼
-//!     agent ─► enrollment ─► token ─►  observation ─┬► admission ─► authorities ─► certificates for the pod
+//!     agent ─► enrollment ─► token ─►  observation ─┬► admission ─► issuance ────► certificates for the pod
 //!                                                   ├► decision, rollout ─► one action on the cluster or on a pod
 //!                                                   └► problems ─► log, metrics, Events
 //! ```
@@ -32,13 +32,13 @@
 
 mod admission;
 mod agent;
-mod authorities;
 mod bundle;
 mod config;
 mod controller;
 mod decision;
 mod enrollment;
 mod https;
+mod issuance;
 mod keyrings;
 mod kubernetes;
 mod metrics;
@@ -97,7 +97,7 @@ enum Command {
         #[command(flatten)]
         pod: PodOptions,
         /// The node's settings (TOML). This command sets node_id, data_dir, data_center, advertise, tls.mode,
-        /// tls.cluster, tls.server_authority, tls.client and tls.peer.
+        /// tls.cluster, tls.server_ca, tls.client and tls.peer.
         #[arg(long, value_name = "FILE", default_value = "/etc/jangbu/node.toml")]
         settings: PathBuf,
         /// The command that restores a backup, which runs only if the controller asks for it. It is also given --into,
@@ -118,7 +118,7 @@ struct PodOptions {
     /// The controller's enrolment port, NAME-controller.NAMESPACE.svc:7410.
     #[arg(long, value_name = "HOST:PORT")]
     controller: String,
-    /// The authority that signed the controller's certificate: client-authority.crt of the ConfigMap NAME-ca.
+    /// The CA that signed the controller's certificate: client-authority.crt of the ConfigMap NAME-ca.
     #[arg(long, value_name = "FILE", default_value = "/etc/jangbu-ca/client-authority.crt")]
     ca: PathBuf,
     /// The pod's projected service account token, with the audience NAME-controller.NAMESPACE.svc.

@@ -37,7 +37,7 @@ pub(crate) enum Reason {
     SurplusVoter,
     StateLost,
     StateOutdated,
-    AuthorityExpiring,
+    CaExpiring,
     CertificateRefused,
     NamesRefused,
     RotationStalled,
@@ -56,7 +56,7 @@ impl Reason {
         Reason::SurplusVoter,
         Reason::StateLost,
         Reason::StateOutdated,
-        Reason::AuthorityExpiring,
+        Reason::CaExpiring,
         Reason::CertificateRefused,
         Reason::NamesRefused,
         Reason::RotationStalled,
@@ -69,7 +69,7 @@ impl Reason {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Problem {
     pub(crate) reason: Reason,
-    /// What the message names: a pod, a node, a Secret, an authority, a cluster, a backup or a task.
+    /// What the message names: a pod, a node, a Secret, a CA, a cluster, a backup or a task.
     subject: String,
 }
 
@@ -123,9 +123,9 @@ impl fmt::Display for Problem {
                 f,
                 "the Secret {subject}-controller has other CAs than the ConfigMap {subject}-ca, as a copy from before a \
                  rotation has: the controller changes nothing; restore a newer copy, or supply the present CAs with \
-                 their keys in certificates.authoritiesSecret"
+                 their keys in certificates.caSecret"
             ),
-            Reason::AuthorityExpiring => {
+            Reason::CaExpiring => {
                 write!(f, "the CA {subject} expires soon: reissue its certificate, or rotate the CA")
             }
             Reason::CertificateRefused => write!(f, "nothing is taken from the Secret {subject}"),

@@ -15,11 +15,11 @@ use jangbu_proto::identity::Identity;
 use jangbu_transport::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles};
 
 use crate::{
-    authorities::{self, SERVER_AUTHORITIES_KEY},
     bundle::Bundle,
     config::{CLIENT_PORT, Config},
     https,
-    keyrings::{self, CLIENT_AUTHORITY, Keyrings, PEER_AUTHORITY},
+    issuance::{self, SERVER_CAS_KEY},
+    keyrings::{self, CLIENT_CA, Keyrings, PEER_CA},
     kubernetes::{Document, Kubernetes, Store},
     problems::{Problem, Reason},
     rotation::{Credential, Keyring},
@@ -37,9 +37,9 @@ impl Supply {
     /// Reads the operator's Secrets. Blocks on Kubernetes.
     pub(crate) async fn read(config: &Config, kubernetes: &Kubernetes, in_use: &Keyrings) -> Result<Supply, Failure> {
         let mut supply = Supply { wanted: in_use.clone(), refusals: Vec::new() };
-        if let Some(name) = &config.authorities_secret {
+        if let Some(name) = &config.ca_secret {
             let secret = kubernetes.read(Store::Secret, name).await?;
-            match supplied_authorities(config, &secret, in_use) {
+            match supplied_cas(config, &secret, in_use) {
                 Ok(wanted) => supply.wanted = wanted,
                 Err(why) => supply.refuse(name, &why),
             }
@@ -65,7 +65,7 @@ impl Supply {
     pub(crate) fn begin(&self, config: &Config, state: &mut State, in_use: &mut Keyrings) -> Result<(), Failure> {
         *in_use = self.wanted.clone();
         // With the CA's name for the cluster, the certificates that `jangbu cert` issues from that CA are valid here.
-        let organization = authorities::parse(CLIENT_AUTHORITY, &in_use.clients)?.organization;
+        let organization = issuance::parse(CLIENT_CA, &in_use.clients)?.organization;
         let name = organization.filter(|name| Identity::check_name("cluster", name).is_ok());
         state.cluster = name.unwrap_or_else(|| config.name.clone());
         Ok(())
@@ -81,9 +81,9 @@ impl Supply {
         is_settled: bool,
     ) -> Result<Vec<String>, Problem> {
         for (key, in_use, wanted) in [
-            (format!("{CLIENT_AUTHORITY}.crt"), &mut in_use.clients, &self.wanted.clients),
-            (format!("{PEER_AUTHORITY}.crt"), &mut in_use.peers, &self.wanted.peers),
-            (SERVER_AUTHORITIES_KEY.to_owned(), &mut in_use.server, &self.wanted.server),
+            (format!("{CLIENT_CA}.crt"), &mut in_use.clients, &self.wanted.clients),
+            (format!("{PEER_CA}.crt"), &mut in_use.peers, &self.wanted.peers),
+            (SERVER_CAS_KEY.to_owned(), &mut in_use.server, &self.wanted.server),
         ] {
             let published = Bundle::parse(&config_map.get(&key).unwrap_or_default()).unwrap_or_default();
             if published.is_empty() || published.includes(&in_use.needs()) {
@@ -95,7 +95,7 @@ impl Supply {
             *in_use = wanted.clone();
         }
         if let Err(why) = self.wanted.check_keeps_signers_of(in_use) {
-            self.refuse(config.authorities_secret.as_deref().unwrap_or_default(), &why);
+            self.refuse(config.ca_secret.as_deref().unwrap_or_default(), &why);
             self.wanted = Keyrings { server: self.wanted.server.clone(), ..in_use.clone() };
         }
         Ok(in_use.advance(&self.wanted, is_settled))
@@ -103,22 +103,21 @@ impl Supply {
 }
 
 /// Returns the keyrings with the CAs of the operator's Secret. A CA that isn't in use yet must pass a trial.
-fn supplied_authorities(config: &Config, secret: &Document, in_use: &Keyrings) -> Result<Keyrings, String> {
+fn supplied_cas(config: &Config, secret: &Document, in_use: &Keyrings) -> Result<Keyrings, String> {
     let mut wanted = in_use.clone();
-    wanted.supply_authorities(secret, clock::now_s())?;
+    wanted.supply_cas(secret, clock::now_s())?;
     if wanted.clients.credential != in_use.clients.credential {
-        try_authority(CLIENT_AUTHORITY, &wanted.clients, &trial_hosts(config))?;
+        try_ca(CLIENT_CA, &wanted.clients, &trial_hosts(config))?;
     }
     if wanted.peers.credential != in_use.peers.credential {
-        try_authority(PEER_AUTHORITY, &wanted.peers, &[])?;
+        try_ca(PEER_CA, &wanted.peers, &[])?;
     }
     Ok(wanted)
 }
 
 /// Fails if the clients' CA in use can't sign the configured names, as after a change of `extra_hosts`.
 pub(crate) fn check_names(config: &Config, in_use: &Keyrings) -> Result<(), Problem> {
-    try_authority(CLIENT_AUTHORITY, &in_use.clients, &trial_hosts(config))
-        .map_err(|why| Problem::new(Reason::NamesRefused, why))
+    try_ca(CLIENT_CA, &in_use.clients, &trial_hosts(config)).map_err(|why| Problem::new(Reason::NamesRefused, why))
 }
 
 /// Returns a name of each kind that the clients' CA signs.
@@ -134,11 +133,11 @@ fn trial_hosts(config: &Config) -> Vec<String> {
 ///
 /// That fails if the CA has name constraints that exclude these names. It also fails if the CA's subject repeats an
 /// attribute, as in `DC=org, DC=example`, because rcgen can't write such an issuer.
-fn try_authority(name: &str, keyring: &Keyring, hosts: &[String]) -> Result<(), String> {
+fn try_ca(name: &str, keyring: &Keyring, hosts: &[String]) -> Result<(), String> {
     let identity = Identity::Node { cluster: "trial".into(), id: 1 };
     let key = NewKey::generate().map_err(|failure| failure.message)?;
     let subject = Subject { common_name: "trial", identity: Some(&identity), hosts };
-    let signed = authorities::parse(name, keyring).and_then(|authority| authority.sign(&subject, &key.public, 60));
+    let signed = issuance::parse(name, keyring).and_then(|ca| ca.sign(&subject, &key.public, 60));
     let certificate = signed.map_err(|failure| failure.message)?;
     let own = Credential { certificate, key: key.private, needs: keyring.needs() };
     check_as_node(&own, [OwnName::Node(identity)]).map_err(|why| {
@@ -155,7 +154,7 @@ fn server_keyring(config: &Config, secret: &Document, voters_count: u64) -> Resu
     let voters = (1..=voters_count).map(|ordinal| config.name_of(&ordinal.to_string()));
     let addresses =
         voters.chain([config.name.clone()]).map(|service| https::address(&config.host(&service), CLIENT_PORT));
-    let names = addresses.map(|address| OwnName::Address { address, authority: None });
+    let names = addresses.map(|address| OwnName::Address { address, ca: None });
     check_as_node(keyring.credential.as_ref().expect("a TLS Secret has a certificate"), names)?;
     Ok(keyring)
 }
@@ -169,7 +168,7 @@ fn check_as_node(own: &Credential, names: impl IntoIterator<Item = OwnName>) -> 
     };
     let own_files =
         CertificateFiles { certificate: write("tls.crt", &own.certificate)?, key: write("tls.key", &own.key)? };
-    let files = TlsFiles { authority: write("ca.crt", &own.needs.pem())?, own: Some(own_files) };
+    let files = TlsFiles { ca: write("ca.crt", &own.needs.pem())?, own: Some(own_files) };
     // The operator knows the files by their keys in the Secret.
     let describe = |error: TlsFileError| error.to_string().replace(&format!("{}/", directory.path().display()), "");
 
@@ -206,7 +205,7 @@ mod tests {
         let mut secret = Document::unsaved_secret();
         secret.set("client-authority.crt", &params.self_signed(&key).unwrap().pem());
         secret.set("client-authority.key", &key.serialize_pem());
-        supplied_authorities(&config(), &secret, &Keyrings::generate("jangbu").unwrap())
+        supplied_cas(&config(), &secret, &Keyrings::generate("jangbu").unwrap())
     }
 
     #[test]

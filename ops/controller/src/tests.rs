@@ -246,7 +246,7 @@ fn one_old_volume_prevents_founding_after_the_state_was_lost() {
         assert_eq!(world.enroll("v3", 3, contents), problem(Reason::UnknownVolume, "v3"));
     }
     assert_eq!(world.step(), None);
-    // With supplied authorities, the old node still answers the controller.
+    // With supplied CAs, the old node still answers the controller.
     world.voter(3).node = Some(Node { id: 3, voter_ids: vec![1, 2, 3], ..Node::default() });
     assert_eq!(world.enroll("v3", 3, Contents::Node { id: 3 }), Ok(3));
     assert_eq!(world.step(), None);

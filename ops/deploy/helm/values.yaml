@@ -67,10 +67,10 @@ certificates:
   lifetime: 90d
   # Further names by which clients reach the voters, such as that of a load balancer.
   extraHosts: []
-  # A Secret with your own authorities, as `jangbu cert authority` writes them: client-authority.crt and .key,
-  # peer-authority.crt and .key, or both pairs. By default, the controller creates both authorities.
+  # A Secret with your own CAs, as `jangbu cert ca` writes them: client-authority.crt and .key,
+  # peer-authority.crt and .key, or both pairs. By default, the controller creates both CAs.
   # A .crt file may be a bundle of several CAs, and so replace one CA by another (docs/operating/kubernetes-tls.md).
-  authoritiesSecret: ""
+  caSecret: ""
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it, whose certificate the voters show to clients.
   # The certificate must name RELEASE.NAMESPACE.svc, and RELEASE-1.NAMESPACE.svc and so on for each voter.
   tlsSecret: ""
@@ -104,7 +104,7 @@ oidc: {}
 #    authorsMax: 100000
 #    # The URL of the keys. By default, the issuer's discovery document names it.
 #    jwksUrl: https://login.example.com/keys
-#    # A ConfigMap with the provider's certificate authority in ca.crt. By default, public authorities are trusted.
+#    # A ConfigMap with the provider's certificate authority in ca.crt. By default, public CAs are trusted.
 #    caConfigMap: corp-ca
 
 controller:

@@ -454,7 +454,7 @@ class Source(Case):
         bank.configure(transfers=TRANSFERS.replace("FROM payments", ", 'balancing_debit' AS flags FROM payments"))
         self.assertIn("can't be balancing", bank.copy(code=2).stderr)
 
-    def test_tls_accepts_only_a_certificate_of_the_named_authority(self):
+    def test_tls_accepts_only_a_certificate_of_the_named_ca(self):
         bank = self.bank()
         own, other = (str(postgres().directory / f"{name}-ca.crt") for name in ("server", "other"))
         bank.configure("remote", parameters="?sslmode=require")

@@ -158,13 +158,13 @@ class Sinks(Case):
         world.pay(3)
         certs = world.directory / "jangbu-dev/certs"
 
-        def publish(name, authority, version):
+        def publish(name, ca, version):
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             tls.load_cert_chain(certs / "node-1-client-port.crt", certs / "node-1-client-port.key")
             tls.maximum_version = version
             url = world.receiver(lambda _, body: bodies.append(body) or 204, tls)
             sink = webhook(url, "--from", "start", "--once", cursor_file=name)
-            return world.publisher(*sink, SSL_CERT_FILE=str(certs / f"{authority}-authority.crt"))
+            return world.publisher(*sink, SSL_CERT_FILE=str(certs / f"{ca}-authority.crt"))
 
         untrusted = publish("untrusted", "peer", ssl.TLSVersion.TLSv1_3)
         wait_for("the failure", lambda: "SSL_CERT_FILE" in untrusted.output())

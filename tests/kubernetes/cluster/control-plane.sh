@@ -24,7 +24,7 @@ END
 make_credentials() {
     local node certificate=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30)
     local names=DNS:kubernetes.default.svc,DNS:kubernetes.default.svc.cluster.local
-    "${certificate[@]}" -subj /CN=authority -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign
+    "${certificate[@]}" -subj /CN=ca -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign
     "${certificate[@]}" -subj /CN=kubernetes -keyout api.key -out api.crt -CA ca.crt -CAkey ca.key \
         -addext basicConstraints=CA:FALSE -addext "subjectAltName=IP:$CONTROL_PLANE,IP:10.96.0.1,$names"
     openssl genrsa -out service-accounts.key 2048

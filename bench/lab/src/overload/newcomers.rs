@@ -177,10 +177,10 @@ impl Newcomers {
 
 fn tls_credentials(cluster: &LocalCluster) -> Result<Arc<TlsCredentials>, Failure> {
     let credentials = cluster.credentials();
-    let (Some(authority), Some(certificate), Some(key)) = (credentials.ca, credentials.cert, credentials.key) else {
+    let (Some(ca), Some(certificate), Some(key)) = (credentials.ca, credentials.cert, credentials.key) else {
         return Err(Failure::general("newcomers need a cluster with TLS"));
     };
-    let files = TlsFiles { authority, own: Some(CertificateFiles { certificate, key }) };
+    let files = TlsFiles { ca, own: Some(CertificateFiles { certificate, key }) };
     TlsCredentials::open(files, ClientAuth::Optional, None).map_err(|error| Failure::general(error.to_string()))
 }
 

@@ -51,7 +51,7 @@ class BaseClient:
         token: goes with each request to `nodes`; refused for `http://`.
         read_token: a reader's token for `read_endpoints`, which never get `token`; required if both are given.
         token_file, read_token_file: a file in place of either token. It is read again when it changes.
-        ca: the PEM file of the cluster's own authority.
+        ca: the PEM file of the cluster's own CA.
         certificate, key: the PEM files of a client certificate.
         cluster_id: the only cluster that the client may use. By default it is that of the first node that responds.
         timeout: how long a call may take, in seconds, with its time in the queue.

@@ -108,9 +108,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         issuer::for_local_cluster(dir, "demo", [(1, "127.0.0.1")].into_iter()).unwrap();
-        let authority = Files::client_authority(dir).certificate;
+        let ca = Files::client_ca(dir).certificate;
         let Files { certificate, key } = Files::node_to_clients(dir, 1);
-        let files = TlsFiles { authority: authority.clone(), own: Some(CertificateFiles { certificate, key }) };
+        let files = TlsFiles { ca: ca.clone(), own: Some(CertificateFiles { certificate, key }) };
         let server =
             TlsTransport::to_hosts(plain_text(), TlsCredentials::open(files, ClientAuth::Required, None).unwrap());
         let Listener { address, incoming } = server.listen("127.0.0.1:0".into()).await.unwrap();
@@ -122,7 +122,7 @@ mod tests {
         let issue = |days| issuer::client(dir, grant.clone(), Validity { days, renew: true }).unwrap();
         let Files { certificate, key } = issue(1);
         let credentials =
-            Credentials { ca: Some(authority), cert: Some(certificate), key: Some(key), ..Credentials::default() };
+            Credentials { ca: Some(ca), cert: Some(certificate), key: Some(key), ..Credentials::default() };
         let client = credentials.transport().unwrap().unwrap();
         let mut old = client.connect(address.clone()).await.unwrap();
         issue(2);

@@ -1,7 +1,7 @@
 //! Verifies a server's certificate against a file of trusted certificates.
 //!
-//! The usual OpenSSL commands make certificates that the web's rules refuse: a self-signed one is marked as an
-//! authority, and has its host only in the common name. So a certificate that is itself in the file needs no chain. Any
+//! The usual OpenSSL commands make certificates that the web's rules refuse: a self-signed one is marked as a
+//! CA, and has its host only in the common name. So a certificate that is itself in the file needs no chain. Any
 //! other follows the web's rules, except that `verify-ca` also takes X.509 version 1 directly from a CA in the file.
 //!
 //! Invariants
@@ -36,7 +36,7 @@ pub(super) enum Verification {
 #[derive(Debug)]
 pub(super) struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
-    authorities: RootCertStore,
+    roots: RootCertStore,
     verification: Verification,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -47,9 +47,9 @@ impl Verifier {
         verification: Verification,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Verifier {
-        let mut authorities = RootCertStore::empty();
-        authorities.add_parsable_certificates(trusted.iter().filter(|certificate| is_authority(certificate)).cloned());
-        Verifier { trusted, authorities, verification, algorithms }
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.iter().filter(|certificate| is_ca(certificate)).cloned());
+        Verifier { trusted, roots, verification, algorithms }
     }
 
     /// Returns whether a certificate has X.509 version 1, and a CA in the file has signed it. The library refuses that
@@ -61,10 +61,10 @@ impl Verifier {
         }
         let message: &[u8] = certificate.tbs_certificate.as_ref();
         let signature: &[u8] = &certificate.signature_value.data;
-        for authority in self.trusted.iter().filter(|trusted| is_authority(trusted)) {
-            let Ok(authority) = parse(authority) else { continue };
-            let is_issuer = authority.subject().as_raw() == certificate.issuer().as_raw();
-            if is_issuer && has_signed(&authority, message, signature, self.algorithms.all) {
+        for ca in self.trusted.iter().filter(|trusted| is_ca(trusted)) {
+            let Ok(ca) = parse(ca) else { continue };
+            let is_issuer = ca.subject().as_raw() == certificate.issuer().as_raw();
+            if is_issuer && has_signed(&ca, message, signature, self.algorithms.all) {
                 return true;
             }
         }
@@ -86,13 +86,7 @@ impl ServerCertVerifier for Verifier {
             self.trusted.contains(certificate) || (!checks_name && self.has_issued_version_1(certificate));
         if !is_trusted_directly {
             let parsed = ParsedCertificate::try_from(certificate)?;
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &self.authorities,
-                intermediates,
-                now,
-                self.algorithms.all,
-            )?;
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
             if checks_name {
                 verify_server_name(&parsed, host)?;
             }
@@ -163,7 +157,7 @@ fn has_signed(
 
 /// Returns whether a trusted certificate may vouch for others. An old root has no extension that says so, but is
 /// self-issued.
-fn is_authority(certificate: &CertificateDer<'_>) -> bool {
+fn is_ca(certificate: &CertificateDer<'_>) -> bool {
     let Ok(certificate) = parse(certificate) else { return false };
     match certificate.basic_constraints() {
         Ok(Some(constraints)) => constraints.value.ca,

@@ -19,7 +19,7 @@ use super::*;
 
 const HOST: &str = "node.example";
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type Ca = CertifiedIssuer<'static, KeyPair>;
 
 /// Seconds since the Unix epoch.
 fn day(year: i32, month: u8, day: u8) -> Duration {
@@ -30,19 +30,19 @@ fn now() -> Duration {
     day(2026, 6, 1)
 }
 
-fn authority_params(name: &str) -> CertificateParams {
+fn ca_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params
 }
 
-fn authority(name: &str) -> Authority {
-    Authority::self_signed(authority_params(name), KeyPair::generate().unwrap()).unwrap()
+fn ca(name: &str) -> Ca {
+    Ca::self_signed(ca_params(name), KeyPair::generate().unwrap()).unwrap()
 }
 
 /// Certificate and key for a host, valid for the given years.
-fn certificate(issuer: &Authority, host: &str, years: std::ops::Range<i32>) -> (String, String) {
+fn certificate(issuer: &Ca, host: &str, years: std::ops::Range<i32>) -> (String, String) {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     params.not_before = date_time_ymd(years.start, 1, 1);
     params.not_after = date_time_ymd(years.end, 1, 1);
@@ -57,9 +57,9 @@ struct Files {
 }
 
 impl Files {
-    fn new(authority: &str, (certificate, key): &(String, String)) -> Self {
+    fn new(ca: &str, (certificate, key): &(String, String)) -> Self {
         let files = Self { directory: TempDir::new().unwrap(), count: AtomicU32::new(0) };
-        files.put("authority", authority);
+        files.put("ca", ca);
         files.put_own(certificate, key);
         files
     }
@@ -85,10 +85,10 @@ impl Files {
         self.open_verified_by(None)
     }
 
-    fn open_verified_by(&self, authority: Option<PathBuf>) -> Arc<TlsCredentials> {
+    fn open_verified_by(&self, ca: Option<PathBuf>) -> Arc<TlsCredentials> {
         let own = Some(CertificateFiles { certificate: self.path("certificate"), key: self.path("key") });
-        let files = TlsFiles { authority: self.path("authority"), own };
-        let name = OwnName::Address { address: format!("{HOST}:7400"), authority };
+        let files = TlsFiles { ca: self.path("ca"), own };
+        let name = OwnName::Address { address: format!("{HOST}:7400"), ca };
         TlsCredentials::open(files, ClientAuth::Optional, Some(name)).unwrap()
     }
 }
@@ -103,8 +103,8 @@ fn refusal(credentials: &TlsCredentials) -> String {
 
 #[test]
 fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
-    let root = authority("root");
-    let other = authority("other");
+    let root = ca("root");
+    let other = ca("other");
     let good = certificate(&root, HOST, 2026..2027);
     let files = Files::new(&root.pem(), &good);
     let credentials = files.open();
@@ -112,13 +112,13 @@ fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
     let expires_at_s = credentials.own().unwrap().expires_at_s;
 
     let between_key = KeyPair::generate().unwrap();
-    let between = Authority::signed_by(authority_params("between"), between_key, &root).unwrap();
+    let between = Ca::signed_by(ca_params("between"), between_key, &root).unwrap();
     let chained = certificate(&between, HOST, 2026..2028);
     let new = certificate(&root, HOST, 2026..2028);
     let refused = [
         (certificate(&root, HOST, 2025..2026), "has expired"),
         (certificate(&root, HOST, 2027..2028), "clock is before"),
-        (certificate(&other, HOST, 2026..2028), "no authority in"),
+        (certificate(&other, HOST, 2026..2028), "no CA in"),
         (chained.clone(), "intermediate certificates must follow"),
         (certificate(&root, "another.example", 2026..2028), "doesn't name the host of node.example:7400"),
         ((new.0.clone(), good.1.clone()), "is not the key of the certificate"),
@@ -131,12 +131,12 @@ fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
         assert!(refusal.contains(expected) && refusal.contains(files.directory.path().to_str().unwrap()), "{refusal}");
         assert_eq!(credentials.own().unwrap().expires_at_s, expires_at_s, "{expected}: the old one stays in use");
     }
-    // An authority that hasn't signed the certificate beside it.
+    // A CA that hasn't signed the certificate beside it.
     files.put_own(&good.0, &good.1);
-    files.put("authority", &other.pem());
-    assert!(refusal(&credentials).contains("no authority in"));
+    files.put("ca", &other.pem());
+    assert!(refusal(&credentials).contains("no CA in"));
 
-    files.put("authority", &(other.pem() + &root.pem()));
+    files.put("ca", &(other.pem() + &root.pem()));
     files.put_own(&(chained.0 + &between.pem()), &chained.1);
     assert!(credentials.refresh(now()).unwrap());
     assert!(credentials.own().unwrap().expires_at_s > expires_at_s);
@@ -145,7 +145,7 @@ fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
 
 #[test]
 fn a_certificate_is_not_used_before_it_is_valid() {
-    let root = authority("root");
+    let root = ca("root");
     let files = Files::new(&root.pem(), &certificate(&root, HOST, 2026..2028));
     let credentials = files.open();
     let (certificate, key) = certificate(&root, HOST, 2027..2029);
@@ -156,16 +156,13 @@ fn a_certificate_is_not_used_before_it_is_valid() {
 
 #[test]
 fn a_certificate_with_a_fault_is_opened_and_named_and_its_successor_may_have_the_same() {
-    // The clients know this authority, and the node doesn't.
-    let clients = authority("clients");
-    let public = authority("public");
+    // The clients know this CA, and the node doesn't.
+    let clients = ca("clients");
+    let public = ca("public");
     let files = Files::new(&clients.pem(), &certificate(&public, HOST, 2025..2026));
     let credentials = files.open();
     let faults: Vec<String> = credentials.faults(now()).iter().map(ToString::to_string).collect();
-    assert!(
-        faults.len() == 2 && faults[0].contains("has expired") && faults[1].contains("no authority in"),
-        "{faults:?}"
-    );
+    assert!(faults.len() == 2 && faults[0].contains("has expired") && faults[1].contains("no CA in"), "{faults:?}");
     let (certificate, key) = certificate(&public, HOST, 2026..2027);
     files.put_own(&certificate, &key);
     assert!(credentials.refresh(now()).unwrap());
@@ -173,14 +170,14 @@ fn a_certificate_with_a_fault_is_opened_and_named_and_its_successor_may_have_the
 }
 
 #[test]
-fn a_server_can_change_to_an_authority_that_only_its_clients_trust() {
-    let clients = authority("clients");
-    let company = authority("company");
+fn a_server_can_change_to_a_ca_that_only_its_clients_trust() {
+    let clients = ca("clients");
+    let company = ca("company");
     let files = Files::new(&clients.pem(), &certificate(&clients, HOST, 2026..2027));
     files.put("trusted by clients", &(clients.pem() + &company.pem()));
     let credentials = files.open_verified_by(Some(files.path("trusted by clients")));
 
-    let (chain, key) = certificate(&authority("stranger"), HOST, 2026..2027);
+    let (chain, key) = certificate(&ca("stranger"), HOST, 2026..2027);
     files.put_own(&chain, &key);
     assert!(refusal(&credentials).contains("trusted by clients has signed it"));
 
@@ -192,7 +189,7 @@ fn a_server_can_change_to_an_authority_that_only_its_clients_trust() {
 
 #[test]
 fn a_renewal_is_overdue_in_the_last_tenth_of_the_lifetime_but_at_most_for_a_week() {
-    let root = authority("root");
+    let root = ca("root");
     let yearly = Files::new(&root.pem(), &certificate(&root, HOST, 2026..2027)).open();
     assert!(!yearly.is_renewal_overdue(day(2026, 12, 24)));
     assert!(yearly.is_renewal_overdue(day(2026, 12, 26)));
@@ -222,7 +219,7 @@ async fn ends(client: &Arc<TlsCredentials>, server: &Arc<TlsCredentials>) -> (Io
 
 #[tokio::test]
 async fn the_key_exchange_is_post_quantum_if_the_client_offers_that() {
-    let root = authority("root");
+    let root = ca("root");
     let files = Files::new(&root.pem(), &certificate(&root, "127.0.0.1", 2020..2100));
     let server = TlsTransport::to_hosts(Arc::new(TcpTransport), files.open());
     let Listener { address, mut incoming } = server.listen("127.0.0.1:0".into()).await.unwrap();
@@ -247,11 +244,11 @@ async fn the_key_exchange_is_post_quantum_if_the_client_offers_that() {
 }
 
 #[tokio::test]
-async fn removing_an_authority_closes_only_its_connections_whichever_end_has_opened_them() {
-    let old = authority("old");
-    let new = authority("new");
+async fn removing_a_ca_closes_only_its_connections_whichever_end_has_opened_them() {
+    let old = ca("old");
+    let new = ca("new");
     let both = [old.pem(), new.pem()].concat();
-    let files_of = |issuer: &Authority| Files::new(&both, &certificate(issuer, "127.0.0.1", 2020..2100));
+    let files_of = |issuer: &Ca| Files::new(&both, &certificate(issuer, "127.0.0.1", 2020..2100));
     for (issuer, stays) in [(&old, false), (&new, true)] {
         let files = files_of(&new);
         let here = files.open();
@@ -262,7 +259,7 @@ async fn removing_an_authority_closes_only_its_connections_whichever_end_has_ope
             other_end.write_u8(7).await.unwrap();
             other_end.flush().await.unwrap();
         }
-        files.put("authority", &new.pem());
+        files.put("ca", &new.pem());
         assert!(here.refresh(now()).unwrap());
         for mut end in [opened, accepted] {
             assert_eq!(end.read_u8().await.is_ok(), stays);
@@ -273,7 +270,7 @@ async fn removing_an_authority_closes_only_its_connections_whichever_end_has_ope
 
 #[tokio::test]
 async fn tls_against_plain_text_or_the_reverse_is_reported_as_such() {
-    let root = authority("root");
+    let root = ca("root");
     let files = Files::new(&root.pem(), &certificate(&root, "127.0.0.1", 2020..2100));
     let tls: Arc<dyn Transport> = Arc::new(TlsTransport::to_hosts(Arc::new(TcpTransport), files.open()));
     let plain: Arc<dyn Transport> = Arc::new(TcpTransport);

@@ -4,7 +4,7 @@ use jangbu_proto::{Malformed, identity::Identity};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
 
-/// A certificate that an accepted authority has signed and whose key the other end has proved to hold.
+/// A certificate that an accepted CA has signed and whose key the other end has proved to hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateInfo {
     /// The identity that the certificate names. If it names none, the error is reported to each call, not at the

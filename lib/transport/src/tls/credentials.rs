@@ -1,8 +1,8 @@
-//! Certificate, key and authorities of one end, loaded from PEM files and reloaded when these change.
+//! Certificate, key and CAs of one end, loaded from PEM files and reloaded when these change.
 //!
 //! Invariants
 //! * Nothing older than TLS 1.3 is accepted, although rustls is built with TLS 1.2 for connections to other systems.
-//! * Sessions are never resumed: each connection is authenticated by the newest keys and authorities.
+//! * Sessions are never resumed: each connection is authenticated by the newest keys and CAs.
 //! * Bad files never replace good ones. Files are bad if they can't be loaded, or if the other ends of connections
 //!   would refuse their certificate for a reason that doesn't apply to the certificate in use.
 
@@ -54,8 +54,8 @@ const OVERDUE_S_MAX: i64 = 7 * 86_400;
 /// The paths of the PEM files of one end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The file with the certificates of the trusted authorities. It holds two while one authority replaces another.
-    pub authority: PathBuf,
+    /// The file with the certificates of the trusted CAs. It holds two while one CA replaces another.
+    pub ca: PathBuf,
     /// This end's own certificate. A server must have one.
     pub own: Option<CertificateFiles>,
 }
@@ -86,9 +86,9 @@ pub enum OwnName {
     Address {
         /// The address, as host:port.
         address: String,
-        /// The file with the authorities by which clients verify the server, if these aren't [`TlsFiles::authority`].
+        /// The file with the CAs by which clients verify the server, if these aren't [`TlsFiles::ca`].
         /// The file only serves to check the server's own certificate: no client is accepted because of it.
-        authority: Option<PathBuf>,
+        ca: Option<PathBuf>,
     },
 }
 
@@ -107,7 +107,7 @@ pub struct TlsCredentials {
     own_name: Option<OwnName>,
     loaded: RwLock<Arc<Loaded>>,
     last_read: Mutex<LastRead>,
-    /// The number of reloads that have removed an authority. It is raised after `loaded` is replaced.
+    /// The number of reloads that have removed a CA. It is raised after `loaded` is replaced.
     removals_count: AtomicU64,
 }
 
@@ -124,7 +124,7 @@ const REPORTED_FAILURE: u32 = 2;
 
 /// The contents of the files, as they were read at one time.
 pub(super) struct Loaded {
-    authority: Arc<RootCertStore>,
+    ca: Arc<RootCertStore>,
     own: Option<Own>,
     /// The configurations of incoming connections, or `None` if this end has no certificate of its own.
     #[cfg(feature = "server")]
@@ -137,8 +137,8 @@ struct Own {
     key: PrivateKeyDer<'static>,
     info: CertificateInfo,
     validity: Validity,
-    /// The authorities by which other ends verify the chain.
-    authority: Arc<RootCertStore>,
+    /// The CAs by which other ends verify the chain.
+    ca: Arc<RootCertStore>,
 }
 
 /// The reasons for which other ends refuse a certificate. There is one place for each check: validity period, chain,
@@ -173,7 +173,7 @@ impl TlsCredentials {
     }
 
     /// Reloads the files if they have changed, and returns whether new ones are in use. Open connections go on, unless
-    /// the authority of their other end was removed.
+    /// the CA of their other end was removed.
     ///
     /// Call this about once a second, with the time since the Unix epoch. Files that can't be used are tried again at
     /// each call, but only their second failure is returned as an error.
@@ -190,7 +190,7 @@ impl TlsCredentials {
         match self.read_successor(now) {
             Ok(loaded) => {
                 last_read.failures_count = 0;
-                let keeps_all = self.loaded().authority.roots.iter().all(|root| loaded.authority.roots.contains(root));
+                let keeps_all = self.loaded().ca.roots.iter().all(|root| loaded.ca.roots.contains(root));
                 *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
                 if !keeps_all {
                     self.removals_count.fetch_add(1, Ordering::Release);
@@ -207,7 +207,7 @@ impl TlsCredentials {
     /// Reads the files that are to replace those in use. Fails if they can't be loaded, or if the new certificate has a
     /// kind of fault that the one in use doesn't have.
     ///
-    /// A fault that both certificates have is no reason to refuse: clients may know an authority that this end doesn't.
+    /// A fault that both certificates have is no reason to refuse: clients may know a CA that this end doesn't.
     fn read_successor(&self, now: Duration) -> Result<Loaded, TlsFileError> {
         let new = Loaded::read(&self.files, self.client_auth, self.own_name.as_ref())?;
         let Some(own_files) = &self.files.own else { return Ok(new) };
@@ -225,7 +225,7 @@ impl TlsCredentials {
     }
 
     /// Returns the reasons for which other ends refuse the certificate in use at `now`, the time since the Unix epoch.
-    /// If there are none, every end that knows the same authorities accepts the certificate.
+    /// If there are none, every end that knows the same CAs accepts the certificate.
     pub fn faults(&self, now: Duration) -> Vec<TlsFileError> {
         let Some(own) = &self.files.own else { return Vec::new() };
         let faults = self.faults_of(&self.loaded(), now).into_iter().flatten();
@@ -246,8 +246,8 @@ impl TlsCredentials {
     fn chain_fault(&self, error: TlsError) -> String {
         match error {
             TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => format!(
-                "no authority in {} has signed it; intermediate certificates must follow it in the same file",
-                own_authority_path(&self.files, self.own_name.as_ref()).display()
+                "no CA in {} has signed it; intermediate certificates must follow it in the same file",
+                own_ca_path(&self.files, self.own_name.as_ref()).display()
             ),
             TlsError::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
                 "an intermediate certificate after it has expired".into()
@@ -296,7 +296,7 @@ impl fmt::Debug for TlsCredentials {
 impl TlsFiles {
     fn versions(&self) -> FileVersions {
         let own = self.own.iter().flat_map(|own| [&own.certificate, &own.key]);
-        std::iter::once(&self.authority).chain(own).map(|path| file_version(path)).collect()
+        std::iter::once(&self.ca).chain(own).map(|path| file_version(path)).collect()
     }
 }
 
@@ -312,26 +312,26 @@ fn file_version(path: &Path) -> Option<FileVersion> {
 }
 
 impl Loaded {
-    /// Reads the authorities. If this end has a certificate of its own, also reads that, and builds the server
+    /// Reads the CAs. If this end has a certificate of its own, also reads that, and builds the server
     /// configurations.
     #[cfg_attr(not(feature = "server"), expect(unused_variables, reason = "only a server checks clients"))]
     fn read(files: &TlsFiles, client_auth: ClientAuth, own_name: Option<&OwnName>) -> Result<Self, TlsFileError> {
-        let authority = authorities(&files.authority)?;
+        let ca = read_cas(&files.ca)?;
         let Some(own_files) = &files.own else {
             return Ok(Self {
-                authority,
+                ca,
                 own: None,
                 #[cfg(feature = "server")]
                 server: None,
             });
         };
-        let own = Own::read(own_files, own_name, own_authority_path(files, own_name))?;
+        let own = Own::read(own_files, own_name, own_ca_path(files, own_name))?;
 
         #[cfg(feature = "server")]
-        let server = ServerConfigs::new(&own, authority.clone(), client_auth)
+        let server = ServerConfigs::new(&own, ca.clone(), client_auth)
             .map_err(|message| unusable(&own_files.certificate, message))?;
         Ok(Self {
-            authority,
+            ca,
             own: Some(own),
             #[cfg(feature = "server")]
             server: Some(server),
@@ -347,8 +347,8 @@ impl Loaded {
             return Ok(());
         }
         match stream {
-            TlsStream::Client(_) => verify_server(chain, &self.authority, UnixTime::now()),
-            TlsStream::Server(_) => verify_client(chain, &self.authority, UnixTime::now()),
+            TlsStream::Client(_) => verify_server(chain, &self.ca, UnixTime::now()),
+            TlsStream::Server(_) => verify_client(chain, &self.ca, UnixTime::now()),
         }
     }
 
@@ -357,9 +357,9 @@ impl Loaded {
     pub(super) fn client_config(&self, expected: &ExpectedServer) -> Result<ClientConfig, TlsError> {
         let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let builder = match expected {
-            ExpectedServer::Host => builder.with_root_certificates(self.authority.clone()),
+            ExpectedServer::Host => builder.with_root_certificates(self.ca.clone()),
             ExpectedServer::Node(node) => {
-                let verifier = NodeVerifier::new(self.authority.clone(), node.clone(), provider());
+                let verifier = NodeVerifier::new(self.ca.clone(), node.clone(), provider());
                 builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
             }
         };
@@ -377,7 +377,7 @@ impl Loaded {
 impl Own {
     /// Reads a chain and its key. Fails if they don't belong together, or if a node's certificate names another
     /// identity.
-    fn read(files: &CertificateFiles, name: Option<&OwnName>, authority: &Path) -> Result<Self, TlsFileError> {
+    fn read(files: &CertificateFiles, name: Option<&OwnName>, ca: &Path) -> Result<Self, TlsFileError> {
         let chain = certificates(&files.certificate)?;
         let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| unusable(&files.key, error))?;
         check_key(&chain, &key, files)?;
@@ -391,7 +391,7 @@ impl Own {
         }
 
         let validity = validity(&chain[0]).map_err(|message| unusable(&files.certificate, message))?;
-        Ok(Self { chain, key, info, validity, authority: authorities(authority)? })
+        Ok(Self { chain, key, info, validity, ca: read_cas(ca)? })
     }
 
     /// Fails if `now`, the time since the Unix epoch, is outside the certificate's validity period.
@@ -407,7 +407,7 @@ impl Own {
         Ok(())
     }
 
-    /// Fails unless a trusted authority has signed the certificate for use by a server, and a node's certificate also
+    /// Fails unless a trusted CA has signed the certificate for use by a server, and a node's certificate also
     /// for use by a client.
     fn check_chain(&self, name: Option<&OwnName>, now: Duration) -> Result<(), TlsError> {
         // Verify at the nearest time at which the certificate itself is valid: `check_time` reports its expiry.
@@ -416,9 +416,9 @@ impl Own {
         let nearest_valid_s = (now.as_secs() as i64).max(valid_from_s).min(valid_until_s);
         let at = UnixTime::since_unix_epoch(Duration::from_secs(nearest_valid_s.max(0) as u64));
 
-        verify_server(&self.chain, &self.authority, at)?;
+        verify_server(&self.chain, &self.ca, at)?;
         if let Some(OwnName::Node(_)) = name {
-            verify_client(&self.chain, &self.authority, at)?;
+            verify_client(&self.chain, &self.ca, at)?;
         }
         Ok(())
     }
@@ -434,15 +434,15 @@ impl Own {
 }
 
 /// Verifies a server's chain, which isn't empty, but not its name.
-fn verify_server(chain: &[CertificateDer<'_>], authority: &RootCertStore, at: UnixTime) -> Result<(), TlsError> {
+fn verify_server(chain: &[CertificateDer<'_>], ca: &RootCertStore, at: UnixTime) -> Result<(), TlsError> {
     let algorithms = provider().signature_verification_algorithms.all;
     let parsed = ParsedCertificate::try_from(&chain[0])?;
-    verify_server_cert_signed_by_trust_anchor(&parsed, authority, &chain[1..], at, algorithms)
+    verify_server_cert_signed_by_trust_anchor(&parsed, ca, &chain[1..], at, algorithms)
 }
 
 /// Verifies a client's chain, which isn't empty.
-fn verify_client(chain: &[CertificateDer<'_>], authority: &Arc<RootCertStore>, at: UnixTime) -> Result<(), TlsError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(authority.clone(), provider()).build();
+fn verify_client(chain: &[CertificateDer<'_>], ca: &Arc<RootCertStore>, at: UnixTime) -> Result<(), TlsError> {
+    let verifier = WebPkiClientVerifier::builder_with_provider(ca.clone(), provider()).build();
     let verifier = verifier.map_err(|error| TlsError::General(error.to_string()))?;
     verifier.verify_client_cert(&chain[0], &chain[1..], at).map(drop)
 }
@@ -477,20 +477,20 @@ fn validity(certificate: &CertificateDer<'_>) -> Result<Validity, String> {
     Ok(certificate.validity().clone())
 }
 
-/// Returns the file with the authorities by which other ends verify this end.
-fn own_authority_path<'a>(files: &'a TlsFiles, own_name: Option<&'a OwnName>) -> &'a Path {
+/// Returns the file with the CAs by which other ends verify this end.
+fn own_ca_path<'a>(files: &'a TlsFiles, own_name: Option<&'a OwnName>) -> &'a Path {
     match own_name {
-        Some(OwnName::Address { authority: Some(path), .. }) => path,
-        _ => &files.authority,
+        Some(OwnName::Address { ca: Some(path), .. }) => path,
+        _ => &files.ca,
     }
 }
 
-fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsFileError> {
-    let mut authorities = RootCertStore::empty();
+fn read_cas(path: &Path) -> Result<Arc<RootCertStore>, TlsFileError> {
+    let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
-        authorities.add(certificate).map_err(|error| unusable(path, error))?;
+        roots.add(certificate).map_err(|error| unusable(path, error))?;
     }
-    Ok(Arc::new(authorities))
+    Ok(Arc::new(roots))
 }
 
 /// Reads the certificates of a PEM file. Fails if the file has none.

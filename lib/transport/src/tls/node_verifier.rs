@@ -56,19 +56,19 @@ impl fmt::Display for ExpectedNode {
 
 #[derive(Debug)]
 pub(super) struct NodeVerifier {
-    authority: Arc<RootCertStore>,
+    ca: Arc<RootCertStore>,
     expected: ExpectedNode,
     provider: Arc<CryptoProvider>,
 }
 
 impl NodeVerifier {
-    pub(super) fn new(authority: Arc<RootCertStore>, expected: ExpectedNode, provider: Arc<CryptoProvider>) -> Self {
-        Self { authority, expected, provider }
+    pub(super) fn new(ca: Arc<RootCertStore>, expected: ExpectedNode, provider: Arc<CryptoProvider>) -> Self {
+        Self { ca, expected, provider }
     }
 }
 
 impl ServerCertVerifier for NodeVerifier {
-    /// Accepts a certificate that a trusted authority has signed and that names the expected node. The host name is
+    /// Accepts a certificate that a trusted CA has signed and that names the expected node. The host name is
     /// ignored.
     fn verify_server_cert(
         &self,
@@ -80,7 +80,7 @@ impl ServerCertVerifier for NodeVerifier {
     ) -> Result<ServerCertVerified, TlsError> {
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.authority, intermediates, now, algorithms)?;
+        verify_server_cert_signed_by_trust_anchor(&parsed, &self.ca, intermediates, now, algorithms)?;
 
         match certificate_info(end_entity).map_err(TlsError::General)?.identity {
             Ok(shown) if self.expected.accepts(&shown) => Ok(ServerCertVerified::assertion()),

@@ -299,7 +299,7 @@ fn text_of(report: &Report) -> String {
         ("known committed", survivor.committed_index.to_string()),
     ]);
     let what = if report.recovered {
-        "Node {id} is the only member now. Issue its certificates from a new peer authority.
+        "Node {id} is the only member now. Issue its certificates from a new peer CA.
 Start it; then jangbu verify --deep, jangbu audit list, and
   jangbu member add PEER PEER --promote   two further nodes, each with a new id and an empty directory
   jangbu token list                       tokens that were revoked after that entry are valid again: revoke them

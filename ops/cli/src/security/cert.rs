@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Invariants
-//! * Nothing is overwritten without `--renew`, and an authority never is: everything it signed would become invalid.
+//! * Nothing is overwritten without `--renew`, and a CA never is: everything it signed would become invalid.
 //! * Only the owner can read a key (0600), from the moment it exists.
 //! * The files of a command are created completely or not at all (`atomic_file`). Renewed files are replaced one by
 //!   one; after an interruption, renew them again.
@@ -37,10 +37,10 @@ use crate::security::token;
 pub enum Command {
     /// Create the two certificate authorities of a new cluster: one for clients, one for nodes.
     #[command(after_help = "Example:
-  jangbu cert authority --cluster payments
+  jangbu cert ca --cluster payments
 
 Keep the two .key files away from the nodes: they can issue any identity.")]
-    Authority(AuthorityArgs),
+    Ca(CaArgs),
     /// Issue a node's certificates: one for other nodes, one for clients.
     #[command(after_help = "Examples:
   jangbu cert node 1 --host node1.example.org --host 10.0.0.1
@@ -61,14 +61,14 @@ Roles:
   auditor     reads everything, administration included; changes nothing
   admin       manages tokens, and everything an operator does; creates no transfers")]
     Client(ClientArgs),
-    /// Show identity, authority and expiry of certificates.
+    /// Show identity, CA and expiry of certificates.
     #[command(after_help = "Example:\n  jangbu cert show certs/*.crt")]
     Show(ShowArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct DirArg {
-    /// The directory of authorities and certificates.
+    /// The directory of CAs and certificates.
     #[arg(long, value_name = "DIR", default_value = "certs")]
     pub dir: PathBuf,
 }
@@ -84,7 +84,7 @@ pub struct DaysArg {
 }
 
 #[derive(Debug, Args)]
-pub struct AuthorityArgs {
+pub struct CaArgs {
     /// The cluster's name: letters, digits, dots, hyphens and underscores. Goes into tls.cluster of each node.
     #[arg(long, value_name = "NAME")]
     pub cluster: String,
@@ -147,8 +147,8 @@ impl Command {
     /// Issues the certificates that the subcommand asks for, if any, and prints their descriptions.
     pub fn run(self, output: Output) -> Result<(), Failure> {
         let made = match self {
-            Command::Authority(args) => {
-                issuer::authorities(&args.dir.dir, &args.cluster, args.days)?;
+            Command::Ca(args) => {
+                issuer::create_cas(&args.dir.dir, &args.cluster, args.days)?;
                 ["client-authority", "peer-authority"].map(|name| Files::of(&args.dir.dir, name)).to_vec()
             }
             Command::Node(args) => {
@@ -188,7 +188,7 @@ struct Shown {
     file: PathBuf,
     identity: String,
     hosts: Vec<String>,
-    authority: String,
+    ca: String,
     expires: String,
 }
 
@@ -197,7 +197,7 @@ fn show(output: Output, files: &[PathBuf]) -> Result<(), Failure> {
     output::show(output, &shown, |shown| {
         let rows = shown.iter().map(|one| {
             let hosts = if one.hosts.is_empty() { "-".into() } else { one.hosts.join(" ") };
-            [one.file.display().to_string(), one.identity.clone(), hosts, one.authority.clone(), one.expires.clone()]
+            [one.file.display().to_string(), one.identity.clone(), hosts, one.ca.clone(), one.expires.clone()]
         });
         output::table(&["file", "identity", "hosts", "signed by", "expires"], rows)
     })
@@ -205,8 +205,8 @@ fn show(output: Output, files: &[PathBuf]) -> Result<(), Failure> {
 
 fn describe_file(file: &Path) -> Result<Shown, Failure> {
     let pem = std::fs::read(file).map_err(|error| Failure::unreadable(file, &error))?;
-    let CertificateInfo { identity, hosts, authority, expires_at_s } =
+    let CertificateInfo { identity, hosts, ca, expires_at_s } =
         issuer::read(&pem).map_err(|why| Failure::usage(format!("{}: {why}", file.display())))?;
     let expires = text::timestamp_text(expires_at_s.max(0) as u64 * 1_000_000_000);
-    Ok(Shown { file: file.to_owned(), identity, hosts, authority, expires })
+    Ok(Shown { file: file.to_owned(), identity, hosts, ca, expires })
 }

@@ -92,7 +92,7 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("cert client shop --roles reader --ledgers all --dir NOWHERE", "NOWHERE"),
     ("cert show NOWHERE", "NOWHERE"),
     ("oidc keys https://127.0.0.1:1 --file NOWHERE/keys --provider-ca NOWHERE", "NOWHERE"),
-    ("cert authority --cluster a/b --dir NOWHERE", "a/b"),
+    ("cert ca --cluster a/b --dir NOWHERE", "a/b"),
     ("backup list NOWHERE", "NOWHERE"),
     ("backup verify NOWHERE", "NOWHERE"),
     ("backup restore NOWHERE --into NOWHERE/2 --node-id 4 --peer-address a:1 --client-address a:2", "NOWHERE"),

@@ -7,8 +7,8 @@ certificate_lifetime = {{ quote .Values.certificates.lifetime }}
 canary_seconds = {{ dig "canarySeconds" 120 .Values.controller | int }}
 checksum = {{ include "jangbu.voters.checksum" . | quote }}
 extra_hosts = {{ toJson .Values.certificates.extraHosts }}
-{{- with .Values.certificates.authoritiesSecret }}
-authorities_secret = {{ quote . }}
+{{- with .Values.certificates.caSecret }}
+ca_secret = {{ quote . }}
 {{- end }}
 {{- with .Values.certificates.tlsSecret }}
 tls_secret = {{ quote . }}

@@ -21,18 +21,18 @@ pub(crate) struct ServerConfigs {
 }
 
 impl ServerConfigs {
-    pub(super) fn new(own: &Own, authority: Arc<RootCertStore>, client_auth: ClientAuth) -> Result<Self, String> {
-        let http2 = server_config(own, authority, client_auth)?;
+    pub(super) fn new(own: &Own, ca: Arc<RootCertStore>, client_auth: ClientAuth) -> Result<Self, String> {
+        let http2 = server_config(own, ca, client_auth)?;
         let mut with_http1 = http2.clone();
         with_http1.alpn_protocols.push(ALPN_HTTP1.to_vec());
         Ok(Self { http2: Arc::new(http2), with_http1: Arc::new(with_http1) })
     }
 }
 
-/// Builds the configuration of incoming connections: TLS 1.3, HTTP/2, client certificates from `authority`, and no
+/// Builds the configuration of incoming connections: TLS 1.3, HTTP/2, client certificates from `ca`, and no
 /// session resumption.
-fn server_config(own: &Own, authority: Arc<RootCertStore>, client_auth: ClientAuth) -> Result<ServerConfig, String> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(authority, provider());
+fn server_config(own: &Own, ca: Arc<RootCertStore>, client_auth: ClientAuth) -> Result<ServerConfig, String> {
+    let verifier = WebPkiClientVerifier::builder_with_provider(ca, provider());
     let verifier = match client_auth {
         ClientAuth::Required => verifier,
         ClientAuth::Optional => verifier.allow_unauthenticated(),

@@ -179,7 +179,7 @@ fn text_of(restored: &Restored, client_address: &str) -> String {
 Next: node_id = {node_id} and data_dir = "{directory}" in its configuration
 (and tls.client_certificates = "optional" if clients use tokens). Give the directory to the node's user:
   chown -R jangbu:jangbu {directory_argument}
-Issue its certificates from a new peer authority. Start jangbud, then
+Issue its certificates from a new peer CA. Start jangbud, then
   jangbu verify --deep --endpoints {client_address}
   jangbu token list                       tokens that were revoked after that entry are valid again: revoke them
   jangbu member add PEER PEER --promote   two further nodes, each with a new id above {node_id} and an empty directory

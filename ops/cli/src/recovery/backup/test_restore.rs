@@ -100,7 +100,7 @@ impl Arguments {
         let config = format!(
             "node_id = {node_id}\ndata_dir = {data:?}\nnetwork = \"loopback\"\n[listen]\nclient = {client_address:?}\npeer = {peer_address:?}\n{tls}"
         );
-        let transport = credentials.transport()?.expect("they name an authority");
+        let transport = credentials.transport()?.expect("they name a CA");
         let started = Instant::now();
         let test_node = TestNode::start(&jangbud, directory.path(), &config)?;
         let operator = Operator::new(&transport, &client_address, VERIFY_TIMEOUT)?;
@@ -184,14 +184,14 @@ fn create_temporary_directory(parent: &Path) -> Result<TemporaryDirectory, Failu
 /// only client.
 fn make_certificates(certs: &Path, node_id: u64) -> Result<(String, Credentials), Failure> {
     issuer::for_local_cluster(certs, CLUSTER, std::iter::once((node_id, "127.0.0.1")))?;
-    let section = |port: &str, Files { certificate, key }: Files, authority: Files| {
-        format!("[tls.{port}]\ncertificate = {certificate:?}\nkey = {key:?}\nauthority = {:?}\n", authority.certificate)
+    let section = |port: &str, Files { certificate, key }: Files, ca: Files| {
+        format!("[tls.{port}]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {:?}\n", ca.certificate)
     };
-    let client = section("client", Files::node_to_clients(certs, node_id), Files::client_authority(certs));
-    let peer = section("peer", Files::node_to_peers(certs, node_id), Files::peer_authority(certs));
+    let client = section("client", Files::node_to_clients(certs, node_id), Files::client_ca(certs));
+    let peer = section("peer", Files::node_to_peers(certs, node_id), Files::peer_ca(certs));
     let own = Files::client(certs, issuer::DEV_CLIENT);
     let credentials = Credentials {
-        ca: Some(Files::client_authority(certs).certificate),
+        ca: Some(Files::client_ca(certs).certificate),
         cert: Some(own.certificate),
         key: Some(own.key),
         ..Credentials::default()

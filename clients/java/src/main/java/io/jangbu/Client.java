@@ -107,7 +107,7 @@ public final class Client implements AutoCloseable {
             return token == null ? null : token.strip(); // a token's file ends with a newline
         }
 
-        /** Sets the cluster's own authority, a PEM file. */
+        /** Sets the cluster's own CA, a PEM file. */
         public Builder ca(Path file) {
             ca = file;
             return this;

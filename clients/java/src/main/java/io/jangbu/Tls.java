@@ -28,7 +28,7 @@ final class Tls {
     private Tls() {}
 
     /**
-     * Returns the TLS settings. If {@code ca} is {@code null}, the system's authorities are trusted. If {@code
+     * Returns the TLS settings. If {@code ca} is {@code null}, the system's CAs are trusted. If {@code
      * certificate} is {@code null}, the client presents no certificate.
      */
     static SSLContext context(Path ca, Path certificate, Path key) {
@@ -45,8 +45,8 @@ final class Tls {
 
     private static TrustManager[] trust(Path ca) throws GeneralSecurityException, IOException {
         KeyStore store = emptyStore();
-        for (Certificate authority : certificates("ca", ca)) {
-            store.setCertificateEntry("ca-" + store.size(), authority);
+        for (Certificate trusted : certificates("ca", ca)) {
+            store.setCertificateEntry("ca-" + store.size(), trusted);
         }
         TrustManagerFactory factory = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
         factory.init(store);

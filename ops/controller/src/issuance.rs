@@ -12,7 +12,7 @@ use jangbu_program::{
     Failure, atomic_file, clock,
     credentials::plain_text,
     failure::During as _,
-    issuer::{self, Authority, Files, NewKey, PemPair, Subject},
+    issuer::{self, Ca, Files, NewKey, PemPair, Subject},
 };
 use jangbu_proto::identity::{Grant, Identity, Ledgers, Role, Roles};
 use jangbu_transport::{CertificateFiles, ClientAuth, TlsCredentials, TlsFiles, TlsTransport};
@@ -21,48 +21,48 @@ use crate::{
     admission::Admission,
     config::Config,
     enrollment::{EnrollReply, EnrollRequest, Enrolled, PortCertificates},
-    keyrings::{self, CLIENT_AUTHORITY, Keyrings, PEER_AUTHORITY},
+    keyrings::{self, CLIENT_CA, Keyrings, PEER_CA},
     kubernetes::{Document, Kubernetes, Store},
     problems::{Problem, Reason},
     rotation::Keyring,
 };
 
 /// The key of the CAs by which clients verify the nodes, in the ConfigMap and in the clients' Secrets.
-pub(crate) const SERVER_AUTHORITIES_KEY: &str = "ca.crt";
+pub(crate) const SERVER_CAS_KEY: &str = "ca.crt";
 
 /// The annotation of a client's Secret that has the version of the keyrings from which it was issued.
 const VERSION_ANNOTATION: &str = "jangbu/authorities";
 
-/// An authority is reported in the last tenth of its lifetime, but at most this long before its expiry.
+/// A CA is reported in the last tenth of its lifetime, but at most this long before its expiry.
 const EXPIRY_NOTICE_S_MAX: i64 = 90 * 86_400;
 
 /// Nodes renew at least this often. So they can do without the controller for almost a whole lifetime.
 const NODE_RENEWAL_S_MAX: u64 = 3_600;
 
-pub(crate) struct Authorities<'a> {
+pub(crate) struct Issuer<'a> {
     config: &'a Config,
     /// The cluster's name in certificates.
     cluster: String,
     keyrings: Keyrings,
     version: String,
-    clients: Authority,
-    peers: Authority,
+    clients: Ca,
+    peers: Ca,
 }
 
 /// Returns the CA that signs in a keyring.
-pub(crate) fn parse(name: &str, keyring: &Keyring) -> Result<Authority, Failure> {
+pub(crate) fn parse(name: &str, keyring: &Keyring) -> Result<Ca, Failure> {
     let signer = keyrings::signer(keyring);
-    Authority::parse(&signer.certificate, &signer.key, &Files::of(Path::new(""), name))
+    Ca::parse(&signer.certificate, &signer.key, &Files::of(Path::new(""), name))
 }
 
-impl<'a> Authorities<'a> {
+impl<'a> Issuer<'a> {
     pub(crate) fn new(config: &'a Config, cluster: &str, keyrings: Keyrings) -> Result<Self, Failure> {
-        Ok(Authorities {
+        Ok(Issuer {
             config,
             cluster: cluster.to_owned(),
             version: keyrings.version(config),
-            clients: parse(CLIENT_AUTHORITY, &keyrings.clients)?,
-            peers: parse(PEER_AUTHORITY, &keyrings.peers)?,
+            clients: parse(CLIENT_CA, &keyrings.clients)?,
+            peers: parse(PEER_CA, &keyrings.peers)?,
             keyrings,
         })
     }
@@ -73,7 +73,7 @@ impl<'a> Authorities<'a> {
             for signer in keyring.needs().certificates() {
                 let notice_s = EXPIRY_NOTICE_S_MAX.min((signer.expires_at_s - signer.valid_from_s) / 10);
                 if signer.expires_at_s - clock::now_s() < notice_s {
-                    problems.push(Problem::new(Reason::AuthorityExpiring, &signer.name));
+                    problems.push(Problem::new(Reason::CaExpiring, &signer.name));
                 }
             }
         }
@@ -100,33 +100,33 @@ impl<'a> Authorities<'a> {
             }
         };
         let common_name = &format!("node {}", assignment.node_id);
-        let sign = |authority: &Authority, subject| authority.sign(&subject, &request.public_key, self.lifetime_s());
+        let sign = |ca: &Ca, subject| ca.sign(&subject, &request.public_key, self.lifetime_s());
         let (certificate, key) = match (&identity, &self.keyrings.server.credential) {
             (Identity::Node { .. }, Some(supplied)) => (supplied.certificate.clone(), Some(supplied.key.clone())),
             _ => (sign(&self.clients, Subject { common_name, identity: None, hosts: &hosts })?, None),
         };
-        let client = PortCertificates { certificate, key, authority: self.keyrings.clients.trusted.pem() };
+        let client = PortCertificates { certificate, key, ca: self.keyrings.clients.trusted.pem() };
         let certificate = sign(&self.peers, Subject { common_name, identity: Some(&identity), hosts: &[] })?;
-        let peer = PortCertificates { certificate, key: None, authority: self.keyrings.peers.trusted.pem() };
+        let peer = PortCertificates { certificate, key: None, ca: self.keyrings.peers.trusted.pem() };
         Ok(EnrollReply::Enrolled(Box::new(Enrolled {
             assignment,
             cluster: self.cluster.clone(),
             version: self.version.clone(),
             client,
             peer,
-            server_authority: self.keyrings.trusted_by_clients().pem(),
+            server_ca: self.keyrings.trusted_by_clients().pem(),
             renew_after_s: NODE_RENEWAL_S_MAX.min(config.certificate_lifetime.as_secs() / 3),
         })))
     }
 
-    /// Brings the authorities' ConfigMap and the clients' Secrets up to date.
+    /// Brings the CAs' ConfigMap and the clients' Secrets up to date.
     pub(crate) async fn publish(&self, kubernetes: &Kubernetes) -> Result<(), Failure> {
-        let server_authorities = self.keyrings.trusted_by_clients().pem();
+        let server_cas = self.keyrings.trusted_by_clients().pem();
         let published = kubernetes.read(Store::ConfigMap, &self.config.name_of("ca")).await?;
         let mut config_map = published.clone();
-        config_map.set(SERVER_AUTHORITIES_KEY, &server_authorities);
-        config_map.set(&format!("{CLIENT_AUTHORITY}.crt"), &self.keyrings.clients.trusted.pem());
-        config_map.set(&format!("{PEER_AUTHORITY}.crt"), &self.keyrings.peers.trusted.pem());
+        config_map.set(SERVER_CAS_KEY, &server_cas);
+        config_map.set(&format!("{CLIENT_CA}.crt"), &self.keyrings.clients.trusted.pem());
+        config_map.set(&format!("{PEER_CA}.crt"), &self.keyrings.peers.trusted.pem());
         if !config_map.has_data_of(&published) {
             kubernetes.write(&mut config_map).await?;
         }
@@ -134,13 +134,13 @@ impl<'a> Authorities<'a> {
             let name = self.config.name_of(&format!("client-{}", grant.name));
             let mut secret = kubernetes.read(Store::Secret, &name).await?;
             let identity = self.client_identity(grant.clone());
-            let has_authorities = secret.get(SERVER_AUTHORITIES_KEY).as_ref() == Some(&server_authorities);
-            if has_authorities && self.is_fresh(&secret, &identity) {
+            let has_cas = secret.get(SERVER_CAS_KEY).as_ref() == Some(&server_cas);
+            if has_cas && self.is_fresh(&secret, &identity) {
                 continue;
             }
             let pair = self.issue(&Subject { common_name: &grant.name, identity: Some(&identity), hosts: &[] })?;
             secret.annotate(VERSION_ANNOTATION, &self.version);
-            secret.set(SERVER_AUTHORITIES_KEY, &server_authorities);
+            secret.set(SERVER_CAS_KEY, &server_cas);
             secret.set("tls.crt", &pair.certificate);
             secret.set("tls.key", &pair.key);
             kubernetes.write(&mut secret).await?;
@@ -177,15 +177,15 @@ impl<'a> Authorities<'a> {
     fn issue_files(&self, directory: &Path, subject: &Subject) -> Result<TlsFiles, Failure> {
         let pair = self.issue(subject)?;
         let Files { certificate, key } = Files::of(directory, subject.common_name);
-        let authority = directory.join("ca.crt");
+        let ca = directory.join("ca.crt");
         let trusted = self.keyrings.trusted_by_clients().pem();
-        for (path, text) in [(&authority, &trusted), (&certificate, &pair.certificate), (&key, &pair.key)] {
+        for (path, text) in [(&ca, &trusted), (&certificate, &pair.certificate), (&key, &pair.key)] {
             atomic_file::replace(path, text.as_bytes(), 0o600).during(|| path.display().to_string())?;
         }
-        Ok(TlsFiles { authority, own: Some(CertificateFiles { certificate, key }) })
+        Ok(TlsFiles { ca, own: Some(CertificateFiles { certificate, key }) })
     }
 
-    /// Generates a key, and signs its certificate as the clients' authority.
+    /// Generates a key, and signs its certificate as the clients' CA.
     fn issue(&self, subject: &Subject) -> Result<PemPair, Failure> {
         let key = NewKey::generate()?;
         let certificate = self.clients.sign(subject, &key.public, self.lifetime_s())?;
