@@ -162,22 +162,22 @@ def migration() -> Drawing:
         ("Copy and follow", "migrate run", "in use", "rows", "follows"),
         ("Reconcile", "reconcile", "in use", "compare", "follows"),
         ("Cut over", "migrate cutover", "writes pause", "last rows", "catches up"),
-        ("Pay on Jangbu", "migrate back", "write-blocked", "transfers", "in use"),
-        ("Go back (optional)", "migrate back --finish", "in use again", "last transfers", "writes stopped"),
+        ("Pay on Jangbu", "migrate failback", "write-blocked", "transfers", "in use"),
+        ("Fail back (optional)", "migrate failback --finish", "in use again", "last transfers", "writes stopped"),
     ]
     colours = {"in use": GREEN, "in use again": GREEN, "writes pause": AMBER}
-    page.text((345, 68), "PostgreSQL", 'text-anchor="middle" font-size="14" font-weight="bold"')
+    page.text((370, 68), "PostgreSQL", 'text-anchor="middle" font-size="14" font-weight="bold"')
     page.text((640, 68), "Jangbu", 'text-anchor="middle" font-size="14" font-weight="bold"')
     for number, (phase, command, source, flow, target) in enumerate(phases):
         top = 80 + 70 * number
         page.panel((20, top, 710, 60), phase)
         page.text((35, top + 45), f"jangbu {command}", 'font-family="monospace"')
-        page.box((270, top + 10, 150, 40), colours.get(source, PLAIN), source)
+        page.box((295, top + 10, 150, 40), colours.get(source, PLAIN), source)
         page.box((565, top + 10, 150, 40), colours.get(target, PLAIN), target)
         if flow:
-            start, end = (565, 420) if command.startswith("migrate back") else (420, 565)
+            start, end = (565, 445) if command.startswith("migrate failback") else (445, 565)
             page.arrow(f"M{start} {top + 35} H{end}", both_ways=command == "reconcile")
-            page.label((492, top + 26), flow)
+            page.label((505, top + 26), flow)
     page.label((375, 519), "Your application writes to the system that is in use.")
     return page
 

@@ -127,7 +127,7 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("migrate assess", Waiting("migrate assess DIRECTORY/migrate.toml", UNCHANGED)),
     ("migrate run", Waiting("migrate run DIRECTORY/migrate.toml", UNCHANGED)),
     ("migrate cutover", Waiting("migrate cutover DIRECTORY/migrate.toml", UNCHANGED)),
-    ("migrate back", Waiting("migrate back DIRECTORY/migrate.toml", UNCHANGED)),
+    ("migrate failback", Waiting("migrate failback DIRECTORY/migrate.toml", UNCHANGED)),
     ("reconcile", Waiting("reconcile DIRECTORY/migrate.toml", UNCHANGED)),
     ("export", In("an_interrupted_backup_or_export_")),
     ("load", Waiting("load", PERHAPS)),

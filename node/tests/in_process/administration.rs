@@ -160,7 +160,7 @@ async fn an_upgrade_needs_all_nodes_and_can_be_rolled_back_until_finalized() {
     }
     cluster.pay(3, 4, 10).await;
 
-    // The way back is closed now: the old binary does not serve with what it can't understand.
+    // A rollback is impossible now: the old binary does not serve with what it can't understand.
     cluster.stop(3).await;
     cluster.adjust = |config| config.limits.cluster_version_max = if config.node_id == 3 { 1 } else { VERSION_MAX };
     cluster.start_and_end(3).await;

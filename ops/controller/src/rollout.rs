@@ -64,7 +64,7 @@ pub(crate) fn change_for(state: &State, seen: &Observation, voter: &Voter) -> Op
 pub(crate) fn may_recreate(state: &State, seen: &Observation, voter: &Voter) -> bool {
     // Until Kubernetes has named the present revision, a new pod's revision is unknown.
     let (Some(pod), Some(_)) = (&voter.pod, &seen.revision) else { return false };
-    // A voter that is down with a revision that has never served has no better way back than the present revision.
+    // A voter that is down with a revision that has never served is most likely to recover with the present revision.
     let has_nothing_to_lose = !serves(seen, voter) && !state.is_proven(pod);
     match change_for(state, seen, voter) {
         None | Some(Change::Withdrawal) => true,

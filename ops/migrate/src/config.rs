@@ -41,10 +41,10 @@ struct File {
     #[serde(default)]
     writable: Vec<String>,
     #[serde(default)]
-    back: BTreeMap<Change, String>,
+    failback: BTreeMap<Change, String>,
 }
 
-/// What `back` can have a statement for.
+/// What `failback` can have a statement for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Change {
@@ -78,7 +78,7 @@ pub struct Migration {
     pub write_block: Vec<String>,
     /// The other tables that the queries may read.
     pub writable: Vec<String>,
-    pub back: BTreeMap<Change, String>,
+    pub failback: BTreeMap<Change, String>,
 }
 
 pub enum Source {
@@ -153,7 +153,7 @@ impl Migration {
             source,
             write_block: file.write_block,
             writable: file.writable,
-            back: file.back,
+            failback: file.failback,
         })
     }
 
@@ -235,7 +235,7 @@ mod tests {
             ("write_block = 'URL'", "write_block: invalid type"),
             ("url = 'URL'", "line 1, column 1: url: unknown field, expected one of `source`"),
             ("'URL' = 1", "line 1, column 1: unknown field"),
-            ("[back]\n'URL' = ''", "line 2, column 1: unknown variant"),
+            ("[failback]\n'URL' = ''", "line 2, column 1: unknown variant"),
             ("source = URL", "line 1, column "),
             ("write_block = ['URL']", "write_block: expected a name"),
             ("accounts_file = 'URL'\ntransfers_file = 't'", "accounts_file: expected a name"),

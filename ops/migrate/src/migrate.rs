@@ -4,18 +4,18 @@
 //!     assess    what is wrong in the source
 //!     follow    `run`: reads what is new, and creates it by the steps of `jangbu import`
 //!     cutover   blocks writes to the source, catches up, compares the balances
-//!     back      applies the ledger's change events to the write-blocked source
+//!     failback  applies the ledger's change events to the write-blocked source
 //! ```
 //!
 //! Invariants
-//! * Only `cutover` and `back` open a connection that can write to the source.
+//! * Only `cutover` and `failback` open a connection that can write to the source.
 //! * Every command can be killed and run again.
 //!
 //! Not here: the comparison of both sides (`source_comparison.rs`), the SQL of the triggers (`write_block.rs`).
 
 pub mod assess;
-pub mod back;
 pub mod cutover;
+pub mod failback;
 pub mod follow;
 
 use std::time::Duration;
@@ -35,7 +35,7 @@ use jangbu_program::{
     410 AS ledger, 1 AS code, created_at AS timestamp, seq AS position FROM payments"""
   scale       = 2                                # or for each ledger: { 978 = 2, 392 = 0 }
   write_block = ["wallets", "payments"]
-  [back]
+  [failback]
   transfer    = "SELECT apply_payment($1::numeric, $2::bigint, $3::bigint, $4::numeric)"
 
 The steps (docs/guides/migrate.md):
@@ -43,7 +43,7 @@ The steps (docs/guides/migrate.md):
   jangbu migrate run migrate.toml
   jangbu reconcile migrate.toml
   jangbu migrate cutover migrate.toml
-  jangbu migrate back migrate.toml"#)]
+  jangbu migrate failback migrate.toml"#)]
 pub enum Command {
     /// Name what is wrong in the source, row by row. Writes nothing.
     Assess(assess::Arguments),
@@ -52,7 +52,7 @@ pub enum Command {
     /// Block writes to the source, if the ledger has all its rows and balances.
     Cutover(cutover::Arguments),
     /// Keep the write-blocked source current, so that one can return to it.
-    Back(back::Arguments),
+    Failback(failback::Arguments),
 }
 
 impl Command {
@@ -61,7 +61,7 @@ impl Command {
             Command::Assess(arguments) => arguments.run(global).await,
             Command::Run(arguments) => arguments.run(global).await,
             Command::Cutover(arguments) => arguments.run(global).await,
-            Command::Back(arguments) => arguments.run(global).await.map_err(|mut failure| {
+            Command::Failback(arguments) => arguments.run(global).await.map_err(|mut failure| {
                 failure.advice.get_or_insert_with(|| {
                     "correct the cause, and run the command again: no change is applied twice".into()
                 });

@@ -44,7 +44,8 @@ pub struct Arguments {
     /// Known differences: rows of such a file, each with a reason.
     #[arg(long, value_name = "FILE")]
     accept: Option<PathBuf>,
-    /// How long to wait for `migrate run` or `migrate back` to make progress, before rows count as missing or extra.
+    /// How long to wait for `migrate run` or `migrate failback` to make progress, before rows count as missing or
+    /// extra.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = text::duration, conflicts_with = "account")]
     wait: Duration,
     #[command(flatten)]

@@ -75,7 +75,7 @@ pub async fn compare(
     wait: Duration,
 ) -> Result<(Manifest, Vec<Difference>), Failure> {
     let (position, log_index) = now(target).await?;
-    let may_ledger_lag = wait_for_back(migration, position, wait).await?;
+    let may_ledger_lag = wait_for_failback(migration, position, wait).await?;
     let wait = if may_ledger_lag { wait } else { Duration::ZERO };
     let (extract, snapshot) = migration.read_all().await?;
     if extract.accounts.is_empty() {
@@ -211,9 +211,9 @@ pub async fn compare_since(
     Ok((position, comparison.differences))
 }
 
-/// If the source is write-blocked, waits for `back` to reach `goal`. Returns whether the ledger may lag behind the
+/// If the source is write-blocked, waits for `failback` to reach `goal`. Returns whether the ledger may lag behind the
 /// source, which is so for a database and not for files.
-async fn wait_for_back(migration: &Migration, goal: Position, wait: Duration) -> Result<bool, Failure> {
+async fn wait_for_failback(migration: &Migration, goal: Position, wait: Duration) -> Result<bool, Failure> {
     let Source::Postgres(postgres) = &migration.source else { return Ok(false) };
     let source = postgres.connect().await?;
     let mut last = None;

@@ -1,7 +1,7 @@
-//! The write block: triggers that refuse every write to the source's tables, except those of `jangbu migrate back`.
+//! The write block: triggers that refuse every write to the source's tables, except those of `jangbu migrate failback`.
 //!
 //! It is a trigger because `REVOKE` doesn't stop a table's owner. All of it depends on the schema `jangbu_migration`,
-//! which also has the position of `back`, so it is created in one transaction and dropped in one.
+//! which also has the position of `failback`, so it is created in one transaction and dropped in one.
 //!
 //! Invariants
 //! * From the first lock that blocks an INSERT, UPDATE or DELETE, PostgreSQL itself ends the transaction after
@@ -99,7 +99,7 @@ pub async fn existing(source: &Connection<'_>, write_block: &[String]) -> Result
     unless_dropped(source, check_matches(source, write_block).await.map(|()| position)).await
 }
 
-/// Turns a failed read into `None` if `back --finish` has dropped the write block since its schema was seen.
+/// Turns a failed read into `None` if `failback --finish` has dropped the write block since its schema was seen.
 async fn unless_dropped<T>(source: &Connection<'_>, read: Result<T, Failure>) -> Result<Option<T>, Failure> {
     let is_dropped = "SELECT NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'jangbu_migration')";
     if read.is_err() && source.value::<bool>(is_dropped).await? { Ok(None) } else { read.map(Some) }
@@ -339,7 +339,7 @@ async fn check_covers(source: &Connection<'_>, write_blocked: &[Table], writable
             "add the tables that hold transfers to `write_block`"
         } else {
             open.retain(|name| !writable.contains(name));
-            "add each to `write_block`, or under this name to `writable` if a write to it changes no account or transfer; both go above [back]"
+            "add each to `write_block`, or under this name to `writable` if a write to it changes no account or transfer; both go above [failback]"
         };
         if !open.is_empty() {
             let message =

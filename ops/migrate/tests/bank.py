@@ -19,7 +19,7 @@ TRANSFERS = (
     f"SELECT id, payer AS debit_account_id, payee AS credit_account_id, amount, {LEDGER} AS ledger, 1 AS code, "
     "created_at AS timestamp, seq AS position FROM payments"
 )
-BACK = dict(
+FAILBACK = dict(
     transfer="SELECT apply_payment($1::key, $2::key, $3::key, $4::numeric)",
     account="INSERT INTO wallets (id) VALUES ($1::key)",
 )
@@ -47,7 +47,7 @@ class Bank(World):
         self.configure()
         return self
 
-    def configure(self, role="reader", port=None, parameters="", back=BACK, **settings):
+    def configure(self, role="reader", port=None, parameters="", failback=FAILBACK, **settings):
         """Writes migrate.toml. A setting of `None` is left out."""
         source = f"postgres://{role}@127.0.0.1:{port or postgres().port}/{self.name}{parameters}"
         settings = (
@@ -58,7 +58,9 @@ class Bank(World):
         def lines(table):
             return "".join(f"{name} = {json.dumps(value)}\n" for name, value in table.items() if value is not None)
 
-        (self.directory / "migrate.toml").write_text(lines(settings) + (f"[back]\n{lines(back)}" if back else ""))
+        (self.directory / "migrate.toml").write_text(
+            lines(settings) + (f"[failback]\n{lines(failback)}" if failback else "")
+        )
 
     def command(self, *words, code=0, **environment):
         environment = os.environ | dict(PGPASSWORD=PASSWORD) | environment

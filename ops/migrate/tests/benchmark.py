@@ -77,11 +77,11 @@ with Bank(**SIZES) as bank:
 
     count, before = ROWS // 100, bank.count()
     pay_in_jangbu(bank, count)
-    started, back = time.monotonic(), bank.start("back")
+    started, failback = time.monotonic(), bank.start("failback")
     last = f"payments WHERE id = {LARGE_ID + count - 1}"
-    wait_for("the last payment in PostgreSQL", lambda: back.check_running() or bank.count(last))
-    report("back", f"{count:,} payments in {time.monotonic() - started:.1f} s")
-    report("finish", f"{timed(lambda: bank.migrate('back', '--finish')):.1f} s, no difference")
+    wait_for("the last payment in PostgreSQL", lambda: failback.check_running() or bank.count(last))
+    report("failback", f"{count:,} payments in {time.monotonic() - started:.1f} s")
+    report("finish", f"{timed(lambda: bank.migrate('failback', '--finish')):.1f} s, no difference")
     assert bank.count() == before + count
     bank.assert_equal(dated=ROWS)
 

@@ -39,7 +39,7 @@ class Connections(unittest.TestCase):
         drops_options = "ignore_startup_parameters = options"
         for settings in (drops_options, f"{drops_options}\npool_mode = transaction", ""):
             bank.configure("owner", port=self.start_pooler(settings))
-            for step in ("migrate assess", "migrate run", "reconcile", "migrate cutover", "migrate back"):
+            for step in ("migrate assess", "migrate run", "reconcile", "migrate cutover", "migrate failback"):
                 refusal = bank.command("jangbu", *step.split(), "migrate.toml", code=2).stderr
                 self.assertIn("connection pooler", refusal, f"{step} with {settings}")
         self.assertFalse(bank.has_write_block())

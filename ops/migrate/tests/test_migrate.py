@@ -14,7 +14,7 @@ import unittest
 import uuid
 from pathlib import Path
 
-from bank import ACCOUNTS, BACK, LEDGER, NO_REFUNDS, TRANSFERS, Bank, Load, balance, reads
+from bank import ACCOUNTS, FAILBACK, LEDGER, NO_REFUNDS, TRANSFERS, Bank, Load, balance, reads
 from harness import ROOT, run, wait_for
 from postgresql import Proxy, Session, postgres
 
@@ -24,7 +24,7 @@ LARGE_ID = 2**127 + 1
 PAUSE_MAX_S, MARGIN_S = 1, 1.5
 #: The statements by which `cutover` locks the tables, and commits.
 LOCKS, COMMIT = b"CREATE TRIGGER", b"CREATE TRIGGER.*COMMIT"
-#: The statement by which `back --finish` drops the write block, and its commit.
+#: The statement by which `failback --finish` drops the write block, and its commit.
 DROP, DROP_COMMIT = b"DROP SCHEMA", b"DROP SCHEMA.*COMMIT"
 #: The advisory lock that `cutover` takes after its reconciliation.
 PASS_LOCK = 0x6A61_6E67_6275_0002
@@ -137,8 +137,8 @@ def pay_in_another_ledger(bank, id):
     bank.jangbu("transfer", "create", "--id", id, "--from", 61, "--to", 62, "--amount", 1, *ledger)
 
 
-def wait_for_count(bank, back, count):
-    wait_for(f"{count} payments in PostgreSQL", lambda: back.check_running() or bank.count() >= count)
+def wait_for_count(bank, failback, count):
+    wait_for(f"{count} payments in PostgreSQL", lambda: failback.check_running() or bank.count() >= count)
 
 
 def cut_over_after(bank, action):
@@ -399,7 +399,7 @@ class Assess(Case):
                 (bank.directory / "rows.csv").write_text(f"{header}\n{text},2,3,1,{LEDGER},1\n", "utf-8")
                 bank.command("jangbu", "import", "rows.csv", "--format", "csv", *options, code=code)
 
-    def test_ids_that_are_too_narrow_for_the_way_back_are_warned_of(self):
+    def test_ids_that_are_too_narrow_for_failback_are_warned_of(self):
         (warning,) = self.bank(key="bigint").assess()["warnings"]
         self.assertIn("numeric(39)", warning)
 
@@ -473,7 +473,7 @@ class Source(Case):
         dump_files()
         options = ["--map", "id=nr", "--map", "timestamp=timestamp"]
         files = dict(accounts_file="a.csv", transfers_file="t.csv", import_options=options)
-        bank.configure(source=None, accounts=None, transfers=None, write_block=None, back=None, **files)
+        bank.configure(source=None, accounts=None, transfers=None, write_block=None, failback=None, **files)
         self.assertEqual(bank.assess()["problems"], [])
         bank.migrate("run")
         bank.assert_equal(dated=100)
@@ -920,12 +920,12 @@ class Cutover(Case):
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 100)
         bank.configure("owner", transfers=f"{TRANSFERS} WHERE amount > 0")
-        for command in (["run", "--once"], ["cutover"], ["back", "--finish"], ["back"]):
+        for command in (["run", "--once"], ["cutover"], ["failback", "--finish"], ["failback"]):
             refusal = bank.migrate(*command, code=7).stderr
             self.assertIn("other queries", refusal)
         self.assertEqual((bank.count(), bank.has_write_block()), (100, True))
         bank.sql(re.search(r"UPDATE jangbu_migration.*?'.*?'", refusal)[0])
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         bank.assert_equal()
 
     def test_a_hold_of_another_client_after_the_reconciliation_prevents_the_write_block(self):
@@ -1004,12 +1004,12 @@ class Cutover(Case):
         bank.configure("owner", transfers=f"{TRANSFERS} UNION ALL {TRANSFERS.replace('payments', 'all_fees()')}")
         self.assertIn("reads fees", bank.migrate("cutover", "--dry-run", code=2).stderr)
 
-    def test_the_statements_of_the_way_back_are_checked_before_the_write_block(self):
+    def test_the_statements_of_failback_are_checked_before_the_write_block(self):
         bank = self.copied_bank()
-        bank.configure("owner", back=dict(transfer="SELECT misspelled($1)"))
-        self.assertIn("back.transfer", bank.migrate("cutover", code=2).stderr)
+        bank.configure("owner", failback=dict(transfer="SELECT misspelled($1)"))
+        self.assertIn("failback.transfer", bank.migrate("cutover", code=2).stderr)
         self.assertFalse(bank.has_write_block())
-        bank.configure("owner", back=dict(transfer=BACK["transfer"]))
+        bank.configure("owner", failback=dict(transfer=FAILBACK["transfer"]))
         self.assertIn("no statement `account`", bank.migrate("cutover").stderr)
 
     def test_a_publication_of_all_tables_is_warned_of_with_the_table_that_subscribers_need(self):
@@ -1034,9 +1034,12 @@ class Cutover(Case):
         postgres().administer("CHECKPOINT")  # the checkpointer puts the setting into effect
         bank.migrate("cutover", code=6)
         self.assertIn("may still commit", bank.migrate("cutover", code=6).stderr)
-        back = bank.start("back", "--finish")
-        wait_for("`back` waits for the outcome", lambda: back.check_running() or "may still commit" in back.output())
-        back.stop()
+        failback = bank.start("failback", "--finish")
+        wait_for(
+            "`failback` waits for the outcome",
+            lambda: failback.check_running() or "may still commit" in failback.output(),
+        )
+        failback.stop()
         postgres().administer(*release)
         wait_for("the write block", lambda: bank.count("pg_namespace WHERE nspname = 'jangbu_migration'"))
         self.assertTrue(json.loads(bank.migrate("cutover").stdout)["already"])
@@ -1219,7 +1222,7 @@ class FailedCutover(Case):
         self.repeat()
 
 
-class Back(Case):
+class Failback(Case):
     def write_blocked_bank(self, **options):
         bank = self.copied_bank(**options)
         bank.migrate("cutover")
@@ -1229,34 +1232,34 @@ class Back(Case):
         bank = self.write_blocked_bank()
         pay_in_jangbu(bank, 300)
         before = bank.dump()
-        self.assertIn("apply_payment", bank.migrate("back", "--dry-run").stdout)
-        bank.migrate("back", "--finish", "--dry-run")
+        self.assertIn("apply_payment", bank.migrate("failback", "--dry-run").stdout)
+        bank.migrate("failback", "--finish", "--dry-run")
         self.assertEqual(bank.dump(), before)
 
         # It is killed within a transaction, after the payments before that of wallet 19.
         holder = Session(bank)
         holder("BEGIN; SELECT FROM wallets WHERE id = 19 FOR UPDATE")
-        back = bank.start("back")
+        failback = bank.start("failback")
         wait_for(
-            "the wait for wallet 19", lambda: back.check_running() or bank.has_waiter("locktype = 'transactionid'")
+            "the wait for wallet 19", lambda: failback.check_running() or bank.has_waiter("locktype = 'transactionid'")
         )
-        back.stop()
+        failback.stop()
         holder("COMMIT")
-        back.start()
-        wait_for_count(bank, back, 400)
-        back.crash_and_restart()
+        failback.start()
+        wait_for_count(bank, failback, 400)
+        failback.crash_and_restart()
 
         bank.jangbu(
             "account", "create", "--id", LARGE_ID, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
         )
         bank.transfer(LARGE_ID - 1, 2, LARGE_ID, 1234)
-        wait_for_count(bank, back, 401)
+        wait_for_count(bank, failback, 401)
         self.assertEqual(bank.reconcile()["differences"], [])
         run("psql", "-X", "-c", "SELECT apply_payment(101, 2, 3, 1)", bank.address, code=1)
 
         pay_in_jangbu(bank, 300, first=2 * 10**30)
-        bank.migrate("back", "--finish")
-        back.finish()
+        bank.migrate("failback", "--finish")
+        failback.finish()
         self.assertFalse(bank.has_write_block())
         self.assertEqual(bank.count(), 701)
         bank.assert_equal()
@@ -1279,14 +1282,14 @@ class Back(Case):
         bank.create(
             (f"{id},{row}" for id, row in enumerate(short_chains + long_chain, start=101)), ",flags,reference,memo"
         )
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         transactions = bank.sql("SELECT count(*) FROM payments WHERE id > 100 GROUP BY xmin::text ORDER BY min(seq)")
         self.assertEqual(transactions, ["498", "498", "204", "8189"])
 
     def test_the_legs_of_a_step_come_back_together_and_are_reconciled(self):
         bank = self.write_blocked_bank()
         bank.pay_with_splits(100, LEDGER, payer=2, payee=3, splits=[4, 5, 6, 7, 8])
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         transactions = bank.sql("SELECT count(*) FROM payments WHERE id > 100 GROUP BY xmin::text ORDER BY min(seq)")
         self.assertEqual(transactions, ["498", "102"])
         bank.assert_equal()
@@ -1294,7 +1297,7 @@ class Back(Case):
     def test_no_part_of_a_chain_comes_back_if_it_lacks_a_statement(self):
         bank = self.write_blocked_bank()
         bank.create(["101,2,3,100,", "102,2,3,100,linked", "103,2,3,100,pending"], ",flags")
-        bank.migrate("back", code=7)
+        bank.migrate("failback", code=7)
         self.assertEqual(bank.sql("SELECT id FROM payments WHERE id > 100"), ["101"])
 
     def test_a_new_child_table_is_write_blocked_by_the_statements_in_the_error(self):
@@ -1303,27 +1306,27 @@ class Back(Case):
             "CREATE TABLE payments_b () INHERITS (payments); ALTER TABLE wallets DISABLE TRIGGER jangbu_write_block"
         )
         bank.transfer(101, 2, 3, 100)
-        error = bank.migrate("back", code=7).stderr
+        error = bank.migrate("failback", code=7).stderr
         bank.sql("".join(re.findall(r"(?:DROP|CREATE|ALTER) .*?;", error)))
         self.assertIn(
             "is write-blocked",
             run("psql", "-Xc", "INSERT INTO payments_b VALUES (0, 2, 3, 1)", bank.address, code=1).stderr,
         )
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         bank.assert_equal()
 
     def test_a_new_account_comes_back_as_it_was_created(self):
         bank = self.write_blocked_bank()
         bank.sql("CREATE TABLE received (account json)")
-        account = f"WITH noted AS (INSERT INTO received VALUES ($2::json)) {BACK['account']}"
-        bank.configure("owner", back=BACK | dict(account=account))
+        account = f"WITH noted AS (INSERT INTO received VALUES ($2::json)) {FAILBACK['account']}"
+        bank.configure("owner", failback=FAILBACK | dict(account=account))
         bank.jangbu(
             "account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
         )
         bank.jangbu("account", "set-limit", 50, "--limit", 900, "--against", 1)
         bank.transfer(101, 50, 1, 0, "--pending", "--closing-debit")
         bank.jangbu("account", "freeze", 50, "--against", 1)
-        bank.migrate("back", code=7)  # at the first control transfer, which has no statement
+        bank.migrate("failback", code=7)  # at the first control transfer, which has no statement
         received = json.loads(bank.sql("TABLE received")[0])
         self.assertEqual((received["flags"], received["limit"]), (["debits_must_not_exceed_credits"], "0"))
 
@@ -1335,7 +1338,7 @@ class Back(Case):
         self.assertFalse(bank.has_transfer(101))
         bank.transfer(101, 2, 3, 100)
         bank.transfer(102, 2, 3, 200)
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         bank.assert_equal()
 
     def test_an_account_imported_with_an_earlier_date_comes_back(self):
@@ -1346,20 +1349,20 @@ class Back(Case):
             f"id,debit_account_id,credit_account_id,amount,ledger,code,timestamp\n101,2,50,100,{LEDGER},1,{date}T00:00:00Z\n"
         )
         bank.jangbu("import", "t.csv", "--format", "csv", "--accounts", "a.csv")
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["1.00"])
 
     def test_a_new_account_comes_back_without_the_balances_of_its_later_payments(self):
         bank = self.write_blocked_bank()
         opening = "($2::json->>'credits_posted')::numeric / 100 - ($2::json->>'debits_posted')::numeric / 100"
         bank.configure(
-            "owner", back=BACK | dict(account=f"INSERT INTO wallets (id, balance) VALUES ($1::key, {opening})")
+            "owner", failback=FAILBACK | dict(account=f"INSERT INTO wallets (id, balance) VALUES ($1::key, {opening})")
         )
         bank.jangbu(
             "account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
         )
         bank.create(["101,2,50,300", "102,50,3,100"])
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["2.00"])
 
     def test_a_payment_to_an_accepted_extra_account_keeps_the_write_block(self):
@@ -1369,7 +1372,7 @@ class Back(Case):
         accepted = write_accepted(bank, listed(bank))
         bank.migrate("cutover", "--accept", accepted)
         bank.transfer(101, 2, 50, 300)
-        self.assertIn("balance account 50", bank.migrate("back", "--finish", "--accept", accepted, code=3).stderr)
+        self.assertIn("balance account 50", bank.migrate("failback", "--finish", "--accept", accepted, code=3).stderr)
         self.assertTrue(bank.has_write_block())
 
     def test_a_balance_that_the_source_lacks_keeps_the_write_block(self):
@@ -1379,7 +1382,7 @@ class Back(Case):
             "account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
         )
         bank.transfer(101, 2, 50, 300)
-        bank.migrate("back", "--finish", code=3)
+        bank.migrate("failback", "--finish", code=3)
         self.assertTrue(bank.has_write_block())
         self.assertEqual([(it["kind"], it["key"]) for it in bank.reconcile(code=3)["differences"]], [("balance", "50")])
 
@@ -1392,7 +1395,7 @@ class Back(Case):
                     UPDATE wallets SET balance = balance + {moved} * CASE id WHEN $2::key THEN -1 ELSE 1 END WHERE id IN ($2::key, $3::key)
                 ) INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric, DEFAULT, DEFAULT, $5::key, '{flags}')"""
 
-        back = dict(
+        failback = dict(
             pending=book("pending", 0),
             post=book("post_pending_transfer", "$4::numeric"),
             void=book("void_pending_transfer", 0),
@@ -1400,7 +1403,9 @@ class Back(Case):
         )
         hold = "CASE WHEN flags <> 'refund' THEN pending_id END AS pending_id"
         original = "CASE WHEN flags = 'refund' THEN pending_id END AS original_id"
-        bank.configure("owner", transfers=TRANSFERS.replace(" FROM", f", {hold}, {original}, flags FROM"), back=back)
+        bank.configure(
+            "owner", transfers=TRANSFERS.replace(" FROM", f", {hold}, {original}, flags FROM"), failback=failback
+        )
         bank.copy()
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 500, "--pending")
@@ -1408,7 +1413,7 @@ class Back(Case):
         bank.jangbu("transfer", "post", 101, "--id", 103, "--amount", 400)
         bank.jangbu("transfer", "void", 102, "--id", 104)
         bank.jangbu("transfer", "refund", 103, "--id", 105, "--amount", 150)
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         self.assertEqual(
             bank.sql("SELECT id, payer, payee, amount, pending_id, flags FROM payments WHERE id > 100 ORDER BY seq"),
             [
@@ -1427,7 +1432,7 @@ class Back(Case):
         bank.transfer(102, 2, 3, 200, "--pending")
         bank.transfer(103, 2, 3, 300)
         for options in ([], ["--finish"]):
-            self.assertIn("pending", bank.migrate("back", *options, code=7).stderr)
+            self.assertIn("pending", bank.migrate("failback", *options, code=7).stderr)
             self.assertEqual(bank.sql("SELECT id FROM payments WHERE id > 100"), ["101"])
         self.assertTrue(bank.has_write_block())
 
@@ -1438,30 +1443,30 @@ class Back(Case):
         )
         bank.copy()
         bank.migrate("cutover")
-        finished = bank.migrate("back", "--finish")
+        finished = bank.migrate("failback", "--finish")
         self.assertIn("2 account(s) have pending transfers", finished.stderr)
         self.assertEqual(json.loads(finished.stdout)["accounts_with_holds"], 2)
-        self.assertIn("2 account(s) have pending transfers", bank.migrate("back", "--finish").stderr)
+        self.assertIn("2 account(s) have pending transfers", bank.migrate("failback", "--finish").stderr)
 
     def test_pending_debits_that_differ_keep_the_write_block_until_they_are_repaired(self):
         bank = self.bank_with_holds(
-            back=dict(
+            failback=dict(
                 pending="INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric, DEFAULT, DEFAULT, 'pending')"
             )
         )
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 500, "--pending")
-        failure = json.loads(bank.migrate("back", "--finish", code=3).stderr.splitlines()[-1])
+        failure = json.loads(bank.migrate("failback", "--finish", code=3).stderr.splitlines()[-1])
         self.assertIn("held account 2", failure["error"])
         self.assertIn("SET jangbu.back = on", failure["advice"])
         bank.sql("SET jangbu.back = on; UPDATE wallets SET held = 5 WHERE id = 2")
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
 
-    def test_finish_outlasts_a_suspended_back(self):
+    def test_finish_outlasts_a_suspended_failback(self):
         bank = self.write_blocked_bank()
         bank.transfer(101, 2, 3, 100)
-        suspend(bank, b"RETURNING 1.*COPY", "back")
-        bank.start("back", "--finish").finish()
+        suspend(bank, b"RETURNING 1.*COPY", "failback")
+        bank.start("failback", "--finish").finish()
         bank.assert_equal()
 
     def test_a_write_block_that_is_dropped_while_it_is_read_counts_as_absent(self):
@@ -1469,21 +1474,21 @@ class Back(Case):
         for query in (b"SELECT cursor, log_time", b"WITH RECURSIVE tree", b"SELECT mapping"):
             bank.migrate("cutover")
             intercept(bank, "request", query, lambda: bank.sql("DROP SCHEMA jangbu_migration CASCADE"))
-            self.assertIn("there is no write block", bank.migrate("back", "--finish").stderr)
+            self.assertIn("there is no write block", bank.migrate("failback", "--finish").stderr)
 
-    def test_back_fails_if_the_write_block_is_lost_before_a_payment_has_come_back(self):
+    def test_failback_fails_if_the_write_block_is_lost_before_a_payment_has_come_back(self):
         bank = self.write_blocked_bank()
-        back = bank.start("back")
+        failback = bank.start("failback")
         bank.transfer(101, 2, 3, 100)
-        wait_for_count(bank, back, 101)
+        wait_for_count(bank, failback, 101)
         bank.sql("DROP SCHEMA jangbu_migration CASCADE")
         bank.transfer(102, 2, 3, 100)
-        self.assertIn("extra transfer 102", back.finish(3))
+        self.assertIn("extra transfer 102", failback.finish(3))
 
     def test_finish_drops_no_object_of_the_user(self):
         bank = self.write_blocked_bank()
         bank.sql("CREATE VIEW monitor AS TABLE jangbu_migration.state")
-        self.assertIn("depend", bank.migrate("back", "--finish", code=1).stderr)
+        self.assertIn("depend", bank.migrate("failback", "--finish", code=1).stderr)
         self.assertEqual((bank.count("monitor"), bank.has_write_block()), (1, True))
 
     def test_transfers_that_the_source_cannot_take_are_skipped_if_accepted(self):
@@ -1493,37 +1498,38 @@ class Back(Case):
             bank.transfer(id, 1, 3, cents)
             bank.transfer(id + 1, 3, 1, cents)
         self.assertRegex(
-            bank.migrate("back", "--finish", code=2).stderr, "(?s)(?=.*for id 101)(?=.*run the command again.*--accept)"
+            bank.migrate("failback", "--finish", code=2).stderr,
+            "(?s)(?=.*for id 101)(?=.*run the command again.*--accept)",
         )
         bank.reconcile("--wait", "100ms", code=3)
         file = write_accepted(bank, listed(bank))
         bank.transfer(105, 2, 3, 100)
-        back = bank.start("back", "--accept", file)
-        wait_for_count(bank, back, 101)
-        bank.migrate("back", "--finish", "--accept", file)
-        back.finish()
+        failback = bank.start("failback", "--accept", file)
+        wait_for_count(bank, failback, 101)
+        bank.migrate("failback", "--finish", "--accept", file)
+        failback.finish()
         self.assertEqual((bank.sql("SELECT id FROM payments WHERE id > 100"), bank.has_write_block()), (["105"], False))
 
     def test_an_account_that_the_source_cannot_take_is_skipped_if_accepted(self):
         bank = self.write_blocked_bank(key="bigint")
         bank.jangbu("account", "create", "--id", LARGE_ID, "--ledger", LEDGER, "--code", 1)
-        bank.migrate("back", "--finish", code=2)
+        bank.migrate("failback", "--finish", code=2)
         bank.reconcile("--wait", "100ms", code=3)
         bank.transfer(101, 2, 3, 100)
-        bank.migrate("back", "--finish", "--accept", write_accepted(bank, listed(bank)))
+        bank.migrate("failback", "--finish", "--accept", write_accepted(bank, listed(bank)))
         self.assertEqual((bank.count("wallets"), bank.count(), bank.has_write_block()), (20, 101, False))
 
     def test_finish_does_not_start_again_when_events_of_another_ledger_move_the_position(self):
         bank = self.bank()
-        # With two ledgers in the source, `back` reads the events of all ledgers.
+        # With two ledgers in the source, `failback` reads the events of all ledgers.
         bank.sql("INSERT INTO wallets VALUES (50)")
         accounts = ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + 2 * (id = 50)::int AS")
         bank.configure("owner", accounts=accounts)
         bank.copy()
         bank.migrate("cutover")
-        back, has_moved = bank.start("back"), threading.Event()
+        failback, has_moved = bank.start("failback"), threading.Event()
         bank.transfer(101, 2, 3, 100)
-        wait_for_count(bank, back, 101)
+        wait_for_count(bank, failback, 101)
 
         def move_position():
             cursor = bank.sql("SELECT cursor FROM jangbu_migration.state")
@@ -1534,24 +1540,24 @@ class Back(Case):
         proxy = bank.enter_context(Proxy())
         proxy.before("request", b"UPDATE jangbu_migration", move_position)
         bank.configure("owner", port=proxy.port, accounts=accounts)
-        self.assertNotIn("trying again", bank.migrate("back", "--finish").stderr)
+        self.assertNotIn("trying again", bank.migrate("failback", "--finish").stderr)
         self.assertEqual((has_moved.is_set(), bank.has_write_block()), (True, False))
-        back.finish()
+        failback.finish()
 
     def test_a_difference_keeps_the_write_block(self):
         bank = self.write_blocked_bank()
         bank.transfer(101, 2, 3, 100)
-        bank.configure("owner", back=BACK | dict(transfer=f"{BACK['transfer']} WHERE false"))
-        bank.migrate("back", "--finish", code=None)
+        bank.configure("owner", failback=FAILBACK | dict(transfer=f"{FAILBACK['transfer']} WHERE false"))
+        bank.migrate("failback", "--finish", code=None)
         self.assertEqual(bank.count(), 100)
         without_balances = "INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric)"
-        bank.configure("owner", back=BACK | dict(transfer=without_balances))
-        bank.migrate("back", "--finish", code=3)
+        bank.configure("owner", failback=FAILBACK | dict(transfer=without_balances))
+        bank.migrate("failback", "--finish", code=3)
         self.assertTrue(bank.has_write_block())
 
     def test_a_late_payment_behind_events_of_another_ledger_keeps_the_write_block(self):
         bank, other = self.bank(), LEDGER + 2
-        # With two ledgers in the source, `back` reads the events of all ledgers.
+        # With two ledgers in the source, `failback` reads the events of all ledgers.
         bank.sql("INSERT INTO wallets VALUES (50)")
         accounts = ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + (id = 50)::int AS")
         # The query takes this lock once payment 101 has come back, which is first in the reconciliation.
@@ -1561,72 +1567,72 @@ class Back(Case):
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 100)
         bank.sql("SELECT pg_advisory_lock(1)")
-        back = bank.start("back", "--finish")
-        wait_for("the reconciliation", lambda: back.check_running() or bank.has_waiter("locktype = 'advisory'"))
+        failback = bank.start("failback", "--finish")
+        wait_for("the reconciliation", lambda: failback.check_running() or bank.has_waiter("locktype = 'advisory'"))
 
         for id in (61, 62):
             bank.jangbu("account", "create", "--id", id, "--ledger", other, "--code", 1)
-        rows = "".join(f"{1000 + n},61,62,1,{other},1\n" for n in range(600))  # more than a page of `back`
+        rows = "".join(f"{1000 + n},61,62,1,{other},1\n" for n in range(600))  # more than a page of `failback`
         (bank.directory / "t.csv").write_text(f"id,debit_account_id,credit_account_id,amount,ledger,code\n{rows}")
         bank.jangbu("import", "t.csv", "--format", "csv")
         bank.transfer(102, 2, 3, 200)
         bank.sql("SELECT pg_advisory_unlock(1)")
-        self.assertIn("still written to", back.finish(7))
+        self.assertIn("still written to", failback.finish(7))
         self.assertTrue(bank.has_write_block())
 
     def test_a_payment_just_before_the_drop_keeps_the_write_block(self):
         bank = self.write_blocked_bank()
         intercept(bank, "request", DROP, lambda: bank.transfer(101, 2, 3, 100))
-        self.assertIn("still written to", bank.migrate("back", "--finish", code=7).stderr)
+        self.assertIn("still written to", bank.migrate("failback", "--finish", code=7).stderr)
         self.assertTrue(bank.has_write_block())
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         self.assertEqual(bank.count(), 101)
 
     def test_a_payment_during_the_commit_of_the_drop_is_reported(self):
         bank = self.write_blocked_bank()
         intercept(bank, "response", DROP_COMMIT, lambda: bank.transfer(101, 2, 3, 100))
-        self.assertIn("the write block is dropped, but", bank.migrate("back", "--finish", code=3).stderr)
+        self.assertIn("the write block is dropped, but", bank.migrate("failback", "--finish", code=3).stderr)
         self.assertFalse(bank.has_write_block())
 
     def test_finish_gives_up_behind_a_long_reader(self):
         bank = self.write_blocked_bank()
         reader = Session(bank)
         reader("BEGIN; SELECT count(*) FROM payments")
-        self.assertIn("the write block exists", bank.start("back", "--finish").finish(4))
+        self.assertIn("the write block exists", bank.start("failback", "--finish").finish(4))
         self.assertTrue(bank.has_write_block())
         reader("COMMIT")
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         self.assertFalse(bank.has_write_block())
 
     def test_finish_without_a_write_block_fails_only_for_what_the_source_lacks(self):
         bank = self.write_blocked_bank()
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         bank.sql("SELECT apply_payment(101, 2, 3, 1)")
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         bank.transfer(777001, 2, 3, 100)
-        self.assertIn("transfer 777001", bank.migrate("back", "--finish", code=3).stderr)
+        self.assertIn("transfer 777001", bank.migrate("failback", "--finish", code=3).stderr)
 
     def test_a_statement_that_books_another_payment_commits_nothing(self):
         bank = self.write_blocked_bank()
         bank.transfer(101, 2, 3, 100)
         for right, wrong in [("$1::key", "999"), ("$2::key, $3::key", "$3::key, $2::key"), ("$4::numeric", "0.01")]:
-            bank.configure("owner", back=BACK | dict(transfer=BACK["transfer"].replace(right, wrong)))
-            self.assertIn("transfer 101", bank.migrate("back", "--finish", code=7).stderr)
+            bank.configure("owner", failback=FAILBACK | dict(transfer=FAILBACK["transfer"].replace(right, wrong)))
+            self.assertIn("transfer 101", bank.migrate("failback", "--finish", code=7).stderr)
             self.assertEqual(bank.count(), 100)
         bank.configure("owner")
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         bank.assert_equal()
 
     def test_it_stops_when_the_ledger_has_lost_payments_that_came_back(self):
         bank = self.write_blocked_bank()
         bank.jangbu("backup", "run", "backup")
         pay_in_jangbu(bank, 3)
-        back = bank.start("back")
-        wait_for_count(bank, back, 103)
+        failback = bank.start("failback")
+        wait_for_count(bank, failback, 103)
         bank.restore("backup", node=2)
         pay_in_jangbu(bank, 5, first=2 * 10**30)
-        back.finish(7)
-        self.assertIn("history", bank.migrate("back", "--finish", code=7).stderr.lower())
+        failback.finish(7)
+        self.assertIn("history", bank.migrate("failback", "--finish", code=7).stderr.lower())
         self.assertEqual(bank.count(), 103)
         self.assertTrue(bank.has_write_block())
 
@@ -1659,7 +1665,7 @@ class Back(Case):
         ids = {balance(row): int(row["id"]) for row in bank.export()("accounts")}
         first, *others = (ids[cents] for cents in sorted(ids))
         bank.create(f"{LARGE_ID + n},{id},{first},25" for n, id in enumerate(others))
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         expected = [f"{wallet},{n}.75" for n, wallet in enumerate(wallets[1:])]
         self.assertEqual(bank.sql("SELECT id, balance FROM wallets WHERE NOT may_overdraw ORDER BY balance"), expected)
         return bank, [first, *others]
@@ -1683,7 +1689,7 @@ class Back(Case):
         keys = ", ".join(
             f"$6::json->'{name}'->>'reference'" for name in ("transfer", "debit_account", "credit_account")
         )
-        back = dict(
+        failback = dict(
             transfer=f"SELECT apply_payment({keys}, $4::numeric)",
             account="INSERT INTO wallets VALUES ($2::json->>'reference', true)",
         )
@@ -1692,7 +1698,7 @@ class Back(Case):
             text_ids=True,
             accounts=accounts,
             transfers=re.sub("(paye[re]) AS", r"'p:' || \1 AS", transfers),
-            back=back,
+            failback=failback,
         )
         bank.copy()
         bank.migrate("cutover")
@@ -1700,7 +1706,7 @@ class Back(Case):
             "account", "create", "--id", ledger_id("alice"), "--ledger", LEDGER, "--code", 1, "--reference", "alice"
         )
         bank.transfer(ledger_id("order-77"), ledger_id("al"), ledger_id("alice"), 25, "--reference", "order-77")
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         self.assertEqual(bank.sql("SELECT id, payer, payee FROM payments WHERE amount < 1"), ["order-77,al,alice"])
 
     def test_white_space_is_kept_in_a_memo_and_refused_in_an_id(self):
@@ -1728,18 +1734,18 @@ class Back(Case):
             "😀",
         )
         bank.transfer(101, 2, 50, 100, "--memo", "😀")
-        bank.migrate("back", "--finish")
+        bank.migrate("failback", "--finish")
         bank.assert_equal()
 
     def test_a_statement_reads_text_that_the_encoding_has(self):
-        back = dict(
-            transfer=rf"{BACK['transfer']} WHERE convert_to($6::json->'transfer'->>'memo', 'UTF8') = '\xeab080'"
+        failback = dict(
+            transfer=rf"{FAILBACK['transfer']} WHERE convert_to($6::json->'transfer'->>'memo', 'UTF8') = '\xeab080'"
         )
         for encoding in ("EUC_KR", "SQL_ASCII"):
             bank = self.write_blocked_bank(encoding=encoding)
-            bank.configure("owner", back=back)
+            bank.configure("owner", failback=failback)
             bank.transfer(101, 2, 3, 100, "--memo", "가")
-            bank.migrate("back", "--finish")
+            bank.migrate("failback", "--finish")
 
     def test_finish_prints_the_statements_that_advance_the_sequences(self):
         bank = self.copied_bank()
@@ -1750,7 +1756,7 @@ class Back(Case):
         bank.migrate("cutover")
         bank.transfer(LARGE_ID, 2, 3, 100)
         first, repeated = (
-            re.findall("^SELECT setval.*", bank.migrate("back", "--finish").stderr, re.M) for _ in range(2)
+            re.findall("^SELECT setval.*", bank.migrate("failback", "--finish").stderr, re.M) for _ in range(2)
         )
         self.assertEqual((bank.sql("".join(first)), repeated), (["500", "100"], first))
 

@@ -1,4 +1,4 @@
-"""`jangbu migrate back` copies a linked chain, or a group of steps, whole or not at all."""
+"""`jangbu migrate failback` copies a linked chain, or a group of steps, whole or not at all."""
 
 import csv
 import itertools
@@ -73,7 +73,7 @@ class PartialChains(unittest.TestCase):
     def assert_stops(self, after, *options, cause=f"of ledger {OTHER}"):
         """Checks that repeated runs fail, and that the source's newest payment is the last transfer of `after`."""
         for finish in ["--finish"], [], ["--finish"]:
-            error = self.bank.migrate("back", *finish, *options, code=7).stderr
+            error = self.bank.migrate("failback", *finish, *options, code=7).stderr
             self.assertRegex(error, f"only a part of a chain would come back: .*{cause}")
             self.assertEqual(self.bank.sql("SELECT id FROM payments ORDER BY seq DESC LIMIT 1"), [after[-1]["id"]])
             self.assertTrue(self.bank.has_write_block())
@@ -87,7 +87,7 @@ class PartialChains(unittest.TestCase):
             for transfer in partial:
                 if transfer["ledger"] == LEDGER:
                     self.repair(f"SELECT apply_payment({transfer['id']}, 2, 3, 0.01)")
-        self.bank.migrate("back", "--finish")
+        self.bank.migrate("failback", "--finish")
 
     def test_a_chain_across_ledgers_stops_each_run(self):
         self.assert_each_shape_stops_until_it_is_booked_by_hand(self.book_chain)
@@ -102,7 +102,7 @@ class PartialChains(unittest.TestCase):
         self.assert_stops(whole)
 
         self.repair("INSERT INTO wallets VALUES (50, true), (51, true)")
-        self.bank.migrate("back", "--finish")
+        self.bank.migrate("failback", "--finish")
         self.bank.assert_equal()
 
     def test_accept_must_leave_out_a_whole_chain(self):
@@ -111,7 +111,7 @@ class PartialChains(unittest.TestCase):
         reversal = self.book_chain([LEDGER, LEDGER], debit_account_id="3", credit_account_id="2")
         self.assert_stops(whole, *self.accept([chain[0], reversal[0]]), cause="--accept leaves out")
 
-        self.bank.migrate("back", "--finish", *self.accept(chain + reversal))
+        self.bank.migrate("failback", "--finish", *self.accept(chain + reversal))
         self.assertEqual(self.bank.count(), 101)
 
     def test_a_credential_that_could_overlook_the_start_of_a_chain_is_refused(self):
@@ -120,7 +120,7 @@ class PartialChains(unittest.TestCase):
         self.book_chain([OTHER, LEDGER])
         bank.jangbu("token", "create", "one", "--role", "reader", "--ledgers", LEDGER, "--out", "one.token")
         cluster = ["--endpoints", bank.endpoints[0], "--ca", "jangbu-dev/certs/client-authority.crt"]
-        error = bank.migrate("back", "--finish", *cluster, "--token-file", "one.token", code=5).stderr
+        error = bank.migrate("failback", "--finish", *cluster, "--token-file", "one.token", code=5).stderr
         self.assertIn("doesn't cover all ledgers", error)
         self.assertEqual(bank.count(), 100)
         self.assert_stops(whole, *cluster, "--token-file", "all.token")
@@ -129,5 +129,5 @@ class PartialChains(unittest.TestCase):
         self.book_chain([OTHER] * 600)
         self.book_chain([LEDGER, LEDGER])
         self.book_chain([OTHER, OTHER])
-        self.bank.migrate("back", "--finish")
+        self.bank.migrate("failback", "--finish")
         self.assertEqual(self.bank.count(), 102)

@@ -105,7 +105,7 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("migrate assess NOWHERE", "NOWHERE"),
     ("migrate run NOWHERE", "NOWHERE"),
     ("migrate cutover NOWHERE", "NOWHERE"),
-    ("migrate back NOWHERE", "NOWHERE"),
+    ("migrate failback NOWHERE", "NOWHERE"),
     ("reconcile NOWHERE", "NOWHERE"),
     ("inspect log NOWHERE", "NOWHERE"),
     ("inspect vote NOWHERE", "NOWHERE"),

@@ -143,7 +143,7 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
 
     let query = source.client.prepare(&source.transfers("source.id", "")).await.map_err(postgres::failure)?;
     if [Type::INT4, Type::INT8].contains(query.columns()[0].type_()) {
-        let advice = "for `back`, make the id columns numeric(39), or choose ids that fit in the new application";
+        let advice = "for `failback`, make the id columns numeric(39), or choose ids that fit in the new application";
         warnings.push(format!("transfers: `id` is too narrow for Jangbu's generated ids of 128 bits: {advice}"));
     }
     if source.position_type().await? == PositionType::LocalTime {

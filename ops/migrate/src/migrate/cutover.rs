@@ -27,7 +27,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use super::{
-    back,
+    failback,
     follow::{Loader, SourcePoller},
 };
 use crate::{
@@ -99,10 +99,10 @@ impl Arguments {
         let mut poller = SourcePoller::connect(&migration).await?;
         let creation = Creation::of(&poller.source, &migration, self.pause_max).await?;
         for change in [Change::Account, Change::Transfer] {
-            if !migration.back.is_empty() && !migration.back.contains_key(&change) {
+            if !migration.failback.is_empty() && !migration.failback.contains_key(&change) {
                 let name = change.name();
                 output::note(format!(
-                    "warning: [back] has no statement `{name}`: `back` stops at the first new {name}"
+                    "warning: [failback] has no statement `{name}`: `failback` stops at the first new {name}"
                 ));
             }
         }
@@ -140,7 +140,7 @@ impl Arguments {
             None => {
                 // The statements are checked only now. Earlier, the check could wait for the locks of a write block
                 // that is being created.
-                back::prepare(&poller.source, &migration).await?;
+                failback::prepare(&poller.source, &migration).await?;
                 self.cut_over(&mut poller, &creation, target, reconciled, &accepted).await?
             }
         };
@@ -268,7 +268,7 @@ impl Report {
         };
         format!(
             "the write block exists: {accounts} balances were compared, and writes paused for {pause:.2} s\n{holds}\
-             next: start `jangbu migrate back`, and switch the application to Jangbu"
+             next: start `jangbu migrate failback`, and switch the application to Jangbu"
         )
     }
 }

@@ -1,4 +1,4 @@
-//! `jangbu migrate back`: applies the ledger's changes to the write-blocked source, by the statements of migrate.toml.
+//! `jangbu migrate failback`: applies the ledger's changes to the write-blocked source, by the SQL in migrate.toml.
 //!
 //! Invariants
 //! * Each change is applied once: its statement and the position commit together, and only if the position is the one
@@ -50,7 +50,7 @@ const PAGE: u32 = 500;
 
 const BOOK_BY_HAND: &str = "revoke the application's credential, and book in the source what `jangbu reconcile` names as extra, or a hold's expiry";
 
-const REPAIR: &str = "the write block exists: correct [back], and the rows after `SET jangbu.back = on` as the role that ran `cutover`; or use --accept";
+const REPAIR: &str = "the write block exists: correct [failback], and the rows after `SET jangbu.back = on` as the role that ran `cutover`; or use --accept";
 
 const NOT_APPLIED: &str = "it was rolled back: correct the statement or the source, and run the command again. If the source \
     can't take the record, see --accept in docs/reference/migration.md";
@@ -59,14 +59,14 @@ const PARTIAL_CHAIN: &str = "nothing of the chain was applied, and the write blo
     whole chain, or reverse it and list all of it in --accept: see this message in docs/reference/migration.md";
 
 #[derive(Debug, Args)]
-#[group(id = "back")]
+#[group(id = "failback")]
 #[command(after_help = "Examples:
   # from the cut-over on
-  jangbu migrate back migrate.toml
+  jangbu migrate failback migrate.toml
   # to return: revoke the application's credential, then
-  jangbu migrate back migrate.toml --finish
+  jangbu migrate failback migrate.toml --finish
 
-[back] in migrate.toml has a statement for each kind of change that the application makes: transfer, refund,
+[failback] in migrate.toml has a statement for each kind of change that the application makes: transfer, refund,
 pending, post, void, expiry, control. Its parameters are text: $1 id, $2 debit account, $3 credit account,
 $4 amount, $5 pending id, $6 the change event as JSON. For `account`: $1 id, $2 the new account as JSON.
 A change without a statement stops it with exit code 7, and so does a restore that lost events.
@@ -101,7 +101,7 @@ impl Arguments {
         let postgres = migration.postgres()?;
         if self.dry_run {
             let statements =
-                migration.back.iter().map(|(change, sql)| format!("-- for each {}:\n{sql};\n", change.name()));
+                migration.failback.iter().map(|(change, sql)| format!("-- for each {}:\n{sql};\n", change.name()));
             let update = "UPDATE jangbu_migration.state SET cursor = …, log_time = …;";
             let check = "-- The ledger is checked for later changes.\nCOMMIT;";
             let drop = if self.finish { format!("BEGIN;\n{}\n{check}", write_block::DROP) } else { String::new() };
@@ -113,23 +113,23 @@ impl Arguments {
         let target = Target { client: &client };
         let mut has_seen_write_block = false;
         let caught_up = persist(async || {
-            let Some(mut back) = Back::start(&migration, target, &accepted, global.output).await? else {
+            let Some(mut failback) = Failback::start(&migration, target, &accepted, global.output).await? else {
                 return Ok(None);
             };
             has_seen_write_block = true;
             loop {
-                let has_more = back.apply_page().await?;
+                let has_more = failback.apply_page().await?;
                 if self.finish && !has_more {
                     break;
                 }
             }
-            Ok(Some(back))
+            Ok(Some(failback))
         });
 
-        let Some(back) = caught_up.await? else {
+        let Some(failback) = caught_up.await? else {
             output::note("there is no write block: the source takes writes");
             if !self.finish && !has_seen_write_block {
-                return Err(Failure::new(Kind::Conflict, "the way back begins at the cut-over")
+                return Err(Failure::new(Kind::Conflict, "failback begins at the cut-over")
                     .advise("run `jangbu migrate cutover` first"));
             }
             warn_of_sequences(
@@ -143,28 +143,33 @@ impl Arguments {
                 .retain(|difference| matches!(difference.kind, DifferenceKind::Extra | DifferenceKind::Different));
             return accepted.require_all(differences).map_err(|failure| failure.advise(BOOK_BY_HAND));
         };
-        Self::reconcile_and_unblock(&back, &migration, global).await
+        Self::reconcile_and_unblock(&failback, &migration, global).await
     }
 
     /// Drops the write block if both sides agree, and prints the result.
-    async fn reconcile_and_unblock(back: &Back<'_>, migration: &Migration, global: &Global) -> Result<(), Failure> {
-        let (compared, mut differences) = source_comparison::compare(migration, back.target, Duration::ZERO).await?;
-        back.compare_holds(&mut differences).await?;
-        back.accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
+    async fn reconcile_and_unblock(
+        failback: &Failback<'_>,
+        migration: &Migration,
+        global: &Global,
+    ) -> Result<(), Failure> {
+        let (compared, mut differences) =
+            source_comparison::compare(migration, failback.target, Duration::ZERO).await?;
+        failback.compare_holds(&mut differences).await?;
+        failback.accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
 
-        let sequences = write_block::setval_statements(&back.writer, &migration.write_block).await?;
-        back.drop_write_block().await?;
+        let sequences = write_block::setval_statements(&failback.writer, &migration.write_block).await?;
+        failback.drop_write_block().await?;
         warn_of_sequences(&sequences);
         warn_of_holds(compared.accounts_with_holds);
 
         let finished = serde_json::json!({
             "write_blocked": false,
-            "ledgers": back.ledgers,
-            "cursor": back.position.cursor.to_string(),
+            "ledgers": failback.ledgers,
+            "cursor": failback.position.cursor.to_string(),
             "accounts_with_holds": compared.accounts_with_holds,
         });
         output::show(global.output, &finished, |_| {
-            let ledgers: Vec<String> = back.ledgers.iter().map(u32::to_string).collect();
+            let ledgers: Vec<String> = failback.ledgers.iter().map(u32::to_string).collect();
             let ledgers = ledgers.join(", ");
             format!(
                 "both sides agree, and the write block is dropped: the source takes writes\nledgers compared: {ledgers}"
@@ -184,20 +189,21 @@ fn warn_of_holds(accounts_count: u64) {
 fn warn_of_sequences(statements: &[String]) {
     if !statements.is_empty() {
         output::note(format!(
-            "warning: if [back] has inserted ids that a sequence draws, run this before the application starts:\n{}",
+            "warning: if [failback] has inserted ids that a sequence draws, run this before the application \
+             starts:\n{}",
             statements.join("\n")
         ));
     }
 }
 
-/// Prepares the statements of `[back]`, which checks their syntax, names and types. Runs none.
+/// Prepares the statements of `[failback]`, which checks their syntax, names and types. Runs none.
 pub async fn prepare(source: &Connection<'_>, migration: &Migration) -> Result<BTreeMap<Change, Statement>, Failure> {
     let mut statements = BTreeMap::new();
-    for (change, sql) in &migration.back {
+    for (change, sql) in &migration.failback {
         let types = vec![Type::TEXT; if *change == Change::Account { 2 } else { 6 }];
         let statement = source.client.prepare_typed(sql, &types).await.map_err(postgres::failure);
         let statement = statement.map_err(advise_after_hint("correct the statement, and run the command again"));
-        statements.insert(*change, statement.map_err(within(&format!("back.{}", change.name())))?);
+        statements.insert(*change, statement.map_err(within(&format!("failback.{}", change.name())))?);
     }
     Ok(statements)
 }
@@ -217,7 +223,7 @@ async fn has_uuids(source: &Connection<'_>, query: &str) -> Result<bool, Failure
 }
 
 /// A session that applies the ledger's changes to the source.
-struct Back<'a> {
+struct Failback<'a> {
     writer: Connection<'a>,
     target: Target<'a>,
     accepted: &'a Accepted,
@@ -237,14 +243,14 @@ struct Back<'a> {
     needs_escapes: bool,
 }
 
-impl<'a> Back<'a> {
+impl<'a> Failback<'a> {
     /// Reads the source, and follows the ledger from the stored position. Returns `None` if there is no write block.
     async fn start(
         migration: &'a Migration,
         target: Target<'a>,
         accepted: &'a Accepted,
         output: Output,
-    ) -> Result<Option<Back<'a>>, Failure> {
+    ) -> Result<Option<Failback<'a>>, Failure> {
         let postgres = migration.postgres()?;
         let reader = postgres.connect_to_primary().await?;
         write_block::require_no_creation(&reader).await?;
@@ -267,7 +273,7 @@ impl<'a> Back<'a> {
         // An outage is reported to the operator at once, and `persist` then starts again.
         let client = target.client.with_retry_timeout(Duration::ZERO);
         let events = client.follow(ChangeEventsFilter { limit: PAGE, ..ChangeEventsFilter::after(position.cursor) });
-        Ok(Some(Back {
+        Ok(Some(Failback {
             writer,
             target,
             accepted,
@@ -338,7 +344,7 @@ impl<'a> Back<'a> {
         Err(Failure::new(Kind::Conflict, message).advise(PARTIAL_CHAIN))
     }
 
-    /// Fails if a chain needs a statement that `[back]` lacks.
+    /// Fails if a chain needs a statement that `[failback]` lacks.
     fn require_statements(&self, chain: &[ChangeEvent]) -> Result<(), Failure> {
         for event in chain {
             let change = change_of(event);
@@ -495,7 +501,7 @@ impl<'a> Back<'a> {
 
     /// Returns whether the ledger has a change event or an account after the position. Blocks on a quorum.
     async fn has_changes(&self) -> Result<bool, Failure> {
-        let Back { target, ledgers, position, .. } = self;
+        let Failback { target, ledgers, position, .. } = self;
         let mut count = 0;
         let now = target::each_event(*target, ledgers, position.cursor, |_| {
             count += 1;
@@ -508,12 +514,12 @@ impl<'a> Back<'a> {
 
     /// Begins a transaction that moves the stored position to `next`.
     ///
-    /// Fails with `Kind::Unavailable`, so that the command starts again, if another `back` has finished or has moved
+    /// Fails with `Kind::Unavailable`, so that the command starts again, if another `failback` has finished or moved
     /// the position. An empty page tolerates a moved position: other ledgers' events move it all the time, and
     /// `--finish` would never get its turn.
     async fn begin(&self, next: Position, is_empty: bool) -> Result<(), Failure> {
         let Position { cursor, log_time } = self.position;
-        // A suspended `back` keeps the position locked until PostgreSQL ends its session.
+        // A suspended `failback` keeps the position locked until PostgreSQL ends its session.
         self.writer.execute("BEGIN; SET LOCAL lock_timeout = '5s'").await?;
         let update = format!("{} WHERE cursor = '{cursor}' AND log_time = {log_time} RETURNING 1", next.update());
         match self.writer.rows(&update, &[]).await {
@@ -521,7 +527,7 @@ impl<'a> Back<'a> {
             Err(failure) if failure.kind != Kind::Usage => Err(within("jangbu_migration.state")(failure)),
             _ => Err(Failure::new(
                 Kind::Unavailable,
-                "another `jangbu migrate back` has moved the position, or has finished",
+                "another `jangbu migrate failback` has moved the position, or has finished",
             )),
         }
     }
@@ -550,8 +556,9 @@ impl<'a> Back<'a> {
         if let Some(event) = unseen.first() {
             let name = change_of(event).name();
             let id = event.transfer.id;
-            let message =
-                format!("back.{name}: afterwards the query doesn't return transfer {id} with its accounts and amount");
+            let message = format!(
+                "failback.{name}: afterwards the query doesn't return transfer {id} with its accounts and amount"
+            );
             return Err(Failure::new(Kind::Conflict, message).advise(
                 "it was rolled back; the statement must store $1 as the id, the query must return that id, and no other row may have it",
             ));
@@ -595,7 +602,7 @@ impl<'a> Back<'a> {
             _ => Ok(()),
         });
         let applied = applied.map_err(advise_after_hint(NOT_APPLIED));
-        applied.map_err(|failure| within(&format!("back.{}, for id {id}", change.name()))(failure))
+        applied.map_err(|failure| within(&format!("failback.{}, for id {id}", change.name()))(failure))
     }
 
     /// Returns a record as JSON, which is pure ASCII if the database's encoding lacks characters. PostgreSQL converts
@@ -633,7 +640,7 @@ fn change_of(event: &ChangeEvent) -> Change {
 
 fn no_statement(change: Change, id: u128) -> Failure {
     let name = change.name();
-    Failure::new(Kind::Conflict, format!("[back] has no statement `{name}`, which id {id} needs"))
+    Failure::new(Kind::Conflict, format!("[failback] has no statement `{name}`, which id {id} needs"))
         .advise(format!("add `{name} = \"…\"`, and run the command again: it continues here"))
 }
 
