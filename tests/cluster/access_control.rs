@@ -367,8 +367,8 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
         let operator = certs.client(&format!("operator-{ledgers}"), "operator", ledgers);
         let own = [operator.certificate, operator.key].map(|path| path.display().to_string());
         let credentials = ["--ca", &ca, "--cert", &own[0], "--key", &own[1]];
-        let place = format!("{out}-backup");
-        for command in [["backup", "run", &place], ["export", &out, "--timeout=10s"]] {
+        let location = format!("{out}-backup");
+        for command in [["backup", "run", &location], ["export", &out, "--timeout=10s"]] {
             let told = exits(expected, &cluster, &[&credentials[..], &command[..]].concat());
             let complained = String::from_utf8_lossy(&told.stderr);
             assert!(expected == SUCCESS || complained.contains("this needs a grant of all ledgers"), "{complained}");

@@ -11,7 +11,7 @@ use std::{
 
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
-use jangbu_formats::backup::repository::Place;
+use jangbu_formats::backup::repository::Location;
 use jangbu_ledger::{Text, Transfer};
 use jangbu_proto::{
     cluster::v1::{EntryId, ReadLogRequest, StatusReply},
@@ -38,35 +38,35 @@ use crate::interrupted_commands::{INTERRUPTED, interrupted};
 /// A cluster, and a directory for its backups.
 pub(crate) struct Bank {
     pub(crate) cluster: Cluster,
-    place: PathBuf,
+    location: PathBuf,
 }
 
 impl Bank {
     pub(crate) async fn open(nodes_count: u64) -> Bank {
         let cluster = Cluster::start_with(Settings { nodes_count, ..Settings::default() }).await;
-        let place = cluster.node(1).data.with_file_name("backups");
-        Bank { cluster, place }
+        let location = cluster.node(1).data.with_file_name("backups");
+        Bank { cluster, location }
     }
 
     /// Starts one node, and takes one full backup of it.
     async fn backed_up() -> Bank {
         let bank = Bank::open(1).await;
-        exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.place()]);
+        exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.location()]);
         bank
     }
 
-    fn place(&self) -> String {
-        self.place.display().to_string()
+    fn location(&self) -> String {
+        self.location.display().to_string()
     }
 
     /// Archives continuously, as an operator would.
     pub(crate) fn follow(&self, log: &str) -> Process {
-        let arguments = ["backup", "run", &self.place(), "--follow", "--every", "200ms", "-o", "json"];
-        self.cluster.start_command(&self.cluster.ids(), &arguments, &self.place.with_file_name(log))
+        let arguments = ["backup", "run", &self.location(), "--follow", "--every", "200ms", "-o", "json"];
+        self.cluster.start_command(&self.cluster.ids(), &arguments, &self.location.with_file_name(log))
     }
 
     fn list(&self) -> Value {
-        json_standalone(&["backup", "list", &self.place()])
+        json_standalone(&["backup", "list", &self.location()])
     }
 
     /// Waits until a backup can be restored up to the entry `index`.
@@ -126,11 +126,11 @@ pub(crate) async fn signing_storage(directory: &Path) -> [(&'static str, String)
 }
 
 /// The arguments of a restore into a directory, for a node that is never started.
-fn restore<'a>(place: &'a str, into: &'a str, more: &[&'a str]) -> Vec<&'a str> {
+fn restore<'a>(location: &'a str, into: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     let always = [
         "backup",
         "restore",
-        place,
+        location,
         "--into",
         into,
         "--node-id",
@@ -155,11 +155,11 @@ pub(crate) async fn restored(bank: &Bank) -> Cluster {
 fn restore_to(bank: &Bank, node: &Node) {
     let into = node.data.display().to_string();
     let addresses = &node.addresses;
-    let place = bank.place();
+    let location = bank.location();
     let told = json_standalone(&[
         "backup",
         "restore",
-        &place,
+        &location,
         "--into",
         &into,
         "--node-id",
@@ -186,7 +186,7 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     let mut first = bank.follow("first.log");
     until("the first full backup is there", async || {
         assert!(first.exit_status().is_none(), "it goes on: {}", first.output());
-        bank.place.join("full").is_dir().then_some(())
+        bank.location.join("full").is_dir().then_some(())
     })
     .await;
     workload.until_progress(300, "while it follows").await;
@@ -208,14 +208,14 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     second.ended("it was told to").await.assert_clean();
     let listed = bank.list();
     assert!(listed["backups"].as_array().map(Vec::len) >= Some(2), "each began with a full one: {listed}");
-    let verified = json_standalone(&["backup", "verify", &bank.place()]);
+    let verified = json_standalone(&["backup", "verify", &bank.location()]);
     assert_eq!(verified["faults"], Value::Array(vec![]), "{verified}");
 
-    let place = bank.place();
+    let location = bank.location();
     for (number, moment) in moments.iter().enumerate() {
-        let into = bank.place.with_file_name(format!("moment-{number}")).display().to_string();
+        let into = bank.location.with_file_name(format!("moment-{number}")).display().to_string();
         let index = moment.applied_index.to_string();
-        let told = json_standalone(&restore(&place, &into, &["--index", &index]));
+        let told = json_standalone(&restore(&location, &into, &["--index", &index]));
         assert_eq!(told["digest"], hex(&moment.digest), "as of entry {index}: {told}");
         assert_eq!(told["log_index"], moment.applied_index);
         assert_eq!(told["events_count"], moment.events_count);
@@ -224,13 +224,13 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
         fs::remove_dir_all(&into).expect("it was made");
 
         let time = moment.last_timestamp.to_string();
-        let told = json_standalone(&restore(&place, &into, &["--time", &time]));
+        let told = json_standalone(&restore(&location, &into, &["--time", &time]));
         assert_eq!(told["digest"], hex(&moment.digest), "as of log time {time}: {told}");
     }
-    let into = bank.place.with_file_name("end").display().to_string();
-    let (next, _) = exits_standalone(SUCCESS, &restore(&place, &into, &[]));
+    let into = bank.location.with_file_name("end").display().to_string();
+    let (next, _) = exits_standalone(SUCCESS, &restore(&location, &into, &[]));
     assert!(next.contains("chown -R") && next.contains("verify --deep --endpoints 127.0.0.1:2"), "{next}");
-    let (_, refused) = exits_standalone(CONFLICT, &restore(&place, "/nowhere/x", &["--index", "999999999"]));
+    let (_, refused) = exits_standalone(CONFLICT, &restore(&location, "/nowhere/x", &["--index", "999999999"]));
     assert!(refused.contains("ends at entry"), "{refused}");
 
     let mut again = restored(&bank).await;
@@ -252,7 +252,7 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     again.kill_all();
     let used = again.node(4).data.display().to_string();
     fs::rename(&used, format!("{used}.restoring")).expect("nobody runs there");
-    let (_, refused) = exits_standalone(CONFLICT, &restore(&place, &used, &[]));
+    let (_, refused) = exits_standalone(CONFLICT, &restore(&location, &used, &[]));
     assert!(refused.contains("a node has started with it"), "{refused}");
 }
 
@@ -261,7 +261,7 @@ async fn text_limits_freezes_and_refunds_are_restored_from_the_snapshot_and_from
     let bank = Bank::open(1).await;
     write_wallet(&bank.cluster, 100).await;
     let _archiver = bank.follow("archiver.log");
-    until("the full backup is there", async || bank.place.join("full").is_dir().then_some(())).await;
+    until("the full backup is there", async || bank.location.join("full").is_dir().then_some(())).await;
     write_wallet(&bank.cluster, 200).await;
     bank.archives(bank.status().await.applied_index).await;
     let again = restored(&bank).await;
@@ -276,14 +276,14 @@ async fn transactions_their_refusals_and_closings_are_restored_from_the_snapshot
     let bank = Bank::open(1).await;
     let in_snapshot = transactions::write(&bank.cluster, 7).await;
     let _archiver = bank.follow("archiver.log");
-    until("the full backup is there", async || bank.place.join("full").is_dir().then_some(())).await;
+    until("the full backup is there", async || bank.location.join("full").is_dir().then_some(())).await;
     let in_log = transactions::write(&bank.cluster, 8).await;
     bank.archives(bank.status().await.applied_index).await;
 
     // A time between two legs of the payment gives none of them: only ledger 7's legs are there.
-    let out = bank.place.with_file_name("cut").display().to_string();
+    let out = bank.location.with_file_name("cut").display().to_string();
     let time = in_log.booked[0].1[1].timestamp.to_string();
-    let cut = json_standalone(&["export", &out, "--from", &bank.place(), "--time", &time]);
+    let cut = json_standalone(&["export", &out, "--from", &bank.location(), "--time", &time]);
     assert_eq!(cut["ledgers"][1]["transfers_count"], 1, "ledger 8 has only its funding: {cut}");
 
     let again = restored(&bank).await;
@@ -298,11 +298,11 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     let bank = Bank::open(1).await;
     let workload = Workload::start(&bank.cluster).await;
     workload.until_progress(300, "so that there is something to lose").await;
-    let key = bank.place.with_file_name("backup.key");
+    let key = bank.location.with_file_name("backup.key");
     fs::write(&key, "5a".repeat(32)).expect("a key");
-    let place = bank.place();
+    let location = bank.location();
     let key = key.display().to_string();
-    let back_up = ["backup", "run", &place, "--key-file", &key];
+    let back_up = ["backup", "run", &location, "--key-file", &key];
     exits(SUCCESS, &bank.cluster, &back_up);
     workload.until_progress(300, "so that there is a log").await;
     workload.stop().await;
@@ -312,15 +312,17 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     let new = &full["bytes_new"];
     let number = |text: &Value| text.as_str().and_then(|text| text.parse::<u64>().ok()).expect("a number");
     assert!(number(new) < number(bytes), "what was there already wasn't sent again: {full}");
-    let legible = contents(&bank.place).windows(9).any(|window| window == b"manifest\"");
+    let legible = contents(&bank.location).windows(9).any(|window| window == b"manifest\"");
     assert!(!legible, "a record's field can be read");
 
-    let into = bank.place.with_file_name("into").display().to_string();
-    exits_standalone(SUCCESS, &["backup", "verify", &place, "--key-file", &key]);
-    let other_key = bank.place.with_file_name("other.key");
+    let into = bank.location.with_file_name("into").display().to_string();
+    exits_standalone(SUCCESS, &["backup", "verify", &location, "--key-file", &key]);
+    let other_key = bank.location.with_file_name("other.key");
     fs::write(&other_key, "a5".repeat(32)).expect("a key");
     for wrong in [&[][..], &["--key-file", &other_key.display().to_string()]] {
-        for command in [vec!["backup", "verify", &place], vec!["backup", "list", &place], restore(&place, &into, &[])] {
+        for command in
+            [vec!["backup", "verify", &location], vec!["backup", "list", &location], restore(&location, &into, &[])]
+        {
             let (_, refused) = exits_standalone(DENIED, &[&command[..], wrong].concat());
             assert!(refused.contains("is encrypted with key"), "{refused}");
         }
@@ -328,16 +330,16 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
 
     // Before the second full backup: what is there of it comes from the first one, and from the log between them.
     let between = (full["log_index"].as_u64().expect("an index") - 1).to_string();
-    let copy = bank.place.with_file_name("copy");
+    let copy = bank.location.with_file_name("copy");
     for harm in [Harm::Missing, Harm::Flipped, Harm::Cut] {
         for (directory, moment) in [("files", &[][..]), ("log", &["--index", &between])] {
-            copy_all(&bank.place, &copy);
+            copy_all(&bank.location, &copy);
             let harmed = harm.inflict(&copy.join(directory));
             let name = harmed.strip_prefix(&copy).expect("it lies there").display().to_string();
-            let place = copy.display().to_string();
+            let location = copy.display().to_string();
             let keyed = ["--key-file", &key, "-o", "json"];
-            let restore = restore(&place, &into, &[&keyed[..2], moment].concat());
-            let verify = [&["backup", "verify", &place], &keyed[..]].concat();
+            let restore = restore(&location, &into, &[&keyed[..2], moment].concat());
+            let verify = [&["backup", "verify", &location], &keyed[..]].concat();
             if let (Harm::Missing, "log") = (harm, directory) {
                 let (said, _) = exits_standalone(UNHEALTHY, &verify);
                 assert!(said.contains("log: entries"), "{said}");
@@ -354,14 +356,14 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     }
 
     // This gap ends with a full backup, like one that a purge leaves.
-    copy_all(&bank.place, &copy);
+    copy_all(&bank.location, &copy);
     fs::remove_dir_all(copy.join("log")).expect("it is there");
     let (said, _) = exits_standalone(UNHEALTHY, &["backup", "verify", &copy.display().to_string(), "--key-file", &key]);
     assert!(said.contains("log: entries"), "{said}");
 
     // Half-way, and again.
-    let log = bank.place.with_file_name("restore.log");
-    let arguments = restore(&place, &into, &["--key-file", &key]);
+    let log = bank.location.with_file_name("restore.log");
+    let arguments = restore(&location, &into, &["--key-file", &key]);
     let half = Process::start(&jangbu(), &arguments, &log);
     until("the restore has begun", async || {
         Path::new(&format!("{into}.restoring/group-0/incoming")).exists().then_some(())
@@ -369,17 +371,17 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     .await;
     half.kill();
     assert!(!Path::new(&into).exists(), "half a directory has no name");
-    restore_but_for_the_rename(&place, &into, &["--key-file", &key]);
+    restore_but_for_the_rename(&location, &into, &["--key-file", &key]);
     let told = json_standalone(&arguments);
     assert_ne!(told["proven_at"], Value::Array(vec![]), "{told}");
     let (_, refused) = exits_standalone(CONFLICT, &arguments);
     assert!(refused.contains("isn't empty"), "{refused}");
 
-    let scratch = bank.place.with_file_name("scratch");
+    let scratch = bank.location.with_file_name("scratch");
     fs::create_dir(&scratch).expect("a directory");
     let up = "../".repeat(std::env::current_dir().expect("there is one").components().count() - 1);
     let relative = format!("{up}{}", scratch.display());
-    let tested = json_standalone(&["backup", "test-restore", &place, "--key-file", &key, "--dir", &relative]);
+    let tested = json_standalone(&["backup", "test-restore", &location, "--key-file", &key, "--dir", &relative]);
     assert_eq!(tested["digest"], tested["restored"]["digest"], "{tested}");
     assert_eq!(fs::read_dir(&scratch).expect("a directory").count(), 0, "a test restore leaves nothing behind");
 }
@@ -387,7 +389,7 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest() {
     let bank = Bank::open(3).await;
-    let place = bank.place();
+    let location = bank.location();
     let newest_at = |id: u64| {
         let told = metrics(&bank.cluster.node(id).addresses.http);
         let line = told.lines().find(|line| line.starts_with("jangbu_backup_newest_timestamp_seconds"));
@@ -399,7 +401,7 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
     let mut fulls = Vec::new();
     for _ in 0..3 {
         workload.until_progress(300, "between two backups").await;
-        let full = exits(SUCCESS, &bank.cluster, &["backup", "run", &place, "-o", "json"]);
+        let full = exits(SUCCESS, &bank.cluster, &["backup", "run", &location, "-o", "json"]);
         fulls.push(serde_json::from_slice::<Value>(&full.stdout).expect("JSON"));
     }
     workload.stop().await;
@@ -411,20 +413,20 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
         assert!(trail.contains(action), "{action} isn't in {trail}");
     }
 
-    let whole = damage::files_under(&bank.place).len();
-    let (_, said) = exits_standalone(USAGE, &["backup", "prune", &place]);
+    let whole = damage::files_under(&bank.location).len();
+    let (_, said) = exits_standalone(USAGE, &["backup", "prune", &location]);
     assert!(said.contains("--keep"), "{said}");
-    let nothing = json_standalone(&["backup", "prune", &place, "--keep", "3"]);
+    let nothing = json_standalone(&["backup", "prune", &location, "--keep", "3"]);
     assert_eq!(
         (&nothing["fulls_removed"], &nothing["pieces_removed"]),
         (&Value::from(0), &Value::from(0)),
         "{nothing}"
     );
-    json_standalone(&["backup", "prune", &place, "--keep-days", "1"]);
-    let would = json_standalone(&["backup", "prune", &place, "--keep", "2", "--dry-run"]);
-    assert_eq!(damage::files_under(&bank.place).len(), whole, "nothing has gone yet");
+    json_standalone(&["backup", "prune", &location, "--keep-days", "1"]);
+    let would = json_standalone(&["backup", "prune", &location, "--keep", "2", "--dry-run"]);
+    assert_eq!(damage::files_under(&bank.location).len(), whole, "nothing has gone yet");
     assert_eq!(would["fulls_removed"], 1, "{would}");
-    let gone = json_standalone(&["backup", "prune", &place, "--keep", "2"]);
+    let gone = json_standalone(&["backup", "prune", &location, "--keep", "2"]);
     assert_eq!(
         (&gone["pieces_removed"], &gone["segments_removed"], &gone["bytes_removed"]),
         (&would["pieces_removed"], &would["segments_removed"], &would["bytes_removed"])
@@ -432,26 +434,26 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
     let count = |name: &str| gone[name].as_u64().expect("a number") as usize;
     let removed = count("fulls_removed") + count("segments_removed") + count("pieces_removed");
     assert_eq!(
-        (damage::files_under(&bank.place).len(), count("pieces_removed") > 0),
+        (damage::files_under(&bank.location).len(), count("pieces_removed") > 0),
         (whole - removed, true),
         "{gone}"
     );
-    assert_eq!(json_standalone(&["backup", "verify", &place])["faults"], Value::Array(vec![]));
+    assert_eq!(json_standalone(&["backup", "verify", &location])["faults"], Value::Array(vec![]));
 
-    let into = bank.place.with_file_name("into").display().to_string();
+    let into = bank.location.with_file_name("into").display().to_string();
     let index = |full: &Value| full["log_index"].as_u64().expect("an index").to_string();
-    let (_, said) = exits_standalone(CONFLICT, &restore(&place, &into, &["--index", &index(&fulls[0])]));
+    let (_, said) = exits_standalone(CONFLICT, &restore(&location, &into, &["--index", &index(&fulls[0])]));
     assert!(said.contains("the oldest full backup is of entry"), "{said}");
-    let told = json_standalone(&restore(&place, &into, &["--index", &index(&fulls[1])]));
+    let told = json_standalone(&restore(&location, &into, &["--index", &index(&fulls[1])]));
     assert_eq!(told["digest"], fulls[1]["digest"]);
 
     // When a backup that must be kept is damaged, nothing is removed.
-    let newest = damage::files_under(&bank.place.join("files"));
+    let newest = damage::files_under(&bank.location.join("files"));
     fs::remove_file(newest.first().expect("there are some")).expect("it is there");
-    let before = damage::files_under(&bank.place).len();
-    let (_, said) = exits_standalone(UNHEALTHY, &["backup", "prune", &place, "--keep", "2"]);
+    let before = damage::files_under(&bank.location).len();
+    let (_, said) = exits_standalone(UNHEALTHY, &["backup", "prune", &location, "--keep", "2"]);
     assert!(said.contains("is missing") && said.contains("backup run"), "{said}");
-    assert_eq!(damage::files_under(&bank.place).len(), before);
+    assert_eq!(damage::files_under(&bank.location).len(), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -460,8 +462,8 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     let storage = Storage::start().await;
     let environment = bank.with_storage(storage.environment());
     let ask = |expected, more: &[_], arguments: &[_]| ask(&environment, expected, more, arguments);
-    let place = "s3://money/bank";
-    let run = ["backup", "run", place, "-o", "json"];
+    let location = "s3://money/bank";
+    let run = ["backup", "run", location, "-o", "json"];
     let workload = Workload::start(&bank.cluster).await;
     workload.until_progress(500, "so that there is something to lose").await;
     workload.stop().await;
@@ -476,7 +478,7 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
 
     // Killed half-way, and again: what is there already isn't sent again, whatever happens to the rest on its way.
     storage.hang("PUT", 3);
-    let log = bank.place.with_file_name("s3.log");
+    let log = bank.location.with_file_name("s3.log");
     let half = Process::start_in(&environment, None, &jangbu(), &run, &log);
     until("some objects are there", async || (storage.objects_count() == 3).then_some(())).await;
     half.kill();
@@ -487,12 +489,12 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     assert!(number("bytes_new") < number("bytes"), "{full}");
     assert_eq!(storage.faults_left(), 0, "all faults have happened");
 
-    let (listed, _) = ask(SUCCESS, &[], &["backup", "list", place, "-o", "json"]);
+    let (listed, _) = ask(SUCCESS, &[], &["backup", "list", location, "-o", "json"]);
     assert_eq!(listed["backups"][0]["digest"], full["digest"], "{listed}");
-    let (verified, _) = ask(SUCCESS, &[], &["backup", "verify", place, "-o", "json"]);
+    let (verified, _) = ask(SUCCESS, &[], &["backup", "verify", location, "-o", "json"]);
     assert_eq!(verified["faults"], Value::Array(vec![]), "{verified}");
-    let into = bank.place.with_file_name("into").display().to_string();
-    let (told, _) = ask(SUCCESS, &[], &restore(place, &into, &["-o", "json"]));
+    let into = bank.location.with_file_name("into").display().to_string();
+    let (told, _) = ask(SUCCESS, &[], &restore(location, &into, &["-o", "json"]));
     assert!(told["log_index"].as_u64() >= full["log_index"].as_u64(), "{told}");
     // Two of the same entry would be one.
     let workload = Workload::start(&bank.cluster).await;
@@ -501,7 +503,7 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     ask(SUCCESS, &[], &run);
     // Interrupted while the first removal is under way, and again.
     let before = storage.objects_count();
-    let prune = ["backup", "prune", place, "--keep", "1", "-o", "json"];
+    let prune = ["backup", "prune", location, "--keep", "1", "-o", "json"];
     let unanswered = storage.unanswered_count();
     storage.hang("DELETE", 0);
     let half = Process::start_in(&environment, None, &jangbu(), &prune, &log);
@@ -517,17 +519,17 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     let (pruned, _) = ask(SUCCESS, &[], &prune);
     assert_eq!(pruned["fulls_removed"], 1, "{pruned}");
     assert!(storage.objects_count() < before);
-    let (verified, _) = ask(SUCCESS, &[], &["backup", "verify", place, "-o", "json"]);
+    let (verified, _) = ask(SUCCESS, &[], &["backup", "verify", location, "-o", "json"]);
     assert_eq!(verified["faults"], Value::Array(vec![]), "{verified}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_encrypted_backup_round_trips_through_an_s3_server_that_checks_signatures() {
     let bank = Bank::open(1).await;
-    let buckets = bank.place.with_file_name("buckets");
+    let buckets = bank.location.with_file_name("buckets");
     let environment = bank.with_storage(signing_storage(&buckets).await);
     let ask = |expected, more: &[_], arguments: &[_]| ask(&environment, expected, more, arguments);
-    let key = bank.place.with_file_name("key");
+    let key = bank.location.with_file_name("key");
     fs::write(&key, "5e".repeat(32)).expect("the test's directory takes files");
     let key = key.display().to_string();
     let keyed = ["--key-file", &key, "-o", "json"];
@@ -545,7 +547,7 @@ async fn an_encrypted_backup_round_trips_through_an_s3_server_that_checks_signat
     assert_eq!(listed["backups"][0]["digest"], full["digest"], "{listed}");
     let (_, told) = ask(DENIED, &[], &["backup", "verify", "s3://money/bank"]);
     assert!(told.contains("is encrypted with key"), "{told}");
-    let into = bank.place.with_file_name("into").display().to_string();
+    let into = bank.location.with_file_name("into").display().to_string();
     let (told, _) = ask(SUCCESS, &[], &restore("s3://money/bank", &into, &keyed));
     assert_eq!(told["digest"], full["digest"], "{told}");
 
@@ -564,15 +566,17 @@ async fn an_encrypted_backup_round_trips_through_an_s3_server_that_checks_signat
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_errors_give_the_cause_and_advice() {
     let mut bank = Bank::open(1).await;
-    let place = bank.place();
+    let location = bank.location();
     let (_, said) = exits_standalone(USAGE, &["backup", "list", "/no/such/directory"]);
     assert!(said.contains("there is no such directory") && said.contains("->"), "{said}");
-    let (_, said) = exits_standalone(USAGE, &["backup", "restore", &place, "--peer-address", "node4"]);
+    let (_, said) = exits_standalone(USAGE, &["backup", "restore", &location, "--peer-address", "node4"]);
     assert!(said.contains("is not host:port"), "{said}");
     let (_, said) = exits_standalone(USAGE, &["backup", "run", "ftp://somewhere", "--endpoints", "127.0.0.1:1"]);
     assert!(said.contains("s3://BUCKET/PREFIX"), "{said}");
-    let (_, said) =
-        exits_standalone(UNAVAILABLE, &["backup", "run", &place, "--endpoints", "127.0.0.1:1", "--timeout", "500ms"]);
+    let (_, said) = exits_standalone(
+        UNAVAILABLE,
+        &["backup", "run", &location, "--endpoints", "127.0.0.1:1", "--timeout", "500ms"],
+    );
     assert!(said.contains("no node is ready") && said.contains("cluster health"), "{said}");
     let a_file = bank.cluster.node(1).config.display().to_string();
     let (_, said) = exits_standalone(USAGE, &["backup", "run", &a_file]);
@@ -580,18 +584,18 @@ async fn backup_errors_give_the_cause_and_advice() {
     let below_a_file = format!("{a_file}/backups");
     let refused = exits(USAGE, &bank.cluster, &["backup", "run", &below_a_file]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("name a directory"), "{refused:?}");
-    let (_, said) = exits_standalone(USAGE, &["backup", "run", &place, "--rate", "0"]);
+    let (_, said) = exits_standalone(USAGE, &["backup", "run", &location, "--rate", "0"]);
     assert!(said.contains("--rate"), "{said}");
-    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
-    let into = bank.place.with_file_name("into").display().to_string();
-    let mut low = restore(&place, &into, &[]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &location]);
+    let into = bank.location.with_file_name("into").display().to_string();
+    let mut low = restore(&location, &into, &[]);
     low[6] = "1";
     let (_, said) = exits_standalone(USAGE, &low);
     assert!(said.contains("use an id above 1"), "{said}");
 
     // Another cluster's backups don't belong here.
     let other = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
-    let refused = exits(CONFLICT, &other, &["backup", "run", &place]);
+    let refused = exits(CONFLICT, &other, &["backup", "run", &location]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("holds backups of cluster"), "{refused:?}");
 
     // The node goes away and comes back; the archiver waits.
@@ -612,9 +616,9 @@ async fn backup_errors_give_the_cause_and_advice() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_record_blocks_nothing() {
     let bank = Bank::open(1).await;
-    let place = bank.place();
+    let location = bank.location();
     let workload = Workload::start(&bank.cluster).await;
-    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &location]);
     workload.until_progress(20, "between two full backups").await;
     let follower = bank.follow("archiver.log");
     until("it follows", async || follower.output().contains("archived_to").then_some(())).await;
@@ -626,31 +630,31 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     follower.signal(Signal::Terminate);
     follower.ended("it was told to").await.assert_clean();
     let sorted = |directory: &str| {
-        let mut files = damage::files_under(&bank.place.join(directory));
+        let mut files = damage::files_under(&bank.location.join(directory));
         files.sort();
         files
     };
     let fulls = sorted("full");
     let segments = sorted("log");
-    let into = bank.place.with_file_name("into").display().to_string();
-    let aside = bank.place.with_file_name("aside");
-    exits(SUCCESS, &bank.cluster, &["backup", "verify", &place]);
-    let respelled = format!("{place}/../backups/.");
+    let into = bank.location.with_file_name("into").display().to_string();
+    let aside = bank.location.with_file_name("aside");
+    exits(SUCCESS, &bank.cluster, &["backup", "verify", &location]);
+    let respelled = format!("{location}/../backups/.");
     exits(SUCCESS, &bank.cluster, &["backup", "verify", &respelled]);
-    fs::rename(&bank.place, &aside).expect("it is there");
+    fs::rename(&bank.location, &aside).expect("it is there");
     let moved = exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &aside.display().to_string()]);
     assert!(String::from_utf8_lossy(&moved.stderr).contains("no record of a backup"), "{moved:?}");
-    fs::rename(&aside, &bank.place).expect("it is there");
+    fs::rename(&aside, &bank.location).expect("it is there");
 
     let before_last = &segments[segments.len() - 2];
     fs::rename(before_last, &aside).expect("it is there");
     let end = bank.list()["backups"][1]["restorable_to"].to_string();
-    let (_, refused) = exits_standalone(UNHEALTHY, &restore(&place, &into, &[]));
+    let (_, refused) = exits_standalone(UNHEALTHY, &restore(&location, &into, &[]));
     assert!(refused.contains(&format!("--index {end}")), "{refused}");
-    exits_standalone(UNHEALTHY, &["backup", "test-restore", &place]);
+    exits_standalone(UNHEALTHY, &["backup", "test-restore", &location]);
     assert!(bank.list()["faults"].to_string().contains("log: entries"));
-    json_standalone(&restore(&place, &into, &["--index", &end]));
-    for private in [&bank.place, &fulls[0], Path::new(&into), &bank.cluster.node(1).data.join("identity")] {
+    json_standalone(&restore(&location, &into, &["--index", &end]));
+    for private in [&bank.location, &fulls[0], Path::new(&into), &bank.cluster.node(1).data.join("identity")] {
         let mode = fs::metadata(private).expect("it is there").permissions().mode();
         assert_eq!(mode & 0o077, 0, "others may read {}", private.display());
     }
@@ -666,19 +670,19 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     fs::rename(&aside, last).expect("it is there");
 
     damage::flip(&fulls[0], 60);
-    let stray = bank.place.join("full/stray");
+    let stray = bank.location.join("full/stray");
     fs::write(&stray, "stray").expect("the directory takes files");
     assert_eq!(bank.list()["faults"].as_array().map(Vec::len), Some(2));
-    exits_standalone(UNHEALTHY, &["backup", "verify", &place]);
-    json_standalone(&restore(&place, &into, &[]));
-    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
+    exits_standalone(UNHEALTHY, &["backup", "verify", &location]);
+    json_standalone(&restore(&location, &into, &[]));
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &location]);
     // No piece is reused unread, and no older backup is removed in favour of a damaged one.
     sorted("files").iter().for_each(|piece| damage::flip(piece, 30));
-    exits_standalone(UNHEALTHY, &["backup", "prune", &place, "--keep", "1"]);
-    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
-    json_standalone(&["backup", "prune", &place, "--keep", "1"]);
+    exits_standalone(UNHEALTHY, &["backup", "prune", &location, "--keep", "1"]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &location]);
+    json_standalone(&["backup", "prune", &location, "--keep", "1"]);
     fs::remove_file(stray).expect("prune leaves what it can't date");
-    exits_standalone(SUCCESS, &["backup", "verify", &place]);
+    exits_standalone(SUCCESS, &["backup", "verify", &location]);
     assert!(!fulls[0].exists(), "a damaged record is pruned like another");
 }
 
@@ -686,11 +690,11 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
 async fn following_keeps_up_with_a_log_that_grows_faster_than_the_rate_limit() {
     // With these sizes nothing is purged, so no further full backup can make up for the lag.
     let cluster = Cluster::start_with(Settings { nodes_count: 1, sizes: Sizes::Shipped, ..Settings::default() }).await;
-    let place = cluster.node(1).data.with_file_name("backups");
-    let bank = Bank { cluster, place };
-    let place = bank.place();
-    let arguments = ["backup", "run", &place, "--follow", "--every", "200ms", "--rate", "1", "-o", "json"];
-    let follower = bank.cluster.start_command(&[1], &arguments, &bank.place.with_file_name("archiver.log"));
+    let location = cluster.node(1).data.with_file_name("backups");
+    let bank = Bank { cluster, location };
+    let location = bank.location();
+    let arguments = ["backup", "run", &location, "--follow", "--every", "200ms", "--rate", "1", "-o", "json"];
+    let follower = bank.cluster.start_command(&[1], &arguments, &bank.location.with_file_name("archiver.log"));
     until("it follows", async || follower.output().contains("archived_to").then_some(())).await;
 
     // The rules refuse these transfers. At 1 MiB a second, their 73 MiB would take longer than this test waits.
@@ -709,17 +713,17 @@ async fn following_keeps_up_with_a_log_that_grows_faster_than_the_rate_limit() {
 async fn following_fails_when_the_directory_has_vanished() {
     let bank = Bank::open(1).await;
     let busy = bank.follow("busy.log");
-    let gone = bank.place.with_file_name("gone");
+    let gone = bank.location.with_file_name("gone");
     until("it follows", async || busy.output().contains("archived_to").then_some(())).await;
-    fs::rename(&bank.place, &gone).expect("it is there");
+    fs::rename(&bank.location, &gone).expect("it is there");
     exits(SUCCESS, &bank.cluster, &["account", "create", "--ledger", "1", "--code", "1"]);
     busy.ended("it has a segment to store").await.assert_gave_up_saying(&["the backups are gone"]);
-    assert!(!bank.place.exists());
+    assert!(!bank.location.exists());
 
     // Without a segment to store, the last record is what would claim a backup.
     let idle = bank.follow("idle.log");
     until("it follows again", async || idle.output().contains("archived_to").then_some(())).await;
-    fs::remove_file(bank.place.join("jangbu-backup")).expect("the marker");
+    fs::remove_file(bank.location.join("jangbu-backup")).expect("the marker");
     idle.signal(Signal::Terminate);
     idle.ended("it was told to").await.assert_gave_up_saying(&["the backups are gone"]);
 }
@@ -761,8 +765,8 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     bank.cluster.node_mut(3).start();
     bank.cluster.until_serving().await;
 
-    let old = bank.place();
-    let new = format!("{}-new", bank.place());
+    let old = bank.location();
+    let new = format!("{}-new", bank.location());
     exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &old]);
     exits(UNHEALTHY, &bank.cluster, &["backup", "test-restore", &old]);
     exits(CONFLICT, &bank.cluster, &["backup", "run", &old]);
@@ -787,42 +791,46 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
 #[tokio::test(flavor = "multi_thread")]
 async fn prune_keeps_a_backup_with_a_damaged_record_that_may_be_within_the_retention() {
     let bank = Bank::backed_up().await;
-    let place = bank.place();
+    let location = bank.location();
     exits(SUCCESS, &bank.cluster, &["account", "create", "--id", "987654321", "--ledger", "1", "--code", "1"]);
-    exits(SUCCESS, &bank.cluster, &["backup", "run", &place]);
-    let mut records = damage::files_under(&bank.place.join("full"));
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &location]);
+    let mut records = damage::files_under(&bank.location.join("full"));
     records.sort();
     for (record, option, count) in [(1, "--keep", "1"), (0, "--keep", "2"), (0, "--keep-days", "1")] {
         let copy = fs::read(&records[record]).expect("it can be read");
         fs::write(&records[record], "damaged").expect("it can be written");
         assert_eq!(
-            json_standalone(&["backup", "prune", &place, option, count])["fulls_removed"],
+            json_standalone(&["backup", "prune", &location, option, count])["fulls_removed"],
             0,
             "{option} {count}"
         );
         fs::write(&records[record], copy).expect("it can be written");
-        exits(SUCCESS, &bank.cluster, &["backup", "verify", &place]);
+        exits(SUCCESS, &bank.cluster, &["backup", "verify", &location]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_backup_replaces_stored_pieces_that_are_not_those_of_their_file() {
     let bank = Bank::backed_up().await;
-    let repository = Place::at(&bank.place(), None).expect("a directory").existing().await.expect("it has a backup");
+    let repository =
+        Location::at(&bank.location(), None).expect("a directory").existing().await.expect("it has a backup");
     // Sealed like any other, as when a node's disk had damaged the file that an earlier attempt read.
     for (name, bytes) in repository.list("files").await.expect("it can be listed") {
         repository.put(&name, &vec![0; bytes as usize]).await.expect("it can be replaced");
     }
-    exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.place()]);
-    exits_standalone(SUCCESS, &restore(&bank.place(), &bank.place.with_file_name("into").display().to_string(), &[]));
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.location()]);
+    exits_standalone(
+        SUCCESS,
+        &restore(&bank.location(), &bank.location.with_file_name("into").display().to_string(), &[]),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
     let bank = Bank::backed_up().await;
-    let place = bank.place();
-    let victim = bank.place.with_file_name("victim");
-    let prune = ["backup", "prune", &place, "--keep", "1"];
+    let location = bank.location();
+    let victim = bank.location.with_file_name("victim");
+    let prune = ["backup", "prune", &location, "--keep", "1"];
     let plant = |file: &Path| {
         fs::create_dir_all(file.parent().expect("a directory")).expect("it can be made");
         fs::write(file, "no object").expect("a file");
@@ -831,13 +839,13 @@ async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
     // Under the name of a segment that is older than the full backup.
     let outside = victim.join(format!("{0:020}-{0:020}", 0));
     plant(&outside);
-    let _ = fs::remove_dir_all(bank.place.join("log"));
-    symlink(&victim, bank.place.join("log")).expect("a link");
+    let _ = fs::remove_dir_all(bank.location.join("log"));
+    symlink(&victim, bank.location.join("log")).expect("a link");
     let (_, refused) = exits_standalone(GENERAL, &prune);
     assert!(refused.contains("symbolic link") && outside.exists(), "{refused}");
-    fs::remove_file(bank.place.join("log")).expect("the link");
+    fs::remove_file(bank.location.join("log")).expect("the link");
 
-    let strays = ["files/zz/backup.key", "full/0-zz/backup.key"].map(|name| bank.place.join(name));
+    let strays = ["files/zz/backup.key", "full/0-zz/backup.key"].map(|name| bank.location.join(name));
     strays.iter().for_each(|stray| plant(stray));
     exits_standalone(SUCCESS, &prune);
     assert!(strays.iter().all(|stray| stray.exists()));
@@ -846,13 +854,13 @@ async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
     let bank = Bank::backed_up().await;
-    let place = bank.place();
-    let out = bank.place.with_file_name("out").display().to_string();
+    let location = bank.location();
+    let out = bank.location.with_file_name("out").display().to_string();
     for (suffix, command) in
-        [("restoring", restore(&place, &out, &[])), ("exporting", vec!["export", &out, "--from", &place])]
+        [("restoring", restore(&location, &out, &[])), ("exporting", vec!["export", &out, "--from", &location])]
     {
         let work = format!("{out}.{suffix}");
-        let elsewhere = bank.place.with_file_name(suffix);
+        let elsewhere = bank.location.with_file_name(suffix);
         fs::create_dir(&work).expect("a directory");
         fs::set_permissions(&work, fs::Permissions::from_mode(0o777)).expect("it is there");
         let (_, refused) = exits_standalone(USAGE, &command);
@@ -874,33 +882,33 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_link_or_a_mount_point_is_refused_as_a_target_before_any_work() {
     let bank = Bank::backed_up().await;
-    let place = bank.place();
-    let link = bank.place.with_file_name("link").display().to_string();
-    let empty = bank.place.with_file_name("empty");
+    let location = bank.location();
+    let link = bank.location.with_file_name("link").display().to_string();
+    let empty = bank.location.with_file_name("empty");
     fs::create_dir(&empty).expect("a directory");
     symlink(&empty, &link).expect("a link");
     // `/proc` isn't empty, like a new file system with its `lost+found`.
     for target in [link.as_str(), &format!("{link}/"), "/proc"] {
-        for command in [restore(&place, target, &[]), vec!["export", target, "--from", &place]] {
+        for command in [restore(&location, target, &[]), vec!["export", target, "--from", &location]] {
             let (_, refused) = exits_standalone(USAGE, &command);
             assert!(refused.contains("name a subdirectory"), "{refused}");
         }
     }
     assert!(!Path::new(&format!("{link}.restoring")).exists());
-    exits_standalone(SUCCESS, &restore(&place, &format!("{link}/data/."), &[]));
+    exits_standalone(SUCCESS, &restore(&location, &format!("{link}/data/."), &[]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forged_piece_of_the_wrong_length_is_refused_by_name() {
     let bank = Bank::backed_up().await;
-    let place = bank.place();
-    let into = bank.place.with_file_name("into").display().to_string();
-    let repository = Place::at(&place, None).expect("a directory").existing().await.expect("it has a backup");
+    let location = bank.location();
+    let into = bank.location.with_file_name("into").display().to_string();
+    let repository = Location::at(&location, None).expect("a directory").existing().await.expect("it has a backup");
     let name = repository.list("files").await.expect("it can be listed").into_keys().next().expect("a piece");
     let piece = repository.get(&name).await.expect("it is intact");
     for length in [0, piece.len() - 1] {
         repository.put(&name, &piece[..length]).await.expect("it can be replaced");
-        let running = Process::start(&jangbu(), &restore(&place, &into, &[]), &bank.place.with_file_name("log"));
+        let running = Process::start(&jangbu(), &restore(&location, &into, &[]), &bank.location.with_file_name("log"));
         running.ended("a piece is forged").await.assert_gave_up_saying(&[&name, "bytes instead of"]);
     }
 }
@@ -912,13 +920,13 @@ async fn a_restore_does_not_continue_that_of_another_backup() {
     let workload = Workload::start(&bank.cluster).await;
     workload.until_progress(100, "so that its log is the longer one").await;
     workload.stop().await;
-    exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.place()]);
-    let into = bank.place.with_file_name("into").display().to_string();
-    let first = restore_but_for_the_rename(&bank.place(), &into, &[]);
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.location()]);
+    let into = bank.location.with_file_name("into").display().to_string();
+    let first = restore_but_for_the_rename(&bank.location(), &into, &[]);
 
-    let (_, refused) = exits_standalone(CONFLICT, &restore(&other.place(), &into, &[]));
+    let (_, refused) = exits_standalone(CONFLICT, &restore(&other.location(), &into, &[]));
     assert!(refused.contains(&hex(&bank.status().await.cluster_id)), "{refused}");
-    assert_eq!(restore_but_for_the_rename(&bank.place(), &into, &[])["digest"], first["digest"]);
+    assert_eq!(restore_but_for_the_rename(&bank.location(), &into, &[])["digest"], first["digest"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -931,25 +939,25 @@ async fn a_continued_restore_reports_only_what_it_compared_and_stays_within_the_
     workload.stop().await;
     bank.archives(bank.status().await.applied_index).await;
     follower.kill();
-    let place = bank.place();
-    let into = bank.place.with_file_name("into").display().to_string();
+    let location = bank.location();
+    let into = bank.location.with_file_name("into").display().to_string();
     let full = bank.list()["backups"][0]["log_index"].as_u64().expect("an index");
 
     let index = full + 2;
     let moment = ["--index", &index.to_string()];
-    restore_but_for_the_rename(&place, &into, &moment);
-    let continued = restore_but_for_the_rename(&place, &into, &moment);
+    restore_but_for_the_rename(&location, &into, &moment);
+    let continued = restore_but_for_the_rename(&location, &into, &moment);
     let compared = continued["proven_at"].as_array().and_then(|all| all.first()?.as_u64());
     assert!(compared >= Some(index), "{continued}");
 
-    fs::remove_dir_all(bank.place.join("log")).expect("it is there");
-    let (_, refused) = exits_standalone(CONFLICT, &restore(&place, &into, &[]));
+    fs::remove_dir_all(bank.location.join("log")).expect("it is there");
+    let (_, refused) = exits_standalone(CONFLICT, &restore(&location, &into, &[]));
     assert!(refused.contains(&format!("restored to entry {index} already")), "{refused}");
 }
 
 /// Leaves what a restore leaves that is killed before its last step, and returns its report.
-fn restore_but_for_the_rename(place: &str, into: &str, more: &[&str]) -> Value {
-    let told = json_standalone(&restore(place, into, more));
+fn restore_but_for_the_rename(location: &str, into: &str, more: &[&str]) -> Value {
+    let told = json_standalone(&restore(location, into, more));
     fs::rename(into, format!("{into}.restoring")).expect("it was made");
     told
 }
@@ -957,10 +965,10 @@ fn restore_but_for_the_rename(place: &str, into: &str, more: &[&str]) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn verify_and_restore_name_the_cluster_that_was_backed_up() {
     let bank = Bank::backed_up().await;
-    let place = bank.place();
-    let into = bank.place.with_file_name("into").display().to_string();
+    let location = bank.location();
+    let into = bank.location.with_file_name("into").display().to_string();
     let cluster_id = hex(&bank.status().await.cluster_id);
-    for command in [vec!["backup", "verify", &place], restore(&place, &into, &[])] {
+    for command in [vec!["backup", "verify", &location], restore(&location, &into, &[])] {
         let (said, _) = exits_standalone(SUCCESS, &command);
         assert!(said.contains(&cluster_id), "{said}");
     }
@@ -969,7 +977,7 @@ async fn verify_and_restore_name_the_cluster_that_was_backed_up() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_node_of_a_test_restore_serves_no_other_client() {
     let bank = Bank::backed_up().await;
-    let [binary, config, log] = ["jangbud", "test-node.toml", "log"].map(|name| bank.place.with_file_name(name));
+    let [binary, config, log] = ["jangbud", "test-node.toml", "log"].map(|name| bank.location.with_file_name(name));
     // Pauses the command, so that its node stays; and shows the node's configuration.
     let script = format!(
         "#!/bin/sh\nkill -STOP $PPID\nln -s \"$2\" {}\nexec {} \"$@\"\n",
@@ -978,10 +986,10 @@ async fn the_node_of_a_test_restore_serves_no_other_client() {
     );
     fs::write(&binary, script).expect("a file");
     fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).expect("a binary");
-    let place = bank.place();
+    let location = bank.location();
     let binary = binary.display().to_string();
-    let beside = format!("{place}/..");
-    let test_restore = ["backup", "test-restore", &place, "--jangbud", &binary, "--dir", &beside];
+    let beside = format!("{location}/..");
+    let test_restore = ["backup", "test-restore", &location, "--jangbud", &binary, "--dir", &beside];
     let running = Process::start(&jangbu(), &test_restore, &log);
 
     let config = until("its node is started", async || fs::read_to_string(&config).ok()).await;
@@ -1014,12 +1022,12 @@ async fn a_node_without_a_quorum_ends_the_log_stream_instead_of_looking_idle() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_just_cut_off_does_not_pass_for_current() {
     let mut bank = Bank::open(3).await;
-    let place = bank.place();
-    let books = format!("{}-books", bank.place());
+    let location = bank.location();
+    let books = format!("{}-books", bank.location());
     [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());
     let commands: [(&[&str], _, _); 3] = [
         (&["export", &books], UNAVAILABLE, "no node is ready"),
-        (&["backup", "run", &place], UNAVAILABLE, "no node is ready"),
+        (&["backup", "run", &location], UNAVAILABLE, "no node is ready"),
         (&["audit", "list"], SUCCESS, "may be stale"),
     ];
     std::thread::scope(|threads| {
@@ -1036,9 +1044,9 @@ async fn a_node_that_was_just_cut_off_does_not_pass_for_current() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_quorum_does_not_confirm_the_end_of_a_backup() {
     let mut bank = Bank::open(3).await;
-    let place = bank.place();
-    let run = ["backup", "run", &place];
-    let verify = ["backup", "verify", &place];
+    let location = bank.location();
+    let run = ["backup", "run", &location];
+    let verify = ["backup", "verify", &location];
     ask(&bank.cluster.environment(&[1, 2, 3], &run), SUCCESS, &[], &run);
     ask(&bank.cluster.environment(&[1], &verify), SUCCESS, &[], &verify);
     [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());

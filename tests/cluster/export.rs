@@ -37,9 +37,9 @@ async fn an_export_under_load_is_consistent_and_has_the_records_of_the_cluster()
     let end = bank.status(1).await;
     assert!(under_load["log_index"].as_u64() < Some(end.applied_index));
 
-    let place = path("backups");
-    exits(SUCCESS, &bank, &["backup", "run", &place]);
-    let of_backup = json_standalone(&["export", &path("of-backup"), "--from", &place, "--format", "parquet"]);
+    let location = path("backups");
+    exits(SUCCESS, &bank, &["backup", "run", &location]);
+    let of_backup = json_standalone(&["export", &path("of-backup"), "--from", &location, "--format", "parquet"]);
     for format in ["csv", "parquet"] {
         let out = path(format);
         let exported = export(&bank, &["export", &out, "--format", format]);

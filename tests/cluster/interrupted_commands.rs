@@ -186,7 +186,7 @@ async fn a_command_waiting_for_a_response_exits_at_once_and_reports_unknown_outc
 
 async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, code: i32) {
     let directory = TempDir::new().expect("a temporary directory");
-    let place = directory.path().display().to_string();
+    let location = directory.path().display().to_string();
     fs::write(directory.path().join("accounts.csv"), "id,ledger,code\n1,7,1\n2,7,1\n").expect("it is written");
     let payments = "id,debit_account_id,credit_account_id,amount,ledger,code\n9,1,2,1,7,1\n";
     fs::write(directory.path().join("payments.csv"), payments).expect("it is written");
@@ -203,7 +203,7 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
         ("AWS_ACCESS_KEY_ID", "anybody".into()),
         ("AWS_SECRET_ACCESS_KEY", "whatever".into()),
     ];
-    let fill_in = |word: &str| word.replace("SERVER", &address).replace("DIRECTORY", &place);
+    let fill_in = |word: &str| word.replace("SERVER", &address).replace("DIRECTORY", &location);
     let words: Vec<String> = line.split(' ').map(fill_in).collect();
     let arguments: Vec<&str> = words.iter().map(String::as_str).chain(["--timeout", "60s"]).collect();
     let log = TempDir::new().expect("a temporary directory");
@@ -213,7 +213,7 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
     let ended = interrupted(running, signal).await;
     assert_eq!(ended.status.code(), Some(code), "jangbu {line}: {}", ended.output);
     assert!(
-        ended.output.contains(&word.replace("DIRECTORY", &place)),
+        ended.output.contains(&word.replace("DIRECTORY", &location)),
         "jangbu {line} never says `{word}`: {}",
         ended.output
     );
@@ -503,22 +503,22 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
     workload.until_progress(30_000, "so that there is something to read").await;
     let history = workload.stop().await;
     let beside = |name: &str| cluster.node(1).data.with_file_name(name);
-    let place = beside("backups");
+    let location = beside("backups");
     let out = beside("books");
     let log = beside("log");
-    let named = place.display().to_string();
+    let named = location.display().to_string();
     let exported = out.display().to_string();
     let slowly = ["--rate", "1"];
 
     let back_up = ["backup", "run", &named];
     for (signal, code) in [(Signal::Interrupt, Some(INTERRUPTED)), (Signal::Kill, None)] {
-        let _ = fs::remove_dir_all(&place); // what the one before it has put
+        let _ = fs::remove_dir_all(&location); // what the one before it has put
         let running = cluster.start_command(&[1], &[&back_up[..], &slowly].concat(), &log);
-        until("files are put", async || place.join("files").exists().then_some(())).await;
+        until("files are put", async || location.join("files").exists().then_some(())).await;
         let ended = interrupted(running, signal).await;
         assert_eq!(ended.status.code(), code, "{}", ended.output);
         assert!(code.is_none() || ended.output.contains("stays, and isn't copied again"), "{}", ended.output);
-        assert!(!place.join("full").exists(), "no backup that isn't whole");
+        assert!(!location.join("full").exists(), "no backup that isn't whole");
     }
     exits(SUCCESS, &cluster, &back_up);
     exits(SUCCESS, &cluster, &["backup", "verify", &named]);

@@ -65,11 +65,11 @@ async fn the_transactions_of_an_older_binary_are_read_retried_and_continued() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backups_of_an_older_binary_are_restored() {
     for old in Fixture::all() {
-        for place in ["backup", "backup-encrypted --key-file backup.key"] {
+        for location in ["backup", "backup-encrypted --key-file backup.key"] {
             let mut cluster = Cluster::not_started(Settings { nodes_count: 0, ..ONE });
             let addresses = cluster.new_node(4).addresses.clone();
             let reached = format!("--peer-address {} --client-address {}", addresses.peer, addresses.client);
-            let mut restore = old.command(&format!("jangbu backup restore {place} --node-id 4 {reached}"));
+            let mut restore = old.command(&format!("jangbu backup restore {location} --node-id 4 {reached}"));
             run(SUCCESS, restore.args(["--data-center", "dc-4", "--into"]).arg(&cluster.node(4).data));
             cluster.node_mut(4).start();
             cluster.until_serving().await;

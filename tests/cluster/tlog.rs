@@ -40,18 +40,18 @@ async fn a_log_in_a_bucket_is_written_and_audited_and_gives_receipts() {
     let (cluster, mut tlog) = start().await;
     let buckets = tlog.directory.join("buckets");
     tlog.environment.extend(signing_storage(&buckets).await);
-    let place = "s3://money/log";
+    let location = "s3://money/log";
     let cosigned = "s3://money/cosigned";
 
     // The second round replaces both checkpoints, and a partial tile by a full one.
     for (count, size, option) in [(200, "200 ", "--init"), (100, "300 ", "--full")] {
         let id = pay(&cluster, count).await[0].id.to_string();
-        let (written, _) = tlog.run(SUCCESS, &format!("{WRITE} {place}"));
-        let (audited, _) = tlog.run(SUCCESS, &format!("{AUDIT} {place} --out {cosigned} {option}"));
+        let (written, _) = tlog.run(SUCCESS, &format!("{WRITE} {location}"));
+        let (audited, _) = tlog.run(SUCCESS, &format!("{AUDIT} {location} --out {cosigned} {option}"));
         assert!(written.starts_with(size), "{written}");
         assert_eq!(audited, written);
 
-        let receipt = format!("receipt {place} --policy policy --salt-file salt --checkpoint {cosigned}");
+        let receipt = format!("receipt {location} --policy policy --salt-file salt --checkpoint {cosigned}");
         // Followed, this link would cost the log its key.
         let planted = tlog.directory.join(format!("{id}.tlog-proof"));
         std::os::unix::fs::symlink("log.key", &planted).expect("a link");

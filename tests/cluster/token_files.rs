@@ -48,8 +48,8 @@ async fn a_backup_reopens_its_streams_with_the_new_token() {
     open_accounts(&cluster, 1).await;
     fill(&cluster).await;
     rotate(&cluster, 0);
-    let place = path(&cluster, "backups").display().to_string();
-    let backup = start(&cluster, &["backup", "run", &place, "--follow", "--every", "100ms", "--rate", "1"]);
+    let location = path(&cluster, "backups").display().to_string();
+    let backup = start(&cluster, &["backup", "run", &location, "--follow", "--every", "100ms", "--rate", "1"]);
 
     // The token changes all the time: while the snapshot is read, and while the log is followed.
     let mut number = 0;
@@ -62,5 +62,5 @@ async fn a_backup_reopens_its_streams_with_the_new_token() {
     .await;
     backup.signal(Signal::Terminate);
     backup.ended("it was told to").await.assert_clean();
-    exits(SUCCESS, &cluster, &["backup", "verify", &place]);
+    exits(SUCCESS, &cluster, &["backup", "verify", &location]);
 }

@@ -59,7 +59,7 @@ async fn the_command_keeps_to_the_cluster_that_it_is_given() {
     assert_eq!(foreign.status(1).await.events_count, 0);
 
     let backups = tempfile::tempdir().unwrap();
-    let place = backups.path().to_str().unwrap();
-    exits(SUCCESS, &foreign, &["backup", "run", place]);
-    run(CONFLICT, &format!("backup prune {place} --keep 1"), &foreign_first);
+    let location = backups.path().to_str().unwrap();
+    exits(SUCCESS, &foreign, &["backup", "run", location]);
+    run(CONFLICT, &format!("backup prune {location} --keep 1"), &foreign_first);
 }

@@ -94,7 +94,9 @@ class Disaster(unittest.TestCase):
             wait_for("voters without the old backup's key", is_upgraded)
             wait_for("a new backup", lambda: self.archived_index(release, location["s3"]))
 
-    def archived_index(self, release, place):
+    def archived_index(self, release, location):
         """Returns the index of the last entry that can be restored, or 0."""
-        listing = release.kubectl("exec", "deploy/jangbu-backup", "--", "jangbu", "backup", "list", place, "-o", "json")
+        listing = release.kubectl(
+            "exec", "deploy/jangbu-backup", "--", "jangbu", "backup", "list", location, "-o", "json"
+        )
         return max((backup["restorable_to"] for backup in json.loads(listing)["backups"]), default=0)

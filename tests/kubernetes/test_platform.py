@@ -8,7 +8,7 @@ import unittest
 from harness import run
 from kube import Release, is_ready, metrics, wait_for
 
-PLACE = "/backup/jangbu"
+LOCATION = "/backup/jangbu"
 PRIORITY_CLASS = f"ledger-{secrets.token_hex(2)}"
 POD_SETTINGS = {
     "podLabels": {"tier": "ledger"},
@@ -71,7 +71,7 @@ class Platform(unittest.TestCase):
 
     def backup(self, verb):
         """Runs a backup command in the pod of the continuous backup, and returns its parsed JSON."""
-        return json.loads(self.execute("deploy/jangbu-backup", "jangbu", "backup", verb, PLACE, "--output=json"))
+        return json.loads(self.execute("deploy/jangbu-backup", "jangbu", "backup", verb, LOCATION, "--output=json"))
 
     def test_the_settings_take_effect(self):
         release = self.release

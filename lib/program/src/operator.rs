@@ -176,8 +176,8 @@ impl Operator {
     }
 
     /// Records in the cluster that a backup has everything up to an entry.
-    pub async fn record_backup(&self, log_index: u64, place: String) -> Result<AuditRecord, Failure> {
-        self.answer(self.client().record_backup(self.request(RecordBackupRequest { log_index, place })).await)
+    pub async fn record_backup(&self, log_index: u64, location: String) -> Result<AuditRecord, Failure> {
+        self.answer(self.client().record_backup(self.request(RecordBackupRequest { log_index, location })).await)
     }
 
     /// Opens a stream that reads the node's snapshot. The call has no deadline, so the caller must check for progress.

@@ -64,14 +64,14 @@ impl StorageError {
 }
 
 impl Storage {
-    /// Returns the storage at `place`: a directory, or s3://BUCKET/PREFIX with the usual AWS_ variables in the
+    /// Returns the storage at `location`: a directory, or s3://BUCKET/PREFIX with the usual AWS_ variables in the
     /// environment.
-    pub fn at(place: &str) -> Result<Storage, Failure> {
-        match place.split_once("://") {
-            None if Path::new(place).is_file() => Err(unusable(place, "it is a file")),
-            None => Ok(Storage::Directory(place.into())),
+    pub fn at(location: &str) -> Result<Storage, Failure> {
+        match location.split_once("://") {
+            None if Path::new(location).is_file() => Err(unusable(location, "it is a file")),
+            None => Ok(Storage::Directory(location.into())),
             Some(("s3", rest)) => s3::bucket(rest),
-            Some((scheme, _)) => Err(unusable(place, format!("unknown storage `{scheme}`"))),
+            Some((scheme, _)) => Err(unusable(location, format!("unknown storage `{scheme}`"))),
         }
     }
 
@@ -220,9 +220,9 @@ impl Storage {
     }
 }
 
-/// Returns the failure for a place that can't serve as a storage.
-pub fn unusable(place: &str, error: impl std::fmt::Display) -> Failure {
-    Failure::usage(format!("{place}: {error}")).advise("name a directory, or s3://BUCKET/PREFIX")
+/// Returns the failure for a location that can't serve as a storage.
+pub fn unusable(location: &str, error: impl std::fmt::Display) -> Failure {
+    Failure::usage(format!("{location}: {error}")).advise("name a directory, or s3://BUCKET/PREFIX")
 }
 
 async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, StorageError>

@@ -358,8 +358,8 @@ impl Operator for OperatorApi {
     ) -> Result<Response<v1::AuditRecord>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let access = authorization_for_change(&request, deadline).await?;
-        let v1::RecordBackupRequest { log_index, place } = request.into_inner();
-        let recorded = self.group.administration.record_backup(&actor(&access), log_index, &place, deadline).await;
+        let v1::RecordBackupRequest { log_index, location } = request.into_inner();
+        let recorded = self.group.administration.record_backup(&actor(&access), log_index, &location, deadline).await;
         recorded.map(Response::new).map_err(to_status)
     }
 }

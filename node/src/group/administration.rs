@@ -68,7 +68,7 @@ pub struct Actor {
 const RECORD_LIMIT: Duration = Duration::from_secs(2);
 
 /// The longest name of a backup's destination.
-const PLACE_BYTES_MAX: usize = 512;
+const LOCATION_BYTES_MAX: usize = 512;
 
 /// The pause between attempts to find the leader.
 const RECORD_PAUSE: Duration = Duration::from_millis(20);
@@ -167,15 +167,15 @@ impl Administration {
         &self,
         caller: &Actor,
         log_index: u64,
-        place: &str,
+        location: &str,
         deadline: Instant,
     ) -> Result<AuditRecord, CallError> {
         self.require_admin_entries(deadline).await?;
-        if place.len() > PLACE_BYTES_MAX {
-            let reason = format!("takes {} bytes; {PLACE_BYTES_MAX} are allowed", place.len());
-            return Err(Malformed::new("place", reason).into());
+        if location.len() > LOCATION_BYTES_MAX {
+            let reason = format!("takes {} bytes; {LOCATION_BYTES_MAX} are allowed", location.len());
+            return Err(Malformed::new("location", reason).into());
         }
-        self.record(caller, backup_note(log_index, place), deadline).await
+        self.record(caller, backup_note(log_index, location), deadline).await
     }
 
     /// Records an action that is done by other means, here or at the leader. While there is no leader, retries for up

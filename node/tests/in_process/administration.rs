@@ -107,7 +107,7 @@ async fn malformed_refused_and_concurrently_repeated_commands_leave_no_record() 
         create(Token { token_id: "x".repeat(9_000), ..token.clone() }).await,
         create(Token { secret_hash: vec![7; 9_000].into(), ..token.clone() }).await,
         revoke("a\nb").await,
-        operator.clone().record_backup(RecordBackupRequest { log_index: 1, place: "a\nb".into() }).await,
+        operator.clone().record_backup(RecordBackupRequest { log_index: 1, location: "a\nb".into() }).await,
     ] {
         assert_eq!(malformed.unwrap_err().code(), Code::InvalidArgument);
     }

@@ -13,7 +13,7 @@ async fn applied_index(cluster: &Cluster) -> u64 {
 }
 
 async fn report_backup(cluster: &Cluster, log_index: u64) {
-    let report = RecordBackupRequest { log_index, place: "place".into() };
+    let report = RecordBackupRequest { log_index, location: "location".into() };
     cluster.operator(1).await.record_backup(report).await.expect("it is recorded");
 }
 

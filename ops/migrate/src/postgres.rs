@@ -216,12 +216,12 @@ impl Connection<'_> {
     async fn copy(&self, query: &str) -> Result<File, Failure> {
         let copy = format!("COPY ({query}) TO STDOUT (FORMAT csv, HEADER)");
         let mut rows = pin!(self.client.copy_out(&copy).await.map_err(failure)?);
-        let place = || format!("a temporary file in {}", env::temp_dir().display());
-        let mut file = BufWriter::new(tempfile::tempfile().during(place)?);
+        let location = || format!("a temporary file in {}", env::temp_dir().display());
+        let mut file = BufWriter::new(tempfile::tempfile().during(location)?);
         while let Some(bytes) = rows.try_next().await.map_err(failure)? {
-            file.write_all(&bytes).during(place)?;
+            file.write_all(&bytes).during(location)?;
         }
-        file.rewind().during(place)?;
+        file.rewind().during(location)?;
         Ok(file.into_parts().0)
     }
 }

@@ -60,18 +60,22 @@ pub const TENANT_TOKENS_MAX: usize = 200;
 /// The longest text in a command: the addresses of a dozen members fit, and the five texts of a note fit into an entry.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// Returns the audit note on a backup in `place` that reaches to entry `log_index`.
-pub fn backup_note(log_index: u64, place: &str) -> Note {
-    Note { action: NOTE_BACKUP.into(), detail: format!("to entry {log_index}, in {place}"), outcome: NOTE_DONE.into() }
+/// Returns the audit note on a backup in `location` that reaches to entry `log_index`.
+pub fn backup_note(log_index: u64, location: &str) -> Note {
+    Note {
+        action: NOTE_BACKUP.into(),
+        detail: format!("to entry {log_index}, in {location}"),
+        outcome: NOTE_DONE.into(),
+    }
 }
 
-/// Returns the log index and the place of a [`backup_note`], or `None` for any other note.
+/// Returns the log index and the location of a [`backup_note`], or `None` for any other note.
 pub fn backup_of(note: &Note) -> Option<(u64, &str)> {
     if note.action != NOTE_BACKUP {
         return None;
     }
-    let (log_index, place) = note.detail.strip_prefix("to entry ")?.split_once(", in ")?;
-    Some((log_index.parse().ok()?, place))
+    let (log_index, location) = note.detail.strip_prefix("to entry ")?.split_once(", in ")?;
+    Some((log_index.parse().ok()?, location))
 }
 
 /// Returns the encoded command that records skipped requests in the audit trail. Every replica makes this command
@@ -230,7 +234,7 @@ impl ControlState {
     fn note_backup(&mut self, report: &Note, log_index: u64, timestamp: u64) {
         self.backed_up_at = timestamp;
         // A backup can't have entries that follow its own report. Such a claim would silence the alert for them.
-        if let Some((archived_index, _place)) = backup_of(report)
+        if let Some((archived_index, _location)) = backup_of(report)
             && archived_index < log_index
         {
             self.backed_up_index = self.backed_up_index.max(archived_index);
@@ -558,7 +562,7 @@ mod tests {
     fn the_archived_index_is_the_highest_that_was_reported_and_precedes_its_report() {
         let mut control = ControlState::default();
         for archived_index in [7, 5, u64::MAX] {
-            apply(&mut control, &command(Command::Note(backup_note(archived_index, "place"))));
+            apply(&mut control, &command(Command::Note(backup_note(archived_index, "location"))));
             assert_eq!(control.backed_up_index(), 7);
         }
         assert_eq!(ControlState::decode(&control.encode()).unwrap().backed_up_index(), 7);

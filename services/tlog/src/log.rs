@@ -37,7 +37,7 @@ pub(crate) fn is_alarm(failure: &Failure) -> bool {
 }
 
 pub(crate) struct Log {
-    pub(crate) place: String,
+    pub(crate) location: String,
     storage: Storage,
 }
 
@@ -67,8 +67,8 @@ impl Sighting {
 }
 
 impl Log {
-    pub(crate) fn at(place: &str) -> Result<Log, Failure> {
-        Ok(Log { place: place.to_owned(), storage: Storage::at(place)? })
+    pub(crate) fn at(location: &str) -> Result<Log, Failure> {
+        Ok(Log { location: location.to_owned(), storage: Storage::at(location)? })
     }
 
     pub(crate) async fn create_directory(&self) -> Result<(), Failure> {
@@ -79,7 +79,7 @@ impl Log {
     pub(crate) async fn checkpoint(&self, policy: &Policy) -> Result<Option<Stored>, Failure> {
         let note = self.storage.get(CHECKPOINT, small_file::BYTES_MAX).await.map_err(self.failed(CHECKPOINT))?;
         let Some(note) = note else { return Ok(None) };
-        let checkpoint = policy.open(&note).map_err(|reason| alarm(format!("{}: {reason}", self.place)))?;
+        let checkpoint = policy.open(&note).map_err(|reason| alarm(format!("{}: {reason}", self.location)))?;
         Ok(Some(Stored { checkpoint, note }))
     }
 
@@ -95,7 +95,7 @@ impl Log {
         let Some(bytes) = bytes else { return Ok(None) };
         match Sighting::decode(&bytes) {
             Some(sighting) => Ok(Some(sighting)),
-            None => Err(Failure::usage(format!("{}/{SIGHTING} is damaged", self.place)).advise("delete this file")),
+            None => Err(Failure::usage(format!("{}/{SIGHTING} is damaged", self.location)).advise("delete this file")),
         }
     }
 
@@ -129,7 +129,7 @@ impl Log {
         let Some(offset) = stored.iter().zip(content).position(|(stored, byte)| *stored != byte) else { return Ok(()) };
         Err(alarm(format!(
             "{}/{tile} differs from the cluster's history at event {}",
-            self.place,
+            self.location,
             tile.leaf_at(offset)
         )))
     }
@@ -152,9 +152,9 @@ impl Log {
 
     /// Returns the failure for a log that has only `size` events, which is fewer than were cosigned.
     pub(crate) fn behind(&self, size: u64, cosigned_size: u64) -> Failure {
-        let place = &self.place;
+        let location = &self.location;
         let message =
-            format!("{place} has {size} of the {cosigned_size} cosigned events, as after a restore of its files");
+            format!("{location} has {size} of the {cosigned_size} cosigned events, as after a restore of its files");
         Failure::new(Kind::Unavailable, message).advise("repeat this when `write` has appended the other events again")
     }
 
@@ -170,17 +170,17 @@ impl Log {
             let name = form.to_string();
             match self.storage.get(&name, form.bytes() as u64).await.map_err(self.failed(&name))? {
                 Some(bytes) if bytes.len() == form.bytes() => return Ok(bytes.slice(..tile.bytes())),
-                Some(_) => return Err(alarm(format!("{}/{name} is truncated", self.place))),
+                Some(_) => return Err(alarm(format!("{}/{name} is truncated", self.location))),
                 None => {}
             }
         }
-        Err(alarm(format!("{}/{tile} is missing", self.place)))
+        Err(alarm(format!("{}/{tile} is missing", self.location)))
     }
 
     /// Returns a function that turns an error of the storage into a failure that names the file.
     fn failed(&self, name: &str) -> impl FnOnce(StorageError) -> Failure {
         move |error| {
-            let message = format!("{}/{name}: {error}", self.place);
+            let message = format!("{}/{name}: {error}", self.location);
             match error {
                 StorageError::TooLarge(_) | StorageError::NotAFile => alarm(message),
                 _ if error.is_denied() => Failure::new(Kind::Denied, message),

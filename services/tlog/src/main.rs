@@ -138,13 +138,13 @@ struct AuditArgs {
     #[arg(long, value_name = "FILE")]
     signing_key: PathBuf,
     /// Where the cosigned checkpoint is kept. It is the auditor's memory: the operator may only read it.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     out: String,
     /// This is the first audit: --out has no cosigned checkpoint yet.
     #[arg(long, conflicts_with = "every")]
     init: bool,
     /// Cosign the checkpoint in another auditor's --out, keeping the cosignatures that the policy names.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     checkpoint: Option<String>,
     /// Check all events, not only the new ones. Only this finds an old event that was altered.
     #[arg(long)]
@@ -161,7 +161,7 @@ struct AuditArgs {
 #[derive(Args)]
 struct SourceArgs {
     /// The log: a directory, or s3://BUCKET/PREFIX.
-    place: String,
+    location: String,
     /// The file that `saltgen` has written.
     #[arg(long, value_name = "FILE")]
     salt_file: PathBuf,
@@ -183,7 +183,7 @@ struct ReceiptArgs {
     #[arg(long, value_name = "FILE")]
     policy: PathBuf,
     /// Take the checkpoint from an auditor's --out. Default: the log's, which has no cosignature.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     checkpoint: Option<String>,
     /// The transfer's id.
     #[arg(long, value_name = "ID", value_parser = text::id, required_unless_present = "account")]
@@ -246,7 +246,7 @@ impl AuditArgs {
         let auditor = Auditor {
             policy: policy.with_cosigners(|key| follows_another_auditor && *key != signer.verifier),
             signer,
-            offered: Log::at(self.checkpoint.as_ref().unwrap_or(&self.source.place))?,
+            offered: Log::at(self.checkpoint.as_ref().unwrap_or(&self.source.location))?,
             cosigned: Log::at(&self.out)?,
             is_new: self.init,
             delay_max: self.delay_max,
@@ -269,7 +269,7 @@ impl AuditArgs {
 
 impl SourceArgs {
     fn open(&self, cluster: &Cluster) -> Result<Source, Failure> {
-        Ok(Source { log: Log::at(&self.place)?, salts: Salts::read(&self.salt_file)?, client: cluster.client()? })
+        Ok(Source { log: Log::at(&self.location)?, salts: Salts::read(&self.salt_file)?, client: cluster.client()? })
     }
 }
 
@@ -331,7 +331,7 @@ fn print_checkpoint(checkpoint: &Signed) -> Result<(), Failure> {
 impl ReceiptArgs {
     /// Writes the receipt of `--transfer`, or the receipts of `--account`.
     async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let signed = Log::at(self.checkpoint.as_ref().unwrap_or(&self.source.place))?;
+        let signed = Log::at(self.checkpoint.as_ref().unwrap_or(&self.source.location))?;
         let issuer =
             Issuer { source: self.source.open(cluster)?, policy: Policy::read(&self.policy)?, signed, wait: self.wait };
         if self.checkpoint.is_none() && issuer.policy.has_cosigners() {

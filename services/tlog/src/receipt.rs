@@ -92,7 +92,7 @@ fn parse_extra(text: &str) -> Option<Vec<u8>> {
 pub(crate) struct Issuer {
     pub(crate) source: Source,
     pub(crate) policy: Policy,
-    /// The place of the checkpoint for the receipts: the log, or an auditor's output.
+    /// The location of the checkpoint for the receipts: the log, or an auditor's output.
     pub(crate) signed: Log,
     /// How long to wait for a checkpoint that covers an event.
     pub(crate) wait: Duration,
@@ -136,7 +136,7 @@ impl Issuer {
                 return Ok(stored);
             }
             if Instant::now() >= deadline {
-                let message = format!("{} has no checkpoint that covers event {number} yet", self.signed.place);
+                let message = format!("{} has no checkpoint that covers event {number} yet", self.signed.location);
                 let advice = "check that `write` and `audit` are running; then repeat this, or set a longer --wait";
                 return Err(Failure::new(Kind::Unavailable, message).advise(advice));
             }

@@ -87,9 +87,9 @@ async fn append(source: &Source, signer: &Signer) -> Result<Outcome, Failure> {
 pub(crate) struct Auditor {
     pub(crate) signer: Signer,
     pub(crate) policy: Policy,
-    /// The place of the checkpoint to check: the log, or another auditor's output.
+    /// The location of the checkpoint to check: the log, or another auditor's output.
     pub(crate) offered: Log,
-    /// This place has all that the auditor remembers: its last cosigned checkpoint, and its last sighting.
+    /// This location has all that the auditor remembers: its last cosigned checkpoint, and its last sighting.
     pub(crate) cosigned: Log,
     /// Whether this is the first audit, which alone may start without a cosigned checkpoint. An auditor that has lost
     /// its memory would cosign any history.
@@ -222,16 +222,16 @@ impl Auditor {
     async fn read_offered(&self, cosigned: Option<&Signed>) -> Result<Signed, Failure> {
         let offered = self.offered.checkpoint(&self.policy).await?;
         if cosigned.is_none() && !self.is_new {
-            return Err(Failure::usage(format!("{} has no cosigned checkpoint", self.cosigned.place))
+            return Err(Failure::usage(format!("{} has no cosigned checkpoint", self.cosigned.location))
                 .advise("check --out, or restore it from its backup; for a log's first audit, add --init"));
         }
-        let place = &self.offered.place;
+        let location = &self.offered.location;
         match offered {
             Some(offered) => Ok(offered.checkpoint),
             None if cosigned.is_some() => {
-                Err(alarm(format!("{place}: the checkpoint is missing, and one was cosigned")))
+                Err(alarm(format!("{location}: the checkpoint is missing, and one was cosigned")))
             }
-            None => Err(Failure::new(Kind::Unavailable, format!("{place} has no checkpoint yet"))),
+            None => Err(Failure::new(Kind::Unavailable, format!("{location} has no checkpoint yet"))),
         }
     }
 
@@ -303,7 +303,7 @@ impl Auditor {
         };
         let message = format!(
             "the maximum merge delay of {:?} is exceeded: the checkpoint in {} lacks event {}, which {evidence}",
-            self.delay_max, self.offered.place, event.number
+            self.delay_max, self.offered.location, event.number
         );
         Err(Failure::new(Kind::Unhealthy, message).advise(
             "the events from this one on can still be changed unnoticed. Check this machine's clock, and that `write` \

@@ -1,6 +1,6 @@
 // Checks a log with Go's sumdb packages, which share no code with jangbu-tlog.
 //
-//	judge LOG_KEY COSIGNER_KEY PLACE RECEIPT
+//	judge LOG_KEY COSIGNER_KEY LOCATION RECEIPT
 //
 // Opens the checkpoint, rebuilds the root and every tile from the entry bundles, and checks the receipt's signature,
 // cosignature and inclusion proof. Prints the size and the root. The keys are verifier keys.
@@ -28,9 +28,9 @@ const recordBytes = 186
 
 func main() {
 	log.SetFlags(0)
-	logKey, cosignerKey, place := must(note.NewVerifier(os.Args[1])), newCosigner(os.Args[2]), os.Args[3]
-	tree := open(must(os.ReadFile(filepath.Join(place, "checkpoint"))), logKey)
-	checkTiles(place, tree)
+	logKey, cosignerKey, location := must(note.NewVerifier(os.Args[1])), newCosigner(os.Args[2]), os.Args[3]
+	tree := open(must(os.ReadFile(filepath.Join(location, "checkpoint"))), logKey)
+	checkTiles(location, tree)
 	require(checkReceipt(string(must(os.ReadFile(os.Args[4]))), logKey, cosignerKey) == tree, "the receipt is of another tree")
 	fmt.Println(tree.N, tree.Hash)
 }
@@ -45,7 +45,7 @@ func open(checkpoint []byte, keys ...note.Verifier) tlog.Tree {
 }
 
 // Doesn't use tlog.TileHashReader, which accepts some altered tiles in this version.
-func checkTiles(place string, tree tlog.Tree) {
+func checkTiles(location string, tree tlog.Tree) {
 	var hashes []tlog.Hash
 	reader := tlog.HashReaderFunc(func(indexes []int64) (found []tlog.Hash, _ error) {
 		for _, index := range indexes {
@@ -59,7 +59,7 @@ func checkTiles(place string, tree tlog.Tree) {
 		if tree.N-size < int64(tile.W) {
 			tile.W = int(tree.N - size)
 		}
-		bundle := must(os.ReadFile(filepath.Join(place, path(tile))))
+		bundle := must(os.ReadFile(filepath.Join(location, path(tile))))
 		for end := size + int64(tile.W); size < end; size++ {
 			length := 2 + int(binary.BigEndian.Uint16(bundle))
 			hashes = append(hashes, must(tlog.StoredHashes(size, bundle[2:length], reader))...)
@@ -71,7 +71,7 @@ func checkTiles(place string, tree tlog.Tree) {
 	for _, tile := range tlog.NewTiles(tileHeight, 0, tree.N) {
 		// Older versions list every width of the last tile of a level.
 		if tile.W == 1<<tileHeight || tile.N<<tileHeight+int64(tile.W) == tree.N>>(tileHeight*tile.L) {
-			stored := must(os.ReadFile(filepath.Join(place, path(tile))))
+			stored := must(os.ReadFile(filepath.Join(location, path(tile))))
 			require(bytes.Equal(stored, must(tlog.ReadTileData(tile, reader))), path(tile)+" differs")
 		}
 	}

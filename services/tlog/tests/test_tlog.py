@@ -58,7 +58,7 @@ class WithCluster(unittest.TestCase):
         """Asserts that the command fails, and signs nothing. Returns its standard error."""
 
         def checkpoints():
-            return [self.world.files(place).get("checkpoint") for place in [log.place, log.cosigned]]
+            return [self.world.files(location).get("checkpoint") for location in [log.location, log.cosigned]]
 
         before = checkpoints()
         refused = log.run(command, *words, code=code)
@@ -341,9 +341,9 @@ class Tampering(WithCluster):
         rewritten = Log(self.cluster, "rewritten")
         rewritten.run("write")
         # The operator keeps the checkpoint, and pads the last tile and bundle to its size.
-        place = self.world.path / "rewritten"
-        shutil.copy(self.world.path / "log/checkpoint", place)
-        for directory in [place / "tile/0/001.p", place / "tile/entries/001.p"]:
+        location = self.world.path / "rewritten"
+        shutil.copy(self.world.path / "log/checkpoint", location)
+        for directory in [location / "tile/0/001.p", location / "tile/entries/001.p"]:
             content = (directory / "41").read_bytes()
             (directory / "44").write_bytes(content + content[: len(content) // 41 * 3])
 
@@ -480,14 +480,14 @@ class Tampering(WithCluster):
 
 class Operations(WithCluster):
     def test_a_log_that_is_restored_or_written_again_raises_no_alarm(self):
-        place = self.world.path / "log"
+        location = self.world.path / "log"
         self.cluster.pay(2)
         self.log.publish()
-        backup = shutil.copytree(place, self.world.path / "backup")
+        backup = shutil.copytree(location, self.world.path / "backup")
         id = self.cluster.pay(300)
         self.log.publish()
-        shutil.rmtree(place)
-        shutil.copytree(backup, place)
+        shutil.rmtree(location)
+        shutil.copytree(backup, location)
         with self.subTest("before the writer has caught up"):
             as_second_auditor = ["audit", "--checkpoint", "cosigned"]
             for command in [["audit"], ["audit", "--full"], as_second_auditor, ["receipt", "--transfer", id]]:
@@ -499,7 +499,7 @@ class Operations(WithCluster):
             self.assertEqual(len(self.world.verify(*self.log.receipts("--transfer", id))), 1)
             self.log.run("audit")
             self.log.run("audit", "--full")
-            shutil.rmtree(place)
+            shutil.rmtree(location)
 
     def test_an_old_checkpoint_in_the_log_hides_no_change_from_a_second_auditor(self):
         self.cluster.pay(2)

@@ -145,11 +145,11 @@ class Cluster:
 
 
 class Log:
-    """The commands of one log, in the directory `place`, with cosigned checkpoints in `cosigned`."""
+    """The commands of one log, in the directory `location`, with cosigned checkpoints in `cosigned`."""
 
-    def __init__(self, cluster, place="log", cosigned="cosigned", salt="salt", key="log.key", client="reader"):
-        self.world, self.place, self.cosigned, self.env = cluster.world, place, cosigned, cluster.env(client)
-        common = [place, "--salt-file", salt]
+    def __init__(self, cluster, location="log", cosigned="cosigned", salt="salt", key="log.key", client="reader"):
+        self.world, self.location, self.cosigned, self.env = cluster.world, location, cosigned, cluster.env(client)
+        common = [location, "--salt-file", salt]
         self.commands = {
             "write": ["write", *common, "--signing-key", key],
             "audit": ["audit", *common, "--policy", "policy", "--signing-key", "auditor.key", "--out", cosigned],
@@ -161,7 +161,7 @@ class Log:
                 "--checkpoint",
                 cosigned,
                 "--out",
-                f"{place}-receipts",
+                f"{location}-receipts",
             ],
         }
 
@@ -194,10 +194,10 @@ class Log:
     def checkpoint(self):
         """The stored checkpoint's size and root; `None` if there is none."""
         with contextlib.suppress(FileNotFoundError):
-            _, size, root = (self.world.path / self.place / "checkpoint").read_text().splitlines()[:3]
+            _, size, root = (self.world.path / self.location / "checkpoint").read_text().splitlines()[:3]
             return int(size), root
 
     def superseded_tiles(self):
         """The full tiles and bundles of which a partial one is still stored."""
-        names = self.world.files(self.place)
+        names = self.world.files(self.location)
         return {name.split(".p/")[0] for name in names if ".p/" in name} & names.keys()

@@ -163,9 +163,9 @@ async fn replace(cluster: &mut Cluster, accounts_count: u64, report: &mut Report
 async fn back_up_and_restore(cluster: Cluster, report: &mut Report) -> Result<Cluster, Failure> {
     output::note("backing up");
     let directory = tempfile::Builder::new().prefix("backup-").tempdir_in(scratch_dir())?;
-    let place = directory.path().join("backups").display().to_string();
+    let location = directory.path().join("backups").display().to_string();
     let began = Instant::now();
-    command(&cluster, &cluster.ids(), &["backup", "run", &place, "--rate", "10000"]).await?;
+    command(&cluster, &cluster.ids(), &["backup", "run", &location, "--rate", "10000"]).await?;
     report.add([
         ("history_backup_s", began.elapsed().as_secs_f64()),
         ("history_backup_mib", disk_bytes(directory.path()) as f64 / f64::from(1 << 20)),
@@ -182,7 +182,7 @@ async fn back_up_and_restore(cluster: Cluster, report: &mut Report) -> Result<Cl
         format!("--client-address={}", node.addresses.client),
         format!("--data-center=dc-{RESTORED_ID}"),
     ];
-    let mut arguments = vec!["backup", "restore", place.as_str()];
+    let mut arguments = vec!["backup", "restore", location.as_str()];
     arguments.extend(options.iter().map(String::as_str));
     let began = Instant::now();
     command(&restored, &[], &arguments).await?;

@@ -42,13 +42,13 @@ const RESPONSE_BYTES_MAX: usize = 65 << 20;
 /// The most bytes of an error's body that a message quotes.
 const QUOTED_BYTES_MAX: usize = 1_024;
 
-/// Returns the storage at `location`, which is BUCKET or BUCKET/PREFIX. Doesn't connect yet.
-pub(super) fn bucket(location: &str) -> Result<Storage, Failure> {
-    let place = format!("s3://{location}");
-    let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-    let prefix = path::Path::parse(prefix).map_err(|error| unusable(&place, error))?;
+/// Returns the storage at `bucket_path`, which is BUCKET or BUCKET/PREFIX. Doesn't connect yet.
+pub(super) fn bucket(bucket_path: &str) -> Result<Storage, Failure> {
+    let location = format!("s3://{bucket_path}");
+    let (bucket, prefix) = bucket_path.split_once('/').unwrap_or((bucket_path, ""));
+    let prefix = path::Path::parse(prefix).map_err(|error| unusable(&location, error))?;
     if !variables::fits_in_host_name(bucket) {
-        return Err(unusable(&place, "a bucket's name consists of letters, digits, dots, hyphens and underscores"));
+        return Err(unusable(&location, "a bucket's name consists of letters, digits, dots, hyphens and underscores"));
     }
 
     let variables = variables::read()?;

@@ -47,7 +47,7 @@ use serde::Serialize;
 
 use self::state_copy::StateCopy;
 use crate::recovery::backup::{
-    PlaceArguments, megabytes,
+    LocationArguments, megabytes,
     restore::{Moment, finish_directory},
 };
 
@@ -69,7 +69,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FORMAT", value_parser = format, default_value = "csv")]
     pub format: Format,
     /// Export from a backup instead of the running cluster: a directory, or s3://BUCKET/PREFIX.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     pub from: Option<String>,
     /// With --from: a file with the encryption key of the backup.
     #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
@@ -134,9 +134,9 @@ impl Arguments {
     }
 
     async fn copy_state(&self, global: &Global, work: &Path) -> Result<StateCopy, Failure> {
-        let Some(place) = &self.from else { return state_copy::of_cluster(global, work, self.rate).await };
-        let place = PlaceArguments { place: place.clone(), key_file: self.key_file.clone() };
-        state_copy::of_backup(&place.existing(global).await?, Moment::of(self.index, self.time), work).await
+        let Some(location) = &self.from else { return state_copy::of_cluster(global, work, self.rate).await };
+        let location = LocationArguments { location: location.clone(), key_file: self.key_file.clone() };
+        state_copy::of_backup(&location.existing(global).await?, Moment::of(self.index, self.time), work).await
     }
 }
 

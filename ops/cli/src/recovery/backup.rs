@@ -30,7 +30,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use jangbu_cluster::connection::Global;
-use jangbu_formats::backup::repository::{Place, Repository};
+use jangbu_formats::backup::repository::{Location, Repository};
 use jangbu_program::{failure::Failure, output, text};
 use serde::Serialize;
 
@@ -51,14 +51,14 @@ Reads from a follower, if possible. Needs the role operator for all ledgers.
 A backup location belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT.")]
     Run(run::Arguments),
     /// List full backups, and how far the archived log continues each of them.
-    List(PlaceArguments),
+    List(LocationArguments),
     /// Read a whole backup, and report what is missing or damaged.
     #[command(
         after_help = "Exit code 3: something is missing or damaged. `jangbu backup test-restore` proves more: it restores the newest backup and starts a \
 node with it. Both also compare the end of the backup with what the cluster has recorded of this location, and fail \
 if there is no record. Without a cluster (--endpoints ''), a backup whose newest objects were deleted looks complete."
     )]
-    Verify(PlaceArguments),
+    Verify(LocationArguments),
     /// Remove old full backups, and everything that only they need.
     #[command(after_help = "Examples:
   # what would be removed, and how much space that frees
@@ -88,28 +88,28 @@ An interrupted restore can be repeated, and continues.")]
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct PlaceArguments {
+pub struct LocationArguments {
     /// A directory, or s3://BUCKET/PREFIX.
-    #[arg(value_name = "PLACE")]
-    pub place: String,
+    #[arg(value_name = "LOCATION")]
+    pub location: String,
     /// A file with the encryption key of the backups: 64 hexadecimal digits.
     #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
     pub key_file: Option<PathBuf>,
 }
 
-impl PlaceArguments {
-    pub fn place(&self) -> Result<Place, Failure> {
-        Place::at(&self.place, self.key_file.as_deref())
+impl LocationArguments {
+    pub fn location(&self) -> Result<Location, Failure> {
+        Location::at(&self.location, self.key_file.as_deref())
     }
 
     /// Opens the repository. Fails if it doesn't exist, or is of another cluster than `--cluster-id` names.
     pub async fn existing(&self, global: &Global) -> Result<Repository, Failure> {
-        if !self.place.contains("://") && !std::path::Path::new(&self.place).is_dir() {
-            return Err(Failure::usage(format!("{}: there is no such directory", self.place))
-                .advise("name the same place as for `jangbu backup run`"));
+        if !self.location.contains("://") && !std::path::Path::new(&self.location).is_dir() {
+            return Err(Failure::usage(format!("{}: there is no such directory", self.location))
+                .advise("name the same location as for `jangbu backup run`"));
         }
-        let repository = self.place()?.existing().await?;
-        global.check_cluster_id(&self.place, repository.cluster_id())?;
+        let repository = self.location()?.existing().await?;
+        global.check_cluster_id(&self.location, repository.cluster_id())?;
         Ok(repository)
     }
 }
@@ -129,7 +129,7 @@ impl Command {
 
 #[derive(Serialize)]
 struct Listed {
-    place: String,
+    location: String,
     cluster_id: String,
     backups: Vec<Backup>,
     /// The messages about damaged records of full backups, and missing log segments.
@@ -151,7 +151,7 @@ struct Backup {
 }
 
 /// Prints the full backups of a repository, and how far the log continues each of them.
-async fn list(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
+async fn list(arguments: &LocationArguments, global: &Global) -> Result<(), Failure> {
     let repository = arguments.existing(global).await?;
     let catalog = Catalog::read(&repository).await?;
     let backup = |full: &catalog::FullBackup| Backup {
@@ -164,7 +164,7 @@ async fn list(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure
         restorable_to: catalog.restorable_to(full.last.index),
     };
     let listed = Listed {
-        place: repository.place().to_owned(),
+        location: repository.location().to_owned(),
         cluster_id: repository.cluster_id().to_owned(),
         backups: catalog.fulls.iter().map(backup).collect(),
         faults: catalog.faults(),
@@ -185,7 +185,7 @@ fn list_text(listed: &Listed) -> String {
     });
     let table = output::table(&["entry", "log to", "log time", "size", "of node", "digest"], rows);
     let faults: String = listed.faults.iter().map(|fault| format!("\n- {fault}")).collect();
-    format!("{}: backups of cluster {}\n\n{table}{faults}", listed.place, listed.cluster_id)
+    format!("{}: backups of cluster {}\n\n{table}{faults}", listed.location, listed.cluster_id)
 }
 
 pub fn megabytes(bytes: u64) -> String {

@@ -1,6 +1,6 @@
 {{/* A container's access to a backup location. The argument of each template is the value `backup` or `restore`. */}}
 
-{{- define "jangbu.backup.place" -}}
+{{- define "jangbu.backup.location" -}}
 {{ .s3 | default (printf "/backup/%s" .directory) }}
 {{- end }}
 

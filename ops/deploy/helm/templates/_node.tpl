@@ -65,7 +65,7 @@ spec:
         - restore
         # As a table, the result would end with manual steps, which the controller takes here.
         - --output=json
-        - {{ include "jangbu.backup.place" $restore | quote }}
+        - {{ include "jangbu.backup.location" $restore | quote }}
         {{- with $restore.time }}
         - --time={{ . }}
         {{- end }}

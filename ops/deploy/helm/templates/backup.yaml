@@ -49,7 +49,7 @@ affinity:
 {{- end }}
 
 {{- if .Values.backup.enabled }}
-{{- $place := include "jangbu.backup.place" .Values.backup | quote }}
+{{- $location := include "jangbu.backup.location" .Values.backup | quote }}
 {{- $identity := dict "backup.serviceAccount.annotations" (.Values.backup.serviceAccount).annotations }}
 apiVersion: v1
 kind: ServiceAccount
@@ -80,12 +80,12 @@ spec:
       containers:
         - name: backup
           {{- include "jangbu.backup.container" . | nindent 10 }}
-          command: [jangbu, backup, run, {{ $place }}, --follow]
+          command: [jangbu, backup, run, {{ $location }}, --follow]
           # The pod isn't ready until the location can be read, so that `helm --wait` fails for a backup that can't work.
           # The delay lets `backup run` fail first. The threshold never ends a long first backup.
           startupProbe:
             exec:
-              command: [jangbu, backup, list, {{ $place }}]
+              command: [jangbu, backup, list, {{ $location }}]
             initialDelaySeconds: 5
             periodSeconds: 5
             timeoutSeconds: 60
@@ -130,7 +130,7 @@ spec:
           {{- end }}
             - name: backup
               {{- include "jangbu.backup.container" $ | nindent 14 }}
-              command: [jangbu, backup, run, {{ $place }}]
+              command: [jangbu, backup, run, {{ $location }}]
           {{- if $isPruning }}
           containers:
             - name: prune
@@ -139,7 +139,7 @@ spec:
                 - jangbu
                 - backup
                 - prune
-                - {{ $place }}
+                - {{ $location }}
                 {{- with $retention.keep }}
                 - --keep={{ int64 . }}
                 {{- end }}

@@ -16,8 +16,8 @@ tls_secret = {{ quote . }}
 {{- if .Values.restore.enabled }}
 restore_node_id = {{ int64 .Values.restore.nodeId }}
 {{- with .Values.restore }}
-{{- $place := .s3 | default (printf "%s/%s" .existingClaim .directory) }}
-restore_source = {{ printf "%s up to %s" $place (.time | default "its end") | quote }}
+{{- $location := .s3 | default (printf "%s/%s" .existingClaim .directory) }}
+restore_source = {{ printf "%s up to %s" $location (.time | default "its end") | quote }}
 {{- end }}
 {{- end }}
 {{- range $name, $client := .Values.clients }}

@@ -140,7 +140,7 @@ pub fn open(key: Option<&Key>, name: &str, object: &[u8]) -> Result<Vec<u8>, &'s
             Ok(body)
         }
         (ENCRYPTED, None) => Err("it is encrypted: name the key with --key-file"),
-        (PLAIN, Some(_)) => Err("it isn't encrypted, but this place is"),
+        (PLAIN, Some(_)) => Err("it isn't encrypted, but this location is"),
         _ => Err("its format is unknown to this version, or its header is damaged"),
     }
 }

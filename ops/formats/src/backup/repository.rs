@@ -47,30 +47,31 @@ struct Marker {
 }
 
 /// A directory or a bucket whose marker hasn't been read: it may hold a repository.
-pub struct Place(Repository);
+pub struct Location(Repository);
 
-impl Place {
-    /// Returns the place that `place` names: a directory, or s3://bucket/prefix with the usual AWS_ variables in the
-    /// environment. A missing directory is created only by [`Place::claim`].
-    pub fn at(place: &str, key_file: Option<&Path>) -> Result<Place, Failure> {
+impl Location {
+    /// Parses `location`: a directory, or s3://bucket/prefix with the usual AWS_ variables in the
+    /// environment. A missing directory is created only by [`Location::claim`].
+    pub fn at(location: &str, key_file: Option<&Path>) -> Result<Location, Failure> {
         let key = key_file.map(Key::from_file).transpose()?;
-        Ok(Place(Repository::over(Storage::at(place)?, key, place)))
+        Ok(Location(Repository::over(Storage::at(location)?, key, location)))
     }
 
     /// Reads the marker, and returns the repository, or `None` if there are no backups here. Refuses another format,
     /// and a key other than the repository's.
     pub async fn open(&self) -> Result<Option<Repository>, Failure> {
-        let Place(unopened) = self;
+        let Location(unopened) = self;
         let Some(object) = unopened.read(MARKER).await? else { return Ok(None) };
         let payload = encryption::open(None, MARKER, &object).map_err(|why| unopened.damaged(MARKER, why))?;
         let marker: Marker =
             serde_json::from_slice(&payload).map_err(|error| unopened.damaged(MARKER, &error.to_string()))?;
 
-        let place = &unopened.place;
+        let location = &unopened.location;
         if marker.format != FORMAT {
-            let why = format!("{place} has backups of format {}, and this binary reads format {FORMAT}", marker.format);
+            let why =
+                format!("{location} has backups of format {}, and this binary reads format {FORMAT}", marker.format);
             return Err(Failure::new(Kind::Conflict, why)
-                .advise("use the version of jangbu that wrote them; for new backups, name another place"));
+                .advise("use the version of jangbu that wrote them; for new backups, name another location"));
         }
         self.check_key(&marker)?;
         Ok(Some(self.of_cluster(marker.cluster_id)))
@@ -79,19 +80,19 @@ impl Place {
     /// Fails unless the given key is the one that the marker names, or neither has a key. An empty fingerprint means
     /// that there is no key.
     fn check_key(&self, marker: &Marker) -> Result<(), Failure> {
-        let place = &self.0.place;
+        let location = &self.0.location;
         let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Denied, why).advise(advice));
         match (marker.key_fingerprint.as_str(), self.key_fingerprint().as_str()) {
             (stored, given) if stored == given => Ok(()),
             (stored, "") => {
-                refuse(format!("{place} is encrypted with key {stored}"), "name the key's file with --key-file")
+                refuse(format!("{location} is encrypted with key {stored}"), "name the key's file with --key-file")
             }
             ("", _) => refuse(
-                format!("a key was given, but the marker of {place} says that it isn't encrypted"),
+                format!("a key was given, but the marker of {location} says that it isn't encrypted"),
                 "if these backups were made with a key, the storage was tampered with: neither write to it nor restore from it",
             ),
             (stored, given) => refuse(
-                format!("{place} is encrypted with key {stored}, and this is key {given}"),
+                format!("{location} is encrypted with key {stored}, and this is key {given}"),
                 "name the file of the key that it was made with",
             ),
         }
@@ -100,20 +101,20 @@ impl Place {
     /// Opens a repository that must exist.
     pub async fn existing(&self) -> Result<Repository, Failure> {
         self.open().await?.ok_or_else(|| {
-            Failure::usage(format!("{}: there are no backups here", self.0.place))
-                .advise("make one: jangbu backup run PLACE")
+            Failure::usage(format!("{}: there are no backups here", self.0.location))
+                .advise("make one: jangbu backup run LOCATION")
         })
     }
 
     /// Creates the repository of a cluster, or opens it if it is this cluster's.
     pub async fn claim(&self, cluster_id: &str) -> Result<Repository, Failure> {
-        let Place(unopened) = self;
+        let Location(unopened) = self;
         if let Some(repository) = self.open().await? {
             repository.check_cluster(cluster_id)?;
             return Ok(repository);
         }
 
-        unopened.storage.create().await.map_err(|error| unusable(&unopened.place, error))?;
+        unopened.storage.create().await.map_err(|error| unusable(&unopened.location, error))?;
         let marker =
             Marker { format: FORMAT, cluster_id: cluster_id.to_owned(), key_fingerprint: self.key_fingerprint() };
         let json = serde_json::to_vec(&marker).map_err(std::io::Error::other)?;
@@ -130,44 +131,44 @@ impl Place {
     }
 }
 
-/// The backups of one cluster, opened through a [`Place`].
+/// The backups of one cluster, opened through a [`Location`].
 #[derive(Clone)]
 pub struct Repository {
     storage: Arc<Storage>,
     key: Option<Key>,
     /// The directory or bucket, as it was named on the command line.
-    place: String,
+    location: String,
     /// The cluster's id from the marker, in hexadecimal.
     cluster_id: String,
     backoff_base: Duration,
 }
 
 impl Repository {
-    fn over(storage: Storage, key: Option<Key>, place: &str) -> Repository {
+    fn over(storage: Storage, key: Option<Key>, location: &str) -> Repository {
         Repository {
             storage: Arc::new(storage),
             key,
-            place: place.to_owned(),
+            location: location.to_owned(),
             cluster_id: String::new(),
             backoff_base: BACKOFF_BASE,
         }
     }
 
-    pub fn place(&self) -> &str {
-        &self.place
+    pub fn location(&self) -> &str {
+        &self.location
     }
 
-    /// Returns a name of the place that doesn't depend on how it was spelled: a directory's absolute path without
+    /// Returns a name of the location that doesn't depend on how it was spelled: a directory's absolute path without
     /// links, or a bucket's URL without spare slashes.
-    pub fn canonical_place(&self) -> Result<String, Failure> {
-        match self.place.strip_prefix("s3://") {
+    pub fn canonical_location(&self) -> Result<String, Failure> {
+        match self.location.strip_prefix("s3://") {
             Some(rest) => {
                 let parts: Vec<&str> = rest.split('/').filter(|part| !part.is_empty()).collect();
                 Ok(format!("s3://{}", parts.join("/")))
             }
-            None => match std::fs::canonicalize(&self.place) {
+            None => match std::fs::canonicalize(&self.location) {
                 Ok(path) => Ok(path.display().to_string()),
-                Err(error) => Err(Failure::unreadable(Path::new(&self.place), &error)),
+                Err(error) => Err(Failure::unreadable(Path::new(&self.location), &error)),
             },
         }
     }
@@ -183,15 +184,15 @@ impl Repository {
             return Ok(());
         }
         let why =
-            format!("{} holds backups of cluster {}, and this is cluster {cluster_id}", self.place, self.cluster_id);
-        Err(Failure::new(Kind::Conflict, why).advise("name another place for this cluster"))
+            format!("{} holds backups of cluster {}, and this is cluster {cluster_id}", self.location, self.cluster_id);
+        Err(Failure::new(Kind::Conflict, why).advise("name another location for this cluster"))
     }
 
-    /// Reads the marker again. Fails if the place was removed, unmounted or replaced since it was opened.
+    /// Reads the marker again. Fails if the location was removed, unmounted or replaced since it was opened.
     pub async fn check_marker(&self) -> Result<(), Failure> {
         self.retry(|| async move {
-            let place = Place(self.clone());
-            let present = place.open().await?.ok_or_else(|| {
+            let location = Location(self.clone());
+            let present = location.open().await?.ok_or_else(|| {
                 Failure::new(Kind::Unhealthy, format!("{} is missing: the backups are gone", self.named(MARKER)))
                     .advise("find out what has removed or unmounted them, then repeat the command")
             })?;
@@ -202,7 +203,7 @@ impl Repository {
 
     /// Returns the full name of an object, for messages.
     pub fn named(&self, name: &str) -> String {
-        format!("{}/{name}", self.place.trim_end_matches('/'))
+        format!("{}/{name}", self.location.trim_end_matches('/'))
     }
 
     /// Stores a payload as an object. The object is durable on return, as far as the storage keeps its promise.
@@ -297,7 +298,7 @@ const STORAGE_ADVICE: &str =
 
 const DENIED_ADVICE: &str = "check the permissions (for a bucket AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY), then repeat the command: it continues where it stopped";
 
-const DAMAGE_ADVICE: &str = "restore from another place, or from an older full backup and its log: see \"A damaged backup\" in docs/operating/recovery.md";
+const DAMAGE_ADVICE: &str = "restore from another location, or from an older full backup and its log: see \"A damaged backup\" in docs/operating/recovery.md";
 
 #[cfg(test)]
 pub mod testing {
@@ -472,46 +473,46 @@ mod tests {
 
     #[tokio::test]
     async fn a_repository_belongs_to_one_cluster() {
-        let place = Place(testing::repository().0);
-        assert!(place.existing().await.is_err());
-        place.claim("aa").await.unwrap();
-        place.claim("aa").await.unwrap();
-        assert_eq!(place.existing().await.unwrap().cluster_id(), "aa");
-        assert_eq!(place.claim("bb").await.err().unwrap().kind, Kind::Conflict);
+        let location = Location(testing::repository().0);
+        assert!(location.existing().await.is_err());
+        location.claim("aa").await.unwrap();
+        location.claim("aa").await.unwrap();
+        assert_eq!(location.existing().await.unwrap().cluster_id(), "aa");
+        assert_eq!(location.claim("bb").await.err().unwrap().kind, Kind::Conflict);
     }
 
     #[tokio::test]
     async fn a_removed_or_replaced_marker_is_noticed() {
-        let place = Place(testing::repository().0);
-        let repository = place.claim("aa").await.unwrap();
+        let location = Location(testing::repository().0);
+        let repository = location.claim("aa").await.unwrap();
         repository.check_marker().await.unwrap();
         repository.remove(MARKER).await.unwrap();
         assert_eq!(repository.check_marker().await.unwrap_err().kind, Kind::Unhealthy);
-        place.claim("bb").await.unwrap();
+        location.claim("bb").await.unwrap();
         assert_eq!(repository.check_marker().await.unwrap_err().kind, Kind::Conflict);
     }
 
     #[tokio::test]
     async fn a_wrong_key_is_refused_before_any_read() {
         let directory = tempfile_directory("keys");
-        let place = |digit| place_in(&directory, "repository", digit);
-        place(Some("a")).claim("aa").await.unwrap().put("log/1", b"money").await.unwrap();
+        let location = |digit| location_in(&directory, "repository", digit);
+        location(Some("a")).claim("aa").await.unwrap().put("log/1", b"money").await.unwrap();
         for (key, word) in [(None, "--key-file"), (Some("b"), "it was made with")] {
-            let refused = place(key).open().await.err().unwrap();
+            let refused = location(key).open().await.err().unwrap();
             assert_eq!(refused.kind, Kind::Denied);
             assert!(refused.advice.unwrap().contains(word));
         }
-        assert_eq!(place(Some("a")).existing().await.unwrap().get("log/1").await.unwrap(), b"money");
+        assert_eq!(location(Some("a")).existing().await.unwrap().get("log/1").await.unwrap(), b"money");
         std::fs::remove_dir_all(directory).unwrap();
     }
 
     #[tokio::test]
     async fn objects_are_refused_beside_the_marker_of_another_cluster_or_of_a_plain_repository() {
         let directory = tempfile_directory("markers");
-        let staging = place_in(&directory, "staging", Some("a"));
+        let staging = location_in(&directory, "staging", Some("a"));
         staging.claim("bb").await.unwrap().put("log/1", b"money").await.unwrap();
-        place_in(&directory, "production", Some("a")).claim("aa").await.unwrap();
-        place_in(&directory, "plain", None).claim("bb").await.unwrap();
+        location_in(&directory, "production", Some("a")).claim("aa").await.unwrap();
+        location_in(&directory, "plain", None).claim("bb").await.unwrap();
         let take_marker_of =
             |name: &str| std::fs::copy(directory.join(name).join(MARKER), directory.join("staging").join(MARKER));
 
@@ -524,13 +525,13 @@ mod tests {
     }
 
     /// A subdirectory, with a key that repeats one digit.
-    fn place_in(directory: &Path, name: &str, digit: Option<&str>) -> Place {
+    fn location_in(directory: &Path, name: &str, digit: Option<&str>) -> Location {
         let key_file = digit.map(|digit| {
             let path = directory.join(format!("{digit}.key"));
             std::fs::write(&path, digit.repeat(64)).unwrap();
             path
         });
-        Place::at(&directory.join(name).display().to_string(), key_file.as_deref()).unwrap()
+        Location::at(&directory.join(name).display().to_string(), key_file.as_deref()).unwrap()
     }
 
     fn tempfile_directory(test: &str) -> std::path::PathBuf {

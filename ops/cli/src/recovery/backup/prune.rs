@@ -24,7 +24,7 @@ use jangbu_program::{
 use serde::Serialize;
 
 use super::{
-    PlaceArguments,
+    LocationArguments,
     catalog::{Catalog, FullBackup, is_record_or_piece},
     megabytes, verify,
 };
@@ -34,7 +34,7 @@ const DAY_NS: u64 = 24 * 3_600 * 1_000_000_000;
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
-    pub place: PlaceArguments,
+    pub location: LocationArguments,
     /// Keep the newest N full backups, and the log after the oldest of them.
     #[arg(long, value_name = "N", required_unless_present = "keep_days", value_parser = clap::value_parser!(u32).range(1..))]
     pub keep: Option<u32>,
@@ -48,7 +48,7 @@ pub struct Arguments {
 
 #[derive(Serialize)]
 struct Report {
-    place: String,
+    location: String,
     dry_run: bool,
     fulls_kept: usize,
     /// Everything from this entry on stays restorable.
@@ -63,7 +63,7 @@ struct Report {
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let repository = self.place.existing(global).await?;
+        let repository = self.location.existing(global).await?;
         let plan = self.plan(&repository).await?;
         if !self.dry_run {
             plan.carry_out(&repository).await?;
@@ -78,8 +78,8 @@ impl Arguments {
         catalog.warn_of_damage();
         let since = self.keep_days.map(|days| now_ns().saturating_sub(u64::from(days) * DAY_NS));
         let Some(first) = first_kept(&catalog.fulls, self.keep, since) else {
-            return Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.place()))
-                .advise("nothing is removed; make one: jangbu backup run PLACE"));
+            return Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.location()))
+                .advise("nothing is removed; make one: jangbu backup run LOCATION"));
         };
         let pieces = repository.list("files").await?;
         let segments = repository.list("log").await?;
@@ -189,7 +189,7 @@ impl Plan {
 
     fn report(&self, repository: &Repository, dry_run: bool) -> Report {
         Report {
-            place: repository.place().to_owned(),
+            location: repository.location().to_owned(),
             dry_run,
             fulls_kept: self.fulls_kept,
             kept_from: self.oldest.last.index,
@@ -217,7 +217,7 @@ fn text_of(report: &Report) -> String {
         megabytes(report.bytes_removed.parse().unwrap_or(0))
     );
     let verb = if report.dry_run { "would be removed" } else { "removed" };
-    output::pairs([("place", report.place.clone()), ("kept", kept), (verb, removed)])
+    output::pairs([("location", report.location.clone()), ("kept", kept), (verb, removed)])
 }
 
 #[cfg(test)]

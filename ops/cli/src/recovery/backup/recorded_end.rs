@@ -60,7 +60,7 @@ impl fmt::Display for RecordedEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(index) => write!(f, "to entry {}", text::grouped(index)),
-            None => write!(f, "not compared: needs a cluster (--endpoints) with a record of this place"),
+            None => write!(f, "not compared: needs a cluster (--endpoints) with a record of this location"),
         }
     }
 }
@@ -74,14 +74,14 @@ async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64,
         return Err(nodes::no_leader(&operator.address));
     }
     repository.check_cluster(&text::hex(&status.cluster_id))?;
-    let place = repository.canonical_place()?;
+    let location = repository.canonical_location()?;
     if is_abandoned(&operator, &Catalog::read(repository).await?).await? {
-        return Err(Failure::new(Kind::Unhealthy, recovered_after_full(&place)));
+        return Err(Failure::new(Kind::Unhealthy, recovered_after_full(&location)));
     }
-    match Newest::find(&operator, &place).await? {
+    match Newest::find(&operator, &location).await? {
         Some(Newest::Backup { index }) => Ok(index),
-        Some(Newest::Recovery(_)) => Err(Failure::new(Kind::Unhealthy, recovered_since(&place))),
-        None => Err(Failure::new(Kind::Unhealthy, format!("its audit trail has no record of a backup in {place}"))),
+        Some(Newest::Recovery(_)) => Err(Failure::new(Kind::Unhealthy, recovered_since(&location))),
+        None => Err(Failure::new(Kind::Unhealthy, format!("its audit trail has no record of a backup in {location}"))),
     }
 }
 
@@ -122,12 +122,14 @@ async fn search_audit_trail<T>(
     Ok(None)
 }
 
-pub fn recovered_after_full(place: &str) -> String {
-    format!("the cluster was recovered, and {place} has no intact full backup since: it needs a new backup location")
+pub fn recovered_after_full(location: &str) -> String {
+    format!("the cluster was recovered, and {location} has no intact full backup since: it needs a new backup location")
 }
 
-pub fn recovered_since(place: &str) -> String {
-    format!("the cluster was recovered, and has no later record of a backup in {place}: it needs a new backup location")
+pub fn recovered_since(location: &str) -> String {
+    format!(
+        "the cluster was recovered, and has no later record of a backup in {location}: it needs a new backup location"
+    )
 }
 
 /// The newest record in the audit trail that concerns a backup location.
@@ -138,17 +140,17 @@ pub enum Newest {
 }
 
 impl Newest {
-    pub async fn find(operator: &Operator, place: &str) -> Result<Option<Newest>, Failure> {
-        search_audit_trail(operator, |record| Newest::of(record, place)).await
+    pub async fn find(operator: &Operator, location: &str) -> Result<Option<Newest>, Failure> {
+        search_audit_trail(operator, |record| Newest::of(record, location)).await
     }
 
-    /// Returns what a record says about `place`, or `None` if it is neither a recovery nor a backup in that place.
-    fn of(record: AuditRecord, place: &str) -> Option<Newest> {
+    /// Returns what a record says about `location`, or `None` if it is neither a recovery nor a backup there.
+    fn of(record: AuditRecord, location: &str) -> Option<Newest> {
         let Command::Note(note) = AdminCommand::decode(&record.command[..]).ok()?.command? else { return None };
         if note.action == recover::ACTION {
             return Some(Newest::Recovery(record));
         }
-        let (index, recorded_place) = backup_of(&note)?;
-        (recorded_place == place).then_some(Newest::Backup { index })
+        let (index, recorded_location) = backup_of(&note)?;
+        (recorded_location == location).then_some(Newest::Backup { index })
     }
 }

@@ -44,7 +44,7 @@ use jangbu_raft_store::{
 use serde::Serialize;
 
 use super::{
-    PlaceArguments,
+    LocationArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES},
     verify,
 };
@@ -59,7 +59,7 @@ const SOURCE_FILE: &str = "restored-from";
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
-    pub place: PlaceArguments,
+    pub location: LocationArguments,
     /// The node's data_dir. It must not exist, or be empty; it can't be a link or a mount point.
     #[arg(long, value_name = "DIR")]
     pub into: PathBuf,
@@ -153,7 +153,7 @@ impl Arguments {
             ..NodeInfo::default()
         };
         interruption::progress(format!("restored so far: {}", work_directory(&self.into)?.display()));
-        let repository = self.place.existing(global).await?;
+        let repository = self.location.existing(global).await?;
         let restored = restore(&repository, moment, &self.into, self.node_id, node).await?;
         output::show(global.output, &restored, |restored| text_of(restored, &self.client_address))
     }
@@ -208,7 +208,7 @@ pub async fn restore(
     let detail = format!(
         "of cluster {} from {} as of entry {}, digest {}",
         repository.cluster_id(),
-        repository.place(),
+        repository.location(),
         at.index,
         mark.digest
     );
@@ -302,8 +302,8 @@ impl Plan {
 
 fn too_early(repository: &Repository, oldest: Option<&FullBackup>) -> Failure {
     match oldest {
-        None => Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.place()))
-            .advise("make one: jangbu backup run PLACE"),
+        None => Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.location()))
+            .advise("make one: jangbu backup run LOCATION"),
         Some(full) => Failure::new(
             Kind::Conflict,
             format!(
@@ -312,7 +312,7 @@ fn too_early(repository: &Repository, oldest: Option<&FullBackup>) -> Failure {
                 text::timestamp_text(full.timestamp)
             ),
         )
-        .advise("see what can be restored: jangbu backup list PLACE"),
+        .advise("see what can be restored: jangbu backup list LOCATION"),
     }
 }
 
@@ -322,7 +322,7 @@ fn gap(end: u64, last_archived: u64) -> Failure {
         end + 1
     );
     Failure::new(Kind::Unhealthy, why).advise(format!(
-        "look for the missing object in another copy (jangbu backup list PLACE); to give up all later transfers: --index {end}"
+        "look for the missing object in another copy (jangbu backup list LOCATION); to give up all later transfers: --index {end}"
     ))
 }
 
@@ -332,7 +332,7 @@ fn ends_before_time(end: u64, timestamp: u64) -> Failure {
 
 fn too_late(why: String) -> Failure {
     Failure::new(Kind::Conflict, why).advise(
-        "leave out --index and --time to restore everything; see what can be restored: jangbu backup list PLACE",
+        "leave out --index and --time to restore everything; see what can be restored: jangbu backup list LOCATION",
     )
 }
 
@@ -540,7 +540,7 @@ impl Restorer<'_> {
                 ),
             )
             .advise(format!(
-                "nothing was restored. Use another full backup or place, and keep {} for analysis",
+                "nothing was restored. Use another full backup or location, and keep {} for analysis",
                 self.work.display()
             )));
         }

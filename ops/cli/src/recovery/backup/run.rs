@@ -9,7 +9,7 @@
 //!   log continues after a new full backup.
 //! * A file's last piece is stored only when the file has the checksum that the node gave for it.
 //! * A piece that is stored already is read and checked before a new full backup relies on it.
-//! * A segment is stored, and progress is recorded in the cluster, only while the place has this cluster's marker.
+//! * A segment is stored, and progress is recorded in the cluster, only while the location has this cluster's marker.
 //! * Nothing of another cluster is stored, though one may come to answer at the same address; and nothing after a
 //!   recovery.
 //! * With --follow, a node, a leader or the storage may be away for a while: it retries, and changes to another node.
@@ -27,7 +27,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use jangbu_cluster::connection::Global;
 use jangbu_formats::backup::{
-    repository::{Place, Repository},
+    repository::{Location, Repository},
     segment::{Builder, LogId, StateMark},
 };
 use jangbu_program::{
@@ -48,7 +48,7 @@ use tokio::time::{sleep, sleep_until};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    PlaceArguments,
+    LocationArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
     recorded_end::{Newest, is_abandoned, recovered_after_full, recovered_since},
@@ -77,7 +77,7 @@ const TOKEN_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
-    pub place: PlaceArguments,
+    pub location: LocationArguments,
     /// Continue with the log until interrupted (Ctrl-C, SIGTERM).
     #[arg(long)]
     pub follow: bool,
@@ -92,7 +92,7 @@ pub struct Arguments {
 
 #[derive(Serialize)]
 struct Report {
-    place: String,
+    location: String,
     cluster_id: String,
     node_id: u64,
     log_index: u64,
@@ -136,19 +136,19 @@ impl Arguments {
     }
 
     async fn back_up(&self, global: &Global, token_wait: &mut TokenWait) -> Result<(), Failure> {
-        let place = self.place.place()?;
-        let mut source = SnapshotSource::choose(global, previous_source_node(&place).await?).await?;
-        let repository = place.claim(&source.status.cluster_id).await?;
-        interruption::progress(format!("what is stored in {} stays, and isn't copied again", repository.place()));
+        let location = self.location.location()?;
+        let mut source = SnapshotSource::choose(global, previous_source_node(&location).await?).await?;
+        let repository = location.claim(&source.status.cluster_id).await?;
+        interruption::progress(format!("what is stored in {} stays, and isn't copied again", repository.location()));
         let mut archiver = LogArchiver {
             repository: &repository,
-            place: repository.canonical_place()?,
+            location: repository.canonical_location()?,
             every: self.every,
             rate_limit: RateLimit::new(self.rate),
             is_log_paced: !self.follow,
             last_archived: LogId { term: 0, node_id: 0, index: 0 },
             output: global.output,
-            spinner: progress::spinner(format!("reading what is in {}", repository.place())),
+            spinner: progress::spinner(format!("reading what is in {}", repository.location())),
             follow: false,
             newest_full: LogId { term: 0, node_id: 0, index: 0 },
             recorded_at: tokio::time::Instant::now(),
@@ -260,7 +260,7 @@ impl Arguments {
             archiver.last_archived = full.last;
         }
         Ok(Report {
-            place: repository.place().to_owned(),
+            location: repository.location().to_owned(),
             cluster_id: source.status.cluster_id.clone(),
             node_id: source.status.node_id,
             log_index: full.last.index,
@@ -307,7 +307,7 @@ impl TokenWait {
 fn text_of(report: &Report) -> String {
     let bytes = |text: &str| megabytes(text.parse().unwrap_or(0));
     output::pairs([
-        ("place", report.place.clone()),
+        ("location", report.location.clone()),
         ("cluster", report.cluster_id.clone()),
         ("read from", format!("node {}", report.node_id)),
         (
@@ -326,8 +326,8 @@ fn text_of(report: &Report) -> String {
 }
 
 /// Returns the node that was read for the newest full backup.
-async fn previous_source_node(place: &Place) -> Result<Option<u64>, Failure> {
-    let Some(repository) = place.open().await? else { return Ok(None) };
+async fn previous_source_node(location: &Location) -> Result<Option<u64>, Failure> {
+    let Some(repository) = location.open().await? else { return Ok(None) };
     Ok(Catalog::read(&repository).await?.newest().map(|full| full.node_id))
 }
 
@@ -480,7 +480,7 @@ const KEEP_ABANDONED: &str = "keep this one: it may have transfers that the reco
 struct LogArchiver<'a> {
     repository: &'a Repository,
     /// The repository's name in the audit trail. It is resolved only once, because a directory may vanish.
-    place: String,
+    location: String,
     every: Duration,
     rate_limit: RateLimit,
     /// Whether `rate_limit` applies to the log too. With --follow it doesn't: the backup would fall behind a log that
@@ -509,10 +509,10 @@ impl LogArchiver<'_> {
         self.spinner.suspend(|| catalog.warn_of_damage());
         // The audit trail knows a location by its name, which another disk may have had meanwhile.
         if shutdown.or(is_abandoned(&source.operator, &catalog)).await? {
-            return Err(Failure::new(Kind::Conflict, recovered_after_full(&self.place)).advise(KEEP_ABANDONED));
+            return Err(Failure::new(Kind::Conflict, recovered_after_full(&self.location)).advise(KEEP_ABANDONED));
         }
         let Some(newest) = catalog.newest() else {
-            self.began_after = shutdown.or(Newest::find(&source.operator, &self.place)).await?;
+            self.began_after = shutdown.or(Newest::find(&source.operator, &self.location)).await?;
             return Ok(());
         };
         self.newest_full = newest.last;
@@ -647,9 +647,9 @@ impl LogArchiver<'_> {
     /// a recovered one looks like a replica that is behind.
     async fn check_history(&self, source: &SnapshotSource) -> Result<(), Failure> {
         self.repository.check_cluster(&text::hex(&source.operator.status().await?.cluster_id))?;
-        let newest = Newest::find(&source.operator, &self.place).await?;
+        let newest = Newest::find(&source.operator, &self.location).await?;
         if matches!(newest, Some(Newest::Recovery(_))) && newest != self.began_after {
-            return Err(Failure::new(Kind::Conflict, recovered_since(&self.place)).advise(KEEP_ABANDONED));
+            return Err(Failure::new(Kind::Conflict, recovered_since(&self.location)).advise(KEEP_ABANDONED));
         }
         Ok(())
     }
@@ -661,7 +661,7 @@ impl LogArchiver<'_> {
         self.recorded_at = tokio::time::Instant::now();
         let recorded = async {
             self.check_history(source).await?;
-            source.operator.record_backup(self.archived_to(), self.place.clone()).await
+            source.operator.record_backup(self.archived_to(), self.location.clone()).await
         };
         let outcome = recorded.await;
         match outcome {
@@ -693,7 +693,7 @@ fn log_failure(address: &str, status: &tonic::Status) -> Failure {
     let failure = operator::failure(address, status);
     match reason::details(status).reason.as_str() {
         reason::HISTORY_DIFFERS => {
-            failure.advise("the cluster was recovered or restored since: start a new backup in another place")
+            failure.advise("the cluster was recovered or restored since: start a new backup in another location")
         }
         _ => failure,
     }

@@ -28,7 +28,7 @@ use jangbu_proto::{cluster::v1::VerifyReply, entry::NodeInfo};
 use serde::Serialize;
 
 use super::{
-    PlaceArguments,
+    LocationArguments,
     recorded_end::RecordedEnd,
     restore::{Moment, Restored, restore},
 };
@@ -46,7 +46,7 @@ const CLUSTER: &str = "test-restore";
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
-    pub place: PlaceArguments,
+    pub location: LocationArguments,
     /// A directory with enough disk space for the restored state. Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
@@ -73,7 +73,7 @@ impl Arguments {
     /// Restores the whole backup into a temporary directory, starts a node with it, and has that node verify its data.
     /// After the report, it checks that the backup reaches as far as the cluster has recorded.
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let repository = self.place.existing(global).await?;
+        let repository = self.location.existing(global).await?;
         // The cluster is asked first, so that all that it has recorded is stored when the restore begins.
         let recorded = RecordedEnd::ask(global, &repository).await;
         let jangbud = dev::jangbud(self.jangbud.as_deref())?;

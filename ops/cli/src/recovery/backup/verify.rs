@@ -18,7 +18,7 @@ use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    PlaceArguments,
+    LocationArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
     recorded_end::RecordedEnd,
@@ -26,7 +26,7 @@ use super::{
 
 #[derive(Serialize)]
 struct Report {
-    place: String,
+    location: String,
     cluster_id: String,
     fulls_count: usize,
     segments_count: usize,
@@ -59,7 +59,7 @@ pub async fn piece(repository: &Repository, xxh3_128: &str, bytes: u64, number: 
 
 /// Verifies a repository and prints the report. Fails if there is a fault or no full backup, or if the cluster doesn't
 /// confirm the repository's end.
-pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
+pub async fn run(arguments: &LocationArguments, global: &Global) -> Result<(), Failure> {
     let repository = arguments.existing(global).await?;
     // The cluster is asked first, so that all that it has recorded is stored when the repository is listed.
     let recorded = RecordedEnd::ask(global, &repository).await;
@@ -67,12 +67,12 @@ pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Fail
     output::show(global.output, &report, text_of)?;
     match report.faults.len() {
         0 if report.fulls_count == 0 => {
-            Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", report.place))
-                .advise("make one: jangbu backup run PLACE"))
+            Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", report.location))
+                .advise("make one: jangbu backup run LOCATION"))
         }
         0 => recorded?.check(report.restorable_to),
         count => Err(Failure::new(Kind::Unhealthy, format!("{count} object(s) are missing or damaged"))
-            .advise("make another full backup now, in another place; if the cluster is lost, see \"A damaged backup\" in docs/operating/recovery.md")),
+            .advise("make another full backup now, in another location; if the cluster is lost, see \"A damaged backup\" in docs/operating/recovery.md")),
     }
 }
 
@@ -80,7 +80,7 @@ pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Fail
 async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<Report, Failure> {
     let catalog = Catalog::read(repository).await?;
     let mut report = Report {
-        place: repository.place().to_owned(),
+        location: repository.location().to_owned(),
         cluster_id: repository.cluster_id().to_owned(),
         fulls_count: catalog.fulls.len(),
         segments_count: catalog.spans.len(),
@@ -149,7 +149,7 @@ fn text_of(report: &Report) -> String {
     not_archived.push(format!("any after {}", report.restorable_to));
     let unless = if report.faults.is_empty() { "" } else { ", unless that needs an object below" };
     let mut text = output::pairs([
-        ("place", report.place.clone()),
+        ("location", report.location.clone()),
         ("backup of cluster", report.cluster_id.clone()),
         ("full backups", report.fulls_count.to_string()),
         ("segments of the log", report.segments_count.to_string()),
