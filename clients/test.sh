@@ -188,7 +188,7 @@ test_benchmark() {
         [Go]="$work/go-benchmark"
     )
     for name in ${LIBRARIES:-Python TypeScript Java Go}; do
-        rows+=("$name=${commands[$name]:?is no library}")
+        rows+=("$name=${commands[$name]:?is not a library}")
     done
     conformance/load.py --benchmark "${rows[@]}"
 }

@@ -41,7 +41,7 @@ git ls-files -z --cached --others --exclude-standard | xargs -0 cp -p --parents 
 cd "$copy"
 status=0
 for patch in simulation/bugs/*.patch; do
-    # The copy is no repository, and must not be taken for a part of one.
+    # The copy is not a repository, and must not be taken for a part of one.
     GIT_CEILING_DIRECTORIES=$target git apply --unidiff-zero "$patch" || { echo "$patch no longer fits: update it" >&2; status=1; }
 done
 [ $status -eq 0 ] && [ "${1:-}" != --check ] || exit $status
@@ -52,7 +52,7 @@ extern crate std;
 pub fn planted(bug: &str) -> bool {
     static ON: std::sync::LazyLock<std::string::String> = std::sync::LazyLock::new(|| {
         let name = std::env::var("JANGBU_BUG").unwrap_or_default();
-        assert!(name.is_empty() || BUGS.split(' ').any(|it| it == name.as_str()), "JANGBU_BUG={name} is none of: {BUGS}");
+        assert!(name.is_empty() || BUGS.split(' ').any(|it| it == name.as_str()), "JANGBU_BUG={name} is not one of: {BUGS}");
         name
     });
     *ON == bug

@@ -26,9 +26,9 @@ AUTHORIZATION = f"Bearer {cluster.SETTINGS['token']}"
 #: Why a request that fits the document may be malformed. JSON Schema can't bound a number in a string, compare
 #: two fields, tell 1.0 from 1, count a string's bytes, or know an account's flags or which transfers exist.
 BEYOND_SCHEMAS = re.compile(
-    r"`\d{20,}…?` is no|^(at|since|until|after): must|^id: must (not be|name)|within 1ms and 60m"
+    r"`\d{20,}…?` is not|^(at|since|until|after): must|^id: must (not be|name)|within 1ms and 60m"
     r"|is not the id of the URL|is a fraction|bytes of UTF-8"
-    r"|^cursor: (is no cursor|give only one)|^transfer_id: there is no such"
+    r"|^cursor: (is not a cursor|give only one)|^transfer_id: there is no such"
     # The document says only in words which fields a flag rules out.
     r"|\b(pending_id|original_id|user_data_128|limit): .*(refund|setting_limit)"
     r"|\b(user_data_64|closed_until): .*closing_period"

@@ -21,7 +21,7 @@ var (
 	// ErrHoldEnded means that the transaction of a payment or a hold is voided or has expired. It is also ErrRefused.
 	// The other steps of a group may have moved money: look at the Results before you replace them.
 	ErrHoldEnded = fmt.Errorf("hold ended: %w", ErrRefused)
-	// ErrAlreadyBooked means that an earlier call has booked the step with other arguments. It is no refusal.
+	// ErrAlreadyBooked means that an earlier call has booked the step with other arguments. It is not a refusal.
 	ErrAlreadyBooked = errors.New("already booked with another body")
 	// ErrHistoryChanged means that a cursor isn't in the cluster's history, as after a restore.
 	ErrHistoryChanged = errors.New("history changed")

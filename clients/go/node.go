@@ -141,7 +141,7 @@ func (n *node) strayOutcome(status int, err error) outcome {
 		const advice = "send smaller requests with the same ids, or raise the proxy's limit"
 		return outcome{err: invalid("body", "is too large for a proxy (HTTP 413): %s", advice), status: status}
 	}
-	failure := unavailable("%s: HTTP %d, which is no node's response to this request", n.address, status)
+	failure := unavailable("%s: HTTP %d, which is not a node's response to this request", n.address, status)
 	failure.cause = err
 	return outcome{err: failure, mayRetry: true, inDoubt: true, isNodeFault: true}
 }

@@ -69,7 +69,7 @@ func (t *token) readFile() error {
 	t.readAt = time.Now()
 	// Reading a pipe could block for ever.
 	if info, err := os.Stat(t.path); err == nil && !info.Mode().IsRegular() {
-		return invalid(t.setting, "%s is no regular file", t.path)
+		return invalid(t.setting, "%s is not a regular file", t.path)
 	}
 	content, err := os.ReadFile(t.path)
 	if err != nil {

@@ -179,7 +179,7 @@ func parseUint128(text []byte) (uint128, error) {
 		number = uint128{high, low}
 	}
 	if !isValid {
-		return uint128{}, fmt.Errorf("jangbu: %.50q is no decimal number from 0 to 2^128 - 1", text)
+		return uint128{}, fmt.Errorf("jangbu: %.50q is not a decimal number from 0 to 2^128 - 1", text)
 	}
 	return number, nil
 }

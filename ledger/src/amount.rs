@@ -83,7 +83,7 @@ mod tests {
     use super::Amount;
 
     #[test]
-    fn a_sum_that_does_not_fit_is_no_amount() {
+    fn a_sum_that_does_not_fit_is_not_an_amount() {
         assert_eq!(Amount::MAX.checked_add(Amount(1)), None);
         assert_eq!(Amount(2).checked_add(Amount(3)), Some(Amount(5)));
     }

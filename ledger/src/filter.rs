@@ -215,7 +215,7 @@ impl FromStr for Cursor {
     }
 }
 
-const NO_CURSOR: &str = "is no cursor: NUMBER-TIMESTAMP as a response or an event has it, or 0-0 for the start";
+const NO_CURSOR: &str = "is not a cursor: NUMBER-TIMESTAMP as a response or an event has it, or 0-0 for the start";
 
 /// Where a read of change events begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -380,7 +380,7 @@ mod tests {
         };
         assert_eq!(bounds(TIMESTAMP_MAX, TIMESTAMP_MAX, EVENTS_MAX as u32).validate(), Ok(()));
         assert_eq!(field(bounds(0, 0, EVENTS_MAX as u32 + 1).validate()), "limit");
-        // Zero is no bound, so it does not come before the other one.
+        // Zero means no bound, so it does not come before the other one.
         assert_eq!(bounds(7, 0, 1).validate(), Ok(()));
         let matches = |min, max| [4, 5, 6, 7, 8].map(|timestamp| within(timestamp, min, max));
         assert_eq!(matches(5, 7), [false, true, true, true, false]);

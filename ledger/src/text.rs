@@ -155,7 +155,7 @@ impl Text {
         Text::decode_plain(bytes, HAS_LEG)?.with_leg(Leg::decode(bytes)?)
     }
 
-    /// Takes the reference and the memo. The bits of `mark` are no part of the reference's length.
+    /// Takes the reference and the memo. The bits of `mark` are not part of the reference's length.
     #[inline]
     fn decode_plain(bytes: &mut &[u8], mark: u8) -> Result<Text, Invalid> {
         let truncated = |field| Invalid { field, reason: "is truncated" };

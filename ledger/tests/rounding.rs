@@ -75,7 +75,7 @@ fn the_published_vectors_hold() {
                 let found = Payment::new(number(amount), &numbers(splits)).refund(number(refunded));
                 assert_eq!(found, numbers(returned), "{line}");
             }
-            _ => panic!("this is no vector: {line}"),
+            _ => panic!("this is not a vector: {line}"),
         }
     }
 }

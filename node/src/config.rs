@@ -507,12 +507,13 @@ pub struct Logging {
 
 impl Logging {
     pub fn targets(&self) -> Result<Targets, String> {
-        let refused =
-            |why: String| format!("logging.filter = \"{}\" is no list of LEVEL and TARGET=LEVEL: {why}", self.filter);
+        let refused = |why: String| {
+            format!("logging.filter = \"{}\" is not a list of LEVEL and TARGET=LEVEL: {why}", self.filter)
+        };
         // The parser takes any word that isn't a level for a target, so a misspelt level would switch the log off.
         let is_no_level = |word: &&str| !word.contains('=') && word.parse::<LevelFilter>().is_err();
         if let Some(word) = self.filter.split(',').find(is_no_level) {
-            return Err(refused(format!("`{word}` is none of off, error, warn, info, debug, trace")));
+            return Err(refused(format!("`{word}` is not one of off, error, warn, info, debug, trace")));
         }
         self.filter.parse::<Targets>().map_err(|error| refused(error.to_string()))
     }

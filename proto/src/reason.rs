@@ -1,7 +1,7 @@
 //! The error reasons of all calls, and their encoding in a gRPC status.
 //!
 //! The gRPC code gives the kind of error to clients in any language; `ErrorInfo.reason` gives the exact one, by which
-//! our own client decides what to do. What the rules of the ledger refuse is no error: it is a status inside an OK
+//! our own client decides what to do. What the rules of the ledger refuse is not an error: it is a status inside an OK
 //! reply.
 //!
 //! | code                | reasons                                                | done? | what to do                |

@@ -48,7 +48,7 @@ impl Bearer {
     }
 }
 
-/// Refuses text that is no token, so that a client doesn't send another secret that was named by mistake. Text that
+/// Refuses text that is not a token, so that a client doesn't send another secret that was named by mistake. Text that
 /// passes has only characters that a header allows.
 pub fn check_form(text: &str) -> Result<(), Malformed> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -59,7 +59,7 @@ pub fn check_form(text: &str) -> Result<(), Malformed> {
 }
 
 fn unknown_form() -> Malformed {
-    Malformed::new("token", "is not of the form jangbu.NAME.SECRET that `jangbu token create` shows, and is no JWT")
+    Malformed::new("token", "is not of the form jangbu.NAME.SECRET that `jangbu token create` shows, and is not a JWT")
 }
 
 /// An API token.

@@ -1,6 +1,6 @@
 //! The latest transfers that the rules refused, with their reasons, for diagnosing a failed payment.
 //!
-//! They are no part of the replicated state: each replica notes what it applies, in memory, and begins anew with a
+//! They are not part of the replicated state: each replica notes what it applies, in memory, and begins anew with a
 //! restart or an installed snapshot.
 //!
 //! Invariants

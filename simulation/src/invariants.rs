@@ -64,7 +64,7 @@ pub struct Disks<'a> {
     pub acknowledged_members: &'a [AcknowledgedMember],
 }
 
-/// An acknowledged membership change: a node is a voter now, or no member any more.
+/// An acknowledged membership change: a node is a voter now, or no longer a member.
 #[derive(Debug, Clone)]
 pub struct AcknowledgedMember {
     pub id: u64,
@@ -84,7 +84,7 @@ pub enum Loss {
 pub struct DurableNode {
     pub node: usize,
     pub id: u64,
-    /// The node was not replaced, and is no read replica.
+    /// The node was not replaced, and is not a read replica.
     pub voter: bool,
     pub loss: Loss,
     /// The log as recovery would find it. It is `None` if there is no log yet, and an error if the log is unusable.

@@ -19,7 +19,7 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     workload.until_progress(100, "before anything happens").await;
     until_healthy(&cluster).await;
 
-    // A voter is no replacement, under any of its names.
+    // A voter is not a replacement, under any of its names.
     let voter = cluster.node(leader).addresses.peer.clone();
     let alias = voter.replace("127.0.0.1", "localhost");
     for with in [&[&voter, "--dry-run"][..], &[&voter], &[&alias]] {

@@ -84,7 +84,7 @@ async fn an_incomplete_export_never_has_its_final_name() {
     // The next export removes what an interrupted one left; other files in the directory stay.
     fs::write(work.join("notes.txt"), "mine").expect("the directory takes more");
     let refused = String::from_utf8_lossy(&exits(CONFLICT, &bank, &slowly).stderr).into_owned();
-    assert!(refused.contains("notes.txt is no part of an export"), "{refused}");
+    assert!(refused.contains("notes.txt is not part of an export"), "{refused}");
     fs::remove_file(work.join("notes.txt")).expect("it stayed");
     exits(SUCCESS, &bank, &["export", &out_text]);
     assert!(!work.exists());

@@ -662,7 +662,7 @@ async fn a_client_that_pipelines_requests_and_never_reads_is_cut_off() {
     .await;
 }
 
-/// What a proxy and a node could read as different requests ("request smuggling") is no request.
+/// What a proxy and a node could read as different requests ("request smuggling") is not a request.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_whose_end_is_ambiguous_is_refused() {
     assert_harmless(cluster("", false).await, async |cluster| {

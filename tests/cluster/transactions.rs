@@ -105,7 +105,7 @@ async fn a_caller_that_repeats_its_steps_after_a_crash_learns_the_truth() {
     let repeated = orders.pay("paid", [without_promo]).await;
     assert!(matches!(&repeated, Err(StepError::AlreadyBooked(result)) if result.legs == paid.legs), "{repeated:?}");
 
-    // The retry of a hold that has expired is no success.
+    // The retry of a hold that has expired is not a success.
     until("the hold is released", async || (available(&client, &[WALLET]).await == [900]).then_some(())).await;
     let repeated = orders.hold("expiring", [fare(100)], 1).await;
     assert_eq!(repeated, Err(StepError::HoldEnded(TransactionState::Expired)));

@@ -223,7 +223,7 @@ impl Cluster {
 
     /// Removes a member from the cluster, for good.
     pub async fn remove_member(&mut self, id: u64) {
-        self.by_the_leader(format!("node {id} is no member"), async |client| {
+        self.by_the_leader(format!("node {id} is not a member"), async |client| {
             client.operator().remove_member(RemoveMemberRequest { node_id: id, force: false }).await
         })
         .await;

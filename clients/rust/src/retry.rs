@@ -278,7 +278,7 @@ impl Retrier {
                 Ok((attempt, Err(status))) => {
                     let endpoint = self.endpoints.get(attempt.node);
                     if endpoint.cluster.learn_from(&status) || had_outdated_token(endpoint, &attempt, &status) {
-                        // The node has only told the cluster's id or refused an old token, which is no attempt.
+                        // The node has only told the cluster's id or refused an old token, which is not an attempt.
                         call.attempts.received_count -= 1;
                         call.retry_at = None;
                         call.retry_node = Some(attempt.node);

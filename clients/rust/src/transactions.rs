@@ -84,8 +84,8 @@ pub enum StepError {
         state: Option<TransactionState>,
     },
 
-    /// An earlier request with another body has booked the step. This is no refusal: don't ask the payer to pay again.
-    /// The result has the legs that were booked, and the transaction's present state.
+    /// An earlier request with another body has booked the step. This is not a refusal: don't ask the payer to pay
+    /// again. The result has the legs that were booked, and the transaction's present state.
     ///
     /// Take what was paid from [`Transactions::get`]: the legs may be those of a hold that was captured for less.
     #[error("the step is booked already, by an earlier request with another body")]

@@ -369,7 +369,7 @@ function outcomeOf(node: Node, request: Request, response: HttpResponse): Outcom
     // The response to this request may still come, and the next request would take it for its own.
     response.closeConnection();
     if (status === 413) return { error: new InvalidRequest("body", TOO_LARGE_FOR_PROXY), status };
-    const why = `HTTP ${status} ${type}, which is no node's response to this request`;
+    const why = `HTTP ${status} ${type}, which is not a node's response to this request`;
     return new Failed(new Unavailable(`${node.url.host}: ${why}`, { cause }), { inDoubt: true });
   }
 

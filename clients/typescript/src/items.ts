@@ -66,7 +66,7 @@ function toList(path: string, list: unknown, table: Table): object[] {
 function toElement(path: string, element: unknown, table: Table): object {
   if (typeof element !== "object" || element === null) throw new InvalidRequest(path, "must be an object");
   return toFields(element, (name, value) => {
-    if (!Object.hasOwn(table, name)) throw new InvalidRequest(`${path}.${name}`, "is no field of this request");
+    if (!Object.hasOwn(table, name)) throw new InvalidRequest(`${path}.${name}`, "is not a field of this request");
     return table[name](`${path}.${name}`, value);
   });
 }

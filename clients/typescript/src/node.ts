@@ -34,7 +34,7 @@ export function hmacSha256(secret: Uint8Array, message: Uint8Array): Uint8Array 
 
 export function readTextFile(path: string): string {
   // Reading a pipe could block for ever.
-  if (!statSync(path).isFile()) throw new Error(`${path} is no regular file`);
+  if (!statSync(path).isFile()) throw new Error(`${path} is not a regular file`);
   return readFileSync(path, "utf8");
 }
 

@@ -3,7 +3,7 @@
 // Time is divided into rounds. A round lasts at least `lateAfterMs`, and ends only with a request. The lane has fallen
 // behind in a round if all requests ended late, and clearly more calls have arrived than were served.
 //
-// A long wait alone is no overload:
+// A long wait alone is not an overload:
 // * A failover is one round, however long it takes. Afterwards, more calls are served than arrive.
 // * A burst of calls soon stops arriving, however long it takes to serve them.
 // * Callers that wait for their results make only as many calls as are served.

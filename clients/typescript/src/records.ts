@@ -61,7 +61,7 @@ export function toJson(record: unknown, known = TRANSFER): EventJson {
   const fields = toFields(record, (name, value) => {
     if (!known.fields.includes(name)) {
       const advice = name === "pending" ? '; to hold money, call hold, or pass flags: ["pending"]' : "";
-      throw new InvalidRequest(name, `is no field of this request${advice}`);
+      throw new InvalidRequest(name, `is not a field of this request${advice}`);
     }
     if (WIDE.has(name)) return toDecimal(name, value);
     if (TEXT_BYTES_MAX.has(name)) return toText(name, value);
@@ -149,7 +149,10 @@ function toFlags(value: unknown, known: string[]): string[] {
   const flags = [...new Set<unknown>(value)]; // a node limits the length of the list
   return flags.map((flag) => {
     if (typeof flag === "string" && known.includes(flag)) return flag;
-    throw new InvalidRequest("flags", `\`${String(flag).slice(0, 60)}\` is no flag; the flags are ${known.join(", ")}`);
+    throw new InvalidRequest(
+      "flags",
+      `\`${String(flag).slice(0, 60)}\` is not a flag; the flags are ${known.join(", ")}`,
+    );
   });
 }
 
@@ -173,7 +176,7 @@ export function toText(name: string, value: unknown): string {
 /** Refuses options that nothing reads. */
 export function refuseUnknown(options: object): void {
   const names = Object.keys(options);
-  if (names.length > 0) throw new InvalidRequest(names[0], "is no option");
+  if (names.length > 0) throw new InvalidRequest(names[0], "is not an option");
 }
 
 /** Returns the names of an object's own and inherited properties: with the getters of its class, without methods. */

@@ -211,12 +211,12 @@ test("an aborted write that was sent is in doubt; anything else ends with the si
   await assert.rejects(client.getTransfer(7n, { signal: abort.signal }), isReason);
 });
 
-test("a number is no amount: it may have been rounded", async () => {
+test("a number is not an amount: it may have been rounded", async () => {
   const client = new Client("127.0.0.1:1");
   await assert.rejects(client.createTransfer({ id: 7n, amount: 5 }), { name: "InvalidRequest", field: "amount" });
 });
 
-test("a time limit that is no number would never end a call", () => {
+test("a time limit that is not a number would never end a call", () => {
   assert.throws(() => new Client("127.0.0.1:1", { timeoutMs: NaN }), { name: "InvalidRequest", field: "timeoutMs" });
 });
 

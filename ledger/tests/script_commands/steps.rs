@@ -78,7 +78,7 @@ impl Script {
             Some(StepRecord::Booked(legs)) if outcome.status == StepStatus::Created => {
                 for number in legs.numbers() {
                     let transfer = &self.books.recent_event(number).ok_or("a leg is missing")?.transfer;
-                    let leg = transfer.text.leg().ok_or("a step's transfer is no leg")?;
+                    let leg = transfer.text.leg().ok_or("a step's transfer is not a leg")?;
                     assert_eq!(transfer.flags.contains(TransferFlags::LINKED), step.linked || !leg.is_last());
                     let debit = name(transfer.debit_account_id.0);
                     let credit = name(transfer.credit_account_id.0);

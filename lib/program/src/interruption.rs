@@ -268,7 +268,7 @@ async fn enforce_exit(mut signals: mpsc::UnboundedReceiver<Kind>) {
     let Some(first) = signals.recv().await else { return };
     RECEIVED.send_replace(Some(first));
     tokio::select! {
-        // A closed channel is no signal: it means that the command has ended, and the runtime with it.
+        // A closed channel is not a signal: it means that the command has ended, and the runtime with it.
         Some(_) = signals.recv() => {}
         () = command_blocks(first) => {}
     }

@@ -95,7 +95,7 @@ impl Names {
 fn by_number<K: FromStr + ToString + Ord, V>(table: &str, rows: BTreeMap<String, V>) -> Result<BTreeMap<K, V>, String> {
     let parse = |(key, value): (String, V)| match key.parse::<K>() {
         Ok(number) if number.to_string() == key && key != "0" => Ok((number, value)),
-        _ => Err(format!("{table}.{key}: `{key}` is no number of {}", table.replace('_', " "))),
+        _ => Err(format!("{table}.{key}: `{key}` is not a valid number for {}", table.replace('_', " "))),
     };
     rows.into_iter().map(parse).collect()
 }

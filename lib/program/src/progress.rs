@@ -1,4 +1,4 @@
-//! Progress bars on standard error. indicatif hides them if that is no terminal.
+//! Progress bars on standard error. indicatif hides them if that is not a terminal.
 
 use std::time::Duration;
 

@@ -19,7 +19,7 @@ pub fn decimal(text: &str, scale: u32) -> Result<i128, String> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if (whole.is_empty() && fraction.is_empty()) || !is_digits(whole) || !is_digits(fraction) {
-        return Err(format!("`{text}` is no decimal number"));
+        return Err(format!("`{text}` is not a decimal number"));
     }
 
     let places = scale as usize;
@@ -54,7 +54,7 @@ pub fn number(text: &str) -> Result<u128, String> {
         Some(hex) => u128::from_str_radix(hex, 16),
         None => plain.parse(),
     };
-    parsed.map_err(|_| format!("`{text}` is no number from 0 to 2^128 - 1"))
+    parsed.map_err(|_| format!("`{text}` is not a number from 0 to 2^128 - 1"))
 }
 
 /// Parses an id: a number, or a UUID with hyphens, whose 128 bits are the number.
@@ -62,7 +62,9 @@ pub fn id(text: &str) -> Result<u128, String> {
     let is_uuid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
         && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
     let parsed = if is_uuid { number(&format!("0x{}", text.replace('-', ""))) } else { number(text) };
-    parsed.map_err(|_| format!("`{text}` is no id: write a number, 0x and hexadecimal digits, or a UUID with hyphens"))
+    parsed.map_err(|_| {
+        format!("`{text}` is not an id: write a number, 0x and hexadecimal digits, or a UUID with hyphens")
+    })
 }
 
 /// Parses a duration such as `500ms`, `5s`, `2m`, `1h` or `2d`. A bare number is seconds.
@@ -214,7 +216,7 @@ fn flags<F: FromIterator<F>>(
     let words = text.split([',', '|', ' ']).filter(|word| !word.is_empty());
     let unknown = |word| {
         let known: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        format!("`{word}` is no flag; there are: {}", known.join(", "))
+        format!("`{word}` is not a flag; there are: {}", known.join(", "))
     };
     words.map(|word| named(word).ok_or_else(|| unknown(word))).collect()
 }
@@ -298,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn text_in_csv_is_no_formula_and_is_read_back_exactly() {
+    fn text_in_csv_is_not_a_formula_and_is_read_back_exactly() {
         for (text, cell) in [
             ("A-17 사과", "A-17 사과"),
             ("=1+1", "'=1+1"),

@@ -78,12 +78,12 @@ impl ConnectionInfo {
     }
 
     /// Returns the tenant of the latest authenticated call, for decisions that are made before a call's credentials are
-    /// read. Returns 0 before the first such call, and if its caller is no tenant.
+    /// read. Returns 0 before the first such call, and if its caller is not a tenant.
     pub fn tenant(&self) -> u32 {
         self.0.tenant.load(Ordering::Relaxed)
     }
 
-    /// Records the tenant of an authenticated call, or 0 if its caller is no tenant.
+    /// Records the tenant of an authenticated call, or 0 if its caller is not a tenant.
     pub fn set_tenant(&self, tenant: u32) {
         self.0.tenant.store(tenant, Ordering::Relaxed);
     }

@@ -4,7 +4,7 @@
 //! arrives as an alert in the middle of the first call, and HTTP/2 turns it into "transport error". So the connection
 //! records the alert for its channel, and the channel puts it into the error of the call.
 //!
-//! The same holds for a node that is called in plain text and speaks TLS: its alert is no HTTP/2.
+//! The same holds for a node that is called in plain text and speaks TLS: its alert is not HTTP/2.
 //!
 //! Invariants
 //! * A call's error says that nothing was done ([`HandshakeRefused`]) only if each connection of its channel so far was

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_entries_of_an_idle_cluster_are_no_changes() {
+    fn the_entries_of_an_idle_cluster_are_not_changes() {
         assert_eq!(time_of_change(Entry::new_blank(log_id(1, 1, 1))), None);
         assert_eq!(time_of_change(admin_entry(admin_command::Command::Note(backup_note(1, "location")))), None);
         assert_eq!(time_of_change(admin_entry(admin_command::Command::SetQuota(Quota::default()))), Some(7));

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_without_a_common_index_are_no_mismatch() {
+    fn digests_without_a_common_index_are_not_a_mismatch() {
         assert_eq!(judge(&digests(&[(2_048, 1)]), &reported(&[&[(1_024, 9)]]), 3), Verdict::Agreed);
     }
 }

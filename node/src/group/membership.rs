@@ -709,7 +709,7 @@ pub fn answered_since(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> BTre
 }
 
 /// Returns the most up-to-date other voter that has answered a request sent after `since`.
-/// Returns `None` if the voters that have answered are no quorum, and so couldn't elect it.
+/// Returns `None` if the voters that have answered are not a quorum, and so couldn't elect it.
 fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> Option<Successor> {
     let answering = answered_since(metrics, since);
     let answers = |id: &u64| *id == metrics.id || answering.contains(id);

@@ -4,7 +4,7 @@
 //!
 //! Invariants
 //! * Nothing is read for a transfer that states its own amount.
-//! * A failed read is no error, because the transfer exists nevertheless.
+//! * A failed read is not an error, because the transfer exists nevertheless.
 
 use jangbu_ledger::{Amount, CreateTransferStatus, Transfer, TransferFlags};
 use jangbu_proto::{convert::Consistency, request::PackedRequest};

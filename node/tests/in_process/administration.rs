@@ -154,7 +154,7 @@ async fn an_upgrade_needs_all_nodes_and_can_be_rolled_back_until_finalized() {
     assert_eq!((dry.get_ref().version_before, dry.get_ref().version), (1, VERSION_MAX));
     assert_eq!(cluster.status(2).await.unwrap().cluster_version, 1, "a dry run changes nothing");
     cluster.operator(2).await.finalize_upgrade(finalize).await.unwrap();
-    cluster.operator(2).await.finalize_upgrade(finalize).await.expect("asking again is no error");
+    cluster.operator(2).await.finalize_upgrade(finalize).await.expect("asking again is not an error");
     for id in 1..=3 {
         cluster.until(id, "it is raised", |status| status.cluster_version == VERSION_MAX).await;
     }

@@ -24,7 +24,7 @@ async fn a_node_is_added_promoted_and_takes_the_place_of_a_dead_one() {
     operator
         .add_member(AddMemberRequest { peer_addresses: vec![peer_address] })
         .await
-        .expect("asking again is no error");
+        .expect("asking again is not an error");
     cluster.until(4, "it has the books", |status| status.accounts_count == 2 && status.events_count == 1).await;
     let status = cluster.status(4).await.unwrap();
     assert_eq!(status.role, "Learner");

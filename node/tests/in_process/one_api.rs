@@ -102,7 +102,7 @@ async fn grpc_and_http_give_the_same_responses() {
     let early = cluster.http(1, "GET", "/v1/accounts/2/balance?at=1971-01-01T09:00:00+09:00", None).await;
     assert_eq!(early.body["reason"], "NOT_FOUND");
     for at in [0, idle + 3_600_000_000_000, u64::MAX] {
-        let status = grpc.get_balance_at(of_time(at)).await.expect_err("it is no past time");
+        let status = grpc.get_balance_at(of_time(at)).await.expect_err("it is not a past time");
         assert!(status.code() == tonic::Code::InvalidArgument && status.message().contains("at: must"), "{status}");
         assert_eq!(cluster.http(1, "GET", &format!("/v1/accounts/2/balance?at={at}"), None).await.body["field"], "at");
     }

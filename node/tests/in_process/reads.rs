@@ -69,7 +69,7 @@ async fn an_uninitialized_node_reports_unbounded_staleness() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_and_its_leader_are_no_quorum_of_four() {
+async fn a_follower_and_its_leader_are_not_a_quorum_of_four() {
     let mut cluster = Cluster::adjusted(4, long_leases).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;

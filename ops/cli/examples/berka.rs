@@ -129,7 +129,7 @@ fn row(line: usize, text: &str) -> Result<Row, String> {
         line,
         transaction: number("trans_id", transaction)?,
         account: number("account_id", account)?,
-        date: calendar_date(date).ok_or_else(|| format!("date: `{date}` is no YYMMDD"))?,
+        date: calendar_date(date).ok_or_else(|| format!("date: `{date}` is not a date in the form YYMMDD"))?,
         change: if is_credit { amount } else { -amount },
         balance: money(balance).ok_or_else(|| format!("balance: `{balance}`"))?,
         code,
@@ -140,7 +140,7 @@ fn row(line: usize, text: &str) -> Result<Row, String> {
 }
 
 fn number(field: &str, text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("{field}: `{text}` is no number"))
+    text.parse().map_err(|_| format!("{field}: `{text}` is not a number"))
 }
 
 /// Koruna with two decimals, in haléř.
@@ -448,7 +448,7 @@ mod tests {
         for (row, reason) in [
             ("1;7;930101;PRIJEM;VKLAD;1.005;1.00;;;", "amount: `1.005`"),
             ("1;7;930101;PRIJEM;VKLAD;-1.00;1.00;;;", "amount: `-1.00`"),
-            ("1;7;930231;PRIJEM;VKLAD;1.00;1.00;;;", "date: `930231` is no YYMMDD"),
+            ("1;7;930231;PRIJEM;VKLAD;1.00;1.00;;;", "date: `930231` is not a date in the form YYMMDD"),
             ("1;7;930101;DAR;VKLAD;1.00;1.00;;;", "type: `DAR` is not one of PRIJEM, VYDAJ, VYBER"),
             (
                 "1;7;930101;VYDAJ;VKLAD;1.00;1.00;;;",
@@ -456,7 +456,7 @@ mod tests {
             ),
             ("1;7;930101;PRIJEM;VKLAD;1.00;1.00;HRA;;", "k_symbol: `HRA` is unknown"),
             ("1;7;930101;PRIJEM;PREVOD Z UCTU;1.00;1.00;;ABC;", "bank: `ABC` is not two letters"),
-            ("x;7;930101;PRIJEM;VKLAD;1.00;1.00;;;", "trans_id: `x` is no number"),
+            ("x;7;930101;PRIJEM;VKLAD;1.00;1.00;;;", "trans_id: `x` is not a number"),
             ("1;7;930101", "3 columns instead of 10"),
         ] {
             assert_eq!(parsed(row), Err(vec![format!("line 2: {reason}")]));

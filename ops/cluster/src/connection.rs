@@ -71,7 +71,7 @@ impl Global {
             return Ok(self.credentials.clone());
         }
         let endpoints = self.endpoints()?;
-        // If the endpoints were named, a directory that can't be used is no reason to fail.
+        // If the endpoints were named, a directory that can't be used is not a reason to fail.
         match local_cluster().ok().flatten() {
             Some(cluster) if endpoints.iter().all(|endpoint| cluster.client_addresses().contains(endpoint)) => {
                 match self.credentials.are_none() {

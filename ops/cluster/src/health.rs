@@ -145,7 +145,7 @@ fn reported_problems(nodes: &[Node], newest: &NodeStatus) -> Vec<String> {
     let mut problems = Vec::new();
     for status in statuses(nodes).filter(|status| !status.ready) {
         let was_removed = status.draining && !newest.is_member(status.node_id);
-        let why = if was_removed { "it is no member" } else { &status.not_ready_because };
+        let why = if was_removed { "it is not a member" } else { &status.not_ready_because };
         problems.push(format!("node {} isn't ready: {why}", status.node_id));
     }
     for status in statuses(nodes).filter(|status| status.ready && !status.pays()) {
@@ -264,7 +264,7 @@ mod tests {
             (health.nodes_paying, health.nodes_reading, health.nodes_count)
         };
         assert_eq!(counts(gone("127.0.0.1:3")), (2, 2, 3));
-        assert_eq!(counts(node(4, "Follower", 7)), (2, 2, 3), "node 4 is no member");
+        assert_eq!(counts(node(4, "Follower", 7)), (2, 2, 3), "node 4 is not a member");
     }
 
     #[test]
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_unreachable_from_the_command_is_no_outage() {
+    fn a_leader_unreachable_from_the_command_is_not_an_outage() {
         let mut follower = node(1, "Follower", 7);
         follower.status.as_mut().unwrap().leader_id = 2;
         let health = Health::of(&[follower, gone("b"), gone("c")]);

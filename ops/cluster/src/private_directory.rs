@@ -60,7 +60,7 @@ pub fn work_path(target: &Path, extension: &str) -> Result<PathBuf, Failure> {
             .advise("name another directory: nothing is overwritten"));
     }
     if target.file_name().is_none() {
-        return Err(unusable(target, "no valid directory name"));
+        return Err(unusable(target, "not a valid directory name"));
     }
     Ok(target.with_added_extension(extension))
 }

@@ -172,7 +172,7 @@ impl Replicas {
         self.replicas.iter().flat_map(|replica| &replica.ledgers).all(Ledger::balances)
     }
 
-    /// Describes each failed check. With `allow_absent`, absent nodes are no problem if most voters responded.
+    /// Describes each failed check. With `allow_absent`, absent nodes are not a problem if most voters responded.
     pub fn problems(&self, allow_absent: bool) -> Vec<String> {
         let mut problems = Vec::new();
         let digests: BTreeSet<&str> = self.replicas.iter().map(|replica| replica.digest.as_str()).collect();

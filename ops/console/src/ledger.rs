@@ -553,6 +553,6 @@ mod tests {
         let ids = |id| chain_of(&transfers, TransferId(id)).iter().map(|transfer| transfer.id.0).collect::<Vec<_>>();
         assert_eq!(ids(2), [1, 2]);
         assert_eq!(ids(4), [3, 4, 5]);
-        assert!(chain_of(&transfers[1..2], TransferId(2)).is_empty(), "one by itself is no chain");
+        assert!(chain_of(&transfers[1..2], TransferId(2)).is_empty(), "one by itself is not a chain");
     }
 }

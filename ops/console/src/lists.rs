@@ -37,7 +37,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default, Serialize)]
 pub struct Referenced {
     accounts: Vec<AccountView>,
-    /// The transfers that are no legs, with their posts, voids and refunds. A leg is represented by its transaction.
+    /// The transfers that are not legs, with their posts, voids and refunds. A leg is represented by its transaction.
     transfers: Vec<TransferView>,
     transactions: Vec<TransactionDetails>,
     /// The ledger and the id of each transaction that may match.

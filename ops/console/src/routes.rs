@@ -285,7 +285,7 @@ impl Console {
             Err(ClientError::NotAllowed { reason, .. }) if reason == reason::ROLE_MISSING => false,
             Err(error) => return Err(error.clone().into()),
         };
-        // This only hides a button, so a node that doesn't answer is no reason to fail.
+        // This only hides a button, so a node that doesn't answer is not a reason to fail.
         let see_all_ledgers = match &client {
             Ok(client) => may_read(client, 0).await.unwrap_or(true),
             Err(_) => see_ledger,
@@ -396,12 +396,12 @@ impl<'a> Query<'a> {
 
     fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Problem> {
         let number = self.0.get(name).map(|text| text.parse());
-        number.transpose().map_err(|_| Problem::malformed(format!("`{name}` is no such number")))
+        number.transpose().map_err(|_| Problem::malformed(format!("`{name}` is not a valid number")))
     }
 
     /// Decodes a parameter from percent-encoded UTF-8. An absent parameter is the empty string.
     fn text(&self, name: &str) -> Result<String, Problem> {
-        let malformed = || Problem::malformed(format!("`{name}` is no percent-encoded UTF-8"));
+        let malformed = || Problem::malformed(format!("`{name}` is not percent-encoded UTF-8"));
         let mut parts = self.0.get(name).copied().unwrap_or_default().split('%');
         let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
         for part in parts {

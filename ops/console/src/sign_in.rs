@@ -196,7 +196,7 @@ impl SignIn {
         let token = match self.token_kind {
             TokenKind::Id => tokens.id_token,
             TokenKind::Access if unverified_claims(&tokens.access_token).is_some() => tokens.access_token,
-            TokenKind::Access => return Err(provider_problem("its access token is no JWT: use --oidc-token id")),
+            TokenKind::Access => return Err(provider_problem("its access token is not a JWT: use --oidc-token id")),
         };
         let name = ["name", "preferred_username", "email", "sub"].into_iter().find_map(|claim| claims[claim].as_str());
         Ok(SignedIn { token, name: name.unwrap_or_default().to_owned() })

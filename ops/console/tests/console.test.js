@@ -265,7 +265,7 @@ test("a statement's balances lead from the beginning to the ledger's balance, in
     if (id === wallet(7))
       assert.ok(
         rows.some((row) => row[4] === "'=1+1"),
-        "a name is no formula",
+        "a name is not a formula",
       );
   }
   await end();
@@ -417,7 +417,7 @@ test("a reference finds its accounts and transfers, and a refund leads to its pa
   assert.equal(await page.locator(".booking li").count(), 2);
   await page.locator(`a[href="/transfers/${known.refund}"]`).click();
   await see(words["fate.refund"]);
-  assert.equal(await page.getByText(words.held_before).count(), 0, "its original is no hold");
+  assert.equal(await page.getByText(words.held_before).count(), 0, "its original is not a hold");
   await page.locator(`a[href="/transfers/${known.refunded}"]`).click();
   await see(words["refunds.sum"].replace("{sum}", "5,000").replace("{rest}", "15,000"));
   assert.equal(await page.locator(`table.refunds a[href="/transfers/${known.refund}"]`).count(), 1);
@@ -502,7 +502,7 @@ test("a statement, a leg and a step's reference lead to the transaction", async 
   await visit(`accounts/${RIDE.driver}`);
   assert.deepEqual(await lines(page, ".statement .reference"), ["rider:1"]);
   const tip = (await saved(page, words)).rows.find((row) => row[3] === RIDE.rider);
-  assert.deepEqual([tip[4], ...tip.slice(-2)], ["", "rider:1", "ride:17"], "a reference is no name in the file");
+  assert.deepEqual([tip[4], ...tip.slice(-2)], ["", "rider:1", "ride:17"], "a reference is not a name in the file");
   const link = page.getByRole("link", { name: "ride:17" }).first();
   await link.click();
   await page.locator(".booking").getByRole("link", { name: "Commission" }).first().click();
@@ -576,7 +576,7 @@ test("the minimum amount of events may have its ledger's decimals, and a wrong f
   await visit("events");
   await set("amount_min", "12.5");
   await page.getByRole("button", { name: words.watch }).click();
-  await see("“12.5” is no whole number");
+  await see("“12.5” is not a whole number");
   await Promise.all([page.waitForRequest(/ledger=900&amount=1250\b/), set("ledger", "900")]);
   await set("amount_min", "12.505");
   await see("which has 2 decimal places");

@@ -162,7 +162,7 @@ fn remove_surplus_member(state: &State, seen: &Observation, leader: &Leader) -> 
 
 /// Deletes a pod that a scale-up has started on the volume of a removed node. The next pod enrols a new node.
 ///
-/// The pod is no member, so the cluster risks nothing by its next revision.
+/// The pod is not a member, so the cluster risks nothing by its next revision.
 fn restart_retired_voter(state: &State, seen: &Observation, leader: &Leader) -> Option<Action> {
     seen.voters.iter().find_map(|voter| {
         let pod = voter.pod.as_ref().filter(|pod| !pod.is_terminating)?;

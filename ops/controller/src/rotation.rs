@@ -45,7 +45,7 @@ impl Keyring {
     }
 
     /// Takes the next step towards the wanted keyring, if that is safe, and returns its description. `is_settled` says
-    /// whether the last step has reached everyone. A renewal under the same CA is taken at once, and is no step.
+    /// whether the last step has reached everyone. A renewal under the same CA is taken at once, and is not a step.
     pub(crate) fn advance(&mut self, wanted: &Keyring, is_settled: bool) -> Option<String> {
         let new = wanted.trusted.without(&self.trusted);
         self.trusted = wanted.trusted.joined_with(&self.trusted);

@@ -1,4 +1,4 @@
-# Opens the accounts of the service and the merchants, and pays the budgets in. It may be repeated. It is no init
+# Opens the accounts of the service and the merchants, and pays the budgets in. It may be repeated. It is not an init
 # container, because it needs a quorum, and new pods must start without one.
 apiVersion: batch/v1
 kind: Job

@@ -36,7 +36,7 @@ pub enum DifferenceKind {
     Held,
     /// A statement's rows and the transfers could be paired in several ways.
     Ambiguous,
-    /// Only one side has booked a recent payment. This is listed, but is no error.
+    /// Only one side has booked a recent payment. This is listed, but is not an error.
     InTransit,
 }
 

@@ -989,7 +989,7 @@ class Cutover(Case):
         bank.configure("owner", transfers=transfers, writable=['public."Kinds"'])
         bank.migrate("cutover", "--dry-run")
 
-    def test_a_trigger_that_replication_would_bypass_is_no_write_block(self):
+    def test_a_trigger_that_replication_would_bypass_is_not_a_write_block(self):
         bank = self.copied_bank()
         bank.migrate("cutover")
         bank.sql("ALTER TABLE payments ENABLE TRIGGER jangbu_write_block")

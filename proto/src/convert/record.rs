@@ -138,7 +138,7 @@ fn leg_from_wire(wire: &v1::Leg) -> Result<Leg, Malformed> {
     })
 }
 
-// This isn't inlined, so that it costs nothing for a transfer that is no leg.
+// This isn't inlined, so that it costs nothing for a transfer that is not a leg.
 #[inline(never)]
 fn leg_to_wire(leg: &Leg) -> Box<v1::Leg> {
     Box::new(v1::Leg {

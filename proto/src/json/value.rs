@@ -130,7 +130,7 @@ impl Value<'_> {
         let flag = |name: &str| {
             known.iter().find(|(known, _)| *known == name).map(|(_, flag)| *flag).ok_or_else(|| {
                 let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-                format!("`{}` is no flag; the flags are {}", shortened(name), names.join(", "))
+                format!("`{}` is not a flag; the flags are {}", shortened(name), names.join(", "))
             })
         };
         names.iter().map(|name| flag(name)).collect()
@@ -151,7 +151,7 @@ impl Value<'_> {
 pub fn parse_number<T: FromStr>(text: &str) -> Result<T, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
     let number = if is_plain { text.parse().ok() } else { None };
-    number.ok_or_else(|| format!("`{}` is no whole number in decimal digits, or too large", shortened(text)))
+    number.ok_or_else(|| format!("`{}` is not a whole number in decimal digits, or too large", shortened(text)))
 }
 
 /// Parses an id: a decimal number, `0x` and hexadecimal digits, or a UUID with hyphens, whose 128 bits are the number.
@@ -165,7 +165,7 @@ pub fn parse_id(text: &str) -> Result<u128, String> {
     };
     parsed.ok_or_else(|| {
         format!(
-            "`{}` is no id: write a decimal number, 0x and hexadecimal digits, or a UUID with hyphens",
+            "`{}` is not an id: write a decimal number, 0x and hexadecimal digits, or a UUID with hyphens",
             shortened(text)
         )
     })

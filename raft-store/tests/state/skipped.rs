@@ -122,7 +122,7 @@ async fn another_state_before_the_entry_gives_another_code() {
 }
 
 #[tokio::test]
-async fn nothing_is_marked_that_can_be_applied_or_is_no_request() {
+async fn nothing_is_marked_that_can_be_applied_or_is_not_a_request() {
     let mut sound = poisoned_log();
     sound.remove(4);
     let dir = stopped_node(1, sound).await;

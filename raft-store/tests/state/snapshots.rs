@@ -687,7 +687,7 @@ fn a_snapshot_of_an_unsupported_version_stops_the_replica_and_changes_nothing() 
     leader.apply_body(raise_version(VERSION_MAX));
     work(&mut leader, 700, 10);
 
-    // Of another cluster it is refused, and is no reason to end.
+    // Of another cluster it is refused, and is not a reason to end.
     let snapshot = leader.snapshot();
     let mut stranger = Replica::new(Kind::Memory, StateConfig { version_max: VERSION_MAX - 1, ..tiny() });
     join(&mut stranger, 6);

@@ -408,7 +408,7 @@ impl Cases {
             self.create(chain).await?;
             let has_progressed = self.cases.contains_key(&id) || self.taken_slots.len() > slots_count;
             if !has_progressed {
-                let message = format!("an id of alert {id} is taken by something that is no record");
+                let message = format!("an id of alert {id} is taken by something that is not a record");
                 return Err(Failure::new(Kind::Conflict, message));
             }
         }
@@ -547,7 +547,7 @@ impl Cases {
 
     /// Creates records as one chain behind a guard, and then reads all new records.
     ///
-    /// If one of the ids is taken, nothing is created. That is no error: the caller finds in the cases what another
+    /// If one of the ids is taken, nothing is created. That is not an error: the caller finds in the cases what another
     /// instance has recorded.
     async fn create(&mut self, records: Vec<Transfer>) -> Result<(), Failure> {
         let guard = Transfer { id: jangbu_client::id(), ..self.record(GUARD, 0, "")? };

@@ -85,7 +85,7 @@ impl<'a> Detector<'a> {
 
     /// Adds a transfer to the windows, and judges it. Transfers must come in the order of their timestamps.
     ///
-    /// Returns `None` if the transfer is no payment, or was made before the first day that is judged.
+    /// Returns `None` if the transfer is not a payment, or was made before the first day that is judged.
     pub(crate) fn observe(&mut self, verdicts: &Verdicts, event: Event<'_>) -> Option<Finding> {
         let config = self.config;
         let features = self.windows.observe(config, verdicts, event)?;

@@ -575,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_of_the_scheme_is_no_payer() {
+    fn an_account_of_the_scheme_is_not_a_payer() {
         let mut ledger = Ledger::new();
         ledger.pay(0, [OWN, SHOP], 100);
         check(&ledger.pay(1, [OWN, SHOP], 100), "payee.sum_1h=200 payer.count_30d=0 pair.count_7d=0 pair.share_7d=0");

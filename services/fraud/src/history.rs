@@ -50,7 +50,7 @@ pub(crate) struct History {
 /// A transfer of the replay.
 pub(crate) struct Replayed<'a> {
     pub(crate) event: Event<'a>,
-    /// The detector's result, or `None` if the transfer is no payment or was made before `--since`.
+    /// The detector's result, or `None` if the transfer is not a payment or was made before `--since`.
     pub(crate) finding: Option<Finding>,
     pub(crate) is_fraud: bool,
 }

@@ -98,7 +98,7 @@ impl Model {
 }
 
 /// Returns whether a feature says nothing about the payment's own accounts. Such a feature changes with a seasonal
-/// sale, and is no reason to suspect an account.
+/// sale, and is not a reason to suspect an account.
 fn describes_only_other_payees(feature: &str) -> bool {
     let is_of_baseline = feature.starts_with("trade.") || feature.starts_with("all.");
     is_of_baseline && feature != "trade.amount_ratio"

@@ -38,8 +38,8 @@ pub(crate) struct Resolve {
     /// It is a fraud. The account's automatic freeze becomes yours, and has no end.
     #[arg(long, group = "verdict")]
     fraud: bool,
-    /// It is none. The freeze is lifted when all alerts that asked for it are clear, and for 30 days this rule doesn't
-    /// freeze the account.
+    /// It is not a fraud. The freeze is lifted when all alerts that asked for it are clear, and for 30 days this rule
+    /// doesn't freeze the account.
     #[arg(long, group = "verdict")]
     clear: bool,
     /// Who decided, and why; at most 255 bytes. It can never be erased, so name no customer.

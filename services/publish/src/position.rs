@@ -94,7 +94,7 @@ impl CursorFile {
     pub(crate) fn load(&self) -> Result<Stored, Failure> {
         match fs::read_to_string(&self.path) {
             Ok(line) => Position::from_line(&line).map(Stored::At).ok_or_else(|| {
-                Failure::usage(format!("{} is no cursor file", self.path.display())).advise(
+                Failure::usage(format!("{} is not a cursor file", self.path.display())).advise(
                     "name another; or remove it, and start with --from CURSOR: the last event that the consumer has applied",
                 )
             }),

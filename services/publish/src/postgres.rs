@@ -5,7 +5,7 @@
 //!                                               └────▶ verify ◀──one snapshot──┘
 //! ```
 //!
-//! The copy is no `Sink`: it follows accounts beside the events, and undoes the events that a restore has removed.
+//! The copy is not a `Sink`: it follows accounts beside the events, and undoes the events that a restore has removed.
 
 mod books;
 mod database;

@@ -14,8 +14,8 @@ NUMBERS = itertools.count(1)
 class Books(Publishing):
     """An empty cluster with `books.token`, a writer of all ledgers, and an empty database.
 
-    The publisher reads with a reader's token, and writes over TLS as the role `owner`. That role is no superuser, and
-    may only create schemas in this database. `address` is its connection string for psql.
+    The publisher reads with a reader's token, and writes over TLS as the role `owner`. That role is not a superuser,
+    and may only create schemas in this database. `address` is its connection string for psql.
     """
 
     def __enter__(self):

@@ -788,7 +788,7 @@ class Verification(Case):
         add("postings", posting(-1))
         add("transfers", event(1000))
         add("expiries", event(9))
-        add("accounts", dict(id="no number"))
+        add("accounts", dict(id="not a number"))
 
         differences = self.differences()
         self.assertCountEqual([difference for difference in differences if difference[0] != "balances"], expected)

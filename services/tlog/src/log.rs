@@ -31,7 +31,7 @@ pub(crate) fn alarm(message: impl Into<String>) -> Failure {
     Failure::new(Kind::Unhealthy, message).advise(ALARM_ADVICE)
 }
 
-/// Returns whether [`alarm`] has made this failure. An exceeded merge delay has the same exit code, and is no alarm.
+/// Returns whether [`alarm`] has made this failure. An exceeded merge delay has the same exit code, but isn't an alarm.
 pub(crate) fn is_alarm(failure: &Failure) -> bool {
     failure.advice.as_deref() == Some(ALARM_ADVICE)
 }

@@ -274,7 +274,7 @@ impl SourceArgs {
 }
 
 impl Repeat {
-    /// Runs the rounds. With `--every`, a signal is their normal end, and no failure.
+    /// Runs the rounds. With `--every`, a signal is their normal end, and not a failure.
     async fn run(self, metrics: &Metrics, round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
         if self.every.is_some() {
             interruption::until_signal(self.rounds(metrics, round)).await

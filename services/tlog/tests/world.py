@@ -127,7 +127,7 @@ class Cluster:
         wait_for("the expiry of the hold", lambda: '"expired"' in self.jangbu("reader", "transfer", "show", expiring))
 
     def events(self):
-        """Without their accounts, which are most of the JSON and no part of a record."""
+        """Without their accounts, which are most of the JSON and not part of a record."""
         return [
             json.loads(line.partition(',"debit_account":')[0] + "}")
             for line in self.jangbu("reader", "events").splitlines()

@@ -117,7 +117,7 @@ struct Lot {
     /// The amount that came in, less what was refunded.
     amount: u128,
     rest: u128,
-    /// What was spent of an imported purchase before the import. It is no part of `amount`.
+    /// What was spent of an imported purchase before the import. It is not part of `amount`.
     used_before: u128,
 }
 

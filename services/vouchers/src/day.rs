@@ -9,7 +9,7 @@ use time::{Date, Duration, Month, OffsetDateTime, UtcOffset, Weekday};
 
 const KOREA: UtcOffset = time::macros::offset!(+9);
 
-/// A day in Korea, as the number that transfers carry: 20250310. A number from a transfer may be no valid date.
+/// A day in Korea, as the number that transfers carry: 20250310. A number from a transfer may not be a valid date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Day(pub u32);
 
@@ -52,7 +52,7 @@ impl Day {
         self.date().is_some_and(|date| matches!(date.weekday(), Weekday::Saturday | Weekday::Sunday))
     }
 
-    /// Returns a later day. A number that is no valid date stays as it is.
+    /// Returns a later day. A number that is not a valid date stays as it is.
     pub fn plus_days(self, days: u16) -> Day {
         self.date().map_or(self, |date| Day::of(date.saturating_add(Duration::days(days.into()))))
     }

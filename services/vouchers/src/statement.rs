@@ -68,7 +68,7 @@ pub struct Party {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voucher {
     pub lot: Lot,
-    /// The amount of a refund now, or why there is none. It is `None` if the lot is no purchase.
+    /// The amount of a refund now, or why there is none. It is `None` if the lot is not a purchase.
     pub refund: Option<Result<u128, Refusal>>,
 }
 

@@ -176,7 +176,7 @@ impl Scheme {
         business_days.take(self.settlement_days.into()).last().unwrap_or(sold)
     }
 
-    /// Returns the first day whose sales aren't due yet on `day`, or `None` if `day` is no payout day.
+    /// Returns the first day whose sales aren't due yet on `day`, or `None` if `day` is not a payout day.
     pub fn cut_off(&self, day: Day) -> Option<Day> {
         let mut last_due = day;
         while self.payout_day(last_due) > day {

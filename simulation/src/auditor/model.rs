@@ -1188,17 +1188,17 @@ fn first_rows<T>(rows: impl DoubleEndedIterator<Item = T>, reversed: bool, limit
     if reversed { rows.rev().take(limit).collect() } else { rows.take(limit).collect() }
 }
 
-/// Returns whether a timestamp is within a filter's inclusive bounds. A `max` of 0 is no bound.
+/// Returns whether a timestamp is within a filter's inclusive bounds. A `max` of 0 means no bound.
 fn in_range(timestamp: u64, min: u64, max: u64) -> bool {
     timestamp >= min && (max == 0 || timestamp <= max)
 }
 
-/// Returns a transfer's user data. A limit is stored in the same place, but is no user data.
+/// Returns a transfer's user data. A limit is stored in the same place, but is not user data.
 fn user_data_128(transfer: &Transfer) -> u128 {
     if transfer.flags & tf::SETTING_LIMIT != 0 { 0 } else { transfer.user_data_128 }
 }
 
-/// Returns a transfer's user data. The end of a closed period is stored in the same place, but is no user data.
+/// Returns a transfer's user data. The end of a closed period is stored in the same place, but is not user data.
 fn user_data_64(transfer: &Transfer) -> u64 {
     if transfer.flags & tf::CLOSING_PERIOD != 0 { 0 } else { transfer.user_data_64 }
 }

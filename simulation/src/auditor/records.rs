@@ -12,7 +12,7 @@ pub const CREATED: u32 = u32::MAX;
 /// The largest amount.
 pub const AMOUNT_MAX: u128 = u128::MAX;
 
-/// A reference and a memo, each by its number; 0 is none. The rules only compare text, and `text.rs` spells it.
+/// A reference and a memo, each by its number; 0 means none. The rules only compare text, and `text.rs` spells it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Text {
     pub reference: u8,

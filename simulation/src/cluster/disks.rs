@@ -178,7 +178,7 @@ impl Cluster<'_> {
         let VolumeSnapshot { node_index, disk, rows } = snapshot;
         let follows_a_leader = self.recorder.leader().is_some_and(|leader| leader != node_index);
         if !follows_a_leader || self.nodes.iter().any(|node| node.lost) {
-            self.report_skipped("disk-restored", "its node was no follower, or a node was lost");
+            self.report_skipped("disk-restored", "its node was not a follower, or a node was lost");
             return;
         }
         let revert = self.take_down(node_index, Survival::Nothing);

@@ -29,9 +29,9 @@ impl Cluster<'_> {
             Kind::LeaderDeposed if self.members.borrow().len() < DEPOSITION_VOTERS_MIN => {
                 "the cluster had fewer than three voters"
             }
-            Kind::Partition { first } if !self.are_members(*first) => "a node in `first` was no member",
+            Kind::Partition { first } if !self.are_members(*first) => "a node in `first` was not a member",
             _ if has_equal_ends => "both ends were the same node",
-            _ if names_absent_node => "its node was no member, so another was struck",
+            _ if names_absent_node => "its node was not a member, so another was struck",
             _ => return,
         };
         self.report_skipped(kind.name(), reason);

@@ -45,7 +45,7 @@ pub(super) struct RecordingLedger {
 }
 
 /// The table of the texts of the service's transfers. The auditor knows a text only by a number, so the ledger gets a
-/// placeholder: reference 1 for the first text of this table, and so on. Reference 0 is no text.
+/// placeholder: reference 1 for the first text of this table, and so on. Reference 0 means no text.
 #[derive(Default)]
 pub(super) struct Texts(RefCell<Vec<product::Text>>);
 

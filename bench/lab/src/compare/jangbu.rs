@@ -183,7 +183,7 @@ fn consistency(freshness: Freshness) -> Consistency {
     }
 }
 
-/// Zero is no account's id.
+/// Zero is not a valid account id.
 pub fn account_id(number: u64) -> AccountId {
     AccountId(u128::from(number) + 1)
 }

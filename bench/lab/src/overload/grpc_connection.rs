@@ -31,7 +31,7 @@ impl GrpcConnection {
         let io = transport.connect(address.into()).await.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
-        // Answers to calls that were cancelled are no error of the node.
+        // Answers to calls that were cancelled are not errors of the node.
         builder.initial_max_send_streams(100).max_local_error_reset_streams(None);
         let (sender, connection) = builder.handshake(io).await.map_err(broken)?;
         let constant = [(CONTENT_TYPE, "application/grpc"), (TE, "trailers")];

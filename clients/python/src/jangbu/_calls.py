@@ -432,7 +432,7 @@ def _checked_filters(filters: Mapping[str, Filter]) -> dict[str, Any]:
         elif key in ("ledger", "code", "user_data_128", "user_data_64", "user_data_32"):
             query[key] = checked_int(key, value)
         else:
-            raise InvalidRequest(key, "is no filter")
+            raise InvalidRequest(key, "is not a filter")
     return query
 
 

@@ -318,7 +318,7 @@ def _headers(token: str) -> str:
 
 
 def _outcome(node: Node, call: Call[Any], status: int, content_type: str, content: bytes) -> Any:
-    """Returns the call's result, or what `_error` returns. Raises if the response is no node's response to the call."""
+    """Returns the call's result, or what `_error` returns. Raises if this is not a node's response to the call."""
     body = json.loads(content)
     # A 409 or 422 with results means that every event or step was refused.
     if status in (200, 201) or (status in (409, 422) and "results" in body):
@@ -338,7 +338,7 @@ def _foreign_response(node: Node, status: int, content_type: str, invalid: Excep
     if status == 413:
         advice = "send smaller requests with the same ids, or raise the proxy's limit"
         return InvalidRequest("body", f"is too large for a proxy (HTTP 413): {advice}")
-    message = f"{node.address}: HTTP {status} {content_type}, which is no node's response to this request: {invalid}"
+    message = f"{node.address}: HTTP {status} {content_type}, which is not a node's response to this request: {invalid}"
     failed = _Failed(Unavailable(message), in_doubt=True)
     failed.__cause__ = invalid
     return failed

@@ -152,7 +152,7 @@ def _template(record: Any) -> tuple[set[str], dict[str, object]]:
 
 def checked_int(name: str, value: object, bits: int = 128) -> int:
     """Returns a number for a body or a URL. Raises unless it is an unsigned integer of at most `bits` bits."""
-    if not isinstance(value, int) or isinstance(value, bool):  # 0.1 + 0.2 is no amount, and neither is True
+    if not isinstance(value, int) or isinstance(value, bool):  # 0.1 + 0.2 is not an amount, and neither is True
         raise InvalidRequest(name, f"must be an int, and is {value!r}")
     if value < 0 or value.bit_length() > bits:
         raise InvalidRequest(name, f"must be from 0 to 2**{bits} - 1")
@@ -165,7 +165,7 @@ def checked_flags(value: Any, known: Sequence[str]) -> list[str]:
         raise InvalidRequest("flags", 'must be a list of names, such as ["pending"]')
     for flag in value:
         if checked_text("flags", flag) not in known:
-            raise InvalidRequest("flags", f"`{flag:.60}` is no flag; the flags are {', '.join(known)}")
+            raise InvalidRequest("flags", f"`{flag:.60}` is not a flag; the flags are {', '.join(known)}")
     return list(dict.fromkeys(value))  # a node limits the length of the list
 
 

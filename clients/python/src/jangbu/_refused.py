@@ -86,7 +86,7 @@ class HoldEnded(StepRefused):
 class AlreadyBooked(Error):
     """An earlier call has booked this step with other arguments, and `result` has what that call booked.
 
-    This is no kind of `Refused`: an application that reported a failure would make its customer pay again.
+    This is not a subclass of `Refused`: an application that reported a failure would make its customer pay again.
     Take what was paid from `get`: the result may be that of a hold that was captured for less.
     """
 

@@ -279,7 +279,7 @@ def _checked_details(details: Body) -> Body:
     body: dict[str, Any] = {}
     for name, value in details.items():
         if name not in ("attempt", "effective_at", "reference", "memo"):
-            raise InvalidRequest(name, "is no field of this step")
+            raise InvalidRequest(name, "is not a field of this step")
         if value is None:
             continue
         if name == "attempt":

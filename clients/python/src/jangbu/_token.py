@@ -50,7 +50,7 @@ class TokenSource:
         try:
             # Reading a pipe could block for ever.
             if not path.is_file():
-                raise InvalidRequest(self.setting, f"{path} is missing, or is no regular file")
+                raise InvalidRequest(self.setting, f"{path} is missing, or is not a regular file")
             token = path.read_text("utf-8-sig", errors="replace").strip()
         except OSError as error:
             raise InvalidRequest(self.setting, f"can't be read: {error}") from error

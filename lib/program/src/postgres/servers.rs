@@ -91,7 +91,7 @@ pub struct Servers {
 /// What a server allows a new session.
 enum State {
     Writable,
-    /// The server is no standby, but it, the database or the role has `default_transaction_read_only`.
+    /// The server is not a standby, but it, the database or the role has `default_transaction_read_only`.
     ReadOnly,
     Standby,
 }

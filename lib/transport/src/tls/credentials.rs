@@ -207,7 +207,7 @@ impl TlsCredentials {
     /// Reads the files that are to replace those in use. Fails if they can't be loaded, or if the new certificate has a
     /// kind of fault that the one in use doesn't have.
     ///
-    /// A fault that both certificates have is no reason to refuse: clients may know a CA that this end doesn't.
+    /// A fault that both certificates have is not a reason to refuse: clients may know a CA that this end doesn't.
     fn read_successor(&self, now: Duration) -> Result<Loaded, TlsFileError> {
         let new = Loaded::read(&self.files, self.client_auth, self.own_name.as_ref())?;
         let Some(own_files) = &self.files.own else { return Ok(new) };

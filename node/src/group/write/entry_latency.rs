@@ -81,6 +81,6 @@ mod tests {
         assert_eq!(added_ms_after(20, 10), 0);
         assert_eq!(added_ms_after(30, 60), 50);
         assert_eq!(added_ms_after(30, 60), 0);
-        assert_eq!(added_ms_after(30, 1), 1, "so short a latency is no distance");
+        assert_eq!(added_ms_after(30, 1), 1, "so short a latency doesn't count as distance");
     }
 }

@@ -162,7 +162,7 @@ async fn overload_of_one_ledger_starves_neither_another_nor_posts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_is_no_overload() {
+async fn a_burst_is_not_an_overload() {
     let mut cpu = Cpu::new(payment(2));
     cpu.offer([0.5, 0.0], 2).await;
     (0..500).for_each(|_| cpu.arrive(1));

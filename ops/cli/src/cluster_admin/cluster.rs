@@ -65,7 +65,7 @@ fn status_text(nodes: &[Node]) -> String {
     let role = |status: &NodeStatus| match newest {
         _ if status.cluster_id.is_empty() => "in no cluster".into(),
         // The node was removed, and doesn't know it yet.
-        Some(newest) if !newest.is_member(status.node_id) => "no member".into(),
+        Some(newest) if !newest.is_member(status.node_id) => "not a member".into(),
         _ => status.role.clone(),
     };
     let rows = nodes.iter().map(|node| match &node.status {

@@ -190,13 +190,13 @@ struct Plan {
 
 impl Plan {
     /// Computes the quorum before and after the steps for node `id`. `with` is the peer address of its replacement.
-    /// Fails if the node is no member, or if the replacement is one of the old voters.
+    /// Fails if the node is not a member, or if the replacement is one of the old voters.
     fn new(nodes: &[Node], id: u64, steps: Vec<Step>, with: Option<String>) -> Result<Plan, Failure> {
         let answers = || nodes.iter().filter_map(|node| Some((node, node.status.as_ref()?)));
         let newest = nodes::newest_status(nodes).expect("some node has answered");
         let voters = &newest.voters;
         if !newest.is_member(id) {
-            return Err(Failure::new(Kind::Conflict, format!("node {id} is no member"))
+            return Err(Failure::new(Kind::Conflict, format!("node {id} is not a member"))
                 .advise("see the members: jangbu member list"));
         }
 
@@ -475,6 +475,6 @@ mod tests {
     #[test]
     fn a_non_member_is_reported() {
         let failure = Plan::new(&nodes(3, &[]), 9, vec![Step::Drain], None).unwrap_err();
-        assert_eq!(failure.message, "node 9 is no member");
+        assert_eq!(failure.message, "node 9 is not a member");
     }
 }

@@ -204,7 +204,7 @@ fn clear(directory: &Path) -> Result<(), Failure> {
     let left = fs::read_dir(directory).and_then(|entries| entries.collect::<io::Result<Vec<_>>>()).during(failed)?;
     let is_ours = |name: &str| [COPY, manifest::FILE_NAME].contains(&name) || is_table(name);
     if let Some(other) = left.iter().find(|entry| !entry.file_name().to_str().is_some_and(is_ours)) {
-        return Err(Failure::new(Kind::Conflict, format!("{} is no part of an export", other.path().display()))
+        return Err(Failure::new(Kind::Conflict, format!("{} is not part of an export", other.path().display()))
             .advise("move it, or name another directory"));
     }
     for entry in left {

@@ -1,7 +1,7 @@
 //! `jangbu transaction`: pays, holds, captures, voids, refunds and shows transactions.
 //!
 //! Invariants
-//! * The exit code is 0 only if the step stands as it was asked for. A repeated hold that has ended is no success.
+//! * The exit code is 0 only if the step stands as it was asked for. A repeated hold that has ended is not a success.
 //! * The command never raises the attempt, so repeating a command line is always safe.
 //!
 //! Not here: how options and files become a step (`transaction/arguments.rs`).

@@ -181,7 +181,7 @@ impl Bundle {
     fn add_config(&mut self, name: &str, path: &Path) {
         let read = std::fs::read_to_string(path).map_err(|error| error.to_string());
         // The parser's error would quote the line, which may contain a secret.
-        let parsed = read.and_then(|text| text.parse::<toml::Table>().map_err(|_| "it is no valid TOML".to_string()));
+        let parsed = read.and_then(|text| text.parse::<toml::Table>().map_err(|_| "it is not valid TOML".to_string()));
         let mut table = match parsed {
             Ok(table) => table,
             Err(why) => return self.missing(&path.display().to_string(), &why),

@@ -62,7 +62,7 @@ impl Arguments {
             (true, output) => self.once(&global, output).await,
             (false, Output::Json) => until_signal(self.lines(&global)).await,
             (false, Output::Table) if !std::io::stdout().is_terminal() => {
-                Err(Failure::usage("standard output is no terminal").advise("use --once or -o json"))
+                Err(Failure::usage("standard output is not a terminal").advise("use --once or -o json"))
             }
             (false, Output::Table) => until_signal(self.live(&global)).await,
         }

@@ -117,7 +117,7 @@ impl Arguments {
         )))
     }
 
-    /// Fails if this survivor must not be recovered: it is no voter or the only voter; a compared directory is of
+    /// Fails if this survivor must not be recovered: it is not a voter or is the only voter; a compared directory is of
     /// another cluster, is its only voter, or has a newer log; or another member still accepts connections.
     async fn check(&self, survivor: &Survivor) -> Result<(), Failure> {
         let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Conflict, why).advise(advice));
@@ -127,7 +127,7 @@ impl Arguments {
         }
         if !survivor.voters.contains(&node_id) {
             return refuse(
-                format!("node {node_id} was no voter: it may lack any entry"),
+                format!("node {node_id} was not a voter: it may lack any entry"),
                 "name the directory of a voter, or restore a backup (jangbu backup restore)",
             );
         }
@@ -162,7 +162,7 @@ impl Arguments {
                     match other.voters.contains(&other.node_id) {
                         true => "recover that one instead",
                         false => {
-                            "that one was no voter, and can't be recovered: restore a backup that reaches as far, or give up those entries by leaving it out of --compare"
+                            "that one was not a voter, and can't be recovered: restore a backup that reaches as far, or give up those entries by leaving it out of --compare"
                         }
                     },
                 );

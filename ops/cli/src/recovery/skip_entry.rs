@@ -211,7 +211,7 @@ impl Arguments {
         self.check_majority(examined, &holders)
     }
 
-    /// Fails if this node has a faulty entry, and the `holders` of that entry are no majority of the voters.
+    /// Fails if this node has a faulty entry, and the `holders` of that entry are not a majority of the voters.
     fn check_majority(&self, examined: &Examination, holders: &[u64]) -> Result<(), Failure> {
         let voters: Vec<u64> = examined.membership.voter_ids().collect();
         let holding = voters.iter().filter(|id| holders.contains(id)).count();

@@ -31,7 +31,7 @@ export function findPage(page) {
     ]);
 
     const accounts = mergeMatches(byId.account, byReference.accounts);
-    // A transfer whose id happens to be an order's number is no part of that order, so it is listed apart.
+    // A transfer whose id happens to be an order's number is not part of that order, so it is listed apart.
     const { transactions, transfers } = byReference;
     const isApart = byId.transfer && !transfers.some((transfer) => transfer.id === id);
     const transferById = isApart ? { ...byId.transfer, refused: byId.refused } : undefined;

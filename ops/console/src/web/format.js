@@ -43,7 +43,7 @@ export function t(key, values = {}) {
 
 const ID_MAX = (1n << 128n) - 1n;
 
-/** Converts a pasted id (decimal, hexadecimal or a UUID) to decimal. Returns null if the text is no valid id. */
+/** Converts a pasted id (decimal, hexadecimal or a UUID) to decimal. Returns null if the text is not a valid id. */
 export function parseId(text) {
   const plain = text.replace(/[\s,_'"=]/g, "").toLowerCase();
   const isUuid = /^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$/.test(plain);
@@ -155,7 +155,7 @@ export function plainAmount(amount, ledger) {
   return sign + digits.slice(0, point) + (places ? `.${digits.slice(point)}` : "");
 }
 
-/** Converts a decimal number such as `12.5` to the ledger's smallest unit. Returns null if it is no such amount. */
+/** Converts a decimal number such as `12.5` to the ledger's smallest unit. Returns null if it is not such an amount. */
 export function parseAmount(text, ledger) {
   const match = /^(\d+)(?:\.(\d*?)0*)?$/.exec(text);
   if (!match) return null;
@@ -178,7 +178,7 @@ export function group(number) {
     .replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
-/** Formats a rate, with one decimal place only if it is below 100 and no integer. */
+/** Formats a rate, with one decimal place only if it is below 100 and not an integer. */
 export function rate(number) {
   if (number === null || number === undefined) return "–";
   return number >= 100 || Number.isInteger(number) ? group(Math.round(number)) : number.toFixed(1);

@@ -62,7 +62,7 @@ function waiting() {
 export function problemText(problem) {
   if (!problem) return nothing;
   const isTranslated = ["denied", "unavailable", "too_long", "gone"].includes(problem.kind);
-  // A role that sees less is no failure.
+  // A role that sees less is not a failure.
   const style = problem.kind === "denied" ? "note" : "note bad";
   const text = isTranslated ? rich(t(`why.${problem.kind}`)) : problem.message;
   return html`<p class=${style} role="status">${text}</p>`;

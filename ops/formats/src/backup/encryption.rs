@@ -118,7 +118,7 @@ pub fn open(key: Option<&Key>, name: &str, object: &[u8]) -> Result<Vec<u8>, &'s
     let reserved = &head[5..8];
     let salt = &head[8..];
     if !head.starts_with(MAGIC) || *reserved != [0; 3] {
-        return Err("it is no backup object, or its header is damaged");
+        return Err("it is not a backup object, or its header is damaged");
     }
 
     match (protection, key) {

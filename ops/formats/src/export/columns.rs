@@ -171,7 +171,7 @@ impl Row for TransferRow {
     ];
 }
 
-/// Returns a field of a leg, or empty text if the transfer is no leg.
+/// Returns a field of a leg, or empty text if the transfer is not a leg.
 pub(super) fn leg_text(text: &Text, field: fn(&Leg) -> &str) -> Cow<'_, str> {
     text.leg().map_or("", field).into()
 }

@@ -178,7 +178,7 @@ pub fn read(text: &str, notation: Option<Notation>, scale: u32) -> Result<i128, 
 
     let readings = distinct_readings(&written);
     match &readings[..] {
-        [] => Err(format!("`{text}` is no amount; {SYNTAX_ADVICE}")),
+        [] => Err(format!("`{text}` is not an amount; {SYNTAX_ADVICE}")),
         [(plain, notation)] if *plain == written => read_without_notation(plain, *notation, scale),
         readings => {
             let readings = readings.iter().map(|(plain, notation)| format!("{plain} with --amounts \"{notation}\""));
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn the_point_of_an_abbreviation_is_no_decimal_point() {
+    fn the_point_of_an_abbreviation_is_not_a_decimal_point() {
         assert!(read_as("1,234.56", &without_currency("Rs.50", "Rs")).is_err());
         assert_eq!(read_as("1,234.56", &without_currency("Rs.50", "Rs.")), Ok(5_000));
         assert_eq!(read_as("1,234.56", &without_currency("$.50", "$")), Ok(50));

@@ -91,9 +91,11 @@ fn instant(text: &str, order: Order, zone: Option<&TimeZone>, origin: Origin) ->
         None => (text, None),
     };
     let day = date(day, order).ok_or_else(|| match origin {
-        Origin::File => format!("is no date in the order {order} with a year of four digits; --dates names the order"),
+        Origin::File => {
+            format!("is not a date in the order {order} with a year of four digits; --dates names the order")
+        }
         Origin::Query => {
-            "is no time in the years 1970 to 2261: give the row a timestamptz, with CASE if need be".to_owned()
+            "is not a time in the years 1970 to 2261: give the row a timestamptz, with CASE if need be".to_owned()
         }
     })?;
     let without_zone = match origin {

@@ -171,7 +171,7 @@ impl Extract {
     /// Reads and checks the tables of a source. Blocks on the disk. Each table is read once, so it can be a pipe.
     ///
     /// Fails on an I/O error, on a file that isn't UTF-8, and on options that contradict each other. An invalid row is
-    /// no failure: it is listed in `problems`.
+    /// not a failure: it is listed in `problems`.
     ///
     /// With `is_whole_history`, an account's balance before its first row is 0. Otherwise the first balance that is
     /// recorded for an account isn't checked.
@@ -310,7 +310,7 @@ impl Extract {
         let mut out = BufWriter::new(self.file.try_clone().during(temporary_file_failed)?);
         let mut encoded = Vec::new();
         let mut offset = 0;
-        // A write error is no problem of a row, so the first one is kept here and returned at the end.
+        // A write error is not a problem of a row, so the first one is kept here and returned at the end.
         let mut written: io::Result<()> = Ok(());
         let mut journals = Journals::default();
         let summary = table.each_row(source, |row| {

@@ -136,7 +136,7 @@ impl Arguments {
                 &write_block::setval_statements(&postgres.connect().await?, &migration.write_block).await?,
             );
             // A failover may have lost the write block, or a `--finish` was killed before its last check. The source's
-            // later rows are no error.
+            // later rows are not an error.
             let (compared, mut differences) = source_comparison::compare(&migration, target, Duration::ZERO).await?;
             warn_of_holds(compared.accounts_with_holds);
             differences

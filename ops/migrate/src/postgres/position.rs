@@ -93,7 +93,7 @@ impl Connection<'_> {
         Ok(self.column(&query).await.map_err(within("transfers"))?.pop())
     }
 
-    /// Returns the id and the position of each transfer whose position is in the future, or is no finite number.
+    /// Returns the id and the position of each transfer whose position is in the future, or is not a finite number.
     pub async fn future_positions(&self) -> Result<Vec<(String, String)>, Failure> {
         let clause = format!("WHERE {} ORDER BY source.position", self.position_type().await?.is_in_future());
         let query = self.transfers("coalesce(source.id::text, ''), source.position::text AS future", &clause);

@@ -71,7 +71,7 @@ pub struct Options {
     #[arg(long, value_name = "DAY", value_parser = parse_day, requires = "account")]
     pub until: Option<Date>,
     /// How much earlier or later the bank may book, in whole days: 2d. An unmatched item that is at most this old at
-    /// the end of the period is `in_transit`, which is no error. To find an item that stays in transit, compare a
+    /// the end of the period is `in_transit`, which is not an error. To find an item that stays in transit, compare a
     /// period longer than the grace.
     #[arg(long, value_name = "DURATION", value_parser = whole_days, default_value = "0d", requires = "account")]
     pub grace: Duration,

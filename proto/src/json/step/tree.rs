@@ -33,8 +33,8 @@ impl<'a> Tree<'a> {
         TreeSeed { values_count: &Cell::new(0), refusal }.deserialize(json)
     }
 
-    /// Returns this tree as an object. Fails if it is none, or if it has a repeated field or one that isn't `known`.
-    /// An error about the tree as a whole has the empty path.
+    /// Returns this tree as an object. Fails if it is not an object, or if it has a repeated field or one that isn't
+    /// `known`. An error about the tree as a whole has the empty path.
     pub(super) fn object(&self, known: &[&str]) -> Result<Object<'_>, Malformed> {
         let Tree::Object(fields) = self else { return Err(Malformed::new("", "must be an object")) };
         for (index, (name, _)) in fields.iter().enumerate() {

@@ -391,8 +391,8 @@ impl Directory<'_> {
         run.iter().map(|sequence| self.file(*sequence)).collect()
     }
 
-    /// Reads the header of the segment with this number. An invalid header is no error here, but a valid header of an
-    /// unknown format is refused.
+    /// Reads the header of the segment with this number. An invalid header is not an error here, but a valid header of
+    /// an unknown format is refused.
     fn file(&self, sequence: u64) -> Result<SegmentFile, StoreError> {
         let path = segment::segment_path(self.dir, sequence);
         let mut bytes = vec![0; record_bytes(SegmentHeader::BYTES) as usize];

@@ -385,7 +385,7 @@ fn event_cursor(row: &tokio_postgres::Row) -> Result<Cursor, Failure> {
 
 fn account_cursor(row: &tokio_postgres::Row) -> Result<AccountCursor, Failure> {
     let id: String = column(row, "account_id")?;
-    let id = id.parse().map_err(|_| damaged("the position's account_id is no id".to_owned()))?;
+    let id = id.parse().map_err(|_| damaged("the position's account_id is not an id".to_owned()))?;
     Ok(AccountCursor { id: AccountId(id), timestamp: unsigned(row, "account_timestamp_ns")? })
 }
 

@@ -80,7 +80,7 @@ let isLinkCopied = false
 
 // Notes
 
-/** Reads a code, a short code, or a QR code's address. Returns `{}` if the text is none of these. */
+/** Reads a code, a short code, or a QR code's address. Returns `{}` if the text is not one of these. */
 function parse(text) {
   const code = text.split('#').at(-1).trim()
   // SERIES-AMOUNT-NUMBER, a separator, and 8 digits or a signature in base64url.
@@ -349,7 +349,7 @@ function verdict() {
   if (!note.code) {
     return message(
       'bad',
-      t('코드 형식이 맞지 않습니다', 'This is no voucher’s code'),
+      t('코드 형식이 맞지 않습니다', 'This is not a voucher code'),
       t('일련번호, 마침표, 숫자 8자리를 입력하세요.', 'Enter the serial, a full stop and the 8 digits.'),
     )
   }
@@ -362,7 +362,7 @@ function verdict() {
 
 /** Returns the verdict on a note whose redemption is finished or provisional. */
 function verdictOfRedemption({ result, use }) {
-  // The note may be another customer's copy: the first result is no reason to hand over goods again.
+  // The note may be another customer's copy: the first result is not a reason to hand over goods again.
   if (note.isRepeated) {
     return noteMessage(
       'bad',

@@ -120,7 +120,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         } else if day < today {
             format!("nothing was settled on {day}; the next settlement pays what was due then")
         } else if self.scheme.cut_off(day).is_none() {
-            format!("{day} is no business day; its sales are paid out on {}", self.scheme.payout_day(day))
+            format!("{day} is not a business day; its sales are paid out on {}", self.scheme.payout_day(day))
         } else {
             return Ok(());
         };

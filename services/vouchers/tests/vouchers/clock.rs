@@ -24,7 +24,7 @@ async fn instance(world: &World, ahead_ns: Arc<AtomicU64>) -> Service {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_jump_of_the_clock_is_noticed_at_once_and_an_idle_ledger_is_no_jump() {
+async fn a_jump_of_the_clock_is_noticed_at_once_and_an_idle_ledger_is_not_a_jump() {
     let world = World::new(0);
     let ahead_ns = Arc::new(AtomicU64::new(0));
     let service = instance(&world, ahead_ns.clone()).await;

@@ -264,7 +264,7 @@ async fn a_frozen_wallet_refuses_new_payments_and_refunds_until_it_is_unfrozen()
 }
 
 #[tokio::test(start_paused = true)]
-async fn closing_and_reopening_is_no_breach_only_for_a_merchants_sales_and_paper() {
+async fn closing_and_reopening_is_not_a_breach_only_for_a_merchants_sales_and_paper() {
     let (world, service) = world().await;
     let chart = &service.chart;
     let [sales, paper, debt] = Kind::OF_MERCHANT.map(|kind| kind.beside(chart.merchant(1)));
@@ -420,7 +420,7 @@ async fn an_overdrawn_wallet_is_empty_and_its_next_purchase_pays_the_debt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refund_past_the_service_is_no_lot_and_is_reported_once() {
+async fn a_refund_past_the_service_is_not_a_lot_and_is_reported_once() {
     let (world, service) = world().await;
     service.pay(ANN, &PAYMENT).await.expect("she has the money");
     let pending_id = service.chart.payment_id(service.chart.wallet(7), PAYMENT.id);

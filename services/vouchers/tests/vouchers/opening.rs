@@ -75,7 +75,7 @@ async fn the_holding_cap_counts_the_balance_and_each_lot_once() {
 }
 
 #[tokio::test]
-async fn the_user_data_of_another_opening_balance_is_no_purchase() {
+async fn the_user_data_of_another_opening_balance_is_not_a_purchase() {
     let world = World::new(0);
     let service = world.service().await;
     let import = read(&service, &["7,1,10000,2000000,0,2025-03-01"]).unwrap();

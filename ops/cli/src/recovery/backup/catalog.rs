@@ -245,7 +245,7 @@ impl Catalog {
         gaps
     }
 
-    /// Returns a message for each damaged record, and for each gap where segments were lost. A gap is no fault if the
+    /// Returns a message for each damaged record, and for each gap where segments were lost. A gap isn't a fault if the
     /// node had purged those entries. `backup run` then continues after a new full backup, so such a gap ends at a full
     /// backup, and none of its entries was ever archived.
     pub fn faults(&self) -> Vec<String> {

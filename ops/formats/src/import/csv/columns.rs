@@ -281,7 +281,7 @@ fn missing_columns(table: Table, missing: &[&str], header: &[String]) -> String 
         (Origin::File, Record::Account) => format!("there is no column {missing}; the header has {found}"),
         (Origin::File, Record::Transfer) => format!(
             "there is no column {missing}; the header has {found}. To name a column: --map id=COLUMN; a value for all rows: \
-             --set ledger=700; the columns that make an id: --id-from COLUMN; if the first line is no header: --skip-lines N \
+             --set ledger=700; the columns that make an id: --id-from COLUMN; if the first line is not a header: --skip-lines N \
              or --no-header. `jangbu import --help` shows how to load a bank's statement"
         ),
     }

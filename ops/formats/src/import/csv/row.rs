@@ -299,7 +299,7 @@ impl Row<'_> {
             Origin::Query => "`text_ids = true`",
         };
         let ids = "a decimal number without leading zeros or a lower-case UUID";
-        Err(format!("`{key}` is no id: write {ids}; ids that are text need {option}"))
+        Err(format!("`{key}` is not an id: write {ids}; ids that are text need {option}"))
     }
 
     /// Parses an id that is required.

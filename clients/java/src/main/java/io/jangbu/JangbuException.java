@@ -268,8 +268,8 @@ public abstract sealed class JangbuException extends RuntimeException implements
     }
 
     /**
-     * An earlier call has booked this step with other arguments. This is no kind of {@link Refused}: an application
-     * that reported a failure would make its customer pay again.
+     * An earlier call has booked this step with other arguments. This is not a subclass of {@link Refused}: an
+     * application that reported a failure would make its customer pay again.
      * Take what was paid from {@link Transactions#get}: the result may be that of a hold that was captured for less.
      */
     public static final class AlreadyBooked extends JangbuException {

@@ -20,7 +20,7 @@ final class Json {
         this.text = text;
     }
 
-    /** Throws {@link IllegalArgumentException} if the text is no JSON. */
+    /** Throws {@link IllegalArgumentException} if the text is not JSON. */
     static Object parse(String text) {
         Json json = new Json(text);
         Object value = json.value(0);

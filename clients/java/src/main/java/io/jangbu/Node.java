@@ -222,7 +222,7 @@ final class Node {
             }
             // A proxy's own error page leaves its connection in order, and isn't worth all the other connections.
             boolean isProxyError = status >= 400 && !type.equals("application/problem+json");
-            String message = "HTTP " + status + " " + type + ", which is no node's response to this request";
+            String message = "HTTP " + status + " " + type + ", which is not a node's response to this request";
             throw unavailable(isProxyError ? Why.BROKEN : Why.BAD_CONNECTION, message, cause);
         }
     }

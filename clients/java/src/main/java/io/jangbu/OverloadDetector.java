@@ -9,7 +9,7 @@ import java.time.Duration;
  * The lane has fallen behind in a round if all requests ended late, and clearly more calls have arrived than were
  * served.
  *
- * <p>A long wait alone is no overload:
+ * <p>A long wait alone is not an overload:
  * <ul>
  *   <li>A failover is one round, however long it takes. Afterwards, more calls are served than arrive.
  *   <li>A burst of calls soon stops arriving, however long it takes to serve them.

@@ -108,7 +108,7 @@ record Reads(String consistency) {
         String path = "/v1/events?cursor=" + encoded(cursor);
         for (String name : new TreeSet<>(filter.keySet())) {
             if (!name.equals("after") && !name.equals("ledger")) {
-                throw new InvalidRequest(name, "is no filter");
+                throw new InvalidRequest(name, "is not a filter");
             }
             path += "&" + name + "=" + encoded(filter.get(name));
         }

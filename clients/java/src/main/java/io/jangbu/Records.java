@@ -153,7 +153,7 @@ final class Records {
     private static void checkFlags(List<?> flags, List<String> known) {
         for (Object flag : flags) {
             if (flag == null || !known.contains(flag)) {
-                throw new InvalidRequest("flags", "has \"" + flag + "\", which is none of " + known);
+                throw new InvalidRequest("flags", "has \"" + flag + "\", which is not one of " + known);
             }
         }
     }

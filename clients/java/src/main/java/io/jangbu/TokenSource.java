@@ -48,7 +48,7 @@ final class TokenSource {
     private String read() {
         // Reading a pipe could block for ever.
         if (!Files.isRegularFile(file)) {
-            throw new InvalidRequest(setting, file + " is missing, or is no regular file");
+            throw new InvalidRequest(setting, file + " is missing, or is not a regular file");
         }
         String text;
         try {
