@@ -123,7 +123,9 @@ def programs() -> Drawing:
         page.arrow(f"M445 {height} H525")
         page.label((485, height - 9), "events")
     page.box((20, 384, 285, 76), AMBER, "jangbu", "the operator's command: members,", "backups, migration, web console")
-    page.box((445, 384, 285, 76), AMBER, "jangbu-controller", "founds, repairs and upgrades", "a cluster on Kubernetes")
+    page.box(
+        (445, 384, 285, 76), AMBER, "jangbu-controller", "bootstraps, repairs and upgrades", "a cluster on Kubernetes"
+    )
     page.arrow("M305 422 H350 V330")
     page.arrow("M445 422 H400 V330")
     return page

@@ -78,8 +78,8 @@ pub struct NodeInfo {
     /// for the member.
     pub incarnation: [u8; 16],
     /// The newest cluster version that the member's binary supported when this record was made. A new cluster begins at
-    /// the lowest of its founders' values. An upgrade doesn't update the record, so ask the node itself for its present
-    /// value.
+    /// the lowest of its initial members' values. An upgrade doesn't update the record, so ask the node itself for its
+    /// present value.
     pub cluster_version_max: u32,
     /// Whether the member is a read replica: a learner whose certificate lets it only follow the log. It never votes.
     pub read_replica: bool,

@@ -95,7 +95,7 @@ pub(crate) async fn as_of_the_log(
             EntryPayload::Blank => {}
             EntryPayload::Membership(newer) => {
                 membership = StoredMembership::new(Some(entry.log_id), newer);
-                version = crate::state::founding_version(&membership).unwrap_or(version);
+                version = crate::state::initial_cluster_version(&membership).unwrap_or(version);
             }
             EntryPayload::Normal(Command(body)) => version = raised_version(body)?.unwrap_or(version),
         }

@@ -232,7 +232,7 @@ impl ReplicaState {
     /// Takes over a committed membership. The first one also sets the cluster version, and is refused if that is above
     /// `version_max`.
     pub fn adopt_membership(&mut self, membership: StoredMembership, version_max: u32) -> Result<(), StoreError> {
-        if let Some(version) = founding_version(&membership) {
+        if let Some(version) = initial_cluster_version(&membership) {
             if version > version_max {
                 return Err(StoreError::TooNew { version, version_max });
             }
@@ -251,8 +251,8 @@ impl ReplicaState {
 }
 
 /// The cluster version at which a cluster begins, if `membership` is the first entry of its log: the newest version
-/// that all its founders support. `None` for any later membership.
-pub(crate) fn founding_version(membership: &StoredMembership) -> Option<u32> {
+/// that all its initial members support. `None` for any later membership.
+pub(crate) fn initial_cluster_version(membership: &StoredMembership) -> Option<u32> {
     if membership.log_id().as_ref()?.index != 0 {
         return None;
     }

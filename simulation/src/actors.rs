@@ -1,7 +1,7 @@
 //! The actors that use the cluster during a run: clients, an operator, and those that set up, watch and check.
 //!
 //! They share simulated hosts (`cluster/places.rs`), and use `jangbu_client` for the ledger, as an application would.
-//! This file has the founder, the plan's clients, the watcher, and the functions that several actors use.
+//! This file has the bootstrap actor, the plan's clients, the watcher, and the functions that several actors use.
 //!
 //! A node is named by its index, so node 0 runs on the host `n1`. A node's incarnation is a counter that rises when
 //! the node stops or starts. An actor that the finisher must wait for counts itself in `callers_running`.
@@ -55,8 +55,8 @@ use crate::{
     workload::{BANK, Generator, MAIN_LEDGER, MERCHANTS, Request, SharedWorkload},
 };
 
-/// The founder's number among the clients.
-const FOUNDER_NUMBER: u32 = 1_000;
+/// The bootstrap actor's number among the clients.
+const BOOTSTRAP_CLIENT_NUMBER: u32 = 1_000;
 
 /// The account that the actors' own payments credit.
 const MERCHANT: u128 = MERCHANTS[0];
@@ -86,19 +86,33 @@ const BURST_DRAWS: usize = 6;
 /// The most writes that a burst sends.
 const BURST_WRITES_MAX: usize = 4;
 
-/// Initializes the cluster, creates its accounts with the requests in `founding`, and then starts the load.
-pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<Op>, workload: SharedWorkload) {
+/// Initializes the cluster, creates its accounts with `initial_requests`, and then starts the load.
+pub async fn bootstrap(
+    recorder: Recorder,
+    seed: u64,
+    nodes: usize,
+    initial_requests: Vec<Op>,
+    workload: SharedWorkload,
+) {
     let operator = OperatorApi::new([0], Duration::from_secs(3), 1);
     // Initializing a cluster also agrees on its first version.
     recorder.notify(&Notice::FinalizeRequested { at_ns: now_ns() });
     initialize_cluster(&recorder, &operator, nodes).await;
 
+    // The label seeds a random stream, so another label would change the run of every seed.
     let config = client_config(seed, "founder calls", Duration::from_secs(2), 1);
     let client = connect(0..nodes, config);
-    for op in founding {
+    for op in initial_requests {
         loop {
-            let answer =
-                recorded_call(&recorder, &client, FOUNDER_NUMBER, op.clone(), Level::Linearizable, Retries::Off).await;
+            let answer = recorded_call(
+                &recorder,
+                &client,
+                BOOTSTRAP_CLIENT_NUMBER,
+                op.clone(),
+                Level::Linearizable,
+                Retries::Off,
+            )
+            .await;
             workload.borrow_mut().learn(&op, &answer);
             if matches!(answer, Answer::Written { .. }) {
                 break;
@@ -120,7 +134,7 @@ async fn initialize_cluster(recorder: &Recorder, operator: &OperatorApi, nodes_c
         if reason::details(&error).reason == reason::ALREADY_INITIALIZED {
             return;
         }
-        recorder.line("founder", "note", format!("initialize: {}", error.message()));
+        recorder.line("bootstrap", "note", format!("initialize: {}", error.message()));
         sleep(Duration::from_millis(200)).await;
     }
 }
@@ -259,9 +273,9 @@ pub async fn watcher(recorder: Recorder, incarnations: Rc<RefCell<Vec<u64>>>) {
     }
 }
 
-/// Waits until the founder has started the load.
+/// Waits until the bootstrap actor has started the load.
 async fn wait_for_load(recorder: &Recorder) {
-    while recorder.phase() == Phase::Founding {
+    while recorder.phase() == Phase::Bootstrap {
         sleep(LOAD_POLL_INTERVAL).await;
     }
 }

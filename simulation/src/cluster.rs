@@ -82,7 +82,7 @@ const RUN_MAX: Duration = Duration::from_secs(900);
 const STOPPING_MAX_MS: u64 = 60_000;
 
 /// A run fails if the cluster isn't ready for its load within this time.
-const FOUNDING_MAX_MS: u64 = 60_000;
+const BOOTSTRAP_MAX_MS: u64 = 60_000;
 
 /// Fewer voters than this have no majority without their leader, so their leader can't be deposed.
 const DEPOSITION_VOTERS_MIN: usize = 3;
@@ -242,7 +242,7 @@ impl<'a> Cluster<'a> {
 
     /// Adds all actors that the plan needs. Their order decides their random draws, so it is part of each seed's run.
     fn add_actors(&mut self) {
-        self.add_founder();
+        self.add_bootstrap_actor();
         let mut rng = Rng::new(self.plan.seed, "callers");
         self.add_plan_clients(&mut rng);
         self.add_feature_callers(&mut rng);
@@ -253,11 +253,11 @@ impl<'a> Cluster<'a> {
     }
 
     /// Adds the actor that initializes the cluster and creates the workload's accounts.
-    fn add_founder(&mut self) {
+    fn add_bootstrap_actor(&mut self) {
         let Plan { seed, nodes, .. } = self.plan;
-        let founding = self.workload.borrow_mut().set_up(&self.plan);
-        let founder = actors::founder(self.recorder.clone(), seed, nodes, founding, self.workload.clone());
-        self.spawn_observer("founder", founder);
+        let initial_requests = self.workload.borrow_mut().set_up(&self.plan);
+        let bootstrap = actors::bootstrap(self.recorder.clone(), seed, nodes, initial_requests, self.workload.clone());
+        self.spawn_observer("bootstrap", bootstrap);
     }
 
     /// Adds a caller for each of the plan's clients, which sends the generated workload.
@@ -438,11 +438,11 @@ impl<'a> Cluster<'a> {
         loop {
             let now_ms = self.step_hosts();
             match self.recorder.phase() {
-                Phase::Founding if now_ms > FOUNDING_MAX_MS => {
+                Phase::Bootstrap if now_ms > BOOTSTRAP_MAX_MS => {
                     self.recorder.violation("the_cluster_heals", "no cluster could be made within a minute".into());
                     break;
                 }
-                Phase::Founding => {}
+                Phase::Bootstrap => {}
                 Phase::Load => self.continue_load(now_ms),
                 Phase::Healing => self.drop_distances_after_recovery(),
                 Phase::Done => break,

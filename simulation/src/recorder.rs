@@ -62,7 +62,7 @@ pub struct Deposition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// The cluster is initialized and its accounts are created.
-    Founding,
+    Bootstrap,
     /// Load and faults.
     Load,
     /// All faults have ended; clients finish their open calls.
@@ -190,7 +190,7 @@ impl Recorder {
         let data = RunData { invariants: invariants::all(), trace_hash: FNV_OFFSET_BASIS, ..RunData::default() };
         Self {
             data: Rc::new(RefCell::new(data)),
-            phase: Rc::new(Cell::new(Phase::Founding)),
+            phase: Rc::new(Cell::new(Phase::Bootstrap)),
             now_ns: Rc::default(),
             printer: Rc::new(RefCell::new(Printer::new(verbosity))),
             duplicates_messages,

@@ -221,7 +221,7 @@ impl Platform {
 /// Uses the service through all nodes until the load ends, recovers the open operations, and fills in `record`.
 pub async fn run(recorder: Recorder, plan: Plan, scheme: Scheme, record: Rc<RefCell<Option<Record>>>) {
     recorder.data().callers_running += 1;
-    while recorder.phase() == Phase::Founding {
+    while recorder.phase() == Phase::Bootstrap {
         sleep(POLL_INTERVAL).await;
     }
 

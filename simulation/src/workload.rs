@@ -96,7 +96,7 @@ impl Workload {
         Self { wallets_count: tuning.wallets, ..Self::default() }
     }
 
-    /// Prepares the workloads of a plan, and returns the requests that the founder sends for them.
+    /// Prepares the workloads of a plan, and returns the requests that the bootstrap actor sends for them.
     pub fn set_up(&mut self, plan: &Plan) -> Vec<Op> {
         let mut requests = if plan.only_races() { Vec::new() } else { self.initial_requests() };
         if plan.races() {

@@ -96,14 +96,14 @@ async fn check_never_votes(cluster: &mut Cluster) {
     assert!(String::from_utf8_lossy(&promotion.stderr).contains("never votes"), "{promotion:?}");
 
     cluster.certs.as_ref().unwrap().make(&["node", "6", "--read-replica", "--host", "127.0.0.1"]);
-    let founders = [5, 6].map(|id| {
+    let initial_members = [5, 6].map(|id| {
         cluster.new_node(id).start();
         cluster.detach(id)
     });
     let request =
-        InitializeRequest { peer_addresses: founders.iter().map(|node| node.addresses.peer.clone()).collect() };
-    until("a read replica is refused as a founder", async || {
-        let refused = founders[0].client.operator().initialize(request.clone()).await.unwrap_err();
+        InitializeRequest { peer_addresses: initial_members.iter().map(|node| node.addresses.peer.clone()).collect() };
+    until("a read replica is refused as an initial member", async || {
+        let refused = initial_members[0].client.operator().initialize(request.clone()).await.unwrap_err();
         refused.message().contains("never votes").then_some(())
     })
     .await;

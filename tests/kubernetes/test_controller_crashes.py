@@ -61,7 +61,7 @@ def first_step(log):
 
 @needs_own_cluster("it follows the log files on the nodes, to catch each step")
 class ControllerCrashes(unittest.TestCase):
-    """The tests share one release, whose controller was killed after each step of the founding."""
+    """The tests share one release, whose controller was killed after each step of the bootstrap."""
 
     @classmethod
     def setUpClass(cls):
@@ -69,13 +69,13 @@ class ControllerCrashes(unittest.TestCase):
         cls.manifest = release.helm("template")
         with release.explaining_failure():
             release.apply(cls.manifest)
-            cls.founding_steps = kill_after_each_step(release, "record the cluster's id")
+            cls.bootstrap_steps = kill_after_each_step(release, "record the cluster's id")
             release.kubectl("rollout", "status", "deploy/jangbu-toolbox", f"--timeout={PATIENCE_S}s")
-            cls.founders = release.members()
+            cls.initial_members = release.members()
 
-    def test_an_interrupted_founding_gives_three_voters(self):
-        self.assertRegex(self.founding_steps, "(?s)enrolled.*Founding.*found a cluster.*record")
-        self.assertEqual(self.founders, {1: True, 2: True, 3: True})
+    def test_an_interrupted_bootstrap_gives_three_voters(self):
+        self.assertRegex(self.bootstrap_steps, "(?s)enrolled.*Bootstrapping.*bootstrap a cluster.*record")
+        self.assertEqual(self.initial_members, {1: True, 2: True, 3: True})
         with self.release.under_load("applying the manifest again"):
             self.assertEqual(self.release.helm("template"), self.manifest)
             self.release.apply(self.manifest)

@@ -38,7 +38,7 @@ def assert_alert_fires(release, alert):
 
 
 class Disaster(unittest.TestCase):
-    def test_a_lost_cluster_is_not_founded_again_and_is_restored(self):
+    def test_a_lost_cluster_is_not_bootstrapped_again_and_is_restored(self):
         old = self.enterContext(Release("lost", {"backup": LOCATION}))
         new = self.enterContext(Release("restored", {"restore": LOCATION}))
         s3, key = start_s3(old), secrets.token_hex(32)

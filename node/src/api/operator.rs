@@ -135,7 +135,7 @@ impl Operator for OperatorApi {
         let addresses = request.into_inner().peer_addresses;
         self.group.membership.initialize(&addresses, deadline).await.map_err(to_status)?;
         // The cluster exists whether or not this succeeds, so a failure is not a reason to report that it doesn't.
-        if let Err(error) = self.group.administration.record_founding(&caller, addresses.join(", "), deadline).await {
+        if let Err(error) = self.group.administration.record_bootstrap(&caller, addresses.join(", "), deadline).await {
             tracing::warn!(caller = caller.name, %error, "the cluster was created, and that isn't in the audit trail");
         }
         Ok(Response::new(self.members()))

@@ -153,7 +153,12 @@ impl Administration {
 
     /// Records that the cluster was created of the nodes at these addresses, once this node has applied its first
     /// entries. Blocks on a quorum.
-    pub async fn record_founding(&self, caller: &Actor, addresses: String, deadline: Instant) -> Result<(), CallError> {
+    pub async fn record_bootstrap(
+        &self,
+        caller: &Actor,
+        addresses: String,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
         self.reader.check(deadline).await?;
         if self.state.version() >= VERSION_WITH_ADMIN {
             let note = Note { action: "cluster init".into(), detail: addresses, outcome: NOTE_DONE.into() };

@@ -125,7 +125,7 @@ impl Membership {
                 return Err(named_twice(address, id));
             }
         }
-        self.check_founders(&nodes)?;
+        self.check_initial_members(&nodes)?;
         // An earlier attempt may have failed after this: its cluster id is as good as a new one.
         let cluster_id = self.identity.cluster_id().unwrap_or_else(|| draw_id(&*self.entropy));
         self.identity.join(cluster_id).await?;
@@ -561,7 +561,7 @@ impl Membership {
     }
 
     /// Checks that the nodes of a new cluster aren't too many, that all may vote, and that they include this node.
-    fn check_founders(&self, nodes: &BTreeMap<u64, NodeInfo>) -> Result<(), CallError> {
+    fn check_initial_members(&self, nodes: &BTreeMap<u64, NodeInfo>) -> Result<(), CallError> {
         if nodes.len() > VOTERS_MAX {
             let message = format!("{} nodes are named; at most {VOTERS_MAX} may vote", nodes.len());
             return Err(CallError::precondition(reason::NODE_IN_USE, message));

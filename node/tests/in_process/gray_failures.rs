@@ -484,7 +484,7 @@ async fn a_change_of_the_voters_is_completed_after_its_caller_has_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_has_its_founders_version_although_one_of_them_is_lost_while_it_is_created() {
+async fn a_cluster_has_its_initial_members_version_although_one_is_lost_during_bootstrap() {
     let faults: [Arc<Faults>; 3] = Default::default();
     let kept = faults.clone();
     let world = move |id| {
@@ -492,15 +492,15 @@ async fn a_cluster_has_its_founders_version_although_one_of_them_is_lost_while_i
         intercepted(Environment::production(), move |lane, work| Some(on_faulty_disk(faults.clone(), lane, work)))
     };
     let mut cluster = Cluster::fresh_in(3, slow_elections, Box::new(world)).await;
-    // Node 1 identifies the founders, and then waits for its disk with the first entry.
+    // Node 1 identifies the initial members, and then waits for its disk with the first entry.
     faults[0].let_disk_hang(true);
     let peer_addresses = cluster.nodes.values().map(|node| node.peer_address.clone()).collect();
     let mut operator = cluster.operator(1).await;
     let initializing = tokio::spawn(async move { operator.initialize(InitializeRequest { peer_addresses }).await });
-    cluster.until(1, "the founders are identified", |status| !status.cluster_id.is_empty()).await;
+    cluster.until(1, "the initial members are identified", |status| !status.cluster_id.is_empty()).await;
     cluster.kill(3).await;
     faults[0].let_disk_hang(false);
-    initializing.await.unwrap().expect("two of three founders are a quorum");
+    initializing.await.unwrap().expect("two of three initial members are a quorum");
 
     assert_eq!(cluster.status(1).await.expect("it runs").cluster_version, VERSION_MAX);
 }

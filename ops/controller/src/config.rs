@@ -58,8 +58,8 @@ pub(crate) struct Config {
     pub(crate) ca_secret: Option<String>,
     /// A Secret with `tls.crt`, `tls.key` and `ca.crt`, whose certificate the voters show to clients.
     pub(crate) tls_secret: Option<String>,
-    /// If this is set, no cluster is founded: the first voter restores a backup under this id, which must be above all
-    /// ids of the old cluster.
+    /// If this is set, no cluster is bootstrapped: the first voter restores a backup under this id, which must be above
+    /// all ids of the old cluster.
     pub(crate) restore_node_id: Option<u64>,
     /// Describes that backup and the moment to restore. A cluster that began otherwise refuses the restore.
     #[serde(default)]

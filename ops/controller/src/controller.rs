@@ -1,8 +1,8 @@
 //! The controller's loop. Each round reads the state, observes, replies to the queued pods, and takes one action.
 //!
 //! Invariants
-//! * The state is stored by compare-and-set before a certificate is issued or a cluster is founded. So neither a crash
-//!   nor a second controller gives one id to two volumes.
+//! * The state is stored by compare-and-set before a certificate is issued or a cluster is bootstrapped. So neither a
+//!   crash nor a second controller gives one id to two volumes.
 //! * A request is decided on an observation that began after the request arrived.
 //! * No new state and no new CAs are made while a marked claim, or the ConfigMap of earlier CAs,
 //!   exists.
@@ -326,7 +326,7 @@ impl Controller<'_> {
                 state.phase = phase.clone();
                 self.store(secret, &state).await.map(drop)
             }
-            Action::Found { client_address, peer_addresses } => {
+            Action::Bootstrap { client_address, peer_addresses } => {
                 operator(client_address)?.initialize(peer_addresses.clone()).await.map(drop)
             }
             Action::Add { peer_address, .. } => leader()?.add_members(vec![peer_address.clone()]).await.map(drop),

@@ -3,7 +3,7 @@
 //! No plan is kept between rounds, so a restarted controller continues wherever the last one was killed.
 //!
 //! Invariants
-//! * A cluster is founded only by the volumes that were enrolled before [`Phase::Founding`] was stored.
+//! * A cluster is bootstrapped only by the volumes that were enrolled before [`Phase::Bootstrapping`] was stored.
 //! * A voter is removed only when its successor at the same address votes, or when the StatefulSet was scaled down to
 //!   at least three voters that are all healthy. Silence removes no voter.
 //! * A healthy voter is stopped only while all other voters serve, and an unhealthy one only while a quorum does.
@@ -38,7 +38,7 @@ const REPLICA_RESTARTS_MAX: u64 = 3;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
     EnterPhase(Phase),
-    Found { client_address: String, peer_addresses: Vec<String> },
+    Bootstrap { client_address: String, peer_addresses: Vec<String> },
     Add { id: u64, peer_address: String },
     Promote { id: u64 },
     Remove { id: u64 },
@@ -64,7 +64,7 @@ pub(crate) fn learn(state: &mut State, seen: &Observation) {
 pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
     let Some(leader) = &seen.leader else {
         let action = recreate_down_voter(state, seen)
-            .or_else(|| found(state, seen))
+            .or_else(|| bootstrap(state, seen))
             .or_else(|| replace_unhealthy_voter(state, seen));
         return Vec::from_iter(action);
     };
@@ -95,24 +95,24 @@ pub(crate) fn disruption_budget(seen: &Observation) -> Option<usize> {
     Some(seen.voters.len() + surplus.count() - 1)
 }
 
-/// Returns the next step of the founding, if all founders are enrolled, answer, and are in no cluster.
-fn found(state: &State, seen: &Observation) -> Option<Action> {
-    // A voter that a scale-up has added since the founders were recorded joins later.
-    let is_founder = |voter: &&Voter| state.phase == Phase::New || state.voters.contains_key(&voter.name);
-    let founders: Vec<&Voter> = seen.voters.iter().filter(is_founder).collect();
-    let first = founders.first()?;
-    for voter in &founders {
+/// Returns the next step of the bootstrap, if all initial members are enrolled, answer, and are in no cluster.
+fn bootstrap(state: &State, seen: &Observation) -> Option<Action> {
+    // A voter that a scale-up has added since the initial members were recorded joins later.
+    let is_initial_member = |voter: &&Voter| state.phase == Phase::New || state.voters.contains_key(&voter.name);
+    let initial_members: Vec<&Voter> = seen.voters.iter().filter(is_initial_member).collect();
+    let first = initial_members.first()?;
+    for voter in &initial_members {
         let node = voter.node.as_ref()?;
         if !node.voter_ids.is_empty() || node.id != state.voters.get(&voter.name)?.node_id {
             return None;
         }
     }
     match state.phase {
-        Phase::New => Some(Action::EnterPhase(Phase::Founding)),
-        // Every attempt goes to the same node, which founds at most once.
-        Phase::Founding => Some(Action::Found {
+        Phase::New => Some(Action::EnterPhase(Phase::Bootstrapping)),
+        // Every attempt goes to the same node, which bootstraps at most once.
+        Phase::Bootstrapping => Some(Action::Bootstrap {
             client_address: first.client_address(),
-            peer_addresses: founders.iter().map(|voter| voter.peer_address()).collect(),
+            peer_addresses: initial_members.iter().map(|voter| voter.peer_address()).collect(),
         }),
         Phase::Restoring | Phase::Restored | Phase::Running { .. } => None,
     }
@@ -300,7 +300,9 @@ impl fmt::Display for Action {
         match self {
             Action::EnterPhase(Phase::Running { cluster_id }) => write!(f, "record the cluster's id, {cluster_id}"),
             Action::EnterPhase(phase) => write!(f, "enter the phase {phase:?}"),
-            Action::Found { peer_addresses, .. } => write!(f, "found a cluster of {}", peer_addresses.join(", ")),
+            Action::Bootstrap { peer_addresses, .. } => {
+                write!(f, "bootstrap a cluster of {}", peer_addresses.join(", "))
+            }
             Action::Add { id, peer_address } => write!(f, "add node {id} at {peer_address}"),
             Action::Promote { id } => write!(f, "make node {id} a voter"),
             Action::Remove { id } => write!(f, "remove node {id}"),

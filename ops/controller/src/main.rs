@@ -1,4 +1,4 @@
-//! `jangbu-controller`: founds, repairs and upgrades a cluster on Kubernetes, and issues its certificates.
+//! `jangbu-controller`: bootstraps, repairs and upgrades a cluster on Kubernetes, and issues its certificates.
 //!
 //! ```text
 //!     a node's pod                     the controller's pod: one round a second (controller)
@@ -67,7 +67,7 @@ use crate::{config::Config, metrics::Metrics};
 #[global_allocator]
 static ALLOCATOR: MeteredAllocator = MeteredAllocator;
 
-/// Founds, repairs and upgrades a Jangbu cluster on Kubernetes. The Helm chart runs these commands.
+/// Bootstraps, repairs and upgrades a Jangbu cluster on Kubernetes. The Helm chart runs these commands.
 #[derive(Parser)]
 #[command(
     version,

@@ -101,7 +101,7 @@ impl fmt::Display for Problem {
             Reason::EmptyVolume => write!(
                 f,
                 "{subject} has an empty volume, and there is no quorum: it isn't enrolled, and no second cluster is \
-                 founded; bring the other volumes back, or recover by the runbook JangbuClusterLost"
+                 bootstrapped; bring the other volumes back, or recover by the runbook JangbuClusterLost"
             ),
             Reason::UnknownVolume => write!(
                 f,
@@ -146,8 +146,8 @@ impl fmt::Display for Problem {
             ),
             Reason::RestoreUnfinished => write!(
                 f,
-                "the restore of {subject} hasn't finished, and no empty cluster is founded in its place: set the value \
-                 `restore` again, or install into a new namespace"
+                "the restore of {subject} hasn't finished, and no empty cluster is bootstrapped in its place: set the \
+                 value `restore` again, or install into a new namespace"
             ),
             Reason::ReconcileFailed => write!(f, "the controller fails to {subject}: see its log"),
         }
@@ -162,7 +162,7 @@ pub(crate) fn diagnose(state: &State, seen: &Observation) -> Vec<Problem> {
     let Some(leader) = &seen.leader else {
         problems.extend(match &state.phase {
             Phase::New | Phase::Restoring => None,
-            Phase::Founding | Phase::Restored => Some(Problem::new(Reason::QuorumLost, "the new cluster")),
+            Phase::Bootstrapping | Phase::Restored => Some(Problem::new(Reason::QuorumLost, "the new cluster")),
             Phase::Running { cluster_id } => Some(Problem::new(Reason::QuorumLost, format!("cluster {cluster_id}"))),
         });
         return problems;

@@ -176,7 +176,7 @@ pub(crate) fn is_complete(seen: &Observation) -> bool {
 pub(crate) fn record_proven(proven: &mut Vec<String>, seen: &Observation) {
     let (Some(_), Some(present)) = (&seen.leader, &seen.revision) else { return };
     if proven.is_empty() {
-        // If an upgrade has overlapped the founding, the cluster begins with the earlier revision.
+        // If an upgrade has overlapped the bootstrap, the cluster begins with the earlier revision.
         let is_upgrading = seen.voters.iter().any(|voter| seen.is_outdated(voter));
         let first = seen.voters.iter().find(|voter| serves(seen, voter) && seen.is_outdated(voter) == is_upgrading);
         proven.extend(first.and_then(|voter| voter.pod.as_ref()).map(|pod| pod.revision.clone()));

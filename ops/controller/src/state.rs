@@ -72,9 +72,10 @@ pub(crate) enum Phase {
     /// There has never been a cluster. Only in this phase is an empty volume enrolled without a quorum.
     #[default]
     New,
-    /// The enrolled voters are the founders. Their cluster may exist already.
-    Founding,
-    /// The first voter has yet to restore a backup. No empty cluster is ever founded from here.
+    /// The enrolled voters are the initial members. Their cluster may exist already.
+    #[serde(rename = "founding")] // the name in the stored state
+    Bootstrapping,
+    /// The first voter has yet to restore a backup. No empty cluster is ever bootstrapped from here.
     Restoring,
     /// The first voter has restored a backup. Its cluster may serve already.
     Restored,

@@ -171,7 +171,7 @@ impl World {
         let action = decide(&self.state, &self.seen).into_iter().next()?;
         match action.clone() {
             Action::EnterPhase(phase) => self.state.phase = phase,
-            Action::Found { peer_addresses, .. } => {
+            Action::Bootstrap { peer_addresses, .. } => {
                 self.elect((1..).zip(peer_addresses).map(|(id, address)| member(id, address, Role::Voter)).collect());
             }
             Action::Add { id, peer_address } => {
@@ -207,7 +207,7 @@ impl World {
 }
 
 #[test]
-fn founding_waits_for_all_voters_and_is_recorded_first() {
+fn bootstrap_waits_for_all_voters_and_is_recorded_first() {
     let mut world = World::installed(3);
     world.enroll_and_start(3, 3);
     world.enroll_and_start(1, 1);
@@ -215,14 +215,18 @@ fn founding_waits_for_all_voters_and_is_recorded_first() {
     world.enroll_and_start(2, 2);
     assert_eq!(
         world.settle(),
-        ["enter the phase Founding", "found a cluster of v1:7401, v2:7401, v3:7401", "record the cluster's id, c"]
+        [
+            "enter the phase Bootstrapping",
+            "bootstrap a cluster of v1:7401, v2:7401, v3:7401",
+            "record the cluster's id, c"
+        ]
     );
     assert_eq!(world.reasons(), []);
 }
 
 #[test]
 fn empty_volumes_get_no_id_without_a_quorum() {
-    for phase in [Phase::Founding, Phase::Restored, Phase::Running { cluster_id: "c".into() }] {
+    for phase in [Phase::Bootstrapping, Phase::Restored, Phase::Running { cluster_id: "c".into() }] {
         let mut world = World { state: World::running(3).state, ..World::installed(3) };
         world.state.phase = phase;
         assert_eq!(world.enroll("v1", 77, Contents::Empty), problem(Reason::EmptyVolume, "v1"));
@@ -231,14 +235,14 @@ fn empty_volumes_get_no_id_without_a_quorum() {
 }
 
 #[test]
-fn nodes_that_kept_only_their_identities_found_no_second_cluster() {
+fn nodes_that_kept_only_their_identities_do_not_bootstrap_a_second_cluster() {
     let mut world = World::running(3);
     world.seen.leader = None;
     assert_eq!(world.step(), None);
 }
 
 #[test]
-fn one_old_volume_prevents_founding_after_the_state_was_lost() {
+fn one_old_volume_prevents_bootstrap_after_the_state_was_lost() {
     let mut world = World::installed(3);
     world.enroll_and_start(1, 1);
     world.enroll_and_start(2, 2);

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: jangbu
-description: A replicated ledger for payments, with a controller that founds, repairs and upgrades its cluster
+description: A replicated ledger for payments, with a controller that bootstraps, repairs and upgrades its cluster
 type: application
 version: 0.1.0
 appVersion: 0.1.0

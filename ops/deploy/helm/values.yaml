@@ -169,7 +169,7 @@ backup:
   resources:
     requests: { cpu: 100m, memory: 256Mi }
 
-# Founds the cluster from a backup instead of empty. The controller refuses it for a cluster that began otherwise.
+# Bootstraps the cluster from a backup instead of empty. The controller refuses it for a cluster that began otherwise.
 restore:
   enabled: false
   # These five values are those that `backup` had.

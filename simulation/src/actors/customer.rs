@@ -1,6 +1,6 @@
 //! Customers: clients that pay through one node at a steady rate, and read from another node after each payment.
 //!
-//! Each founding node has a customer. So whenever no payment is acknowledged, some payment is waiting
+//! Each initial member has a customer. So whenever no payment is acknowledged, some payment is waiting
 //! (`invariants/payments_go_on.rs`), and replicas are read right after writes elsewhere.
 //!
 //! Not here: what the customers send in a plan whose clients only race (`race.rs`).

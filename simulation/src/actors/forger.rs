@@ -61,7 +61,7 @@ struct Segment {
     path: PathBuf,
 }
 
-/// Sends forged headers until the load ends. `logs` has the logs of the founding nodes.
+/// Sends forged headers until the load ends. `logs` has the logs of the initial members.
 pub async fn forger(recorder: Recorder, config: CallerConfig, logs: Vec<LogFiles>) {
     let client = config.client();
     let mut rng = Rng::new(config.seed, "forger");

@@ -49,7 +49,7 @@ use crate::{
 };
 
 /// How many of the first nodes may be removed. Two let a cluster of three shrink to a single voter.
-pub const FOUNDERS_REMOVED_MAX: usize = 2;
+pub const INITIAL_MEMBERS_REMOVED_MAX: usize = 2;
 
 /// The deadline of a request. A leader waits half as long for a silent node before it refuses.
 const DEADLINE_MS: u64 = 1_000;
@@ -86,7 +86,7 @@ pub async fn operator(
     voters: Rc<RefCell<Vec<usize>>>,
 ) {
     let Some(from_ms) = plan.changes_members_from_ms else { return };
-    while recorder.phase() == Phase::Founding {
+    while recorder.phase() == Phase::Bootstrap {
         sleep(Duration::from_millis(50)).await;
     }
     sleep(Duration::from_millis(from_ms)).await;
@@ -171,7 +171,7 @@ impl Operator {
     /// Sends requests at once, and judges their outcomes. The nodes in `cut_off` reach no peer until the deadline has
     /// passed or the load ends. Blocks until the cluster has a leader.
     async fn round(&mut self, requests: Vec<Request>, cut_off: &[u64]) {
-        if self.has_failed || !self.keeps_enough_founders(&requests) {
+        if self.has_failed || !self.keeps_enough_initial_members(&requests) {
             return;
         }
         self.note_open_requests(&requests);

@@ -60,7 +60,7 @@ pub(super) async fn add_to_cluster(recorder: &Recorder, operator: &OperatorApi) 
     }
     let request = AddMemberRequest { peer_addresses };
     while let Err(error) = operator.call(Stub::add_member, request.clone()).await {
-        recorder.line("founder", "note", format!("add read replicas: {}", error.message()));
+        recorder.line("bootstrap", "note", format!("add read replicas: {}", error.message()));
         sleep(Duration::from_millis(200)).await;
     }
 }

@@ -6,7 +6,7 @@ use super::{
     settings::Setting,
 };
 use crate::{
-    actors::member_changes::FOUNDERS_REMOVED_MAX,
+    actors::member_changes::INITIAL_MEMBERS_REMOVED_MAX,
     disk::DiskFaults,
     marks,
     plan::{RoomFor, Step, Survival, Target},
@@ -72,7 +72,7 @@ impl Cluster<'_> {
         let limits = &mut data.limits;
         limits.low_disks.extend(&node_indexes);
         // An operator who changes the members may remove two voters, and so leave fewer disks with space.
-        let removed_max = if self.plan.changes_members_from_ms.is_some() { FOUNDERS_REMOVED_MAX } else { 0 };
+        let removed_max = if self.plan.changes_members_from_ms.is_some() { INITIAL_MEMBERS_REMOVED_MAX } else { 0 };
         limits.may_lack_space = 2 * limits.low_disks.len() >= self.plan.nodes - removed_max;
         if room_for == RoomFor::Nothing {
             limits.may_refuse_splits = true;

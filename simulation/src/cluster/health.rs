@@ -49,7 +49,7 @@ impl Cluster<'_> {
             return Vec::new();
         }
 
-        // Each founding node has a customer in its data centre. All other callers may be cut off from a majority.
+        // Each initial member has a customer in its data centre. All other callers may be cut off from a majority.
         let nodes_with_customer: NodeBits = (0..self.plan.nodes).map(node_bit).sum();
         let all_nodes: NodeBits = (0..self.nodes.len()).map(node_bit).sum();
         let quorum = members.len() as u32 / 2 + 1;

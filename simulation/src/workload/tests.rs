@@ -51,10 +51,10 @@ fn compare(seed: u64, habits: &[Habit], requests_count: usize, statuses: &mut BT
     let mut books = product::Books::new(product::HashKey::new([1; 16]));
     let mut model = Model::default();
     let mut time = EPOCH_NS;
-    let founding = workload.borrow().initial_requests();
+    let initial_requests = workload.borrow().initial_requests();
 
     for index in 0..requests_count {
-        let op = founding.get(index).cloned().unwrap_or_else(|| generator.request().op);
+        let op = initial_requests.get(index).cloned().unwrap_or_else(|| generator.request().op);
         if !op.is_write() {
             continue;
         }

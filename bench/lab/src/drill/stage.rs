@@ -53,7 +53,7 @@ use crate::{
 const DATA_CENTERS: [&str; 3] = ["seoul", "daejeon", "busan"];
 
 /// Nodes at the beginning; all others join later.
-const FOUNDERS_COUNT: usize = 3;
+const INITIAL_MEMBERS_COUNT: usize = 3;
 const NODES_COUNT: usize = 5;
 
 const SERVICES_COUNT: usize = 2;
@@ -127,7 +127,7 @@ impl<'a> Stage<'a> {
             first_port: None,
         };
         let cluster = LocalCluster::create(&setting.dir, &spec)?;
-        let endpoints = cluster.client_addresses()[..FOUNDERS_COUNT].to_vec();
+        let endpoints = cluster.client_addresses()[..INITIAL_MEMBERS_COUNT].to_vec();
         let issue = |name: &str, roles: &[Role], ledgers| {
             cluster.issue_credentials(Grant { name: name.into(), roles: roles.iter().copied().collect(), ledgers })
         };
@@ -143,9 +143,9 @@ impl<'a> Stage<'a> {
         let services = ports[2..].iter().map(service).collect();
         let stage = Stage { setting, cluster, network, confinement, services, bank, counter, writer, reader, global };
 
-        stage.start_nodes(&stage.cluster.nodes[..FOUNDERS_COUNT])?;
-        dev::initialize(&stage.cluster, &stage.cluster.nodes[..FOUNDERS_COUNT], TIMEOUT).await?;
-        stage.until_ready(&stage.cluster.nodes[..FOUNDERS_COUNT]).await?;
+        stage.start_nodes(&stage.cluster.nodes[..INITIAL_MEMBERS_COUNT])?;
+        dev::initialize(&stage.cluster, &stage.cluster.nodes[..INITIAL_MEMBERS_COUNT], TIMEOUT).await?;
+        stage.until_ready(&stage.cluster.nodes[..INITIAL_MEMBERS_COUNT]).await?;
         stage.start_program("bank", &["bank", "--listen", &stage.bank])?;
         stage.set_up().await?;
         for number in 0..SERVICES_COUNT {
@@ -355,8 +355,8 @@ impl Stage<'_> {
 
     /// Adds two nodes, and makes voters of them in one change.
     pub async fn grow(&self) -> Result<String, Failure> {
-        let nodes = &self.cluster.nodes[FOUNDERS_COUNT..];
-        self.confinement.separate_newcomers(nodes.len() as f64 / FOUNDERS_COUNT as f64)?;
+        let nodes = &self.cluster.nodes[INITIAL_MEMBERS_COUNT..];
+        self.confinement.separate_newcomers(nodes.len() as f64 / INITIAL_MEMBERS_COUNT as f64)?;
         self.start_nodes(nodes)?;
         for node in nodes {
             dev::wait_answering(&self.cluster, node, TIMEOUT).await?;
@@ -431,7 +431,7 @@ impl Stage<'_> {
         let silence = if self.network.is_some() { "packets are lost" } else { "processes are paused" };
         format!(
             "Each node has {:.1} % of a CPU. In a silent data centre, {silence}.",
-            self.confinement.cpu_percent / FOUNDERS_COUNT as f64
+            self.confinement.cpu_percent / INITIAL_MEMBERS_COUNT as f64
         )
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Properties
 //! * No action takes away a quorum, and no removal leaves fewer than three voters.
-//! * The cluster is founded at most once, no id goes to two volumes, and no member's data is discarded.
+//! * The cluster is bootstrapped at most once, no id goes to two volumes, and no member's data is discarded.
 //! * The controller gives a bad revision to no second voter.
 //! * Once the faults end, the cluster converges to the StatefulSet, unless a majority of its volumes is lost.
 //!
@@ -113,8 +113,8 @@ struct Run {
     kubernetes: Kubernetes,
     state: State,
     health: HealthHistory,
-    is_founded: bool,
-    has_lost_volume_in_founding: bool,
+    is_bootstrapped: bool,
+    has_lost_volume_during_bootstrap: bool,
     /// The ids that were given to volumes.
     used_ids: BTreeSet<u64>,
 }
@@ -125,8 +125,8 @@ impl Run {
             kubernetes: Kubernetes::new(voters_count),
             state: State::default(),
             health: HealthHistory::default(),
-            is_founded: false,
-            has_lost_volume_in_founding: false,
+            is_bootstrapped: false,
+            has_lost_volume_during_bootstrap: false,
             used_ids: BTreeSet::new(),
         }
     }
@@ -137,7 +137,7 @@ impl Run {
             Event::Crash { ordinal, down_s } => kubernetes.crash(ordinal, down_s),
             Event::DeletePod(ordinal) => kubernetes.delete_pod(ordinal),
             Event::DeleteClaim(ordinal) => {
-                self.has_lost_volume_in_founding |= !self.is_founded;
+                self.has_lost_volume_during_bootstrap |= !self.is_bootstrapped;
                 kubernetes.volumes.entry(ordinal).and_modify(|volume| volume.is_claim_deleted = true);
             }
             Event::LoseVolume(ordinal) => {
@@ -204,7 +204,7 @@ impl Run {
         match admit(&mut self.state, seen, None, &pod.uid, &request) {
             Ok(Admission::Voter { assignment, .. }) => {
                 let id = assignment.node_id;
-                if volume.node_id.is_none() && self.is_founded {
+                if volume.node_id.is_none() && self.is_bootstrapped {
                     assert!(!self.used_ids.contains(&id), "an empty volume gets the used id {id}");
                 }
                 assert_eq!(*volume.node_id.get_or_insert(id), id, "a volume's data changes its id");
@@ -280,7 +280,7 @@ impl Run {
         let cluster = &mut kubernetes.cluster;
         match action {
             Action::EnterPhase(phase) => self.state.phase = phase,
-            Action::Found { peer_addresses, .. } => self.found(&peer_addresses),
+            Action::Bootstrap { peer_addresses, .. } => self.bootstrap(&peer_addresses),
             Action::EvictPod { name, .. } | Action::DeletePod { name, .. } => kubernetes.delete_pod(ordinal_in(&name)),
             _ if !has_quorum => {}
             Action::Add { id, peer_address } => {
@@ -292,15 +292,15 @@ impl Run {
         }
     }
 
-    /// Founds the cluster, if all its nodes can be reached.
-    fn found(&mut self, peer_addresses: &[String]) {
+    /// Bootstraps the cluster, if all its nodes can be reached.
+    fn bootstrap(&mut self, peer_addresses: &[String]) {
         let kubernetes = &mut self.kubernetes;
         let ordinals = peer_addresses.iter().map(|address| ordinal_in(address));
-        let founders = ordinals.map(|ordinal| Some((kubernetes.node_up_at(ordinal)?, (ordinal, Role::Voter))));
-        let Some(members) = founders.collect::<Option<BTreeMap<_, _>>>() else { return };
-        assert!(!self.is_founded, "the cluster is founded twice");
-        self.is_founded = true;
-        kubernetes.cluster.highest_node_id = *members.keys().max().expect("there are founders");
+        let initial_members = ordinals.map(|ordinal| Some((kubernetes.node_up_at(ordinal)?, (ordinal, Role::Voter))));
+        let Some(members) = initial_members.collect::<Option<BTreeMap<_, _>>>() else { return };
+        assert!(!self.is_bootstrapped, "the cluster is bootstrapped twice");
+        self.is_bootstrapped = true;
+        kubernetes.cluster.highest_node_id = *members.keys().max().expect("there are initial members");
         kubernetes.cluster.members = members;
         kubernetes.volumes.get_mut(&1).expect("the first node runs").voter_ids = kubernetes.cluster.voter_ids();
     }
@@ -325,9 +325,9 @@ impl Run {
 
     /// Returns whether the volumes whose claims aren't deleted are too few for a quorum.
     fn is_beyond_repair(&self) -> bool {
-        if !self.is_founded {
+        if !self.is_bootstrapped {
             // docs/known-issues.md describes this case.
-            return self.has_lost_volume_in_founding;
+            return self.has_lost_volume_during_bootstrap;
         }
         let kept = self.kubernetes.volumes.values().filter(|volume| !volume.is_claim_deleted);
         !self.kubernetes.cluster.is_quorum(&kept.filter_map(|volume| volume.node_id).collect())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{
-    DEADLINE_MS, FOUNDERS_REMOVED_MAX, Operator, index_of,
+    DEADLINE_MS, INITIAL_MEMBERS_REMOVED_MAX, Operator, index_of,
     model::{Request, Role},
 };
 use crate::{
@@ -121,7 +121,7 @@ impl Operator {
     /// Kills or cuts off the `absent` nodes, and sends a request while they are away.
     pub(super) async fn ask_without(&mut self, absent: Vec<u64>, request: Request) {
         let requests = vec![request];
-        if !self.should_continue() || !self.keeps_enough_founders(&requests) {
+        if !self.should_continue() || !self.keeps_enough_initial_members(&requests) {
             return;
         }
         self.postpone_next_outage();
@@ -190,11 +190,11 @@ impl Operator {
     }
 
     /// Returns whether clients still reach the cluster if these requests and all those in doubt take effect.
-    pub(super) fn keeps_enough_founders(&self, requests: &[Request]) -> bool {
+    pub(super) fn keeps_enough_initial_members(&self, requests: &[Request]) -> bool {
         let may_be_removed = |id: u64| requests.iter().chain(&self.in_doubt).any(|request| request.removes(id));
-        let founders = 1..=self.plan.nodes as u64;
-        let removed_count = founders.filter(|id| self.membership.excludes(*id) || may_be_removed(*id)).count();
-        removed_count <= FOUNDERS_REMOVED_MAX && removed_count < self.plan.nodes
+        let initial_members = 1..=self.plan.nodes as u64;
+        let removed_count = initial_members.filter(|id| self.membership.excludes(*id) || may_be_removed(*id)).count();
+        removed_count <= INITIAL_MEMBERS_REMOVED_MAX && removed_count < self.plan.nodes
     }
 
     /// Chooses the node that a request is sent to.
