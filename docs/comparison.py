@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Draws docs/comparison.svg from the comparison's table in docs/figures.md. It takes no arguments."""
+"""Draws docs/comparison.svg from the comparison's table in docs/benchmarks.md. It takes no arguments."""
 
 from html import escape
 from math import ceil
@@ -26,10 +26,10 @@ LINE_HEIGHT = 22
 
 def read_workloads():
     """Yields each workload's name, and its rates by system."""
-    blocks = (DOCS / "figures.md").read_text("utf-8").split("\n\n")
+    blocks = (DOCS / "benchmarks.md").read_text("utf-8").split("\n\n")
     tables = [block for block in blocks if block.startswith(TABLE_HEADER)]
     if len(tables) != 1:
-        raise SystemExit(f"figures.md must have exactly one table that begins with {TABLE_HEADER}")
+        raise SystemExit(f"benchmarks.md must have exactly one table that begins with {TABLE_HEADER}")
     for row in tables[0].splitlines()[2:]:
         name, *cells = (cell.strip(" *") for cell in row.strip("|").split("|"))
         yield name, {system: int(cells[column].replace(",", "")) for column, system in enumerate(COLOURS)}

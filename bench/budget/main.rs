@@ -66,8 +66,8 @@ fn budgets_path() -> PathBuf {
 }
 
 fn record() -> Result<()> {
-    let head = "# What a transfer may cost, by stage (bench/budget). Written by `jangbu-budget --record`; a larger figure wants a reason\n\
-                # in the commit message.\n\n";
+    let head = "# What a transfer may cost, by stage (bench/budget). Written by `jangbu-budget --record`.\n\
+                # A larger budget needs a reason in the commit message.\n\n";
     let text = format!("{head}{}", toml::to_string(&measure_all()?)?);
     std::fs::write(budgets_path(), text).with_context(|| budgets_path().display().to_string())
 }

@@ -31,14 +31,14 @@ impl fmt::Display for Cost {
 impl Cost {
     /// Describes what exceeds `budget`.
     pub(crate) fn beyond(&self, budget: &Cost, tolerance: f64, slack: f64) -> Vec<String> {
-        let figures = [
+        let costs = [
             ("instructions", self.instructions, budget.instructions),
             ("allocations", self.allocations, budget.allocations),
             ("bytes written", self.bytes_written, budget.bytes_written),
         ];
         let is_beyond = |(_, found, allowed): &(&str, f64, f64)| *found > allowed * (1.0 + tolerance) + slack;
         let text = |(name, found, allowed)| format!("{found:.2} {name} a transfer, where {allowed:.2} were recorded");
-        figures.into_iter().filter(is_beyond).map(text).collect()
+        costs.into_iter().filter(is_beyond).map(text).collect()
     }
 }
 
@@ -65,8 +65,8 @@ fn difference(rounds: u64, measure: impl Fn(u64) -> Result<(u64, u64)>) -> Resul
 }
 
 /// Rounds to a thousandth, so that recorded budgets are easy to read.
-fn round(figure: f64) -> f64 {
-    (figure * 1e3).round() / 1e3
+fn round(value: f64) -> f64 {
+    (value * 1e3).round() / 1e3
 }
 
 fn this_binary(stage: Stage, rounds: u64) -> Command {

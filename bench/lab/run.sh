@@ -7,7 +7,7 @@
 #   bench/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
 #   bench/lab/run.sh distance            latency, throughput and failover with 2 to 60 ms between the data centres
 #   bench/lab/run.sh drill PLAN          an outage scenario of bench/drills; as root with packet loss
-#   bench/lab/run.sh figures             a reconnection storm; cost, restart, replacement and restore
+#   bench/lab/run.sh scalability         a reconnection storm; cost, restart, replacement and restore
 #                                        with a long history; 30 GB of disk
 #
 # Each has --help.

@@ -190,7 +190,7 @@ impl Health {
         }
     }
 
-    /// Collects the current figures of Raft, the state and the process, for the metrics.
+    /// Collects the current statistics of Raft, the state and the process, for the metrics.
     pub fn readings(&self) -> Readings {
         let raft = self.group.raft.metrics().borrow_watched().clone();
         let index = |id: &Option<jangbu_raft_store::LogId>| id.as_ref().map_or(0, |id| id.index);

@@ -1,7 +1,7 @@
 //! Every metric: its name, its unit, its meaning.
 //!
 //! Names follow Prometheus: base units, `_total` for counters. Labels have few values: never an account or an id.
-//! Figures that other modules keep (Raft's indexes, the store's sizes) are read on each scrape.
+//! Statistics that other modules keep (Raft's indexes, the store's sizes) are read on each scrape.
 //!
 //! Invariants
 //! * One registry per node: several nodes in one process (a simulation) never share a number.
@@ -229,7 +229,7 @@ struct ProcessGauges {
     disk_size: Gauge,
 }
 
-/// The figures that one scrape collects from other modules and from the operating system.
+/// The statistics that one scrape collects from other modules and from the operating system.
 #[derive(Debug, Default)]
 pub struct Readings {
     /// The mean busy time per thread of each runtime, by the runtime's label.

@@ -1,15 +1,15 @@
 //! Reads this process's CPU time, memory and open files, and the free space of its disk, from the operating system.
 //!
 //! Invariants
-//! * A figure that can't be read stays 0 and doesn't affect the others.
+//! * A statistic that can't be read stays 0 and doesn't affect the others.
 //!
-//! Not here: the node's own figures (`health.rs`).
+//! Not here: the node's own statistics (`health.rs`).
 
 use std::{fs, path::Path};
 
 use jangbu_raft_store::vfs::{StdVfs, Vfs as _};
 
-/// The figures at one moment.
+/// The statistics at one moment.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ProcessStats {
     /// The CPU time of all threads, in user and kernel mode.

@@ -71,7 +71,7 @@ pub fn html(run: &RecordedRun, commit: &str, replay_command: &str) -> String {
 
 fn write_summary(out: &mut String, run: &RecordedRun, commit: &str) {
     let outcome = &run.outcome;
-    let figures = [
+    let summary = [
         ("commit", commit.to_owned()),
         ("nodes", run.plan.nodes.to_string()),
         ("simulated", format!("{:.1} s", outcome.simulated_ms as f64 / 1e3)),
@@ -81,8 +81,8 @@ fn write_summary(out: &mut String, run: &RecordedRun, commit: &str) {
         ("unknown, resolved", outcome.unknown_resolved.to_string()),
         ("trace", outcome.trace.clone()),
     ];
-    out.push_str("<dl class=\"figures\">");
-    for (name, value) in figures {
+    out.push_str("<dl class=\"summary\">");
+    for (name, value) in summary {
         write!(out, "<div><dt>{name}</dt><dd>{}</dd></div>", escape(&value)).expect(WRITES);
     }
     out.push_str("</dl>\n");

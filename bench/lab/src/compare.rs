@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Runs of the systems are interleaved, round by round, each with three fresh replicas that sync what they acknowledge.
-//! Compare ratios within one run, never figures of different runs or machines.
+//! Compare ratios within one run, never results of different runs or machines.
 //!
 //! Invariants
 //! * An interrupted or failed run still reports what it has measured.

@@ -7,7 +7,7 @@
 //!     faults            how long clients wait when a network, a disk or a process fails
 //!     distance          latency, throughput and failover with 2 to 60 ms between the data centres
 //!     drill             an outage scenario under load, through the voucher service
-//!     figures           a reconnection storm; cost, restart, replacement and restore with a long history
+//!     scalability       a reconnection storm; cost, restart, replacement and restore with a long history
 //!
 //!     nodes             a cluster that ends with the experiment;  confinement, network: its CPUs and its network
 //!     http_pool         an HTTP/1.1 client that is cheap enough to overload a server from one CPU
@@ -27,13 +27,13 @@ mod confinement;
 mod distance;
 mod drill;
 mod faults;
-mod figures;
 mod http_pool;
 mod network;
 mod nodes;
 mod overload;
 mod results;
 mod rush;
+mod scalability;
 mod svg;
 mod usage;
 
@@ -68,7 +68,7 @@ enum Experiment {
     /// Run an outage scenario under load and write a report.
     Drill(drill::Arguments),
     /// Measure a reconnection storm, and cost, restart, replacement and restore with a long history.
-    Figures(figures::Arguments),
+    Scalability(scalability::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -86,7 +86,7 @@ impl Cli {
             Experiment::Faults(arguments) => arguments.run().await,
             Experiment::Distance(arguments) => arguments.run(output).await,
             Experiment::Drill(arguments) => arguments.run(output).await,
-            Experiment::Figures(arguments) => arguments.run(output).await,
+            Experiment::Scalability(arguments) => arguments.run(output).await,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! A cluster of `jangbu dev` that ends with its experiment, and the directory for its data.
 //!
-//! Not here: the clusters of `faults` and `figures`, which come from the test harness, as their histories are checked.
+//! Not here: the clusters of `faults` and `scalability`, which come from the test harness, as their histories are
+//! checked.
 
 use std::{
     path::{Path, PathBuf},

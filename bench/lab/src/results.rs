@@ -32,7 +32,7 @@ pub fn recovered_after(seconds: impl Iterator<Item = (u64, u64)>) -> Option<usiz
     (recovered_after < enough.len()).then_some(recovered_after)
 }
 
-/// A figure over several samples.
+/// A metric over several samples.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
     pub median: f64,
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_written_with_three_digits() {
+    fn numbers_are_written_with_three_digits() {
         let texts: Vec<String> = [0.512, 12.34, 345.6, 1_540.4, 23_568.0, 429_359.0].map(short).to_vec();
         assert_eq!(texts, ["0.51", "12.3", "346", "1,540", "23.6k", "429k"]);
     }

@@ -164,7 +164,7 @@ impl Pod {
 }
 
 impl Voter {
-    /// Returns the node's warnings without their figures, so that those of two nodes can be compared.
+    /// Returns the node's warnings without their numbers, so that those of two nodes can be compared.
     pub(crate) fn warning_kinds(&self) -> BTreeSet<String> {
         let warnings = self.node.iter().flat_map(|node| &node.warnings);
         warnings.map(|warning| warning.replace(|character: char| character.is_ascii_digit(), "")).collect()

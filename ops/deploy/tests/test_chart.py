@@ -202,7 +202,7 @@ class Chart(unittest.TestCase):
     def test_kubernetes_never_stops_a_second_voter(self):
         self.assertEqual(self.objects["StatefulSet", "books"]["spec"]["updateStrategy"], {"type": "OnDelete"})
         budget = self.objects["PodDisruptionBudget", "books"]["spec"]
-        self.assertEqual(set(budget), {"selector"}, "the controller sets the figure, and no upgrade may replace it")
+        self.assertEqual(set(budget), {"selector"}, "the controller sets the number, and no upgrade may replace it")
         self.assertEqual(selected_pods(budget["selector"], self.pods), {"books"})
 
     def test_a_node_has_time_to_load_and_to_drain(self):

@@ -1,4 +1,4 @@
-"""The acceptance of a migration at full size, with PostgreSQL and three nodes on this machine. Prints its figures."""
+"""The acceptance of a migration at full size, with PostgreSQL and three nodes on this machine. Prints its results."""
 
 import json
 import os
@@ -15,8 +15,8 @@ SECONDS = int(os.environ.get("DURATION_S", 30))
 SIZES = dict(wallets=ROWS // 10, payments=ROWS, nodes=3)
 
 
-def report(name, figures):
-    print(f"{name:12}{figures}", flush=True)
+def report(name, results):
+    print(f"{name:12}{results}", flush=True)
 
 
 def timed(action):

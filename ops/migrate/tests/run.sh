@@ -3,7 +3,7 @@
 #
 #   ops/migrate/tests/run.sh                with small sizes, in parallel
 #   ops/migrate/tests/run.sh -k X           only the tests with X in their name
-#   ops/migrate/tests/run.sh --benchmark    1,000,000 rows and 100,000 accounts, with figures; for a quiet machine
+#   ops/migrate/tests/run.sh --benchmark    1,000,000 rows and 100,000 accounts, with timings; for a quiet machine
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 # shellcheck source=tests/prepare.sh

@@ -79,12 +79,12 @@ impl Report {
         self.outcomes.iter().filter(move |outcome| outcome.row == row && outcome.system == system)
     }
 
-    fn figure(&self, row: &str, system: &str, figure: impl Fn(&Outcome) -> f64) -> Option<Spread> {
-        Spread::of(self.rounds_of(row, system).map(figure))
+    fn spread(&self, row: &str, system: &str, metric: impl Fn(&Outcome) -> f64) -> Option<Spread> {
+        Spread::of(self.rounds_of(row, system).map(metric))
     }
 
     fn rate(&self, row: &str, system: &str) -> Option<Spread> {
-        self.figure(row, system, |outcome| outcome.per_second)
+        self.spread(row, system, |outcome| outcome.per_second)
     }
 
     /// The rate of Jangbu relative to the best other system.
@@ -131,7 +131,7 @@ impl Report {
         self.table(
             &["to the best other"],
             |row, system| {
-                let cpu_us = self.figure(row, system, |outcome| outcome.cpu_us_per_call)?;
+                let cpu_us = self.spread(row, system, |outcome| outcome.cpu_us_per_call)?;
                 Some(format!("{}; {} µs", self.rate(row, system)?.text(), short(cpu_us.median)))
             },
             |row| vec![self.ratio(row).map_or("-".into(), |ratio| format!("{ratio:.2} x"))],
@@ -141,7 +141,7 @@ impl Report {
     fn latency_text(&self) -> String {
         let cell = |row: &str, system: &str| {
             let at = |quantile: fn(&Quantiles) -> f64| {
-                self.figure(row, system, |outcome| quantile(&outcome.open.unwrap_or(outcome.closed)))
+                self.spread(row, system, |outcome| quantile(&outcome.open.unwrap_or(outcome.closed)))
                     .map(|spread| short(spread.median))
             };
             let p50 = at(|quantiles| quantiles.p50_ms)?;
@@ -172,18 +172,18 @@ impl Report {
     }
 
     fn place_text(&self, row: &str, system: &str, place: &str) -> Option<String> {
-        let figure = |figure: fn(&Place) -> f64| {
+        let median = |metric: fn(&Place) -> f64| {
             let places = self.rounds_of(row, system).flat_map(|outcome| &outcome.places);
-            Some(short(Spread::of(places.filter(|measured| measured.place == place).map(figure))?.median))
+            Some(short(Spread::of(places.filter(|measured| measured.place == place).map(metric))?.median))
         };
-        let rate = figure(|place| place.per_second)?;
-        let p50 = figure(|place| place.closed.p50_ms)?;
-        Some(format!("{rate}, {p50} / {}", figure(|place| place.closed.p99_ms)?))
+        let rate = median(|place| place.per_second)?;
+        let p50 = median(|place| place.closed.p50_ms)?;
+        Some(format!("{rate}, {p50} / {}", median(|place| place.closed.p99_ms)?))
     }
 
     fn cost_text(&self) -> String {
         let cell = |row: &str, system: &str| {
-            let median = |figure: fn(&Outcome) -> f64| Some(short(self.figure(row, system, figure)?.median));
+            let median = |metric: fn(&Outcome) -> f64| Some(short(self.spread(row, system, metric)?.median));
             Some(format!(
                 "{} µs, {} B, {} MiB",
                 median(|outcome| outcome.cpu_us_per_transfer_and_replica)?,

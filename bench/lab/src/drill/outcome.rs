@@ -1,4 +1,4 @@
-//! The outcome of a drill in figures, and the aims that it is measured by.
+//! The results of a drill, and the aims that they must meet.
 //!
 //! Not here: how it is shown (`report.rs`).
 

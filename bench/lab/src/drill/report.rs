@@ -30,7 +30,7 @@ pub fn html(outcome: &Outcome) -> String {
          <p class=\"{class}verdict\">{summary}</p>\n",
         escaped(outcome.plan.about.trim())
     );
-    page += &figures(outcome);
+    page += &result_tiles(outcome);
     page += "<h2>What people could do at each moment</h2>\n";
     page += &moments(outcome);
     page += &key();
@@ -77,10 +77,10 @@ fn spoken(time: Duration) -> String {
     }
 }
 
-fn figures(outcome: &Outcome) -> String {
+fn result_tiles(outcome: &Outcome) -> String {
     let pause = outcome.payment_pause();
     let (_, share) = outcome.peak();
-    let figures = [
+    let results = [
         (grouped(outcome.books.confirmed), "payments confirmed"),
         (grouped(outcome.books.lost), "of them lost"),
         (grouped(outcome.books.doubled), "made twice"),
@@ -89,8 +89,8 @@ fn figures(outcome: &Outcome) -> String {
         (format!("{:.1} s", pause.as_secs_f64()), "longest time in which nobody could pay"),
         (format!("{:.0} %", 100.0 * share), "of the capacity: payments while most people came"),
     ];
-    let tiles: String = figures.iter().map(|(figure, what)| format!("<div><b>{figure}</b>{what}</div>\n")).collect();
-    format!("<div class=\"figures\">\n{tiles}</div>\n")
+    let tiles: String = results.iter().map(|(value, what)| format!("<div><b>{value}</b>{what}</div>\n")).collect();
+    format!("<div class=\"results\">\n{tiles}</div>\n")
 }
 
 /// How people fared in some seconds.

@@ -426,7 +426,7 @@ impl Stage<'_> {
         }
     }
 
-    /// In which circumstances the figures were measured.
+    /// Describes the conditions under which the results were measured.
     pub fn machine(&self) -> String {
         let silence = if self.network.is_some() { "packets are lost" } else { "processes are paused" };
         format!(

@@ -2,7 +2,7 @@
 //!
 //! A run has three phases: the capacity, the rush, and a tenth of the capacity.
 //! * A rate counts the rides that completed during a phase. So a backlog that completes later doesn't raise the rate.
-//! * The other figures cover every ride that the rush can have harmed: the rides that ended after the rush began.
+//! * The other results cover every ride that the rush can have harmed: the rides that ended after the rush began.
 
 use std::collections::BTreeMap;
 

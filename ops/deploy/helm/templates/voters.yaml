@@ -88,7 +88,7 @@ kind: PodDisruptionBudget
 metadata:
   {{- include "jangbu.metadata" (list . "voter" (include "jangbu.baseName" .)) | nindent 2 }}
 spec:
-  # The controller sets minAvailable to all members but one, and until then no eviction is allowed. A figure from the
+  # The controller sets minAvailable to all members but one, and until then no eviction is allowed. A number from the
   # values would fall with voters.count, while the cluster still has the voters that were scaled away.
   selector:
     matchLabels:

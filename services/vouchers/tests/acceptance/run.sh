@@ -4,7 +4,7 @@
 #
 #   services/vouchers/tests/acceptance/run.sh                with small sizes, in parallel
 #   services/vouchers/tests/acceptance/run.sh -k X           only the tests with X in their name
-#   services/vouchers/tests/acceptance/run.sh --benchmark    at full size, with figures; for a quiet machine
+#   services/vouchers/tests/acceptance/run.sh --benchmark    at full size, with timings; for a quiet machine
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 # shellcheck source=tests/prepare.sh

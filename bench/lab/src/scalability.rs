@@ -1,4 +1,4 @@
-//! `jangbu-lab figures`: the figures of docs/figures.md that no other experiment measures.
+//! `jangbu-lab scalability`: measures a cluster with thousands of clients, and with a long history.
 //!
 //! ```text
 //!     reconnect     5,000 clients with TLS whose node is killed: until the last one is served again
@@ -41,19 +41,19 @@ enum Measurement {
 }
 
 /// A value, and its name with the unit last: `reconnect_wait_median_ms`.
-type Figure = (&'static str, f64);
+type Metric = (&'static str, f64);
 
 #[derive(Serialize)]
 struct Report {
     machine: String,
-    figures: BTreeMap<&'static str, f64>,
+    results: BTreeMap<&'static str, f64>,
     tenths: Vec<history::Tenth>,
 }
 
 impl Arguments {
     /// A run that fails still reports what it has measured.
     pub async fn run(self, output: Output) -> Result<(), Failure> {
-        let mut report = Report { machine: machine(), figures: BTreeMap::new(), tenths: Vec::new() };
+        let mut report = Report { machine: machine(), results: BTreeMap::new(), tenths: Vec::new() };
         let ended = self.measure(&mut report).await;
         output::show(output, &report, Report::text)?;
         ended
@@ -71,17 +71,17 @@ impl Arguments {
 }
 
 impl Report {
-    /// Records figures, and shows them as progress.
-    fn add(&mut self, figures: impl IntoIterator<Item = Figure>) {
-        for (name, value) in figures {
+    /// Records results, and shows them as progress.
+    fn add(&mut self, results: impl IntoIterator<Item = Metric>) {
+        for (name, value) in results {
             output::note(format!("{name}: {}", short(value)));
-            self.figures.insert(name, value);
+            self.results.insert(name, value);
         }
     }
 
     fn text(&self) -> String {
-        let figures = self.figures.iter().map(|(name, value)| (*name, short(*value)));
-        let text = format!("{}\n{}", self.machine, output::pairs(figures));
+        let results = self.results.iter().map(|(name, value)| (*name, short(*value)));
+        let text = format!("{}\n{}", self.machine, output::pairs(results));
         if self.tenths.is_empty() { text } else { format!("{text}\n\n{}", history::table(&self.tenths)) }
     }
 }

@@ -7,7 +7,7 @@ use jangbu_client::{Client, ClientConfig};
 use jangbu_tests::{Cluster, History, Settings, Sizes, check_history, open_accounts, payment};
 use tokio::task::JoinSet;
 
-use super::Figure;
+use super::Metric;
 use crate::results::Spread;
 
 const CLIENTS_COUNT: usize = 5_000;
@@ -19,7 +19,7 @@ const OPENING_COUNT: usize = 50;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-pub async fn measure() -> Vec<Figure> {
+pub async fn measure() -> Vec<Metric> {
     let mut cluster = Cluster::not_started(Settings { sizes: Sizes::Shipped, tls: true, ..Settings::default() });
     // All clients have one address here.
     let settings =
