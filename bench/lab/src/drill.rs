@@ -7,7 +7,7 @@
 //!     shops      check and redeem paper notes meanwhile;  status: what the service said of itself
 //!     books      every payment and redemption, looked up in the ledger
 //!     timeline   where requests waited, second by second
-//!     outcome    results and aims;  report: one HTML file
+//!     outcome    results and targets;  report: one HTML file
 //! ```
 //!
 //! Invariants

@@ -29,7 +29,7 @@ pub struct Arguments {
     /// What to measure. `history` needs about 500 bytes of disk per transfer, beside the build.
     #[arg(value_enum, default_values_t = [Measurement::Reconnect, Measurement::History])]
     measurements: Vec<Measurement>,
-    /// The length of `history`. Below the default, the aim for CPU time is reported but not checked.
+    /// The length of `history`. Below the default, the target for CPU time is reported but not checked.
     #[arg(long, default_value_t = history::TRANSFERS_COUNT, value_parser = clap::value_parser!(u64).range(100_000..))]
     transfers: u64,
 }

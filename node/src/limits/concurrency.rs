@@ -225,7 +225,7 @@ impl From<Refused> for CallError {
 }
 
 impl ConcurrencyLimit {
-    /// Creates a limit that aims at a mean latency of `target`. Without a target, every call is admitted.
+    /// Creates a limit whose target for the mean latency is `target`. Without a target, every call is admitted.
     pub fn new(target: Option<Duration>, entropy: Arc<dyn Entropy>, metrics: Arc<Metrics>) -> Arc<Self> {
         let state = target.map(|target| Mutex::new(State::new(target)));
         Arc::new(Self { entropy, metrics, is_refusing: false.into(), takes_turns: false.into(), state })

@@ -1,4 +1,4 @@
-//! The results of a drill, and the aims that they must meet.
+//! The results of a drill, and the targets that they must meet.
 //!
 //! Not here: how it is shown (`report.rs`).
 
@@ -48,7 +48,7 @@ pub struct Happened {
     pub result: Result<String, String>,
 }
 
-/// The aims.
+/// The targets.
 const PAID_SHARE_MIN: f64 = 0.8;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 const P99_MS_MAX: f64 = 1_000.0;

@@ -65,7 +65,7 @@ fn summary(outcome: &Outcome) -> String {
         (0, 0) => "No payment was lost, and none was made twice.".into(),
         (lost, wrong) => format!("{lost} payments were lost, and {wrong} were wrong."),
     };
-    let rest = if outcome.verdict().good { "" } else { " Not every aim was reached: the table at the end says which." };
+    let rest = if outcome.verdict().good { "" } else { " Not every target was met: the table at the end says which." };
     format!("{paying} {money}{rest}")
 }
 

@@ -14,7 +14,7 @@ use super::people::PATIENCE;
 
 pub const FUNCTIONS: [&str; 4] = ["payment", "purchase", "inquiry", "paper"];
 
-/// The aim: a change shows within so many seconds.
+/// The target: a change shows within so many seconds.
 pub const DELAY_MAX: usize = 15;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -50,7 +50,7 @@ const NEWCOMER_PAUSE: Duration = Duration::from_millis(500);
 /// A newcomer repeats a failed payment after this pause.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A newcomer, and a connection of the loop, give up after this time. It is well above the aim of 2 s.
+/// A newcomer, and a connection of the loop, give up after this time. It is well above the target of 2 s.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The loop opens 50 connections a second, several times what an overloaded node admits.

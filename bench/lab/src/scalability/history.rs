@@ -8,7 +8,7 @@
 //!
 //! Invariants
 //! * The disk holds at most three replicas and one backup, and nothing of them at the end.
-//! * The run fails if a request fails, if the replicas or the restored state differ, or if CPU time misses its aim.
+//! * The run fails if a request fails, if the replicas or the restored state differ, or if CPU time misses its target.
 
 use std::{
     fs,
@@ -36,7 +36,7 @@ const BATCH_COUNT: u64 = 8_000;
 const REPLACEMENT_BATCH_COUNT: u64 = 10;
 const CLIENTS_COUNT: u32 = 4;
 
-/// The aim: CPU time per transfer in any tenth, against the second. The first has no history, and is cheaper.
+/// The target: CPU time per transfer in any tenth, against the second. The first has no history, and is cheaper.
 const CPU_RATIO_MAX: f64 = 1.5;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -88,7 +88,7 @@ pub(super) async fn measure(transfers_count: u64, report: &mut Report) -> Result
     output::note(format!("the restored state equals the cluster's: {state}"));
     if transfers_count >= TRANSFERS_COUNT && cpu_ratio > CPU_RATIO_MAX {
         let message =
-            format!("a tenth took {cpu_ratio:.2} times the CPU time of the second; the aim is {CPU_RATIO_MAX}");
+            format!("a tenth took {cpu_ratio:.2} times the CPU time of the second; the target is {CPU_RATIO_MAX}");
         return Err(Failure::general(message));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Adds read replicas, and faults that aim at them, to a random plan.
+//! Adds read replicas, and faults that target them, to a random plan.
 
 use crate::{
     plan::{Fault, Kind, Plan, Target},
