@@ -8,7 +8,7 @@
 //   - A burst of calls soon stops arriving, however long it takes to serve them.
 //   - Callers that wait for their results make only as many calls as are served.
 //
-// The reasons for the rules are in docs/internals/decisions/0045-rush.md.
+// The reasons for the rules are in docs/internals/decisions/0045-client-load-shedding.md.
 
 package jangbu
 

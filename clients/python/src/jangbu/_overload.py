@@ -8,7 +8,7 @@ A long wait alone is not an overload:
 * A burst of calls soon stops arriving, however long it takes to serve them.
 * Callers that wait for their results make only as many calls as are served.
 
-All times are in seconds. The reasons for the rules are in docs/internals/decisions/0045-rush.md.
+All times are in seconds. The reasons for the rules are in docs/internals/decisions/0045-client-load-shedding.md.
 """
 
 #: This time is more than a write takes across a continent.

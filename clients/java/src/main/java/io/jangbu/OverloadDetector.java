@@ -17,7 +17,7 @@ import java.time.Duration;
  * </ul>
  *
  * <p>All times are milliseconds on the clock of {@link Threads#now}. The reasons for the rules are in
- * docs/internals/decisions/0045-rush.md.
+ * docs/internals/decisions/0045-client-load-shedding.md.
  */
 final class OverloadDetector {
     /** This time is more than a write takes across a continent. */
