@@ -75,7 +75,7 @@ pub struct Listen {
     pub client: String,
     pub peer: String,
     /// The address of the monitoring port, which serves metrics and health over HTTP. The port is optional.
-    pub http: Option<String>,
+    pub metrics: Option<String>,
     /// The address of the optional HTTP/JSON API, which uses the client port's certificates and authorization.
     pub api: Option<String>,
 }
@@ -621,7 +621,7 @@ impl NodeConfig {
         check_address("listen.client", &self.listen.client)?;
         check_address("listen.peer", &self.listen.peer)?;
         let optional_addresses = [
-            ("listen.http", &self.listen.http),
+            ("listen.metrics", &self.listen.metrics),
             ("listen.api", &self.listen.api),
             ("advertise.client", &self.advertise.client),
             ("advertise.peer", &self.advertise.peer),
@@ -759,7 +759,7 @@ impl NodeConfig {
     /// Returns the most file descriptors that all ports together use under the limit `connections_max`.
     fn descriptors_of_ports(&self, connections_max: usize) -> usize {
         let client_ports_count = if self.listen.api.is_some() { 2 } else { 1 };
-        let internal_ports_count = if self.listen.http.is_some() { 2 } else { 1 };
+        let internal_ports_count = if self.listen.metrics.is_some() { 2 } else { 1 };
         client_ports_count * descriptors_max(connections_max)
             + internal_ports_count * descriptors_max(connections_max.min(INTERNAL_CONNECTIONS_MAX))
     }

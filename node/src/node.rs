@@ -117,13 +117,13 @@ impl Node {
             process.background.spawn(tls.watch(process.environment.clock.clone(), process.metrics.clone()));
         }
 
-        let http_address = monitoring.as_ref().map(|port| port.address.clone());
+        let metrics_address = monitoring.as_ref().map(|port| port.address.clone());
         let api_address = listeners.api.as_ref().map(|listener| listener.address.clone());
         tracing::info!(
             node_id = process.config.node_id,
             client = listeners.client.address,
             peer = listeners.peer.address,
-            http = http_address,
+            metrics = metrics_address,
             api = api_address,
             "serving"
         );
@@ -143,7 +143,7 @@ impl Node {
     }
 
     /// Returns the address (host:port) of the monitoring port, if there is one.
-    pub fn http_address(&self) -> Option<&str> {
+    pub fn metrics_address(&self) -> Option<&str> {
         self.monitoring.as_ref().map(|port| port.address.as_str())
     }
 

@@ -51,7 +51,7 @@ pub async fn open_monitoring(
     config: &NodeConfig,
     environment: &Environment,
 ) -> Result<Option<MonitoringPort>, NodeError> {
-    let Some(address) = &config.listen.http else { return Ok(None) };
+    let Some(address) = &config.listen.metrics else { return Ok(None) };
     // No TLS: health and metrics hold no secret, and monitoring systems rarely have certificates.
     let listener = listen(&*environment.transport, address).await?;
     Ok(Some(MonitoringPort::serve(listener, config.http2_of_monitoring())))
@@ -121,7 +121,7 @@ impl Listeners {
             health: health.clone(),
             backup: BackupApi::new(process.clone(), group.clone()),
             verifier: Arc::new(Verifier::new(group.state.clone())),
-            http_port: monitoring.map_or(0, |monitoring| port_of(&monitoring.address)),
+            metrics_port: monitoring.map_or(0, |monitoring| port_of(&monitoring.address)),
         });
         // Both ports for clients share the authorizer, so that a caller's rate limit covers all its calls.
         let authorizer = Arc::new(client_authorizer(process, group));

@@ -341,7 +341,7 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
     let trail = String::from_utf8_lossy(&trail.stdout).into_owned();
     assert!(trail.contains("token create") && trail.contains("token revoke") && trail.contains("\"boss\""), "{trail}");
     for id in cluster.ids() {
-        let seen = cluster.node(id).output() + &metrics(&cluster.node(id).addresses.http) + &trail;
+        let seen = cluster.node(id).output() + &metrics(&cluster.node(id).addresses.metrics) + &trail;
         assert!(!seen.contains(&secret), "node {id} shows the secret");
     }
     cluster.kill_all();
@@ -352,11 +352,11 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
     let mut cluster = Cluster::start_with(ONE).await;
     let certs = cluster.certs.clone().expect("it is secured");
     // Without credentials, or at another port: the node runs, and says what is wrong.
-    let Addresses { client, http, .. } = cluster.node(1).addresses.clone();
+    let Addresses { client, metrics, .. } = cluster.node(1).addresses.clone();
     for (code, arguments, expected) in [
         (DENIED, &["cluster", "health", "--endpoints", &client], "the node speaks TLS"),
-        (CONFLICT, &["cluster", "health", "--endpoints", &http], "client port"),
-        (CONFLICT, &["account", "list", "--endpoints", &http], "client port"),
+        (CONFLICT, &["cluster", "health", "--endpoints", &metrics], "client port"),
+        (CONFLICT, &["account", "list", "--endpoints", &metrics], "client port"),
     ] {
         let (said, complained) = crate::command::exits_standalone(code, arguments);
         assert!(complained.contains(expected) && !said.contains("leader"), "{arguments:?}: {said}{complained}");
@@ -658,7 +658,7 @@ async fn certificates_are_replaced_under_load_without_a_dropped_request() {
 
     // The new ones expire earlier, so that the metrics show which one is in use.
     let expiry = |id: u64| {
-        let metrics = metrics(&cluster.node(id).addresses.http);
+        let metrics = metrics(&cluster.node(id).addresses.metrics);
         let is_ours = |line: &&str| line.starts_with("jangbu_certificate_expiry_") && line.contains("\"clients\"");
         let line = metrics.lines().find(is_ours).expect("it is among the metrics");
         line.rsplit(' ').next().and_then(|value| value.parse::<f64>().ok()).expect("a number")
@@ -864,14 +864,14 @@ async fn no_secret_is_seen_in_logs_errors_or_metrics() {
         }
     }
     assert!(secrets.len() > 5);
-    let seen = cluster.node(1).output() + &metrics(&cluster.node(1).addresses.http);
+    let seen = cluster.node(1).output() + &metrics(&cluster.node(1).addresses.metrics);
     let leaked: Vec<&String> = secrets.iter().filter(|secret| seen.contains(*secret)).collect();
     assert!(leaked.is_empty(), "{leaked:?}");
     assert!(seen.contains("jangbu_"), "the metrics were read");
     cluster.kill_all();
 }
 
-/// The metrics at a node's HTTP port.
+/// The metrics at a node's monitoring port.
 pub(crate) fn metrics(address: &str) -> String {
     http_get(address, "/metrics")
 }
@@ -879,7 +879,7 @@ pub(crate) fn metrics(address: &str) -> String {
 /// Returns the status line, the headers and the body of a GET at a node's monitoring port.
 pub(crate) fn http_get(address: &str, path: &str) -> String {
     use std::io::{Read as _, Write as _};
-    let mut connection = std::net::TcpStream::connect(address).expect("the HTTP port is open");
+    let mut connection = std::net::TcpStream::connect(address).expect("the monitoring port is open");
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     connection.write_all(request.as_bytes()).expect("it listens");
     let mut text = String::new();

@@ -391,7 +391,7 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
     let bank = Bank::open(3).await;
     let location = bank.location();
     let newest_at = |id: u64| {
-        let told = metrics(&bank.cluster.node(id).addresses.http);
+        let told = metrics(&bank.cluster.node(id).addresses.metrics);
         let line = told.lines().find(|line| line.starts_with("jangbu_backup_newest_timestamp_seconds"));
         let value = line.and_then(|line| line.split(' ').next_back()?.trim().parse::<f64>().ok());
         value.expect("it is among the metrics")

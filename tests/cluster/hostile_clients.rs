@@ -475,13 +475,13 @@ async fn unauthenticated_connections_neither_exhaust_file_descriptors_nor_lock_o
     let node = Process::start(Path::new("/bin/sh"), &["-c", &command], &config.with_extension("log"));
     cluster.initialize().await;
     let mut held = Vec::new();
-    for port in [&addresses.client, &addresses.api, &addresses.peer, &addresses.http] {
+    for port in [&addresses.client, &addresses.api, &addresses.peer, &addresses.metrics] {
         for _ in 0..150 {
             held.push(connect_from_elsewhere(port).await.expect("the kernel lets it in"));
         }
     }
     until("a new probe is answered", async || {
-        let mut probe = TcpStream::connect(&addresses.http).await.ok()?;
+        let mut probe = TcpStream::connect(&addresses.metrics).await.ok()?;
         probe.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.ok()?;
         last_words(probe).await.starts_with("HTTP/1.1 200").then_some(())
     })

@@ -115,7 +115,7 @@ async fn garbage_on_any_port_is_harmless() {
     ];
     for id in cluster.ids() {
         let addresses = cluster.node(id).addresses.clone();
-        for address in [addresses.client, addresses.peer, addresses.http, addresses.api] {
+        for address in [addresses.client, addresses.peer, addresses.metrics, addresses.api] {
             for bytes in &garbage {
                 shout(&address, bytes);
             }

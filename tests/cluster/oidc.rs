@@ -173,7 +173,7 @@ async fn only_a_valid_token_with_a_rule_is_accepted_over_either_protocol() {
         assert_eq!(problem["reason"], expected, "{problem}");
 
         let node = fixture.cluster.node(1);
-        let shown = format!("{refused:?}{problem}{}{}", node.output(), metrics(&node.addresses.http));
+        let shown = format!("{refused:?}{problem}{}{}", node.output(), metrics(&node.addresses.metrics));
         assert!(!shown.contains(token.split('.').nth(1).unwrap()), "{why}: the token is shown");
     }
 }
@@ -224,7 +224,8 @@ async fn keys_arrive_and_are_rotated_without_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_metric_shows_when_usable_keys_were_last_fetched() {
     let fixture = Fixture::start(1, None).await;
-    let has_line = |wanted: &str| metrics(&fixture.cluster.node(1).addresses.http).lines().any(|line| line == wanted);
+    let has_line =
+        |wanted: &str| metrics(&fixture.cluster.node(1).addresses.metrics).lines().any(|line| line == wanted);
     let series = r#"jangbu_oidc_keys_fetched_timestamp_seconds{node="1",provider="corp"}"#;
     let shows = |at_s: u64| has_line(&format!("{series} {at_s}"));
     assert!(shows(0));

@@ -171,7 +171,7 @@ impl Fixture {
             .replace("\"data\"", &format!("{:?}", node.data))
             .replace("127.0.0.1:21001", &node.addresses.client)
             .replace("127.0.0.1:21002", &node.addresses.peer)
-            .replace("127.0.0.1:21003", &node.addresses.http);
+            .replace("127.0.0.1:21003", &node.addresses.metrics);
         fs::write(&node.config, config).expect("the test's directory takes files");
         cluster.node_mut(1).start();
         cluster.until_serving().await;

@@ -48,9 +48,9 @@ async fn a_node_whose_load_hangs_is_alive_but_not_ready_and_ends_on_sigterm() {
 
     let addresses = &cluster.node(1).addresses;
     until("its peer port shows that it runs", async || TcpStream::connect(&addresses.peer).ok()).await;
-    assert!(http_get(&addresses.http, "/livez").starts_with("HTTP/1.1 200"));
+    assert!(http_get(&addresses.metrics, "/livez").starts_with("HTTP/1.1 200"));
     for path in ["/readyz", "/readyz/payments", "/readyz/stale", "/metrics"] {
-        let response = http_get(&addresses.http, path);
+        let response = http_get(&addresses.metrics, path);
         assert!(response.starts_with("HTTP/1.1 503") && response.contains("loading"), "{path}: {response}");
     }
     TcpStream::connect(&addresses.client).expect_err("clients are refused, not kept waiting");
@@ -81,7 +81,7 @@ async fn a_blocked_log_reader_delays_no_payment_and_dropped_lines_are_counted() 
     cluster.until_serving().await;
     let workload = Workload::start(&cluster).await;
     for id in cluster.ids() {
-        let address = cluster.node(id).addresses.http.clone();
+        let address = cluster.node(id).addresses.metrics.clone();
         until(format!("node {id} has lost lines"), async || (lines_lost(&address) > 0).then_some(())).await;
     }
     workload.until_progress(100, "while the logs of all nodes are stuck").await;
@@ -130,8 +130,8 @@ fn manager_hears(manager: &UnixDatagram) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes[..count]).into_owned())
 }
 
-fn lines_lost(http_address: &str) -> u64 {
-    let metrics = metrics(http_address);
+fn lines_lost(metrics_address: &str) -> u64 {
+    let metrics = metrics(metrics_address);
     let line = metrics.lines().find(|line| line.starts_with("jangbu_log_lines_lost_total{")).expect("it is told");
     line.rsplit(' ').next().and_then(|count| count.parse().ok()).expect("a number")
 }

@@ -21,13 +21,13 @@ use crate::{
 pub struct Addresses {
     pub client: String,
     pub peer: String,
-    pub http: String,
+    pub metrics: String,
     pub api: String,
 }
 
 impl Addresses {
     pub fn free() -> Addresses {
-        Addresses { client: free_address(), peer: free_address(), http: free_address(), api: free_address() }
+        Addresses { client: free_address(), peer: free_address(), metrics: free_address(), api: free_address() }
     }
 }
 
@@ -95,7 +95,7 @@ impl Node {
 
     /// Writes the configuration file, which the node reads at its next start.
     pub fn configure(&self, sizes: Sizes) {
-        let Addresses { client, peer, http, api } = &self.addresses;
+        let Addresses { client, peer, metrics, api } = &self.addresses;
         let id = self.id;
         let data = self.data.display();
         let storage = match sizes {
@@ -115,7 +115,7 @@ network = "loopback"
 [listen]
 client = "{client}"
 peer = "{peer}"
-http = "{http}"
+metrics = "{metrics}"
 api = "{api}"
 
 {tls}

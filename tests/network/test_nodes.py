@@ -14,7 +14,7 @@ data_dir = "{directory}/data-{id}"
 network = "loopback"
 listen.client = "127.0.0.3:{client}"
 listen.peer = "127.0.0.3:{peer}"
-listen.http = "127.0.0.3:{http}"
+listen.metrics = "127.0.0.3:{metrics}"
 advertise.client = "ledger.test:{client}"
 advertise.peer = "ledger.test:{peer}"
 tls.mode = "off"
@@ -47,7 +47,7 @@ class Ports(Case):
     @needs_own_hosts_file
     def test_nodes_and_commands_reach_the_second_address_of_a_name_while_the_first_is_silent(self):
         self.use_hosts_file("127.0.0.2 ledger.test\n127.0.0.3 ledger.test\n")
-        nodes = [dict(id=node_id, client=free_port(), peer=free_port(), http=free_port()) for node_id in (1, 2, 3)]
+        nodes = [dict(id=node_id, client=free_port(), peer=free_port(), metrics=free_port()) for node_id in (1, 2, 3)]
         for node in nodes:
             self.silence("127.0.0.2", node["client"])
             self.silence("127.0.0.2", node["peer"])
@@ -68,7 +68,7 @@ class Tokens(Case):
         (self.world.directory / name).replace(self.world.directory / "backup.token")
 
     def metric(self, name):
-        return metrics(int(self.listen["http"].split(":")[1]))[f'jangbu_{name}{{node="1"}}']
+        return metrics(int(self.listen["metrics"].split(":")[1]))[f'jangbu_{name}{{node="1"}}']
 
     def test_a_continuous_backup_waits_for_a_new_token_and_the_nodes_show_that(self):
         self.supply_token("first")

@@ -135,8 +135,8 @@ fn tls_explanation(error: &TlsError) -> Option<String> {
             format!("the node's certificate is not valid for this connection: {error}")
         }
         TlsError::InvalidMessage(_) => {
-            "this port uses plain text, not TLS: this is the HTTP port, or a node whose tls.mode is \"off\" (jangbu: \
-             without --ca, --cert and --key)"
+            "this port uses plain text, not TLS: this is the monitoring port, or a node whose tls.mode is \"off\" \
+             (jangbu: without --ca, --cert and --key)"
                 .into()
         }
         _ => return None,
@@ -151,7 +151,7 @@ fn other_protocol(first_byte: u8) -> Option<&'static str> {
             "the node speaks TLS, not plain text: name the cluster's CA and your certificate (jangbu: --ca, \
              --cert and --key)",
         ),
-        HTTP_1 => Some("this port doesn't serve gRPC: use the node's client port (listen.client), not its HTTP port"),
+        HTTP_1 => Some("this port doesn't serve gRPC: use the node's client port (listen.client), not an HTTP port"),
         _ => None,
     }
 }

@@ -43,8 +43,8 @@ pub struct OperatorApi {
     pub health: Arc<Health>,
     pub backup: BackupApi,
     pub verifier: Arc<Verifier>,
-    /// The port of this node's HTTP API, or 0 if the node serves no HTTP.
-    pub http_port: u16,
+    /// This node's monitoring port, or 0 if it has none.
+    pub metrics_port: u16,
 }
 
 /// The node that performs an operation which needs the leader.
@@ -108,7 +108,7 @@ impl Operator for OperatorApi {
             payments_fail_because: self.health.payments_fail_because().unwrap_or_default(),
             warnings: self.health.warnings(),
             log_time_ahead_ms: self.process.clock_skew.log_time_ahead().as_millis() as u64,
-            http_port: self.http_port.into(),
+            metrics_port: self.metrics_port.into(),
             highest_node_id: self.group.state.highest_node_id(),
         }))
     }

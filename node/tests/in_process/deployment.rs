@@ -72,9 +72,9 @@ fn the_systemd_unit_retries_for_minutes_without_a_tight_loop_and_then_gives_up()
 fn the_image_starts_the_node_with_its_ports_and_its_directory() {
     let image = deployed("container/Containerfile");
     let config = NodeConfig::read(include_str!("../../jangbud.example.toml"), [], []).expect("the example is good");
-    let http = config.listen.http.expect("an HTTP port");
-    let ports =
-        [config.listen.client, config.listen.peer, http].map(|address| address.split(':').nth(1).unwrap().to_owned());
+    let metrics = config.listen.metrics.expect("a monitoring port");
+    let ports = [config.listen.client, config.listen.peer, metrics]
+        .map(|address| address.split(':').nth(1).unwrap().to_owned());
     assert!(image.contains(&format!("EXPOSE {}", ports.join(" "))));
     assert!(image.contains(&format!("VOLUME {}", config.data_dir.display())));
 }

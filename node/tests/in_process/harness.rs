@@ -57,7 +57,7 @@ pub struct Running {
     runtime: Option<Runtime>,
     pub client_address: String,
     pub peer_address: String,
-    pub http_address: Option<String>,
+    pub metrics_address: Option<String>,
     pub api_address: Option<String>,
     /// The check that resets systemd's watchdog.
     pub core_answers: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
@@ -210,7 +210,7 @@ data_center = "dc{id}"
 [listen]
 client = "{client}"
 peer = "{peer}"
-http = "127.0.0.1:0"
+metrics = "127.0.0.1:0"
 api = "127.0.0.1:0"
 
 [tls]
@@ -376,7 +376,7 @@ pub async fn run(config: NodeConfig, new_environment: &(dyn Fn() -> Environment 
     Ok(Running {
         client_address: node.client_address().to_owned(),
         peer_address: node.peer_address().to_owned(),
-        http_address: node.http_address().map(str::to_owned),
+        metrics_address: node.metrics_address().map(str::to_owned),
         api_address: node.api_address().map(str::to_owned),
         core_answers: Box::new(node.core_answers()),
         stop: stop.clone(),

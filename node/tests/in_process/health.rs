@@ -16,9 +16,9 @@ impl Cluster {
         line.rsplit(' ').next().and_then(|value| value.parse().ok()).expect("a number")
     }
 
-    /// Status line, headers and body of a GET at a node's HTTP port.
+    /// Status line, headers and body of a GET at a node's monitoring port.
     pub async fn get(&self, id: u64, path: &str) -> String {
-        let address = self.nodes[&id].http_address.as_deref().expect("it has an HTTP port");
+        let address = self.nodes[&id].metrics_address.as_deref().expect("it has a monitoring port");
         let mut stream = TcpStream::connect(address).await.expect("it listens");
         let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.expect("it hears");

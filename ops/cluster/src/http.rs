@@ -11,8 +11,8 @@ use crate::nodes::Node;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the node's address for metrics: the host of its endpoint, and the port in its status.
-pub fn address(node: &Node) -> Option<String> {
-    let port = node.status.as_ref().map(|status| status.http_port).filter(|port| *port > 0)?;
+pub fn metrics_address(node: &Node) -> Option<String> {
+    let port = node.status.as_ref().map(|status| status.metrics_port).filter(|port| *port > 0)?;
     let (host, _) = node.endpoint.rsplit_once(':')?;
     Some(format!("{host}:{port}"))
 }

@@ -68,7 +68,7 @@ pub struct Node {
     /// The node's client address. Like the other addresses, it has the form host:port.
     pub client: String,
     pub peer: String,
-    pub http: String,
+    pub metrics: String,
     /// The address of the HTTP API, if the node serves it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<String>,
@@ -99,7 +99,7 @@ pub struct ClusterSpec<'a> {
 }
 
 /// The settings of a node's listeners, in the order in which they get their ports.
-const LISTENERS: [&str; 4] = ["listen.client", "listen.peer", "listen.http", "listen.api"];
+const LISTENERS: [&str; 4] = ["listen.client", "listen.peer", "listen.metrics", "listen.api"];
 
 impl ClusterSpec<'_> {
     /// Returns the nodes with their addresses, which `settings` may override. Fails if a port is in use.
@@ -351,7 +351,7 @@ impl LocalCluster {
             ("network", spec.network.to_string()),
             ("listen.client", node.client.clone()),
             ("listen.peer", node.peer.clone()),
-            ("listen.http", node.http.clone()),
+            ("listen.metrics", node.metrics.clone()),
         ];
         if let Some(address) = &node.api {
             settings.push(("listen.api", address.clone()));

@@ -250,7 +250,7 @@ pub struct NodeStatus {
     /// The time by which log time is ahead of the clocks, in milliseconds.
     pub log_time_ahead_ms: u64,
     /// The port for metrics and health checks, or 0 if they are disabled.
-    pub http_port: u32,
+    pub metrics_port: u32,
 }
 
 /// What a node knows of a read replica. Only a leader knows more than its id.
@@ -370,7 +370,7 @@ impl From<StatusReply> for NodeStatus {
             payments_fail_because: reply.payments_fail_because,
             warnings: reply.warnings,
             log_time_ahead_ms: reply.log_time_ahead_ms,
-            http_port: reply.http_port,
+            metrics_port: reply.metrics_port,
         }
     }
 }

@@ -26,7 +26,7 @@ impl Sample {
         let at = Instant::now();
         let mut asking = JoinSet::new();
         for (place, node) in nodes.iter().enumerate() {
-            let Some(address) = http::address(node) else { continue };
+            let Some(address) = http::metrics_address(node) else { continue };
             let limit = global.timeout;
             asking.spawn(async move { (place, Metrics::fetch(&address, limit).await) });
         }

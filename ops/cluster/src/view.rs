@@ -343,7 +343,11 @@ mod tests {
         assert_eq!(view.payment_p99_seconds, None, "there were no payments");
         let [leader, follower, silent] = &view.nodes[..] else { panic!("{view:?}") };
         assert_eq!((leader.queue_requests, leader.disk_free_share), (Some(7.0), Some(0.25)));
-        assert_eq!((follower.queue_requests, follower.shed_per_second), (None, None), "its HTTP port is disabled");
+        assert_eq!(
+            (follower.queue_requests, follower.shed_per_second),
+            (None, None),
+            "its monitoring port is disabled"
+        );
         assert_eq!((silent.node_id, silent.error.as_deref()), (None, Some("refused")));
     }
 

@@ -474,7 +474,7 @@ class Schemas(Case):
     def test_a_copy_of_one_ledger_does_not_ask_for_accounts_with_each_page_of_events(self):
         def queries_count():
             config = tomllib.loads((books.directory / "jangbu-dev/node-1/config.toml").read_text())
-            samples = metrics(int(config["listen"]["http"].rpartition(":")[2]))
+            samples = metrics(int(config["listen"]["metrics"].rpartition(":")[2]))
             return sum(count for name, count in samples.items() if "calls_total" in name and "query_accounts" in name)
 
         books = self.open_shop()

@@ -269,7 +269,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
         listen: Listen {
             client: format!("{name}:{CLIENT_PORT}"),
             peer: format!("{name}:{PEER_PORT}"),
-            http: None,
+            metrics: None,
             api: plan.repeats_chains.then(|| format!("{name}:{API_PORT}")),
         },
         advertise: Advertise::default(),

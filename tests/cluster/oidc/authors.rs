@@ -156,7 +156,7 @@ async fn beyond_the_limit_a_new_subject_only_retries_and_ends_holds() {
     let expected = ["ann", "bob", "cy", "dee", "eve", "fay", "ann"].map(|subject| format!("oidc:corp:{subject}"));
     assert_eq!(authors, expected);
 
-    let address = &writers.fixture.cluster.node(1).addresses.http;
+    let address = &writers.fixture.cluster.node(1).addresses.metrics;
     let is_ratio = |line: &str| line.starts_with("jangbu_oidc_authors_usage_ratio") && line.ends_with(" 3.0");
     until("the metric counts six subjects", async || metrics(address).lines().any(is_ratio).then_some(())).await;
 }

@@ -114,12 +114,12 @@ impl<'a> FaultyCluster<'a> {
         let mut nodes = Cluster::not_started(Settings { sizes: Sizes::Shipped, tls: true, ..Settings::default() });
         for (id, disk) in nodes.ids().into_iter().zip(&disks) {
             renew_certificate(&nodes, id);
-            let [client, peer, http, api] = [7400, 7401, 7402, 7403].map(|port| format!("{}:{port}", address(id)));
+            let [client, peer, metrics, api] = [7400, 7401, 7402, 7403].map(|port| format!("{}:{port}", address(id)));
             let node_client = nodes.client_at(&client);
             let node = nodes.node_mut(id);
             disk::mount(disk, &node.data);
             node.client = node_client;
-            node.addresses = Addresses { client, peer, http, api };
+            node.addresses = Addresses { client, peer, metrics, api };
             node.configure(Sizes::Shipped);
         }
         let (frozen, stopped, killed, expired) = Default::default();

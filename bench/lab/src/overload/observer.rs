@@ -58,7 +58,7 @@ impl Observer {
         tasks.spawn(import(connection::client(&cluster.client_addresses(), None, TIMEOUT, &transport)?, seen.clone()));
         for node in &cluster.nodes {
             for (path, interval, limit) in PROBES {
-                tasks.spawn(probe(node.http.clone(), path, interval, limit, seen.clone()));
+                tasks.spawn(probe(node.metrics.clone(), path, interval, limit, seen.clone()));
             }
         }
         let mut observer = Observer { cluster, transport, idle_cpu: 0.0, seen, _tasks: tasks };

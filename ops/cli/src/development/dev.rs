@@ -317,7 +317,7 @@ struct Killed {
 fn started_text(started: &Started) -> String {
     let rows = started.nodes.iter().map(|node| {
         let api = node.api.clone().unwrap_or_else(|| "-".into());
-        let metrics = format!("http://{}/metrics", node.http);
+        let metrics = format!("http://{}/metrics", node.metrics);
         [node.id.to_string(), node.data_center.clone(), node.client.clone(), api, metrics]
     });
     format!(

@@ -3,7 +3,7 @@
 //! ```text
 //!     README.txt                    what is missing, and why
 //!     cluster/{health,status}.json  as the nodes report it
-//!     node-1/{readyz,metrics}.txt   from its HTTP port
+//!     node-1/{readyz,metrics}.txt   from its monitoring port
 //!     node-1/config.toml            its configuration without secrets and comments
 //!     node-1/log.txt                the end of its output
 //!     node-1/inspect.json           of a stopped node: the newest log entries, vote, snapshots and state
@@ -108,8 +108,8 @@ impl Arguments {
                 bundle.missing(&node.endpoint, node.error.as_deref().unwrap_or("no response"));
                 continue;
             };
-            let Some(address) = http::address(node) else {
-                bundle.missing(&format!("metrics of node {}", status.node_id), "its HTTP port is disabled");
+            let Some(address) = http::metrics_address(node) else {
+                bundle.missing(&format!("metrics of node {}", status.node_id), "its monitoring port is disabled");
                 continue;
             };
             for (path, file) in [("/metrics", "metrics.txt"), ("/readyz?verbose", "readyz.txt")] {

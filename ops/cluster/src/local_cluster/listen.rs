@@ -14,7 +14,7 @@ pub(super) struct Listen {
     node_id: u64,
     client: String,
     peer: String,
-    http: String,
+    metrics: String,
     api: Option<String>,
 }
 
@@ -34,7 +34,7 @@ impl Listen {
             node_id,
             client: required("client")?,
             peer: required("peer")?,
-            http: required("http")?,
+            metrics: required("metrics")?,
             api: optional("api")?,
         })
     }
@@ -46,7 +46,7 @@ impl Listen {
             data_center: data_center.to_owned(),
             client: reachable(&self.client),
             peer: reachable(&self.peer),
-            http: reachable(&self.http),
+            metrics: reachable(&self.metrics),
             api: self.api.as_deref().map(reachable),
         }
     }
@@ -54,7 +54,7 @@ impl Listen {
     /// Returns each address with the name of its setting.
     fn named(&self) -> Vec<(&'static str, &str)> {
         let mut named =
-            vec![("client", self.client.as_str()), ("peer", self.peer.as_str()), ("http", self.http.as_str())];
+            vec![("client", self.client.as_str()), ("peer", self.peer.as_str()), ("metrics", self.metrics.as_str())];
         if let Some(api) = &self.api {
             named.push(("api", api.as_str()));
         }

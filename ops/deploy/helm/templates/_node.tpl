@@ -4,7 +4,7 @@
 {{- define "jangbu.node.settings" -}}
 listen.client = {{ include "jangbu.listen" (list . 7400) | quote }}
 listen.peer = {{ include "jangbu.listen" (list . 7401) | quote }}
-listen.http = {{ include "jangbu.listen" (list . 7402) | quote }}
+listen.metrics = {{ include "jangbu.listen" (list . 7402) | quote }}
 listen.api = {{ include "jangbu.listen" (list . 7403) | quote }}
 tls.client_certificates = "optional"
 {{- /* `toToml` would write whole numbers as floats. */}}

@@ -73,7 +73,7 @@ class Instances(unittest.TestCase):
             config = tomllib.loads((scheme.directory / "jangbu-dev/node-3/config.toml").read_text())
 
             def methods_at_replica():
-                metrics = scheme.request(config["listen"]["http"], "GET /metrics")[1]
+                metrics = scheme.request(config["listen"]["metrics"], "GET /metrics")[1]
                 return set(re.findall(r'^jangbu_calls_total{.*method="(\w+)".*} [1-9]', metrics, re.M))
 
             # The status probes inquiries with lookups of accounts.
