@@ -14,7 +14,7 @@ x-jangbu: &jangbu
   cap_drop: [ALL]
 
 x-endpoints: &endpoints
-  JANGBU_ENDPOINTS: node1:7400,node2:7400,node3:7400
+  JANGBU_GRPC_ENDPOINTS: node1:7400,node2:7400,node3:7400
 
 x-node: &node
   <<: *jangbu

@@ -205,12 +205,14 @@ test_packages() {
     start_cluster
     local nodes
     read -ra nodes < <(python3 conformance/cluster.py)
+    local -x JANGBU_HTTP_ENDPOINTS
+    JANGBU_HTTP_ENDPOINTS=$(IFS=, && echo "${nodes[*]}")
 
     say "Python: wheel"
     cp -r python "$work/python" # setuptools builds in the source directory
     pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" "$work/python"
     pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
-    PYTHONPATH=$work/site python3 python/examples/pay.py "${nodes[@]}"
+    PYTHONPATH=$work/site python3 python/examples/pay.py
     (eval "$(jangbu dev env --dir "$CLUSTER")" && PYTHONPATH=$work/site python3 python/tests/readme.py)
     PYTHONPATH=$work/site:conformance retried python3 python/tests/preload.py
     PYTHONPATH=$work/site retried conformance/service.py python3 python/examples/service.py
@@ -227,7 +229,7 @@ test_packages() {
         npx tsc --noEmit --allowJs --checkJs --strict --noImplicitAny false --skipLibCheck false \
             --module nodenext --target es2022 --types node ./*.js
     )
-    node "$work/app/pay.js" "${nodes[@]}"
+    node "$work/app/pay.js"
     node "$work/app/readme.js"
     retried conformance/service.py node "$work/app/service.js"
 
@@ -235,7 +237,7 @@ test_packages() {
     compile java/src/main "$work/jar"
     jar --create --file "$work/jangbu.jar" -C "$work/jar" .
     CLASSPATH=$work/jangbu.jar compile java/examples "$work/examples"
-    "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay "${nodes[@]}"
+    "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay
     cat java/README.md ../docs/reference/library-transfers.md >"$work/java-pages.md"
     "${java[@]}" -cp "$work/java" io.jangbu.Readme "$work/java-pages.md" "$work/jangbu.jar" "${nodes[@]}"
     retried conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service

@@ -102,7 +102,8 @@ jobs:
       - name: Build the image, and pay through compose.yaml
         run: |
           docker compose up --wait
-          PYTHONPATH=clients/python/src python3 clients/python/examples/pay.py http://127.0.0.1:74{0,1,2}3
+          export JANGBU_HTTP_ENDPOINTS=http://127.0.0.1:7403,http://127.0.0.1:7413,http://127.0.0.1:7423
+          PYTHONPATH=clients/python/src python3 clients/python/examples/pay.py
           docker compose down
           docker compose up --wait
           docker compose exec -T node1 jangbu account show 2

@@ -96,11 +96,17 @@ type Config struct {
 	OnAttempt AttemptHook
 }
 
-// ConfigFromEnv returns the settings in JANGBU_NODES (separated by spaces or commas), JANGBU_CA, JANGBU_CERT,
+// ConfigFromEnv returns the settings in JANGBU_HTTP_ENDPOINTS (separated by commas), JANGBU_CA, JANGBU_CERT,
 // JANGBU_KEY, JANGBU_TOKEN and JANGBU_TOKEN_FILE. "jangbu dev env" prints them for a development cluster.
 func ConfigFromEnv() Config {
+	var nodes []string
+	for _, node := range strings.Split(os.Getenv("JANGBU_HTTP_ENDPOINTS"), ",") {
+		if node = strings.TrimSpace(node); node != "" {
+			nodes = append(nodes, node)
+		}
+	}
 	return Config{
-		Nodes:     strings.Fields(strings.ReplaceAll(os.Getenv("JANGBU_NODES"), ",", " ")),
+		Nodes:     nodes,
 		CAFile:    os.Getenv("JANGBU_CA"),
 		CertFile:  os.Getenv("JANGBU_CERT"),
 		KeyFile:   os.Getenv("JANGBU_KEY"),

@@ -22,8 +22,8 @@ var (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if os.Getenv("JANGBU_NODES") == "" && flag.Lookup("test.run").Value.String() == "" {
-		fmt.Println("The examples are skipped, because JANGBU_NODES names no cluster.")
+	if os.Getenv("JANGBU_HTTP_ENDPOINTS") == "" && flag.Lookup("test.run").Value.String() == "" {
+		fmt.Println("The examples are skipped, because JANGBU_HTTP_ENDPOINTS names no cluster.")
 		flag.Set("test.run", "^Test")
 	}
 	m.Run()

@@ -30,7 +30,7 @@ eventually() {
 start_node() { # COMMAND…
     "$@" &
     node=$!
-    export JANGBU_ENDPOINTS=127.0.0.1:7400
+    export JANGBU_GRPC_ENDPOINTS=127.0.0.1:7400
     eventually bash -c ': </dev/tcp/127.0.0.1/7400'
 }
 
@@ -85,7 +85,6 @@ check_package() {
     echo "the payment has survived the purge"
 }
 
-# shellcheck disable=SC2086 # a word for each node
 check_libraries() {
     local examples=/usr/local/share/doc/jangbu/clients
     start_cluster_from_archive
@@ -93,16 +92,16 @@ check_libraries() {
 
     python3 -m venv venv
     venv/bin/pip install --no-index /check/jangbu-*.whl
-    venv/bin/python $examples/python/examples/pay.py $JANGBU_NODES
+    venv/bin/python $examples/python/examples/pay.py
     expect_balance 50000
 
     echo '{"type": "module"}' >package.json
     npm install --offline --no-audit /check/jangbu-[0-9]*.tgz
     cp $examples/typescript/examples/pay.js .
-    node pay.js $JANGBU_NODES
+    node pay.js
     expect_balance 100000
 
-    java -cp "$(echo /check/jangbu-*.jar):/check" Pay $JANGBU_NODES
+    java -cp "$(echo /check/jangbu-*.jar):/check" Pay
     expect_balance 150000
 
     /check/pay-go

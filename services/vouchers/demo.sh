@@ -64,7 +64,7 @@ jangbu-vouchers new-secret vouchers.secret
 key=$(jangbu-vouchers paper new-key sign.key)
 sed -e "s/^paper_keys = .*/paper_keys = [\"$key\"]/" -e 's/^settlement_days = .*/settlement_days = 0/' "$here/terms.toml" >terms.toml
 options=(--terms terms.toml --secret-file vouchers.secret --token-file vouchers.token --ca jangbu-dev/certs/client-authority.crt
-    --endpoints "$(jangbu dev env | sed -n 's/^export JANGBU_ENDPOINTS=//p')")
+    --endpoints "$(jangbu dev env | sed -n 's/^export JANGBU_GRPC_ENDPOINTS=//p')")
 jangbu-vouchers setup "${options[@]}" --merchants - >/dev/null <<'END'
 12,망원시장 과일가게
 13,광장시장 빈대떡

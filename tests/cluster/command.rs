@@ -50,7 +50,7 @@ pub(crate) fn json_output(cluster: &Cluster, arguments: &[&str]) -> Value {
 /// Runs a command without a cluster's environment variables, and asserts its exit code. Returns its standard output
 /// and its standard error.
 pub(crate) fn exits_standalone(expected: i32, arguments: &[&str]) -> (String, String) {
-    let output = output_of(Command::new(jangbu()).args(arguments).env_remove("JANGBU_ENDPOINTS"));
+    let output = output_of(Command::new(jangbu()).args(arguments).env_remove("JANGBU_GRPC_ENDPOINTS"));
     assert_exit_code(expected, &output, arguments);
     (text(&output.stdout), text(&output.stderr))
 }

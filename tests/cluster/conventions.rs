@@ -70,12 +70,18 @@ async fn all_programs_have_the_same_exit_codes_errors_and_signals() {
 
         let finite = format!("{program} -o json {finite}");
         let endless_token =
-            [("JANGBU_ENDPOINTS", "127.0.0.1:1".to_owned()), ("JANGBU_TOKEN_FILE", "/dev/zero".to_owned())];
+            [("JANGBU_GRPC_ENDPOINTS", "127.0.0.1:1".to_owned()), ("JANGBU_TOKEN_FILE", "/dev/zero".to_owned())];
         fails_with(USAGE, "/dev/zero: has more than", start(&finite, &endless_token)).await;
+
+        // The variable without a protocol is refused even if the supported variable names a cluster.
+        let two_clusters =
+            [("JANGBU_ENDPOINTS", "127.0.0.1:1".to_owned()), ("JANGBU_GRPC_ENDPOINTS", "127.0.0.1:2".to_owned())];
+        fails_with(USAGE, "JANGBU_ENDPOINTS is not supported", start(&finite, &two_clusters)).await;
 
         for (line, signal) in [(finite, Signal::Terminate), (format!("{program} {endless}"), Signal::Interrupt)] {
             let silent = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
-            let running = start(&line, &[("JANGBU_ENDPOINTS", silent.local_addr().expect("it is bound").to_string())]);
+            let running =
+                start(&line, &[("JANGBU_GRPC_ENDPOINTS", silent.local_addr().expect("it is bound").to_string())]);
             let _connection = asked(&silent).await.unwrap_or_else(|| panic!("no call: {}", running.output()));
             running.signal(signal);
             match signal {

@@ -59,7 +59,7 @@ async fn is_cut_off(line: &str, call: &str, told: &str, signal: Signal, code: i3
     let endpoints = fake_nodes(call, asked).await;
     let directory = TempDir::new().expect("a temporary directory");
     let arguments: Vec<&str> = line.split(' ').chain(["--timeout", "60s"]).collect();
-    let environment = [("JANGBU_ENDPOINTS", endpoints)];
+    let environment = [("JANGBU_GRPC_ENDPOINTS", endpoints)];
     let running = Process::start_in(&environment, None, &jangbu(), &arguments, &directory.path().join("log"));
     let heard = timeout(DEADLINE, calls.recv()).await;
     assert_eq!(heard.ok().flatten().as_deref(), Some(call), "jangbu {line}: {}", running.output());

@@ -196,7 +196,7 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
     let migration = format!("source = 'postgres://migrator@{address}/bank'\n{mapping}\n");
     fs::write(directory.path().join("migrate.toml"), migration).expect("it is written");
     let environment = [
-        ("JANGBU_ENDPOINTS", address.clone()),
+        ("JANGBU_GRPC_ENDPOINTS", address.clone()),
         ("AWS_ENDPOINT", format!("http://{address}")),
         ("AWS_ALLOW_HTTP", "true".into()),
         ("AWS_REGION", "us-east-1".into()),

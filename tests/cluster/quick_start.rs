@@ -192,7 +192,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     let binary = jangbu();
     let jangbu = |arguments: &[&str]| {
         let mut command = Command::new(jangbu());
-        command.args(arguments).current_dir(directory.path()).env_remove("JANGBU_ENDPOINTS");
+        command.args(arguments).current_dir(directory.path()).env_remove("JANGBU_GRPC_ENDPOINTS");
         command.output().expect("the command starts")
     };
     let well = |arguments: &[&str]| {
@@ -202,7 +202,10 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     };
     assert!(said(&well(&["dev", "start", "--nodes", "1"])).contains("HTTP API"));
     let variables = json(&well(&["dev", "env", "-o", "json"]));
-    assert!(said(&well(&["dev", "status"])).contains(variables["JANGBU_NODES"].as_str().expect("the HTTP address")));
+    assert!(
+        said(&well(&["dev", "status"]))
+            .contains(variables["JANGBU_HTTP_ENDPOINTS"].as_str().expect("the HTTP address"))
+    );
     let in_another_directory = r#"eval "$("$0" dev env)" && cd / && "$0" cluster status"#;
     let mut shell = Command::new("sh");
     let ended = shell.args(["-c", in_another_directory]).arg(&binary).current_dir(directory.path()).output();

@@ -173,7 +173,7 @@ impl Tlog {
         let address = listener.local_addr().expect("it is bound").to_string();
         let forger = Forger(cluster.client(1).clone(), lie);
         tokio::spawn(Server::builder().serve_with_incoming(forger, TcpListenerStream::new(listener)));
-        Tlog { directory: self.directory.clone(), environment: vec![("JANGBU_ENDPOINTS", address)] }
+        Tlog { directory: self.directory.clone(), environment: vec![("JANGBU_GRPC_ENDPOINTS", address)] }
     }
 }
 
@@ -184,7 +184,7 @@ async fn start() -> (Cluster, Tlog) {
     let certs = cluster.certs.as_ref().expect("it has TLS");
     let reader = certs.client("tlog", "reader", "all");
     let environment = vec![
-        ("JANGBU_ENDPOINTS", cluster.node(1).addresses.client.clone()),
+        ("JANGBU_GRPC_ENDPOINTS", cluster.node(1).addresses.client.clone()),
         ("JANGBU_CA", certs.dir.join("client-authority.crt").display().to_string()),
         ("JANGBU_CERT", reader.certificate.display().to_string()),
         ("JANGBU_KEY", reader.key.display().to_string()),

@@ -133,7 +133,7 @@ impl Cluster {
         }
 
         let endpoints: Vec<&str> = nodes.iter().map(|id| self.node(*id).addresses.client.as_str()).collect();
-        environment.push(("JANGBU_ENDPOINTS", endpoints.join(",")));
+        environment.push(("JANGBU_GRPC_ENDPOINTS", endpoints.join(",")));
         environment
     }
 

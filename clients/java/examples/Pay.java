@@ -1,7 +1,8 @@
-// Opens two accounts and pays from one to the other. The arguments are the listen.api of each node:
+// Opens two accounts and pays from one to the other:
 //
-//     java -cp jangbu.jar examples/Pay.java HOST:PORT…
+//     java -cp jangbu.jar examples/Pay.java
 //
+// Its cluster: JANGBU_HTTP_ENDPOINTS, the listen.api of each node, separated by commas.
 // Its credentials: JANGBU_CA, and JANGBU_TOKEN or JANGBU_CERT and JANGBU_KEY, as `jangbu dev env` sets them.
 
 import io.jangbu.Account;
@@ -14,7 +15,8 @@ import java.nio.file.Path;
 import java.util.List;
 
 class Pay {
-    public static void main(String[] nodes) {
+    public static void main(String[] arguments) {
+        String[] nodes = System.getenv("JANGBU_HTTP_ENDPOINTS").split(",");
         Client.Builder settings = Client.builder(nodes);
         if (System.getenv("JANGBU_CA") != null) {
             settings.ca(Path.of(System.getenv("JANGBU_CA")));

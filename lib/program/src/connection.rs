@@ -16,7 +16,7 @@ use crate::{
 #[command(next_help_heading = "Cluster")]
 pub struct Cluster {
     /// Client addresses of the nodes, host:port, separated by commas. The first is preferred.
-    #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS")]
+    #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_GRPC_ENDPOINTS")]
     pub endpoints: Vec<String>,
     /// Use only nodes of the cluster with this id, which `jangbu cluster status -o json` shows.
     #[arg(long, global = true, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
@@ -37,7 +37,7 @@ impl Cluster {
     pub fn config(&self) -> Result<ClientConfig, Failure> {
         // clap can't require a global option.
         if self.endpoints.is_empty() {
-            return Err(Failure::usage("no cluster is named").advise("give --endpoints, or set JANGBU_ENDPOINTS"));
+            return Err(Failure::usage("no cluster is named").advise("give --endpoints, or set JANGBU_GRPC_ENDPOINTS"));
         }
         let transport = self.credentials.transport()?.unwrap_or_else(credentials::plain_text);
         Ok(ClientConfig { cluster_id: self.cluster_id, deadline: self.timeout, transport, ..ClientConfig::default() })

@@ -1,7 +1,7 @@
 //! The `main` of every program: command line, runtime, signals and exit code, as docs/reference/programs.md describes
 //! them.
 
-use std::{io::Write as _, process::ExitCode};
+use std::{env, io::Write as _, process::ExitCode};
 
 use clap::{Arg, Command, Parser, value_parser};
 use tokio::runtime::Builder;
@@ -68,6 +68,9 @@ fn execute<C: Parser, F: Future<Output = Result<(), Failure>>>(
             return if error.use_stderr() { Kind::Usage.exit_code() } else { ExitCode::SUCCESS };
         }
     };
+    if let Err(failure) = check_environment() {
+        return failure.report();
+    }
 
     let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
@@ -80,4 +83,14 @@ fn execute<C: Parser, F: Future<Output = Result<(), Failure>>>(
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
+}
+
+/// Fails if `JANGBU_ENDPOINTS` is set. A program that ignored the variable could reach another cluster than was meant:
+/// the one in ./jangbu-dev, or that of an inherited `JANGBU_GRPC_ENDPOINTS`.
+fn check_environment() -> Result<(), Failure> {
+    if env::var_os("JANGBU_ENDPOINTS").is_some() {
+        return Err(Failure::usage("the variable JANGBU_ENDPOINTS is not supported")
+            .advise("unset it, and name the nodes with JANGBU_GRPC_ENDPOINTS or --endpoints"));
+    }
+    Ok(())
 }

@@ -11,7 +11,7 @@ const UNREACHABLE: &str = "127.0.0.1:1";
 fn jangbu(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_jangbu"))
         .args(arguments)
-        .env_remove("JANGBU_ENDPOINTS")
+        .env_remove("JANGBU_GRPC_ENDPOINTS")
         .current_dir(std::env::temp_dir())
         .output()
         .expect("the command was built beside this test")
@@ -94,7 +94,7 @@ fn an_untrusted_local_cluster_fails_only_commands_that_name_no_other() {
         [("account list".to_owned(), 2), (format!("account list {named}"), 4), (format!("support-bundle {named}"), 0)]
     {
         let mut command = Command::new(env!("CARGO_BIN_EXE_jangbu"));
-        command.args(line.split(' ')).env_remove("JANGBU_ENDPOINTS").current_dir(directory.path());
+        command.args(line.split(' ')).env_remove("JANGBU_GRPC_ENDPOINTS").current_dir(directory.path());
         let output = command.output().expect("the command was built beside this test");
         assert_eq!(exit_code(&output), expected, "{line}: {}", stderr(&output));
     }

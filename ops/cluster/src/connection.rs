@@ -21,7 +21,7 @@ use crate::local_cluster::{self, LocalCluster};
 pub struct Global {
     /// Client addresses of the nodes, host:port, separated by commas. Default: the cluster in ./jangbu-dev, with its
     /// credentials.
-    #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS")]
+    #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_GRPC_ENDPOINTS")]
     pub endpoints: Vec<String>,
     /// Use only nodes of the cluster with this id, which `jangbu cluster status -o json` shows.
     #[arg(long, global = true, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
@@ -45,13 +45,16 @@ impl Global {
             return Ok(named);
         }
         if !self.endpoints.is_empty() {
-            return Err(Failure::usage("--endpoints or JANGBU_ENDPOINTS is empty, and this command needs a cluster")
-                .advise("name its nodes; for the cluster in ./jangbu-dev, set neither"));
+            return Err(Failure::usage(
+                "--endpoints or JANGBU_GRPC_ENDPOINTS is empty, and this command needs a cluster",
+            )
+            .advise("name its nodes; for the cluster in ./jangbu-dev, set neither"));
         }
         match local_cluster()? {
             Some(cluster) => Ok(cluster.client_addresses()),
-            None => Err(Failure::usage("no cluster is named")
-                .advise("name its nodes with --endpoints or JANGBU_ENDPOINTS, or start one here: jangbu dev start")),
+            None => Err(Failure::usage("no cluster is named").advise(
+                "name its nodes with --endpoints or JANGBU_GRPC_ENDPOINTS, or start one here: jangbu dev start",
+            )),
         }
     }
 

@@ -155,7 +155,7 @@ test("each screen in both languages, while payments are made", { timeout: 5 * DE
     ["load", "--rate", "300", "--duration", "10m", "--ledger", "700", "--accounts", "50"],
     {
       cwd: WORK,
-      env: { ...process.env, JANGBU_ENDPOINTS: cluster.endpoints.join(","), ...credentialsOf("writer") },
+      env: { ...process.env, JANGBU_GRPC_ENDPOINTS: cluster.endpoints.join(","), ...credentialsOf("writer") },
       stdio: "ignore",
     },
   );

@@ -8,7 +8,7 @@ configMapGenerator:
   - name: vouchers
     literals:
       # The addresses are those of the release `jangbu` in the namespace `jangbu`.
-      - JANGBU_ENDPOINTS=jangbu-1.jangbu.svc:7400,jangbu-2.jangbu.svc:7400,jangbu-3.jangbu.svc:7400
+      - JANGBU_GRPC_ENDPOINTS=jangbu-1.jangbu.svc:7400,jangbu-2.jangbu.svc:7400,jangbu-3.jangbu.svc:7400
       # Add these two lines if the release has read replicas.
       # - JANGBU_READ_ENDPOINTS=jangbu-read.jangbu.svc:7400
       # - JANGBU_READ_TOKEN_FILE=/etc/vouchers/read.token

@@ -37,7 +37,7 @@ static ALLOCATOR: jangbu_program::metrics::MeteredAllocator = jangbu_program::me
 
 const AFTER_HELP: &str = "\
 Examples:
-  export JANGBU_ENDPOINTS=node1:7400,node2:7400,node3:7400 JANGBU_CA=ca.crt JANGBU_TOKEN_FILE=freezer.token
+  export JANGBU_GRPC_ENDPOINTS=node1:7400,node2:7400,node3:7400 JANGBU_CA=ca.crt JANGBU_TOKEN_FILE=freezer.token
   export JANGBU_FRAUD_ALERTS_TOKEN_FILE=alerts.token JANGBU_FRAUD_SECRET_FILE=fraud.secret JANGBU_FRAUD_RULES=rules.toml
   jangbu-fraud backtest --since 30d
   jangbu-fraud watch --enforce --metrics-listen 127.0.0.1:7420

@@ -150,7 +150,7 @@ class Ends(unittest.TestCase):
                 ledger.pay_each([shop], amount)
                 ledger.put("rules.toml", rules(rule(f"first-{amount}", f"amount == {amount}"), per_hour=100))
                 delay = Delay(ledger, "automatic freeze, by")
-                watch = ledger.watch("--enforce", JANGBU_ENDPOINTS=delay.address)
+                watch = ledger.watch("--enforce", JANGBU_GRPC_ENDPOINTS=delay.address)
                 wait_for("the freeze that gets lost", lambda: watch.check_running() or delay.is_holding)
                 watch.stop()
                 (first,) = ledger.alerts()
@@ -186,7 +186,7 @@ class Ends(unittest.TestCase):
                 "resolve",
                 first["id"],
                 "--clear",
-                **ledger.environment | dict(JANGBU_ENDPOINTS=delay.address),
+                **ledger.environment | dict(JANGBU_GRPC_ENDPOINTS=delay.address),
             )
             wait_for("the lift is on its way", lambda: clear.check_running() or delay.is_holding)
             ledger.pay_each(shops, LARGE + 1)
@@ -222,7 +222,7 @@ class Ends(unittest.TestCase):
         with Ledger(rules(duration="1s", overdue_after="1s")) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
             delay = Delay(ledger, LIFT)
-            enforcer = ledger.watch("--enforce", JANGBU_ENDPOINTS=delay.address)
+            enforcer = ledger.watch("--enforce", JANGBU_GRPC_ENDPOINTS=delay.address)
             wait_for("the lift", lambda: delay.is_holding)
             enforcer.stop()
             watch = ledger.watch()
@@ -289,7 +289,7 @@ class Ends(unittest.TestCase):
             ledger.pay_each(shops)
             # It can't lift a freeze before the person has acted.
             delay = Delay(ledger, LIFT)
-            watch = ledger.watch("--enforce", JANGBU_ENDPOINTS=delay.address)
+            watch = ledger.watch("--enforce", JANGBU_GRPC_ENDPOINTS=delay.address)
             wait_for("the freezes", lambda: ledger.frozen(shops) == shops)
             watch.stop()
             ledger.by_hand(refrozen, "unfreezing", "freezing")
@@ -304,7 +304,7 @@ class Ends(unittest.TestCase):
         with Ledger(rules(duration="1s")) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
             delay = Delay(ledger, "automatic freeze, by")
-            ledger.watch("--enforce", JANGBU_ENDPOINTS=delay.address)
+            ledger.watch("--enforce", JANGBU_GRPC_ENDPOINTS=delay.address)
             wait_for("the freeze is on its way", lambda: delay.is_holding)
             ledger.by_hand(shops[0], "freezing")
             delay.release()
@@ -334,7 +334,7 @@ class Ends(unittest.TestCase):
         """Returns when an instance has found that a freeze is still its own, and has sent the lift."""
         ledger.pay_each(shops := ledger.shops(1))
         delay = Delay(ledger, LIFT)
-        watch = ledger.watch("--enforce", JANGBU_ENDPOINTS=delay.address)
+        watch = ledger.watch("--enforce", JANGBU_GRPC_ENDPOINTS=delay.address)
         wait_for("the lift is on its way", lambda: delay.is_holding)
         return shops[0], watch, delay
 

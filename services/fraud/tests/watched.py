@@ -111,7 +111,7 @@ class Watched(Commands):
             self.jangbu("token", "create", name, "--role", role, "--ledgers", ledger, "--out", f"{name}.token")
         self.put("fraud.secret", os.urandom(32).hex())
         self.environment = dict(
-            JANGBU_ENDPOINTS=",".join(self.endpoints),
+            JANGBU_GRPC_ENDPOINTS=",".join(self.endpoints),
             JANGBU_CA="jangbu-dev/certs/client-authority.crt",
             JANGBU_TOKEN_FILE="freezer.token",
             JANGBU_FRAUD_ALERTS_TOKEN_FILE="alerts.token",

@@ -32,7 +32,7 @@ static ALLOCATOR: jangbu_program::metrics::MeteredAllocator = jangbu_program::me
 
 const AFTER_HELP: &str = "\
 Examples:
-  export JANGBU_ENDPOINTS=node1:7400,node2:7400,node3:7400
+  export JANGBU_GRPC_ENDPOINTS=node1:7400,node2:7400,node3:7400
   jangbu-publish webhook https://erp.example/hook --secret-file secret --cursor-file cursor --from start
   jangbu-publish nats tls://nats1:4222 --stream EVENTS --subject jangbu --ledger 410 --from start
   jangbu-publish exec --cursor-file cursor --from start -- kcat -P -b kafka1:9092 -t events -p 0 -X enable.idempotence=true

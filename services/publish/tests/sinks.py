@@ -37,7 +37,7 @@ class Publishing(World):
         return self.spawn(
             "jangbu-publish",
             *words,
-            JANGBU_ENDPOINTS=",".join(self.endpoints[preferred:] + self.endpoints[:preferred]),
+            JANGBU_GRPC_ENDPOINTS=",".join(self.endpoints[preferred:] + self.endpoints[:preferred]),
             JANGBU_CA="jangbu-dev/certs/client-authority.crt",
             JANGBU_TOKEN_FILE=token,
             **environment,

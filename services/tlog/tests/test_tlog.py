@@ -360,7 +360,7 @@ class Tampering(WithCluster):
         (self.world.path / "log/checkpoint").unlink()
         # This alarm needs no node, and its proof waits for one that never responds.
         silent = self.world.enter_context(socket.create_server(("127.0.0.1", 0)))
-        env = self.log.env | {"JANGBU_ENDPOINTS": f"127.0.0.1:{silent.getsockname()[1]}"}
+        env = self.log.env | {"JANGBU_GRPC_ENDPOINTS": f"127.0.0.1:{silent.getsockname()[1]}"}
         for words in [[], ["--every", "1s"]]:
             auditor = Process(
                 self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--timeout", "60s", *words], env
@@ -564,7 +564,7 @@ class Operations(WithCluster):
     def test_the_clusters_options_may_precede_the_command(self):
         write = self.log.commands["write"]
         options = ["--ca", self.log.env["JANGBU_CA"], "--token-file", self.cluster.dev.directory / "all.token"]
-        self.world.tlog(*options, "--endpoints", self.log.env["JANGBU_ENDPOINTS"], *write)
+        self.world.tlog(*options, "--endpoints", self.log.env["JANGBU_GRPC_ENDPOINTS"], *write)
         self.assertIn("--endpoints", self.world.tlog(*options, *write, code=USAGE).stderr)
 
 

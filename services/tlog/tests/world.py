@@ -72,7 +72,7 @@ class Cluster:
 
     def env(self, client):
         return os.environ | {
-            "JANGBU_ENDPOINTS": ",".join(self.dev.endpoints),
+            "JANGBU_GRPC_ENDPOINTS": ",".join(self.dev.endpoints),
             "JANGBU_CA": str(self.certs / "client-authority.crt"),
             "JANGBU_CERT": str(self.certs / f"client-{client}.crt"),
             "JANGBU_KEY": str(self.certs / f"client-{client}.key"),

@@ -264,7 +264,7 @@ impl Arguments {
             "
 the cluster is still running; what to try next:
   alias jangbu={binary}
-  export JANGBU_ENDPOINTS={endpoints}{exports}
+  export JANGBU_GRPC_ENDPOINTS={endpoints}{exports}
   jangbu cluster status
   jangbu account list --limit 5
   jangbu load --duration 5s

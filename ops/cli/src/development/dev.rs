@@ -57,9 +57,10 @@ A cluster keeps the options that it was created with; other ones are refused.")]
     #[command(after_help = "Examples:
   # for `jangbu` in any directory, and for the examples of the libraries
   eval \"$(jangbu dev env)\"
-  python3 clients/python/examples/pay.py $JANGBU_NODES
+  python3 clients/python/examples/pay.py
 
-JANGBU_NODES has the addresses of the HTTP API. The certificate has all roles.")]
+JANGBU_GRPC_ENDPOINTS and JANGBU_HTTP_ENDPOINTS have the addresses of the two APIs, separated by commas.
+The certificate has all roles.")]
     Env(DirArg),
     /// Kill a node with SIGKILL, like a crash.
     #[command(after_help = "Examples:
@@ -343,12 +344,12 @@ pub fn exports(cluster: &LocalCluster) -> String {
 fn variables(cluster: &LocalCluster) -> BTreeMap<&'static str, String> {
     let Credentials { ca, cert, key, .. } = cluster.credentials();
     let scheme = if ca.is_some() { "" } else { "http://" };
-    let nodes: Vec<String> =
+    let http_endpoints: Vec<String> =
         cluster.nodes.iter().filter_map(|node| node.api.as_ref()).map(|api| format!("{scheme}{api}")).collect();
 
     let mut variables = BTreeMap::new();
-    variables.insert("JANGBU_ENDPOINTS", cluster.client_addresses().join(","));
-    variables.insert("JANGBU_NODES", nodes.join(" "));
+    variables.insert("JANGBU_GRPC_ENDPOINTS", cluster.client_addresses().join(","));
+    variables.insert("JANGBU_HTTP_ENDPOINTS", http_endpoints.join(","));
     for (name, file) in [("JANGBU_CA", ca), ("JANGBU_CERT", cert), ("JANGBU_KEY", key)] {
         if let Some(file) = file {
             variables.insert(name, file.display().to_string());

@@ -130,7 +130,7 @@ fn command(line: &str) -> Command {
     let nowhere = nowhere().display().to_string();
     let mut command = Command::new(JANGBU);
     command.args(line.split(' ').map(|word| word.replace("NOWHERE", &nowhere)));
-    command.env_remove("JANGBU_ENDPOINTS").current_dir(std::env::temp_dir()).stdin(Stdio::null());
+    command.env_remove("JANGBU_GRPC_ENDPOINTS").current_dir(std::env::temp_dir()).stdin(Stdio::null());
     command
 }
 

@@ -114,7 +114,7 @@ resources:
 
 {{/* Returns the variables by which a program reaches the voters with its client certificate. */}}
 {{- define "jangbu.client.env" -}}
-- { name: JANGBU_ENDPOINTS, value: {{ include "jangbu.endpoints" (list . 7400) | quote }} }
+- { name: JANGBU_GRPC_ENDPOINTS, value: {{ include "jangbu.endpoints" (list . 7400) | quote }} }
 - { name: JANGBU_CA, value: /etc/jangbu-client/ca.crt }
 - { name: JANGBU_CERT, value: /etc/jangbu-client/tls.crt }
 - { name: JANGBU_KEY, value: /etc/jangbu-client/tls.key }

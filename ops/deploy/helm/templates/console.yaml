@@ -1,5 +1,5 @@
 {{- define "jangbu.console.env" -}}
-- { name: JANGBU_ENDPOINTS, value: {{ include "jangbu.endpoints" (list . 7400) | quote }} }
+- { name: JANGBU_GRPC_ENDPOINTS, value: {{ include "jangbu.endpoints" (list . 7400) | quote }} }
 - { name: JANGBU_CA, value: /etc/jangbu-ca/ca.crt }
 {{- end }}
 
