@@ -101,7 +101,7 @@ func (c *Client) Refund(ctx context.Context, transfer NewTransfer) (Created, err
 }
 
 // ClosePeriod closes the books of the transfer's Ledger up to the past time ClosedUntil. The transfer names two
-// accounts of that ledger, and moves nothing. It needs the role controller.
+// accounts of that ledger, and moves nothing. It needs the role account-admin.
 func (c *Client) ClosePeriod(ctx context.Context, transfer NewTransfer) (Created, error) {
 	return c.CreateTransfer(ctx, transfer.with(FlagClosingPeriod))
 }

@@ -104,7 +104,7 @@ pub fn required_roles(path: &str) -> RequiredRoles {
 /// Returns the roles that may send an event whose weakest sufficient role is `weakest`.
 pub(crate) fn roles_that_include(weakest: Role) -> Roles {
     match weakest {
-        Role::Freezer => Roles::of([Role::Freezer, Role::Controller]),
+        Role::Freezer => Roles::of([Role::Freezer, Role::AccountAdmin]),
         _ => Roles::of([weakest]),
     }
 }
@@ -243,7 +243,7 @@ impl Authorization {
         for role in needed.iter() {
             let action = match role {
                 Role::Freezer => "freezing or unfreezing",
-                Role::Controller => "setting a limit or closing a period",
+                Role::AccountAdmin => "setting a limit or closing a period",
                 _ => "creating accounts or moving money",
             };
             let sufficient = roles_that_include(role);

@@ -229,7 +229,7 @@ fn grant_of(token: Token) -> Grant {
         v1::Role::Reader => Roles::of([Role::Reader]),
         v1::Role::Writer => Roles::of([Role::Writer]),
         v1::Role::Freezer => Roles::of([Role::Freezer]),
-        v1::Role::Controller => Roles::of([Role::Controller]),
+        v1::Role::AccountAdmin => Roles::of([Role::AccountAdmin]),
         v1::Role::Operator => Roles::of([Role::Operator]),
         v1::Role::Auditor => Roles::of([Role::Auditor]),
         v1::Role::Admin => Roles::of([Role::Admin]),

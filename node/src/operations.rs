@@ -37,10 +37,10 @@ pub struct Route {
     pub endpoint: Endpoint,
 }
 
-const READ: Roles = Roles::of([Role::Reader, Role::Writer, Role::Freezer, Role::Controller, Role::Auditor]);
+const READ: Roles = Roles::of([Role::Reader, Role::Writer, Role::Freezer, Role::AccountAdmin, Role::Auditor]);
 const WRITE: Roles = Roles::of([Role::Writer]);
 /// The events of a request decide which of these roles it needs: see `Authorization::check_roles`.
-const WRITE_OR_CONTROL: Roles = Roles::of([Role::Writer, Role::Freezer, Role::Controller]);
+const WRITE_OR_CONTROL: Roles = Roles::of([Role::Writer, Role::Freezer, Role::AccountAdmin]);
 
 /// All operations. The list is searched in order, so the most frequent operations come first.
 pub const OPERATIONS: &[Operation] = &[

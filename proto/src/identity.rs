@@ -8,7 +8,7 @@
 //! jangbu://CLUSTER/client/anna?roles=operator&ledgers=all        another
 //! ```
 //!
-//! The URI is a subject alternative name of the certificate.
+//! The URI is a subject alternative name of the certificate. It spells the roles as `Role::name_in_certificate` says.
 //!
 //! Invariants
 //! * Nothing is granted by default: no role without `roles`, no ledger without `ledgers`.
@@ -46,13 +46,13 @@ pub enum Role {
     Admin,
     /// A freezer freezes and unfreezes accounts, and reads. It moves no money.
     Freezer,
-    /// A controller sets overdraft limits, closes periods, and does what a freezer does. It moves no money.
-    Controller,
+    /// An account-admin sets overdraft limits, closes periods, and does what a freezer does. It moves no money.
+    AccountAdmin,
 }
 
 impl Role {
     pub const ALL: [Role; 7] =
-        [Role::Reader, Role::Writer, Role::Operator, Role::Auditor, Role::Admin, Role::Freezer, Role::Controller];
+        [Role::Reader, Role::Writer, Role::Operator, Role::Auditor, Role::Admin, Role::Freezer, Role::AccountAdmin];
 
     /// Returns the weakest role that may send a transfer with these flags. The rules refuse a control transfer that
     /// would move money.
@@ -61,12 +61,13 @@ impl Role {
         if !flags.intersects(TransferFlags::CONTROL) {
             Role::Writer
         } else if flags.intersects(TransferFlags::SETTING_LIMIT.with(TransferFlags::CLOSING_PERIOD)) {
-            Role::Controller
+            Role::AccountAdmin
         } else {
             Role::Freezer
         }
     }
 
+    /// Returns the name that users type and read.
     pub fn name(self) -> &'static str {
         match self {
             Role::Reader => "reader",
@@ -75,8 +76,24 @@ impl Role {
             Role::Auditor => "auditor",
             Role::Admin => "admin",
             Role::Freezer => "freezer",
-            Role::Controller => "controller",
+            Role::AccountAdmin => "account-admin",
         }
+    }
+
+    /// Returns the role's name in a certificate's URI. These names never change, because issued certificates must stay
+    /// valid, and nodes of every version must accept new certificates.
+    fn name_in_certificate(self) -> &'static str {
+        match self {
+            Role::AccountAdmin => "controller",
+            _ => self.name(),
+        }
+    }
+
+    fn from_name_in_certificate(text: &str) -> Result<Role, Malformed> {
+        Role::ALL.into_iter().find(|role| role.name_in_certificate() == text).ok_or_else(|| {
+            let known = Role::ALL.map(Role::name_in_certificate).join(", ");
+            Malformed::new("roles", format!("unknown role `{text}`: a certificate's URI may name {known}"))
+        })
     }
 }
 
@@ -87,7 +104,9 @@ impl FromStr for Role {
         Role::ALL.into_iter().find(|role| role.name() == text).ok_or_else(|| {
             Malformed::new(
                 "roles",
-                format!("unknown role `{text}`: use reader, writer, freezer, controller, operator, auditor or admin"),
+                format!(
+                    "unknown role `{text}`: use reader, writer, freezer, account-admin, operator, auditor or admin"
+                ),
             )
         })
     }
@@ -129,7 +148,7 @@ impl FromIterator<Role> for Roles {
     }
 }
 
-/// Writes the roles' names joined with `+`, as in a certificate.
+/// Writes the roles' names joined with `+`.
 impl fmt::Display for Roles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<&str> = self.iter().map(Role::name).collect();
@@ -147,7 +166,7 @@ impl FromStr for Roles {
     type Err = Malformed;
 
     fn from_str(text: &str) -> Result<Self, Malformed> {
-        text.split(['+', ',']).filter(|part| !part.is_empty()).map(Role::from_str).collect()
+        split_list(text).map(Role::from_str).collect()
     }
 }
 
@@ -197,8 +216,7 @@ impl FromStr for Ledgers {
             Ok(number) => Ok(number),
         };
 
-        let mut ledgers: Vec<u32> =
-            text.split(['+', ',']).filter(|part| !part.is_empty()).map(number).collect::<Result<_, _>>()?;
+        let mut ledgers: Vec<u32> = split_list(text).map(number).collect::<Result<_, _>>()?;
         ledgers.sort_unstable();
         ledgers.dedup();
         if ledgers.len() > LEDGERS_MAX {
@@ -266,26 +284,27 @@ impl Identity {
             }
         }
     }
-}
 
-impl fmt::Display for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Returns the URI that carries this identity in a certificate.
+    pub fn to_uri(&self) -> String {
+        self.format_with(Role::name_in_certificate)
+    }
+
+    /// Returns the identity in the form of a URI, with each role spelled by `role_name`.
+    fn format_with(&self, role_name: fn(Role) -> &'static str) -> String {
         match self {
-            Identity::Node { cluster, id } => write!(f, "{SCHEME}{cluster}/node/{id}"),
-            Identity::Replica { cluster, id } => write!(f, "{SCHEME}{cluster}/replica/{id}"),
+            Identity::Node { cluster, id } => format!("{SCHEME}{cluster}/node/{id}"),
+            Identity::Replica { cluster, id } => format!("{SCHEME}{cluster}/replica/{id}"),
             Identity::Client { cluster, grant } => {
                 let Grant { name, roles, ledgers } = &**grant;
-                write!(f, "{SCHEME}{cluster}/client/{name}?roles={roles}&ledgers={ledgers}")
+                let role_names: Vec<&str> = roles.iter().map(role_name).collect();
+                format!("{SCHEME}{cluster}/client/{name}?roles={}&ledgers={ledgers}", role_names.join("+"))
             }
         }
     }
-}
 
-/// Parses the URI of a node or a client.
-impl FromStr for Identity {
-    type Err = Malformed;
-
-    fn from_str(uri: &str) -> Result<Self, Malformed> {
+    /// Parses the URI in the certificate of a node or a client.
+    pub fn from_uri(uri: &str) -> Result<Self, Malformed> {
         let malformed = || {
             Malformed::new("identity", format!("`{uri}` is not {SCHEME}CLUSTER/node/N, …/replica/N or …/client/NAME?…"))
         };
@@ -305,6 +324,14 @@ impl FromStr for Identity {
     }
 }
 
+/// Writes the identity for people, with the names by which they know the roles. A certificate needs
+/// [`Identity::to_uri`] instead.
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.format_with(Role::name))
+    }
+}
+
 fn parse_node_id(field: &str, text: &str) -> Result<u64, Malformed> {
     match text.parse() {
         Ok(id) if id > 0 => Ok(id),
@@ -320,7 +347,9 @@ fn parse_grant(text: &str) -> Result<Grant, Malformed> {
     let mut grant = Grant { name: name.to_owned(), roles: Roles::NONE, ledgers: Ledgers::Only(Vec::new()) };
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         match pair.split_once('=') {
-            Some(("roles", roles)) => grant.roles = roles.parse()?,
+            Some(("roles", roles)) => {
+                grant.roles = split_list(roles).map(Role::from_name_in_certificate).collect::<Result<_, _>>()?;
+            }
             Some(("ledgers", ledgers)) => grant.ledgers = ledgers.parse()?,
             // Ignoring an unknown key could grant more than was meant.
             _ => {
@@ -329,6 +358,11 @@ fn parse_grant(text: &str) -> Result<Grant, Malformed> {
         }
     }
     Ok(grant)
+}
+
+/// Returns the items of a list of roles or ledgers, which are separated by `+` or `,`.
+fn split_list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['+', ',']).filter(|part| !part.is_empty())
 }
 
 #[cfg(test)]
@@ -344,13 +378,32 @@ mod tests {
             "jangbu://demo/client/anna?roles=operator+auditor+admin&ledgers=all",
             "jangbu://demo/client/nobody?roles=&ledgers=",
         ] {
-            assert_eq!(uri.parse::<Identity>().unwrap().to_string(), uri);
+            assert_eq!(Identity::from_uri(uri).unwrap().to_uri(), uri);
         }
     }
 
     #[test]
+    fn account_admin_is_spelled_controller_only_in_a_certificate() {
+        let roles = "writer,account-admin".parse().unwrap();
+        let grant = Grant { name: "finance".into(), roles, ledgers: Ledgers::All };
+        let identity = Identity::Client { cluster: "demo".into(), grant: Arc::new(grant) };
+        let signed = "jangbu://demo/client/finance?roles=writer+controller&ledgers=all";
+        let shown = "jangbu://demo/client/finance?roles=writer+account-admin&ledgers=all";
+
+        assert_eq!(identity.to_uri(), signed);
+        assert_eq!(Identity::from_uri(signed).unwrap(), identity);
+        assert_eq!(identity.to_string(), shown);
+
+        // Neither spelling is an alias of the other.
+        assert_eq!("controller".parse::<Role>().unwrap_err().field, "roles");
+        assert_eq!(Identity::from_uri(shown).unwrap_err().field, "roles");
+    }
+
+    #[test]
     fn nothing_is_granted_by_default() {
-        let Identity::Client { grant, .. } = "jangbu://demo/client/shop".parse().unwrap() else { panic!("a client") };
+        let Identity::Client { grant, .. } = Identity::from_uri("jangbu://demo/client/shop").unwrap() else {
+            panic!("a client")
+        };
         assert_eq!(grant.roles, Roles::NONE);
         assert!(!grant.ledgers.include(1));
     }
@@ -373,7 +426,7 @@ mod tests {
             ("jangbu://demo/client/shop?ledgers=0", "ledgers"),
             ("jangbu://demo/client/shop?ledgers=ALL", "ledgers"),
         ] {
-            assert_eq!(uri.parse::<Identity>().unwrap_err().field, field, "{uri}");
+            assert_eq!(Identity::from_uri(uri).unwrap_err().field, field, "{uri}");
         }
     }
 }

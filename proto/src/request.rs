@@ -338,7 +338,7 @@ mod tests {
         let roles = |flags: &[Flags]| request(&Vec::from_iter(flags.iter().map(|flags| (*flags, 1)))).roles.to_string();
         assert_eq!(roles(&[Flags::NONE, Flags::REFUND]), "writer");
         assert_eq!(roles(&[Flags::FREEZING, Flags::UNFREEZING.with(Flags::LINKED)]), "freezer");
-        assert_eq!(roles(&[Flags::FREEZING.with(Flags::SETTING_LIMIT), Flags::PENDING]), "writer+controller");
+        assert_eq!(roles(&[Flags::FREEZING.with(Flags::SETTING_LIMIT), Flags::PENDING]), "writer+account-admin");
     }
 
     #[test]

@@ -35,14 +35,14 @@ use crate::command::{CONFLICT, DENIED, SUCCESS, USAGE, exits};
 const SECURED: Settings = Settings { nodes_count: 3, sizes: jangbu_tests::Sizes::Small, tls: true };
 const ONE: Settings = Settings { nodes_count: 1, ..SECURED };
 
-const ROLES: [&str; 7] = ["reader", "writer", "freezer", "controller", "operator", "auditor", "admin"];
+const ROLES: [&str; 7] = ["reader", "writer", "freezer", "account-admin", "operator", "auditor", "admin"];
 
 /// The documented roles of each call, written down independently of the node's table.
 fn promised(call: &str) -> Option<&'static [&'static str]> {
     Some(match call {
         "jangbu.v1.Ledger/CreateAccounts" | "jangbu.v1.Ledger/CreateTransactionSteps" => &["writer"],
         "jangbu.v1.Ledger/CreateTransfers" | "jangbu.v1.Ledger/CreateTransfer" | "jangbu.v1.Ledger/Submit" => {
-            &["writer", "freezer", "controller"]
+            &["writer", "freezer", "account-admin"]
         }
         "jangbu.v1.Ledger/LookupAccounts"
         | "jangbu.v1.Ledger/LookupTransfers"
@@ -55,7 +55,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "jangbu.v1.Ledger/GetBalanceAt"
         | "jangbu.v1.Ledger/QueryAccounts"
         | "jangbu.v1.Ledger/QueryTransfers"
-        | "jangbu.v1.Ledger/GetChangeEvents" => &["reader", "writer", "freezer", "controller", "auditor"],
+        | "jangbu.v1.Ledger/GetChangeEvents" => &["reader", "writer", "freezer", "account-admin", "auditor"],
         "cluster.v1.Operator/Status"
         | "cluster.v1.Operator/Identify"
         | "cluster.v1.Operator/Verify"
@@ -151,14 +151,14 @@ async fn each_event_of_a_write_needs_its_role_over_every_protocol() {
     // The roles of the caller, the flags of its transfers, and the roles that the refusal names.
     let rows: [(&str, &[TransferFlags], Option<&str>); 10] = [
         ("writer", &[pay, TransferFlags::REFUND], None),
-        ("writer", &[pay, freeze], Some("freezer or controller")),
-        ("writer", &[unfreeze], Some("freezer or controller")),
-        ("writer", &[limit], Some("controller")),
+        ("writer", &[pay, freeze], Some("freezer or account-admin")),
+        ("writer", &[unfreeze], Some("freezer or account-admin")),
+        ("writer", &[limit], Some("account-admin")),
         ("freezer", &[freeze, unfreeze], None),
-        ("freezer", &[freeze.with(limit)], Some("controller")),
+        ("freezer", &[freeze.with(limit)], Some("account-admin")),
         ("freezer", &[freeze, pay], Some("writer")),
-        ("controller", &[freeze, unfreeze, limit], None),
-        ("controller", &[TransferFlags::REFUND], Some("writer")),
+        ("account-admin", &[freeze, unfreeze, limit], None),
+        ("account-admin", &[TransferFlags::REFUND], Some("writer")),
         ("writer,freezer", &[unfreeze, pay, freeze], None),
     ];
     for (row, (roles, flags, missing)) in rows.into_iter().enumerate() {
@@ -187,8 +187,8 @@ async fn each_event_of_a_write_needs_its_role_over_every_protocol() {
         assert!(called.message().contains(&format!("needs the role {missing};")), "row {row}: {called:?}");
         assert_eq!(streamed.as_deref(), Some(reason::ROLE_MISSING), "row {row}");
     }
-    let controller = client_of(&cluster, &certs, Some(certs.client("controller", "controller", "all")));
-    let streamed = submit(&controller, wire::Operation::CreateAccounts, Packed::of_accounts(&[Account::default()]));
+    let account_admin = client_of(&cluster, &certs, Some(certs.client("account-admin", "account-admin", "all")));
+    let streamed = submit(&account_admin, wire::Operation::CreateAccounts, Packed::of_accounts(&[Account::default()]));
     assert_eq!(streamed.await.as_deref(), Some(reason::ROLE_MISSING));
     cluster.kill_all();
 }
@@ -253,7 +253,8 @@ pub(crate) fn bearer(name: &str) -> BearerToken {
 
 /// Stores a token in the cluster. Empty `ledgers` grant all ledgers, and with an `expires_at` of 0 it never expires.
 pub(crate) async fn create(admin: &NodeClient, token: &BearerToken, role: &str, ledgers: Vec<u32>, expires_at: u64) {
-    let role = cluster::Role::from_str_name(&format!("ROLE_{}", role.to_uppercase())).expect("a role").into();
+    let protobuf_name = format!("ROLE_{}", role.to_uppercase().replace('-', "_"));
+    let role = cluster::Role::from_str_name(&protobuf_name).expect("a role").into();
     let token_id = token.id().to_owned();
     let secret_hash = token.hash().to_vec().into();
     let token = cluster::Token { token_id, secret_hash, role, ledgers, expires_at, ..Default::default() };

@@ -131,7 +131,7 @@ pub(crate) async fn write_wallet(cluster: &Cluster, base: u128) {
     ];
     transfers.iter_mut().for_each(|transfer| transfer.text = text(transfer.id.0));
     let certs = cluster.certs.as_ref().expect("it is secured");
-    let transport = certs.transport(Some(certs.client(&format!("wallet-{base}"), "writer,controller", "all")));
+    let transport = certs.transport(Some(certs.client(&format!("wallet-{base}"), "writer,account-admin", "all")));
     let client = NodeClient::new(transport, &cluster.node(1).addresses.client);
     let reply = client.create_transfers(&transfers, PATIENCE).await.expect("it serves");
     assert!(reply.results.iter().all(|result| result.status == CreateTransferStatus::Created.code()), "{reply:?}");

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tonic::codegen::http::Request;
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: true };
-const ROLES: [&str; 7] = ["reader", "writer", "freezer", "controller", "operator", "auditor", "admin"];
+const ROLES: [&str; 7] = ["reader", "writer", "freezer", "account-admin", "operator", "auditor", "admin"];
 
 /// The documented roles of each route, written down independently of the node's table. `None`: open to all.
 fn promised(method: &str, path: &str) -> Option<&'static [&'static str]> {
@@ -17,8 +17,8 @@ fn promised(method: &str, path: &str) -> Option<&'static [&'static str]> {
         (_, "/v1/" | "/v1/openapi.json") => None,
         ("put", "/v1/accounts/{id}") | ("post", "/v1/accounts") => Some(&["writer"]),
         ("put" | "post", _) if path.contains("/transactions") => Some(&["writer"]),
-        ("put", _) | ("post", "/v1/transfers") => Some(&["writer", "freezer", "controller"]),
-        _ => Some(&["reader", "writer", "freezer", "controller", "auditor"]),
+        ("put", _) | ("post", "/v1/transfers") => Some(&["writer", "freezer", "account-admin"]),
+        _ => Some(&["reader", "writer", "freezer", "account-admin", "auditor"]),
     }
 }
 

@@ -272,12 +272,12 @@ async fn effective_balances_include_backdated_legs_until_their_period_is_closed(
     assert_eq!((&open["closed"], &open["rows"][5]["reference"]), (&json!(false), &json!("newcomer")));
 
     let certs = cluster.certs.as_ref().unwrap();
-    let controller = certs.client("controller", "controller", "7");
+    let account_admin = certs.client("account-admin", "account-admin", "7");
     let close = format!(
         "close-period --until {end} --account 1 --against 5 --ca {} --cert {} --key {}",
         certs.dir.join("client-authority.crt").display(),
-        controller.certificate.display(),
-        controller.key.display(),
+        account_admin.certificate.display(),
+        account_admin.key.display(),
     );
     shows(&cluster, SUCCESS, &close, "closed ledger 7 until");
     shows(&cluster, CONFLICT, &close, "closed_until_must_advance");

@@ -72,17 +72,18 @@ fn payment(id: u32, amount: u32) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_controller_sets_limits_and_a_frozen_account_names_its_freeze() {
+async fn only_an_account_admin_sets_limits_and_a_frozen_account_names_its_freeze() {
     let cluster = start().await;
-    let [writer, freezer, controller] = ["writer", "freezer", "controller"].map(|role| Caller::new(&cluster, role));
+    let [writer, freezer, account_admin] =
+        ["writer", "freezer", "account-admin"].map(|role| Caller::new(&cluster, role));
     let limit = "account set-limit 2 --limit 50 --against 1";
     let freeze = "account freeze 2 --against 1";
     writer.run(DENIED, limit);
     writer.run(DENIED, freeze);
     freezer.run(DENIED, limit);
-    controller.run(DENIED, &payment(11, 1));
-    controller.shows(SUCCESS, limit, &["set the limit of account 2 to 50"]);
-    controller.shows(CONFLICT, "account set-limit 3 --limit 50 --against 1", &["account_has_no_limit"]);
+    account_admin.run(DENIED, &payment(11, 1));
+    account_admin.shows(SUCCESS, limit, &["set the limit of account 2 to 50"]);
+    account_admin.shows(CONFLICT, "account set-limit 3 --limit 50 --against 1", &["account_has_no_limit"]);
     freezer.shows(GENERAL, "account freeze 9 --against 1", &["there is no account 9"]);
     writer.run(SUCCESS, &payment(11, 120));
 
@@ -96,7 +97,7 @@ async fn only_a_controller_sets_limits_and_a_frozen_account_names_its_freeze() {
     assert!(freezer.json(&format!("{freeze} --id 20 --memo stolen")).get("superseded").is_none());
     writer.shows(CONFLICT, &payment(12, 1), &["debit_account_frozen", "jangbu account show"]);
     // The freeze is no longer the newest control transfer.
-    controller.run(SUCCESS, "account set-limit 2 --limit 60 --against 1");
+    account_admin.run(SUCCESS, "account set-limit 2 --limit 60 --against 1");
     let shown = freezer.json("account show 2");
     let wallet = &shown[0];
     assert_eq!([&wallet["balance"], &wallet["limit"], &wallet["available"]], ["-20", "60", "0"]);

@@ -8,7 +8,11 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use jangbu_proto::{Secret, token::BearerToken};
+use jangbu_proto::{
+    Secret,
+    identity::{Grant, Identity},
+    token::BearerToken,
+};
 use jangbu_transport::{CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport};
 use rcgen::{CertificateParams, DistinguishedName, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 
@@ -88,7 +92,13 @@ impl Certs {
 
     /// Issues a client certificate that has already expired.
     pub fn expired_client(&self, name: &str, roles: &str, ledgers: &str) -> CertificateFiles {
-        let uri = format!("jangbu://{CLUSTER}/client/{name}?roles={roles}&ledgers={ledgers}");
+        let grant = Grant {
+            name: name.to_owned(),
+            roles: roles.parse().expect("the roles are known"),
+            ledgers: ledgers.parse().expect("the ledgers are valid"),
+        };
+        let uri = Identity::Client { cluster: CLUSTER.to_owned(), grant: Arc::new(grant) }.to_uri();
+
         let mut params = CertificateParams::default();
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
         params.not_after = rcgen::date_time_ymd(2021, 1, 1);

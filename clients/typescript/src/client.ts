@@ -178,7 +178,7 @@ export class Client {
     return this.#createTransfer(withFlag(event, "refund"), options);
   }
 
-  /** Closes a ledger's books: no later step can be effective in the closed period. Needs the role `controller`. */
+  /** Closes a ledger's books: no later step can be effective in the closed period. Needs the role `account-admin`. */
   async closePeriod({ account, against, ...closing }: Closing, options?: CallOptions): Promise<Created> {
     const event = toJson(closing, CLOSING);
     event.debit_account_id = toDecimal("account", account);

@@ -188,7 +188,7 @@ pub fn read_replica(dir: &Path, id: u64, hosts: &[String], validity: Validity) -
 /// Fails if a renewal would give a read replica the rights of a voter.
 fn refuse_to_promote(files: &Files, new: &Identity) -> Result<(), Failure> {
     let pem = atomic_file::read(&files.certificate).unwrap_or_default();
-    let old: Option<Identity> = read(&pem).ok().and_then(|old| old.identity.parse().ok());
+    let old: Option<Identity> = read(&pem).ok().and_then(|old| Identity::from_uri(&old.identity).ok());
     if let (Some(Identity::Replica { id, .. }), Identity::Node { .. }) = (old, new) {
         return Err(Failure::new(Kind::Conflict, format!("node {id} is a read replica")).advise("add --read-replica"));
     }
@@ -337,7 +337,7 @@ fn params(name: &str, organization: Option<&str>, lifetime: Duration) -> Certifi
 }
 
 fn uri(identity: &Identity) -> Result<SanType, Failure> {
-    Ok(SanType::URI(identity.to_string().try_into().map_err(not_issued)?))
+    Ok(SanType::URI(identity.to_uri().try_into().map_err(not_issued)?))
 }
 
 fn host_name(host: &str) -> Result<SanType, Failure> {

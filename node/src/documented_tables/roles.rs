@@ -11,7 +11,7 @@ use crate::{
 
 /// All roles, in the order in which the page introduces them.
 const COLUMNS: [Role; Role::ALL.len()] =
-    [Role::Reader, Role::Writer, Role::Freezer, Role::Controller, Role::Operator, Role::Auditor, Role::Admin];
+    [Role::Reader, Role::Writer, Role::Freezer, Role::AccountAdmin, Role::Operator, Role::Auditor, Role::Admin];
 
 /// Lists the writes, and then the reads.
 pub(super) fn of_ledger_calls() -> String {

@@ -233,11 +233,11 @@ async fn a_tenant_neither_books_nor_sees_the_transactions_of_another_ledger() {
     let (process, service) = service_in(&directory).await;
     let owner = tenant_call(&process, Role::Writer, 700);
     let stranger = tenant_call(&process, Role::Writer, 710);
-    let controller = tenant_call(&process, Role::Controller, 700);
+    let account_admin = tenant_call(&process, Role::AccountAdmin, 700);
     let id: Name = "ride-17".parse().unwrap();
     let steps = [Step::new(700, id.clone(), Action::Void)];
 
-    for (call, expected) in [(&stranger, reason::LEDGER_NOT_GRANTED), (&controller, reason::ROLE_MISSING)] {
+    for (call, expected) in [(&stranger, reason::LEDGER_NOT_GRANTED), (&account_admin, reason::ROLE_MISSING)] {
         let error = service.create_steps(call, &steps).await.unwrap_err();
         assert!(matches!(error, CallError::Denied { reason, .. } if reason == expected), "{error}");
     }

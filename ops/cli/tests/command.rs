@@ -101,6 +101,21 @@ fn an_untrusted_local_cluster_fails_only_commands_that_name_no_other() {
 }
 
 #[test]
+fn a_certificate_of_an_account_admin_is_shown_with_that_name() {
+    let directory = tempfile::tempdir().expect("there is room");
+    let dir = directory.path().to_str().expect("the path is UTF-8");
+    let created = jangbu(&["cert", "authority", "--cluster", "demo", "--dir", dir]);
+    assert_eq!(exit_code(&created), 0, "{}", stderr(&created));
+
+    let issued = jangbu(&["cert", "client", "finance", "--roles", "account-admin", "--ledgers", "all", "--dir", dir]);
+    assert!(stdout(&issued).contains("?roles=account-admin&"), "{issued:?}");
+
+    let pem = std::fs::read(directory.path().join("client-finance.crt")).expect("the certificate was issued");
+    let signed = jangbu_program::issuer::read(&pem).expect("the file is a certificate");
+    assert_eq!(signed.identity, "jangbu://demo/client/finance?roles=controller&ledgers=all");
+}
+
+#[test]
 fn a_change_without_a_response_exits_with_6() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("there are ports");
     let address = silent.local_addr().expect("it is bound").to_string();

@@ -171,7 +171,7 @@ async function bookOrders(call) {
 }
 
 /** Books orders whose items don't add up to their totals, and a late entry of 150 in a month that it then closes. */
-async function bookMarket(call, controller) {
+async function bookMarket(call, accountAdmin) {
   const ledger = MARKET_LEDGER;
   const buyer = "631";
   const seller = "632";
@@ -206,7 +206,7 @@ async function bookMarket(call, controller) {
   const end = `${Date.parse(`${CLOSED_DAY}T23:59:59.999+09:00`)}999999`;
   await step("late", { items: [item("fee", "150", seller, platform)], effective_at: end });
   const closing = { id: "121", debit_account_id: seller, credit_account_id: platform, ledger, code: 1 };
-  await create(controller, "transfers", [{ ...closing, flags: ["closing_period"], closed_until: end }]);
+  await create(accountAdmin, "transfers", [{ ...closing, flags: ["closing_period"], closed_until: end }]);
 }
 
 /** Makes the books. Returns the transfers that the test looks at, by name. */
@@ -284,18 +284,18 @@ export async function fill(cluster) {
     { id: FROZEN, ledger: 410, code: 10, flags: [limited], reference: "wallet:601", memo: MARKUP },
     { id: SHOP, ledger: 410, code: 20, flags: [limited], reference: "shop:602" },
   ]);
-  const controller = api(cluster, "controller");
+  const accountAdmin = api(cluster, "account-admin");
   const control = (id, transfer) => now(id, { debit_account_id: FROZEN, credit_account_id: CASH, ...transfer });
   const order = (id, transfer) => now(id, { debit_account_id: FROZEN, credit_account_id: SHOP, code: 3, ...transfer });
-  await create(controller, "transfers", [control(90, { flags: ["setting_limit"], limit: "50000" })]);
+  await create(accountAdmin, "transfers", [control(90, { flags: ["setting_limit"], limit: "50000" })]);
   await create(call, "transfers", [
     order(91, { amount: "20000", reference: ORDER, memo: MARKUP }),
     { id: "92", original_id: "91", amount: "5000", flags: ["refund"], reference: ORDER, memo: FORMULA },
     order(93, { amount: "1000", flags: ["pending"] }),
     order(94, { debit_account_id: SHOP, credit_account_id: CASH, amount: "1000", flags: ["pending"], reference: "4711" }),
   ]);
-  await create(controller, "transfers", [control(95, { flags: ["freezing"], memo: "Reported stolen" })]);
-  await bookMarket(call, controller);
+  await create(accountAdmin, "transfers", [control(95, { flags: ["freezing"], memo: "Reported stolen" })]);
+  await bookMarket(call, accountAdmin);
   await bookOrders(call);
   const payout = (id, amount, flags) => order(id, { debit_account_id: SHOP, credit_account_id: CASH, amount, flags });
   // Nodes remember the reasons of 100,000 refusals, so that of the first one is forgotten.

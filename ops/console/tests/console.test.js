@@ -111,7 +111,7 @@ before(
     mkdirSync(PICTURES, { recursive: true });
     writeFileSync(join(WORK, "names.toml"), NAMES);
     cluster = JSON.parse(dev("start", "-o", "json"));
-    for (const role of ["auditor", "writer", "controller", "admin"]) {
+    for (const role of ["auditor", "writer", "account-admin", "admin"]) {
       jangbu("cert", "client", role, "--roles", role, "--ledgers", "all", "--dir", join(CLUSTER, "certs"));
     }
     known = await fill(cluster);

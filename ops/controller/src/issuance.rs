@@ -155,7 +155,7 @@ impl<'a> Issuer<'a> {
         let Ok(certificate) = issuer::read(secret.get("tls.crt").unwrap_or_default().as_bytes()) else { return false };
         let left_s = certificate.expires_at_s - clock::now_s();
         secret.annotation(VERSION_ANNOTATION) == Some(&self.version)
-            && certificate.identity == identity.to_string()
+            && certificate.identity == identity.to_uri()
             && left_s > self.lifetime_s() * 2 / 3
     }
 

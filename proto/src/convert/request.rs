@@ -124,7 +124,7 @@ pub fn submitted(request: v1::SubmitRequest) -> Result<PackedRequest, Malformed>
     let request = PackedRequest::new(operation, Packed { records: request.records, texts: request.texts })?;
 
     // Closing a period needs this role, so the records of other requests aren't decoded again.
-    if request.roles.has_any_of(Roles::of([Role::Controller])) {
+    if request.roles.has_any_of(Roles::of([Role::AccountAdmin])) {
         for (index, transfer) in request.packed.transfers().enumerate() {
             check_closed_until(&transfer).map_err(|malformed| malformed.within(&format!("records[{index}]")))?;
         }

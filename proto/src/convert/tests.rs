@@ -354,7 +354,7 @@ fn a_reply_may_have_a_leg_and_a_request_may_not() {
 fn the_end_of_a_period_in_the_wrong_unit_is_refused_unless_it_is_imported() {
     let closing = |time| Transfer::closing_period(TransferId(1), AccountId(1), AccountId(2), time);
     let typed = |transfer| pack_transfers(&transfers_to_wire(&[transfer]));
-    assert_eq!(typed(closing(EFFECTIVE_TIME_MIN)).unwrap().roles.to_string(), "controller");
+    assert_eq!(typed(closing(EFFECTIVE_TIME_MIN)).unwrap().roles.to_string(), "account-admin");
     assert_eq!(refused(typed(closing(EFFECTIVE_TIME_MIN - 1))), "transfers[0].closed_until");
     let flags = TransferFlags::CLOSING_PERIOD.with(TransferFlags::IMPORTED);
     assert!(typed(Transfer { flags, ..closing(5) }).is_ok());

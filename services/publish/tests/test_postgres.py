@@ -100,7 +100,9 @@ class Contents(Case):
             transfer(11, 0, "pending", "closing_debit", payer="7"),
         ]
         books.create("transfers", transfers)
-        books.jangbu("token", "create", "control", "--role", "controller", "--ledgers", "all", "--out", "control.token")
+        books.jangbu(
+            "token", "create", "control", "--role", "account-admin", "--ledgers", "all", "--out", "control.token"
+        )
         controls = [
             transfer(12, 0, "freezing", payer="6"),
             transfer(13, 0, "setting_limit", payer="6", limit="500"),

@@ -163,7 +163,7 @@ fn refund(refund_id: &str, items: Selection<RefundItem>) -> Action {
 /// Connects with a new certificate of this name, which may also close periods.
 fn connect(cluster: &Cluster, name: &str) -> Client {
     let transport = match &cluster.certs {
-        Some(certs) => certs.transport(Some(certs.client(name, "writer,controller", "all"))),
+        Some(certs) => certs.transport(Some(certs.client(name, "writer,account-admin", "all"))),
         None => cluster.transport(),
     };
     let config = ClientConfig { transport, deadline: DEADLINE, ..ClientConfig::default() };

@@ -17,8 +17,8 @@ use prost::Message;
 /// What is accepted is written as it was read, except for the order of roles and ledgers.
 pub fn identity(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    if let Ok(identity) = text.parse::<Identity>() {
-        assert_eq!(identity.to_string().parse().as_ref(), Ok(&identity), "what is read back is the same");
+    if let Ok(identity) = Identity::from_uri(text) {
+        assert_eq!(Identity::from_uri(&identity.to_uri()).as_ref(), Ok(&identity), "what is read back is the same");
     }
     if let Ok(token) = BearerToken::parse(text) {
         assert_eq!(token.to_secret().reveal(), text, "one token, one writing");

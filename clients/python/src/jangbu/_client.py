@@ -108,7 +108,7 @@ class Client(BaseClient):
     ) -> Created:
         """Closes a ledger's books up to a past time, inclusive: no later step can be effective at or before that time.
 
-        This is a control transfer, which needs the role `controller`, and moves no money.
+        This is a control transfer, which needs the role `account-admin`, and moves no money.
 
         closed_until: a `datetime` with a time zone, or nanoseconds since 1970.
         account, against: any two accounts of the ledger, whose statements show the transfer.

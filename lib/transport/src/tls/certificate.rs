@@ -33,7 +33,7 @@ fn identity(certificate: &X509Certificate<'_>) -> Result<Identity, Malformed> {
         _ => None,
     });
     match (identity_uris.next(), identity_uris.next()) {
-        (Some(uri), None) => uri.parse(),
+        (Some(uri), None) => Identity::from_uri(uri),
         (None, _) => Err(Malformed::new("certificate", "names no identity: it has no URI jangbu://…")),
         (Some(_), Some(_)) => Err(Malformed::new("certificate", "names more than one identity")),
     }

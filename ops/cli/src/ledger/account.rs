@@ -63,17 +63,17 @@ pub enum Command {
     /// Freeze an account: new transfers can't debit it. Credits, and posts and voids of earlier holds, go on.
     #[command(after_help = "Example:
   jangbu account freeze 1001 --against 1 --reference case-88 --memo 'Reported as stolen'
-Needs the role freezer or controller.")]
+Needs the role freezer or account-admin.")]
     Freeze(ControlArgs),
     /// Unfreeze an account.
     #[command(after_help = "Example:
   jangbu account unfreeze 1001 --against 1 --reference case-88
-Needs the role freezer or controller.")]
+Needs the role freezer or account-admin.")]
     Unfreeze(ControlArgs),
     /// Set an account's overdraft limit: how far its limited side may exceed the other.
     #[command(after_help = "Example:
   jangbu account set-limit 1001 --limit 50000 --against 1
-Needs the role controller. The limit can't be set below what is drawn.")]
+Needs the role account-admin. The limit can't be set below what is drawn.")]
     SetLimit {
         /// The new limit, in the ledger's smallest unit. 0: no overdraft.
         #[arg(long, value_name = "AMOUNT", value_parser = text::number)]

@@ -15,7 +15,7 @@ use crate::{
   jangbu close-period --ledger 700 --until 2026-11-30T23:59:59.999999999+09:00 --account 1 --against 2
 
 Afterwards the ledger refuses every step of a transaction that is effective at or before that time.
-A closed period can't be opened again. Needs the role controller.")]
+A closed period can't be opened again. Needs the role account-admin.")]
 pub struct Arguments {
     /// The ledger whose books are closed.
     #[arg(long)]

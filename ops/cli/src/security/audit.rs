@@ -19,6 +19,8 @@ use jangbu_proto::{
 use prost::Message as _;
 use serde::Serialize;
 
+use super::token::role_name;
+
 /// The number of records that one request reads.
 const PAGE: u32 = audit_chain::RECORDS_MAX as u32;
 
@@ -91,7 +93,7 @@ fn describe(command: &AdminCommand) -> (String, String, String) {
         }
         Some(CreateToken(create)) => {
             let token = create.token.clone().unwrap_or_default();
-            let mut detail = format!("{} as {}", token.token_id, token.role().as_str_name());
+            let mut detail = format!("{} as {}", token.token_id, role_name(token.role()));
             if !token.ledgers.is_empty() {
                 let _ = write!(detail, " of ledgers {:?}", token.ledgers); // writing to a String never fails
             }

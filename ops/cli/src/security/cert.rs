@@ -28,7 +28,7 @@ use jangbu_program::{
     output::{self, Output},
     text,
 };
-use jangbu_proto::identity::{Grant, Ledgers, Roles};
+use jangbu_proto::identity::{Grant, Identity, Ledgers, Roles};
 use serde::Serialize;
 
 use crate::security::token;
@@ -53,13 +53,13 @@ Keep the two .key files away from the nodes: they can issue any identity.")]
   jangbu cert client anna --roles operator,auditor --ledgers all
 
 Roles:
-  reader      reads accounts, transfers and balances of its ledgers
-  writer      creates accounts and transfers in its ledgers, and reads them
-  freezer     freezes and unfreezes accounts of its ledgers, and reads them; moves no money
-  controller  sets overdraft limits, and everything a freezer does
-  operator    operates the cluster: members, leader, snapshots, verification
-  auditor     reads everything, administration included; changes nothing
-  admin       manages tokens, and everything an operator does; creates no transfers")]
+  reader         reads accounts, transfers and balances of its ledgers
+  writer         creates accounts and transfers in its ledgers, and reads them
+  freezer        freezes and unfreezes accounts of its ledgers, and reads them; moves no money
+  account-admin  sets overdraft limits, and everything a freezer does
+  operator       operates the cluster: members, leader, snapshots, verification
+  auditor        reads everything, administration included; changes nothing
+  admin          manages tokens, and everything an operator does; creates no transfers")]
     Client(ClientArgs),
     /// Show identity, CA and expiry of certificates.
     #[command(after_help = "Example:\n  jangbu cert show certs/*.crt")]
@@ -116,7 +116,7 @@ pub struct NodeArgs {
 pub struct ClientArgs {
     /// The client's name: letters, digits, dots, hyphens and underscores.
     pub name: String,
-    /// Separated by commas: reader, writer, freezer, controller, operator, auditor, admin.
+    /// Separated by commas: reader, writer, freezer, account-admin, operator, auditor, admin.
     #[arg(long, value_name = "ROLES", value_parser = roles)]
     pub roles: Roles,
     /// The ledgers that they apply to, separated by commas; or `all`.
@@ -207,6 +207,11 @@ fn describe_file(file: &Path) -> Result<Shown, Failure> {
     let pem = std::fs::read(file).map_err(|error| Failure::unreadable(file, &error))?;
     let CertificateInfo { identity, hosts, ca, expires_at_s } =
         issuer::read(&pem).map_err(|why| Failure::usage(format!("{}: {why}", file.display())))?;
+    let identity = match Identity::from_uri(&identity) {
+        Ok(parsed) => parsed.to_string(),
+        // A common name or a malformed URI is shown as the certificate has it.
+        Err(_) => identity,
+    };
     let expires = text::timestamp_text(expires_at_s.max(0) as u64 * 1_000_000_000);
     Ok(Shown { file: file.to_owned(), identity, hosts, ca, expires })
 }

@@ -33,7 +33,8 @@ pub enum Command {
   jangbu token create nightly --role auditor --ledgers all --expires 365d -o json
   jangbu --token-file shop.token --ca certs/client-authority.crt account list --ledger 700
 
-Roles: reader, writer, freezer, controller, operator, auditor, admin; see `jangbu cert client --help`. A token has one.")]
+Roles: reader, writer, freezer, account-admin, operator, auditor, admin; see `jangbu cert client --help`.
+A token has one.")]
     Create(Create),
     /// List all tokens, expired and revoked ones included.
     List,
@@ -51,7 +52,7 @@ pub struct Create {
     /// Its name: letters, digits, '-' and '_'; can't be reused.
     #[arg(value_parser = name)]
     name: String,
-    /// reader, writer, freezer, controller, operator, auditor or admin.
+    /// reader, writer, freezer, account-admin, operator, auditor or admin.
     #[arg(long, value_name = "ROLE", value_parser = role)]
     role: Role,
     /// The ledgers that it grants, separated by commas; or `all`.
@@ -151,7 +152,7 @@ impl Token {
     }
 }
 
-fn role_name(role: v1::Role) -> &'static str {
+pub(super) fn role_name(role: v1::Role) -> &'static str {
     let known = Role::ALL.into_iter().find(|known| wire(*known) == role);
     known.map_or("?", Role::name)
 }
@@ -161,7 +162,7 @@ fn wire(role: Role) -> v1::Role {
         Role::Reader => v1::Role::Reader,
         Role::Writer => v1::Role::Writer,
         Role::Freezer => v1::Role::Freezer,
-        Role::Controller => v1::Role::Controller,
+        Role::AccountAdmin => v1::Role::AccountAdmin,
         Role::Operator => v1::Role::Operator,
         Role::Auditor => v1::Role::Auditor,
         Role::Admin => v1::Role::Admin,

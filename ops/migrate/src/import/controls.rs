@@ -34,7 +34,8 @@ impl Controls {
             Err(failure) if failure.kind == Kind::Denied => {
                 let message =
                     format!("nothing was imported: the files have freezes, limits or closings; {}", failure.message);
-                Err(Failure::new(Kind::Denied, message).advise("use a credential with the roles writer and controller"))
+                Err(Failure::new(Kind::Denied, message)
+                    .advise("use a credential with the roles writer and account-admin"))
             }
             sent => sent.map(drop),
         }

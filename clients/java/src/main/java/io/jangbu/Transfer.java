@@ -128,7 +128,7 @@ public record Transfer(
 
     /**
      * Closes a ledger's books up to a past time, inclusive: no later step can be effective at or before that time.
-     * This control transfer needs the role {@code controller}. {@code account} and {@code against} are any two
+     * This control transfer needs the role {@code account-admin}. {@code account} and {@code against} are any two
      * accounts of the ledger.
      */
     public static Builder closePeriod(
