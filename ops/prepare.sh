@@ -1,8 +1,13 @@
-# What demo.sh and test.sh need before they can build. Sourced, not run.
+# What a script needs to build Jangbu. Sourced, not run. Sets `root` to the clone.
 #
-# Builds go to one place outside the clone, with one profile (release): RocksDB's C++, which takes most of the time, is
-# compiled once for the demo, the tests and CI. RUSTFLAGS is left alone, as it would replace .cargo/config.toml's flags
-# and build everything again.
+# All builds use cargo's own directory, and one profile (release): RocksDB's C++, which takes most of the time, is
+# compiled once for the scripts and for `cargo build --release`. RUSTFLAGS is left alone, as it would replace
+# .cargo/config.toml's flags and build everything again.
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd -P)
+# The path is absolute, so that it also holds in other directories, and for the other workspaces of the clone.
+CARGO_TARGET_DIR=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR
 
 cache="${XDG_CACHE_HOME:-$HOME/.cache}/jangbu"
 
@@ -147,7 +152,7 @@ install_cargo_hakari() {
 # Uses rustup's default toolchain if the toolchain of rust-toolchain.toml is missing, and rustup can't install it.
 choose_toolchain() {
     command -v rustup >/dev/null || return 0
-    if (cd "$(dirname "${BASH_SOURCE[0]}")" && cargo --version >/dev/null); then return 0; fi
+    if (cd "$root" && cargo --version >/dev/null); then return 0; fi
     RUSTUP_TOOLCHAIN=$(rustup default | cut -d ' ' -f 1)
     export RUSTUP_TOOLCHAIN
     say "the toolchain of rust-toolchain.toml isn't available: using $(rustc --version)"
@@ -172,7 +177,6 @@ prepare_build() {
     command -v cargo >/dev/null || fail "there is no cargo" \
         "get Rust from https://rustup.rs (curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh), open a new shell, and run this again"
     choose_toolchain
-    export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
 }
 
 # `cargo build` with the features of the whole workspace, so that each build finds what another one has built; and with

@@ -13,13 +13,12 @@
 # The patches are applied to a copy of the tree, so the product holds no trace of them. One build holds all bugs;
 # JANGBU_BUG names the one that is on, for every command:
 #
-#   JANGBU_BUG=AckBeforeSync ~/.cache/jangbu/target/release/jangbu-sim-bugs replay 7
+#   JANGBU_BUG=AckBeforeSync target/release/jangbu-sim-bugs replay 7
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-root=$PWD
 # shellcheck source=ops/prepare.sh
 . ops/prepare.sh
-target=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
+target=$CARGO_TARGET_DIR
 tree=$target/tree-with-bugs
 copy=$tree.new
 
@@ -62,6 +61,8 @@ echo "const BUGS: &str = \"$(basename -s .patch simulation/bugs/*.patch | xargs)
 echo 'pub use jangbu_ledger::planted;' >>proto/src/lib.rs # for the crates that don't know the ledger
 # A name of its own: both builds leave their binary in the same directory, and the simulator knows this build by it.
 sed -i 's/^name = "jangbu-sim"$/name = "jangbu-sim-bugs"/' simulation/Cargo.toml
+# Inside the clone, cargo also reads the clone's configuration. With each flag twice, it would build RocksDB again.
+[[ $tree != "$root"/* ]] || sed -i '/^rustflags = /d' .cargo/config.toml
 # What is as it was the last time keeps its time, so that cargo doesn't build it again.
 find . -type f | while read -r file; do
     if cmp -s "$file" "$tree/$file"; then touch -r "$tree/$file" "$file"; else touch "$file"; fi
@@ -81,7 +82,7 @@ for package in jangbu-{ledger,control,proto,transport,raft-log,raft-store,node,c
     done
 done
 # The copy is not a repository, so the simulator's build script gets the commit from the original.
-GIT_DIR=$(git -C "$root" rev-parse --absolute-git-dir) GIT_WORK_TREE=$root CARGO_TARGET_DIR=$target \
+GIT_DIR=$(git -C "$root" rev-parse --absolute-git-dir) GIT_WORK_TREE=$root \
     build --bin jangbu-sim-bugs "${settings[@]}" >&2
 export simulator=$target/release/jangbu-sim-bugs
 if [ "$1" = --build ] || [ "$1" = --quick ]; then

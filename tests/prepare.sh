@@ -8,7 +8,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # directory.
 use_binaries() {
     local binary
-    BINARIES=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
+    BINARIES=$CARGO_TARGET_DIR/release
     for binary in "$@"; do
         [ -x "$BINARIES/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
     done

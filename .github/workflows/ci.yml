@@ -17,10 +17,6 @@ concurrency:
   group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
-env:
-  # The cache looks for the build inside the clone.
-  CARGO_TARGET_DIR: target
-
 jobs:
   # Fills the cache, so that the suites don't each compile RocksDB and the other dependencies.
   dependencies:
@@ -81,15 +77,13 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest
-      - run: CARGO_TARGET_DIR="$PWD/target" ops/test.sh ${{ matrix.suite }}
+      - run: ops/test.sh ${{ matrix.suite }}
 
   # Builds the whole Containerfile, and tests its programs with Docker Compose and on kind.
   kubernetes:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    env:
-      CARGO_TARGET_DIR: ${{ github.workspace }}/target
     steps:
       - uses: actions/checkout@v4
         with:
@@ -120,7 +114,7 @@ jobs:
           kubeconfig: ${{ runner.temp }}/kubeconfig
       - name: Load the image, and add routes to the Services and pods
         run: |
-          sudo --preserve-env=CARGO_TARGET_DIR BASE_IMAGE=debian:12-slim \
+          sudo BASE_IMAGE=debian:12-slim \
             tests/kubernetes/run.sh archive "$RUNNER_TEMP/image.tar"
           sudo chmod a+r "$RUNNER_TEMP/image.tar"
           kind load image-archive --name jangbu "$RUNNER_TEMP/image.tar"
@@ -132,5 +126,5 @@ jobs:
             done
       - name: Run the Kubernetes suite
         run: |
-          sudo --preserve-env=CARGO_TARGET_DIR env PATH="$RUNNER_TEMP/bin:$PATH" \
+          sudo env PATH="$RUNNER_TEMP/bin:$PATH" \
             tests/kubernetes/run.sh --kubeconfig "$RUNNER_TEMP/kubeconfig" --context kind-jangbu

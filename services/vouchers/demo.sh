@@ -19,7 +19,7 @@ case "$*" in
 *) echo "error: unknown arguments: $*; see --help" >&2 && exit 2 ;;
 esac
 need curl
-binaries=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
+binaries=$CARGO_TARGET_DIR/release
 for binary in jangbu jangbud jangbu-vouchers; do
     [ -x "$binaries/$binary" ] || fail "$binary isn't built" "run this without --built"
 done
