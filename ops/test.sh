@@ -174,6 +174,7 @@ check_format() {
 clippy() {
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
     cargo clippy --release --locked --workspace --all-targets -- -D warnings
+    cargo clippy --release --locked --manifest-path simulation/checker/Cargo.toml --all-targets -- -D warnings
 }
 
 lint_python() {
