@@ -38,7 +38,7 @@ compile() { # FROM TO
 
 # The tests build everything with the race detector, so that the standard library is compiled only once.
 prepare_go() {
-    install_go
+    use_go
     need gcc
     # The package "weak" came with Go 1.24.
     go list weak &>/dev/null || fail "$(go version) is too old" "install Go 1.24 or later, or micromamba"
@@ -195,10 +195,10 @@ test_benchmark() {
 
 test_proxy() {
     say "nginx in front of the cluster"
-    need nginx
-    [ -e /usr/lib/nginx/modules/ngx_stream_module.so ] || install_packages libnginx-mod-stream
+    # The configuration is for Debian's nginx, whose stream module is a file of its own.
+    [ -e /usr/lib/nginx/modules/ngx_stream_module.so ] || unpack_packages nginx libnginx-mod-stream
     start_cluster
-    PATH=$PATH:/usr/sbin retried conformance/proxy.py
+    retried conformance/proxy.py
 }
 
 test_packages() {

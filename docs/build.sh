@@ -18,7 +18,7 @@ mkdir -p "$out"
 # mdBook deletes everything in its destination.
 [[ $# -eq 0 || -z $(ls -A "$out") ]] || fail "$out isn't empty" "name a new directory"
 need git python3
-use_mdbook
+use_tools mdbook
 
 book=$(mktemp -d)
 trap 'rm -rf "$book"' EXIT

@@ -9,8 +9,6 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd -P)
 CARGO_TARGET_DIR=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR
 
-cache="${XDG_CACHE_HOME:-$HOME/.cache}/jangbu"
-
 say() { printf '\n== %s\n' "$*" >&2; }
 fail() { printf 'error: %s\n' "$1" >&2; [ $# -lt 2 ] || printf '  -> %s\n' "$2" >&2; exit 1; }
 
@@ -38,115 +36,6 @@ as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; return; fi
     command -v sudo >/dev/null || fail "this needs root: $*" "run it as root, then run this again"
     sudo "$@"
-}
-
-# promtool alone: Debian's package prometheus would also leave a server running on this machine.
-install_promtool() {
-    PATH="$PATH:$cache/promtool"
-    ! command -v promtool >/dev/null || return 0
-    has_apt || install_packages prometheus
-    say "fetching promtool"
-    local download
-    download=$(mktemp -d)
-    (
-        cd "$download" || exit
-        apt-get download -q prometheus || { as_root apt-get update -q && apt-get download -q prometheus; }
-        dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool
-        mkdir -p "$cache/promtool"
-        mv usr/bin/promtool "$cache/promtool/"
-    )
-    rm -r "$download"
-}
-
-# Puts PostgreSQL's server and clients first on the PATH. If none is installed, Debian's packages are only unpacked:
-# installing them would also create a cluster and leave it running. Such a server has no LLVM, so it needs jit=off.
-install_postgresql() {
-    local directory
-    for directory in "$(dirname "$(realpath -m "$(command -v postgres || echo /postgres)")")" \
-        /usr/lib/postgresql/*/bin "$cache"/postgresql/usr/lib/postgresql/*/bin; do
-        [[ -x $directory/postgres && -x $directory/psql && -x $directory/pgbench ]] || continue
-        PATH=$directory:$PATH
-        return
-    done
-    has_apt || install_packages postgresql
-    say "fetching PostgreSQL"
-    local download
-    mkdir -p "$cache"
-    download=$(mktemp -d -p "$cache")
-    (
-        cd "$download" || exit
-        download_postgresql || { as_root apt-get update -q && download_postgresql; }
-        for package in *.deb; do dpkg-deb --extract "$package" tree; done
-        if [ ! -d /usr/share/zoneinfo ] || [[ $(ldd tree/usr/lib/postgresql/*/bin/*) == *"not found"* ]]; then
-            # shellcheck disable=SC2046 # a word for each package
-            install_packages tzdata $(for package in *.deb; do dpkg-deb --field "$package" Depends; done | grep -oE '\blib[^ ,]+' | grep -v llvm)
-        fi
-        mv -T tree "$cache/postgresql"
-    )
-    rm -r "$download"
-    PATH=$(echo "$cache"/postgresql/usr/lib/postgresql/*/bin):$PATH
-}
-
-download_postgresql() {
-    local version
-    version=$(apt-cache depends postgresql | grep -oP 'postgresql-\K\d+$') &&
-        apt-get download -q "postgresql-$version" "postgresql-client-$version"
-}
-
-# Puts PgBouncer on the PATH. Its package is only unpacked, because installing it would leave a server running.
-install_pgbouncer() {
-    PATH="$PATH:/usr/sbin:$cache/pgbouncer"
-    ! pgbouncer --version >/dev/null 2>&1 || return 0
-    has_apt || install_packages pgbouncer
-    say "fetching PgBouncer"
-    local download
-    download=$(mktemp -d)
-    (
-        cd "$download" || exit
-        apt-get download -q pgbouncer || { as_root apt-get update -q && apt-get download -q pgbouncer; }
-        dpkg-deb --fsys-tarfile pgbouncer_*.deb | tar -x ./usr/sbin/pgbouncer
-        if [[ $(ldd usr/sbin/pgbouncer) == *"not found"* ]]; then
-            # shellcheck disable=SC2046 # a word for each package
-            install_packages $(dpkg-deb --field pgbouncer_*.deb Depends | grep -oE '\blib[^ ,]+')
-        fi
-        mkdir -p "$cache/pgbouncer"
-        mv usr/sbin/pgbouncer "$cache/pgbouncer/"
-    )
-    rm -r "$download"
-}
-
-# From conda-forge where there is micromamba; building it takes minutes.
-install_cargo_deny() {
-    PATH="$PATH:$cache/cargo-deny/bin"
-    ! command -v cargo-deny >/dev/null || return 0
-    say "installing cargo-deny"
-    if command -v micromamba >/dev/null; then
-        micromamba create -q -y -p "$cache/cargo-deny" -c conda-forge cargo-deny=0.19
-    else
-        (cd / && env -u CARGO_TARGET_DIR cargo install --locked --debug --root "$cache/cargo-deny" cargo-deny@0.19)
-    fi
-}
-
-# Puts Go on the PATH: a fixed version from conda-forge where there is micromamba, and otherwise the machine's own.
-install_go() {
-    local version=1.26.3
-    export GOCACHE=$cache/go GOFLAGS=-buildvcs=false
-    if [ ! -x "$cache/go-$version/bin/go" ] && command -v micromamba >/dev/null; then
-        say "installing Go $version"
-        # The package "go" would also bring a C compiler.
-        micromamba create -q -y -p "$cache/go-$version" -c conda-forge "go-nocgo=$version"
-    fi
-    PATH=$cache/go-$version/bin:$PATH
-    need go:golang-go
-}
-
-# Builds cargo-hakari without optimization, which takes about a minute.
-install_cargo_hakari() {
-    PATH="$cache/cargo-hakari/bin:$PATH"
-    [ ! -x "$cache/cargo-hakari/bin/cargo-hakari" ] || return 0
-    say "installing cargo-hakari"
-    (cd / && env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=0 \
-        cargo install --locked --debug --root "$cache/cargo-hakari" cargo-hakari@0.9.39)
 }
 
 # Uses rustup's default toolchain if the toolchain of rust-toolchain.toml is missing, and rustup can't install it.

@@ -187,14 +187,14 @@ lint_python() {
 }
 
 lint_shell() {
-    need shellcheck
+    use_tools shellcheck
     git ls-files -z '*.sh' .ci/run | xargs -0 shellcheck --external-sources --shell bash
 }
 
 # A crate by itself must be made of the packages of the whole, or half of the tree is built again for it.
 check_features() {
     local package anew
-    install_cargo_hakari
+    use_crate cargo-hakari 0.9.39
     cargo hakari generate --diff || fail ".config/workspace-hack/Cargo.toml is stale" "run cargo hakari generate"
     for package in jangbu-client jangbu-node jangbu-cli; do
         anew=$(cargo test --no-run --release --locked -p "$package" --lib 2>&1 | grep -E 'Compiling|^error' || true)
@@ -227,12 +227,12 @@ check_node() {
 }
 
 deny() {
-    install_cargo_deny
+    use_tools cargo-deny
     cargo deny --locked check --config .config/deny.toml "$@"
 }
 
 check_alerts() {
-    install_promtool
+    need_unpacked promtool:prometheus
     promtool check rules ops/deploy/prometheus/alerts.yaml
     promtool test rules ops/deploy/prometheus/alerts.test.yaml
 }

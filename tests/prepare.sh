@@ -1,8 +1,13 @@
-# What the scripts of tests with real processes have in common. Sourced, not run. Sets `root` to the clone.
+# Provides the binaries and tools of the slower suites. Sourced, not run.
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=ops/prepare.sh
-. "$root/ops/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../ops/prepare.sh"
+
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/jangbu
+# Each package has a directory of its own here.
+tools=$cache/tools
+# Debian installs servers outside of a user's PATH.
+PATH=$PATH$(printf ':%s' /usr/sbin /sbin /usr/lib/postgresql/*/bin)
 
 # Puts the named binaries, which must be built, on the PATH, and tests/python on the PYTHONPATH. Sets BINARIES to their
 # directory.
@@ -30,22 +35,73 @@ use_venv() {
     PATH=$venv/bin:$PATH
 }
 
-# Puts a fixed version of a program first on the PATH. Without micromamba, the installed program is used.
-use_conda_program() {
-    local program=$1 package=$2 version=$3
-    local prefix=$cache/$program-$version
-    if [ ! -x "$prefix/bin/$program" ] && command -v micromamba >/dev/null; then
-        say "installing $program"
-        micromamba create -q -y -p "$prefix" -c conda-forge "$package=$version"
-    fi
-    PATH=$prefix/bin:$PATH
-    command -v "$program" >/dev/null ||
-        fail "there is no $program" "install $program $version or micromamba, and run this again"
+# Puts tools first on the PATH, in the versions of environment.yml. Without micromamba, they must be on the PATH
+# already. Each argument is COMMAND:PACKAGE, or one word for both.
+use_tools() {
+    local wanted command package version prefix
+    for wanted in "$@"; do
+        command=${wanted%:*}
+        package=${wanted#*:}
+        prefix=$tools/$package
+        version=$(grep -oP "^ *- $package=\K\S+" "$root/environment.yml") || fail "environment.yml doesn't pin $package"
+
+        if ! grep -qsxF "$version" "$prefix/installed" && command -v micromamba >/dev/null; then
+            say "installing $package $version"
+            rm -rf "$prefix"
+            micromamba create -q -y -p "$prefix" -c conda-forge "$package==$version"
+            rm -f "$prefix/bin/openssl" # this dependency would hide the machine's openssl, which has other defaults
+            echo "$version" >"$prefix/installed"
+        fi
+
+        PATH=$prefix/bin:$PATH
+        command -v "$command" >/dev/null ||
+            fail "there is no $command" "install $command $version or micromamba, and run this again"
+    done
 }
 
-# The workflows in .github name the same versions.
-use_helm() { use_conda_program helm kubernetes-helm 4.2.0; }
-use_mdbook() { use_conda_program mdbook mdbook 0.5.2; }
+use_go() {
+    use_tools go:go-nocgo
+    export GOCACHE=$cache/go GOFLAGS=-buildvcs=false
+}
+
+# Like `need`, for a COMMAND:PACKAGE whose installation would leave a service running.
+need_unpacked() {
+    command -v "${1%:*}" >/dev/null || unpack_packages "${1#*:}"
+}
+
+# Unpacks Debian packages into a directory with the first one's name, and puts their commands first on the PATH.
+# Only the shared libraries that they lack are installed, so no service starts.
+unpack_packages() {
+    local prefix=$tools/${1%=*} archive
+    PATH=$prefix/usr/bin:$prefix/usr/sbin:$PATH
+    if ! grep -qsxF "$*" "$prefix/installed"; then
+        has_apt || install_packages "$@"
+        say "unpacking $*"
+        rm -rf "$prefix"
+        mkdir -p "$prefix"
+        local download=(env --chdir="$prefix" apt-get download -q "$@")
+        "${download[@]}" || { as_root apt-get update -q && "${download[@]}"; }
+        for archive in "$prefix"/*.deb; do
+            dpkg-deb --extract "$archive" "$prefix"
+            dpkg-deb --field "$archive" Depends >>"$prefix/dependencies"
+            rm "$archive"
+        done
+        echo "$*" >"$prefix/installed"
+    fi
+
+    if [[ $(ldd "$prefix"/usr/*bin/* 2>&1) == *"not found"* ]]; then
+        # shellcheck disable=SC2046 # a word for each package
+        install_packages $(grep -oE '\blib[^ ,]+' "$prefix/dependencies")
+    fi
+}
+
+# Puts the commands of a crate first on the PATH. They are built without optimization, which takes about a minute.
+use_crate() { # NAME VERSION
+    local prefix=$cache/$1
+    PATH=$prefix/bin:$PATH
+    # Cargo does nothing if this version is installed.
+    env --chdir=/ -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=0 cargo install --locked --debug --root "$prefix" "$1@$2"
+}
 
 # Runs the Python tests of the current directory: all, or with `-k WORD` those that have the word in their name.
 python_suite() {

@@ -59,20 +59,11 @@ jobs:
         with:
           shared-key: release
           save-if: false
-      # The image has no micromamba, and Debian's Go is too old for the Go library.
-      - if: matrix.suite == 'clients'
-        uses: actions/setup-go@v5
+      # The scripts install the tools of environment.yml with it.
+      - if: matrix.suite != 'default'
+        uses: mamba-org/setup-micromamba@v2
         with:
-          go-version: "1.26.3"
-          cache: false
-      - if: matrix.suite == 'lint'
-        uses: azure/setup-helm@v4
-        with:
-          version: v4.2.0
-      - if: matrix.suite == 'docs'
-        uses: taiki-e/install-action@v2
-        with:
-          tool: mdbook@0.5.2
+          init-shell: none
       # Only nextest retries single tests.
       - uses: taiki-e/install-action@v2
         with:
@@ -88,7 +79,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      # run.sh installs its versions of Helm and rclone with it.
+      # run.sh installs its tools of environment.yml with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba

@@ -44,14 +44,10 @@ jobs:
         run: test -n "$REGISTRY"
       - name: The tag has the version of Cargo.toml
         run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      # The image has no micromamba to install these.
-      - uses: azure/setup-helm@v4
+      # The scripts install the tools of environment.yml with it.
+      - uses: mamba-org/setup-micromamba@v2
         with:
-          version: v4.2.0
-      - uses: actions/setup-go@v5
-        with:
-          go-version: "1.26.3"
-          cache: false
+          init-shell: none
       # An image's name must be in lower case.
       - run: IMAGE_REPOSITORY="$REGISTRY/${GITHUB_REPOSITORY,,}" ops/release/build.sh dist
       - run: ops/release/check.sh dist

@@ -17,9 +17,10 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: taiki-e/install-action@v2
+      # The scripts install the tools of environment.yml with it.
+      - uses: mamba-org/setup-micromamba@v2
         with:
-          tool: mdbook@0.5.2
+          init-shell: none
       - run: docs/build.sh "$RUNNER_TEMP/site"
       - uses: actions/upload-pages-artifact@v3
         with:

@@ -8,14 +8,13 @@
 # Takes a quarter of a minute when everything is built. One sample in 5 ms of CPU; width is time, order means nothing.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-# shellcheck source=ops/prepare.sh
-. "$root/ops/prepare.sh"
+# shellcheck source=tests/prepare.sh
+. "$root/tests/prepare.sh"
 clients=${1:-16} batch=${2:-1}
 
 prepare_build
 need perf:linux-perf
-PATH="$PATH:$cache/inferno/bin"
-command -v inferno-flamegraph >/dev/null || (cd / && env -u CARGO_TARGET_DIR cargo install --locked --debug --root "$cache/inferno" inferno@0.12.8)
+command -v inferno-flamegraph >/dev/null || use_crate inferno 0.12.8
 (cd "$root" && build --bins >&2)
 jangbu=$CARGO_TARGET_DIR/release/jangbu
 work=$(mktemp -d)

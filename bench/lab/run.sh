@@ -13,8 +13,8 @@
 # Each has --help.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-# shellcheck source=ops/prepare.sh
-. "$root/ops/prepare.sh"
+# shellcheck source=tests/prepare.sh
+. "$root/tests/prepare.sh"
 
 # sudo replaces the PATH, on which the lab must find Go and the other languages.
 as_root_with_path() { as_root env "PATH=$PATH" "$@"; }
@@ -24,7 +24,7 @@ launcher='exec'
 case " $* " in
     *" --help "* | *" -h "*) ;;
     *" compare "*) need pg_lsclusters:postgresql ;; # the cluster that the package starts is not touched
-    *" rush "*) need python3 node:nodejs npm javac:default-jdk-headless; install_go; launcher=as_root_with_path ;;
+    *" rush "*) need python3 node:nodejs npm javac:default-jdk-headless; use_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; launcher=as_root ;;
     *" drill "*) [ "$(id -u)" -ne 0 ] || need ip:iproute2 nft:nftables ;;
 esac

@@ -6,6 +6,7 @@ import http.client
 import json
 import os
 import resource
+import shutil
 import socket
 import ssl
 import subprocess
@@ -17,6 +18,8 @@ import cluster
 import jangbu
 
 CERTS = Path(os.environ["CLUSTER"]) / "certs"
+#: This is /usr, unless nginx was only unpacked.
+NGINX_PREFIX = Path(shutil.which("nginx")).resolve().parents[1]
 
 
 def configuration(address, inner_address, directory):
@@ -26,6 +29,7 @@ def configuration(address, inner_address, directory):
     paths = "".join(f"{kind}_temp_path {directory}/{kind} 1;" for kind in kinds)
     for example, actual in {
         **{f"node{number}.example.org:7403": node for number, node in enumerate(cluster.NODES, 1)},
+        "/usr/lib/nginx": f"{NGINX_PREFIX}/lib/nginx",
         "listen 443": f"listen {address}",
         "127.0.0.1:7443": inner_address,
         "worker_connections 16384": "worker_connections 1100",  # for one address at its limit, and a few clients

@@ -22,7 +22,7 @@ mkdir -p "$out"
 prepare_build
 need git help2man dpkg-shlibdeps:dpkg-dev python3 npm javac:default-jdk-headless
 python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
-use_helm
+use_tools helm:kubernetes-helm
 
 programs=(jangbu jangbud jangbu-{publish,tlog,fraud,vouchers,controller})
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)

@@ -18,8 +18,8 @@ here=$(dirname "$(realpath "$0")")
 . "$here/debian-root.sh"
 [ "$(id -u)" -eq 0 ] || fail "this needs root" "run it with sudo"
 need ip:iproute2 javac:default-jdk-headless
-use_helm
-install_go
+use_tools helm:kubernetes-helm
+use_go
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 

@@ -1,6 +1,6 @@
 # Makes a minimal Debian, and builds the Containerfile's runtime stage on it, so that no test needs a registry. Sourced,
 # not run, after tests/prepare.sh. The functions need root.
-# shellcheck shell=bash disable=SC2154 # ops/prepare.sh sets `cache`
+# shellcheck shell=bash disable=SC2154 # tests/prepare.sh sets `cache`
 
 roots=$cache/roots
 

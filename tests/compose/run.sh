@@ -17,7 +17,7 @@ fi
 [ "$(id -u)" -eq 0 ] || fail "this needs root, for its namespaces" "run it as root"
 need ip:iproute2 nft:nftables python3
 use_binaries jangbu jangbud
-use_conda_program docker-compose docker-compose 5.5.1
+use_tools docker-compose
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 

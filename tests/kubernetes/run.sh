@@ -21,14 +21,7 @@ here=$(dirname "$(realpath "$0")")
 # shellcheck source=tests/kubernetes/cluster/common.sh
 . "$here/cluster/common.sh"
 
-CONDA_PACKAGES=(
-    kubernetes-{server,node,client}"=1.34.3" "etcd=3.4.16" "coredns=1.8.4" "kubernetes-helm=4.2.0"
-    "rclone=1.73.3" # an S3 server, for the backups
-)
-DEBIAN_PACKAGES=("containerd=1.6.20*" "runc=1.1.5*" "containernetworking-plugins=1.1.1*")
-
-export TOOLS=$cache/kubernetes/tools STATE=$cache/kubernetes/state
-export PATH=$TOOLS/conda/bin:$TOOLS/debian/usr/bin:$TOOLS/debian/usr/sbin:$PATH:/usr/sbin:/sbin
+export STATE=$cache/kubernetes/state
 export KUBECONFIG=$STATE/admin.conf KUBECACHEDIR=$STATE/cache HELM_CACHE_HOME=$STATE/cache
 export REPOSITORY=${TEST_IMAGE_REPOSITORY:-localhost/jangbu}
 unset "${!HELM_KUBE@}" # these variables would send Helm to another cluster
@@ -45,26 +38,18 @@ check_machine() {
     done
 }
 
-# Debian's packages are only unpacked: installing them would start a containerd, and could remove the host's Docker.
-install_tools() {
-    local package wanted="${CONDA_PACKAGES[*]} ${DEBIAN_PACKAGES[*]}"
+# Provides the commands that the tests call.
+use_test_tools() {
+    use_tools kubectl:kubernetes-client helm:kubernetes-helm rclone
+    need_unpacked promtool:prometheus
+}
+
+# Provides the parts of the Kubernetes. Installing containerd would start it, and could remove the host's Docker.
+use_cluster_tools() {
     need ip:iproute2 nft:nftables pgrep:procps cc:build-essential openssl curl python3
-    ! grep -qsxF "$wanted" "$TOOLS/installed" || return 0
-    command -v micromamba >/dev/null || fail "there is no micromamba" "install it, and run this again"
-    say "fetching $wanted"
-    rm -rf "$TOOLS"
-    mkdir -p "$TOOLS"
-    micromamba create -q -y -p "$TOOLS/conda" -c conda-forge "${CONDA_PACKAGES[@]}"
-    (
-        cd "$TOOLS"
-        apt-get download -q "${DEBIAN_PACKAGES[@]}" ||
-            { apt-get update -q && apt-get download -q "${DEBIAN_PACKAGES[@]}"; }
-        for package in *.deb; do
-            dpkg-deb --extract "$package" debian
-            rm "$package"
-        done
-    )
-    echo "$wanted" >"$TOOLS/installed"
+    use_tools kube-apiserver:kubernetes-server kubelet:kubernetes-node kubectl:kubernetes-client etcd coredns
+    unpack_packages "containerd=1.6.20*" "runc=1.1.5*" "containernetworking-plugins=1.1.1*"
+    export CNI_PLUGINS=$tools/containerd/usr/lib/cni
 }
 
 # Prints the host's links, routes and firewall, without what changes by itself.
@@ -105,7 +90,8 @@ inside() {
 up() {
     check_machine
     [ ! -e "$STATE" ] || fail "a Kubernetes is running, or wasn't removed" "$0 down"
-    install_tools
+    use_cluster_tools
+    mkdir -p "$(dirname "$STATE")"
     mkdir -m 0700 "$STATE"
     trap down EXIT
     host_network >"$STATE/host-network"
@@ -133,6 +119,7 @@ up() {
 load_image() {
     local node archive=$STATE/image-$$.tar
     is_running || fail "no Kubernetes is running" "$0 up"
+    use_cluster_tools
     say "loading the image $1"
     "$here/cluster/image.sh" "$1" "$archive"
     for node in $(pgrep --parent "$(init_pid)" --exact unshare); do
@@ -161,7 +148,7 @@ down() {
 # The tests run one after the other, because they share releases and measure pauses.
 run_tests() {
     use_binaries jangbu jangbud jangbu-controller jangbu-publish jangbu-vouchers
-    install_promtool
+    use_test_tools
     cd "$here"
     local tests=(inside env TMPDIR="$STATE" python3 -m unittest discover --verbose "$@")
     if is_running; then
@@ -181,10 +168,7 @@ run_tests_on() { # KUBECONFIG CONTEXT [-k WORD]…
     local resolver
     [ "$(id -u)" -eq 0 ] || fail "the tests need root, to get a resolver of their own" "run this as root"
     use_binaries jangbu
-    install_promtool
-    command -v kubectl >/dev/null || use_conda_program kubectl kubernetes-client 1.34.3
-    command -v rclone >/dev/null || use_conda_program rclone rclone 1.73.3
-    use_helm
+    use_test_tools
     unset STATE # kube.py then skips the tests that need the Kubernetes of `up`
 
     work=$(mktemp -d)
@@ -238,6 +222,8 @@ main() {
         ;;
     exec)
         use_binaries jangbu
+        use_cluster_tools
+        use_test_tools
         inside "${@:2}"
         ;;
     down) down ;;

@@ -1,4 +1,4 @@
-"""A temporary PostgreSQL, sessions with it, and a faulty network. A suite's run.sh calls `install_postgresql` first."""
+"""A temporary PostgreSQL, sessions with it, and a faulty network."""
 
 import atexit
 import contextlib
@@ -17,6 +17,9 @@ from pathlib import Path
 from harness import PATIENCE_S, Process, free_port, run, wait_for
 
 PASSWORD = os.urandom(16).hex()
+
+#: The options of `setpriv` that let another user reach root's directories, where PostgreSQL may be installed.
+KEEP_FILE_ACCESS = ["--securebits=+no_setuid_fixup", "--inh-caps=+dac_override", "--ambient-caps=+dac_override"]
 
 
 class Postgres:
@@ -44,9 +47,9 @@ class Postgres:
         if os.getuid() == 0:  # PostgreSQL refuses to run as root
             user = pwd.getpwnam("nobody")
             setpriv += [f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups"]
-            if subprocess.run([*setpriv, "test", "-x", binaries / "postgres"]).returncode:  # unpacked in root's home
-                usr = binaries.parents[3]
-                binaries = shutil.copytree(usr, self.directory / "usr", symlinks=True) / binaries.relative_to(usr)
+            is_reachable = subprocess.run([*setpriv, "test", "-x", binaries / "postgres"]).returncode == 0
+            if not is_reachable:
+                setpriv += KEEP_FILE_ACCESS
             run("chown", "-R", user.pw_uid, self.directory)
         if standby_of:
             primary = standby_of.address("postgres", "postgres")

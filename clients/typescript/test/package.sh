@@ -40,5 +40,5 @@ test_runtime() {
     npm test --prefix "$library" >report || { cat report; exit 1; }
 }
 test_runtime
-use_conda_program node nodejs 18.20.5
+use_tools node:nodejs
 test_runtime

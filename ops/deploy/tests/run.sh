@@ -5,8 +5,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 # shellcheck source=tests/prepare.sh
 . ../../../tests/prepare.sh
 
-use_helm
-install_promtool
+use_tools helm:kubernetes-helm
+need_unpacked promtool:prometheus
 use_venv chart
 helm lint --strict --quiet --kube-version 1.34.0 ../helm --values all-options.yaml
 python3 -B -m unittest "$@"

@@ -9,8 +9,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 # shellcheck source=tests/prepare.sh
 . ../../../tests/prepare.sh
 need python3 openssl setpriv:util-linux
-install_postgresql
-install_pgbouncer
+use_tools postgres:postgresql
+need_unpacked pgbouncer
 use_binaries jangbu jangbud
 
 unset "${!PG@}" # never another database than this test's

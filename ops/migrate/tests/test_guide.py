@@ -4,12 +4,10 @@ import os
 import unittest
 
 from documents import assert_printed, commands, read_guide, running
+from postgresql import KEEP_FILE_ACCESS
 
-#: PostgreSQL refuses to run as root. The capability lets it reach root's directories.
-AS_NOBODY = (
-    "pg_ctl() { setpriv --reuid=nobody --securebits=+no_setuid_fixup --inh-caps=+dac_override --ambient-caps=+dac_override "
-    'pg_ctl "$@"; }\n'
-)
+#: PostgreSQL refuses to run as root.
+AS_NOBODY = f'pg_ctl() {{ setpriv --reuid=nobody {" ".join(KEEP_FILE_ACCESS)} pg_ctl "$@"; }}\n'
 
 
 class Guide(unittest.TestCase):

@@ -13,7 +13,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 # shellcheck source=tests/prepare.sh
 . ../../../tests/prepare.sh
 need python3 openssl nats-server kcat ps:procps setpriv:util-linux
-install_postgresql
+use_tools postgres:postgresql
 use_binaries jangbu jangbud jangbu-publish
 use_venv publish
 

@@ -24,7 +24,7 @@ if [ "${1:-}" = --benchmark ]; then
     exit
 fi
 
-install_go
+use_go
 gopath=/usr/share/gocode
 [ -d "$gopath/src/golang.org/x/mod/sumdb" ] || install_packages golang-golang-x-mod-dev
 GO111MODULE=off GOPATH=$gopath CGO_ENABLED=0 go build -o "$work/judge" judge.go

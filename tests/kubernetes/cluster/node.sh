@@ -53,7 +53,7 @@ disabled_plugins = [
 ]
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "localhost/pause:test"
-cni = { bin_dir = "$TOOLS/debian/usr/lib/cni", conf_dir = "$PWD/cni" }
+cni = { bin_dir = "$CNI_PLUGINS", conf_dir = "$PWD/cni" }
 # Host: the OOM killer spares no pod at the expense of other processes, and no AppArmor profile is loaded.
 restrict_oom_score_adj = true
 disable_apparmor = true
