@@ -20,7 +20,7 @@ cd "$clients"
 . ../tests/prepare.sh
 need python3 openssl node:nodejs javac:default-jdk-headless npm curl
 use_binaries jangbu jangbud
-use_venv sdk
+use_venv clients
 
 work=$(mktemp -d)
 trap 'jangbu dev stop --dir "$work/jangbu-dev" >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
@@ -119,9 +119,7 @@ test_scripts() {
 scripts_python() {
     conformance/node.py "${runner_python[@]}"
     conformance/node.py "${runner_python[@]}" --async
-    # shellcheck disable=SC2119 # without arguments it runs all tests
-    (cd python/tests && python_suite)
-    python3 python/tests/arguments.py
+    python_tests clients/python
     planted python src/jangbu/_cluster.py 's/in_doubt |= failed/in_doubt = failed/' 04
     planted python src/jangbu/_cluster.py 's/request.pause(pause)/&; request.seal().path += "0"/' 02
     planted python src/jangbu/_calls.py 's/results = iter(/results = reversed(/' 30

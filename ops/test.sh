@@ -24,7 +24,8 @@
 #                          hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
-# One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
+# One test: cargo test --release -p CRATE NAME, or pytest DIRECTORY -k NAME.
+# The exit code is 1 if a stage failed, 2 for an unknown suite.
 # shellcheck disable=SC2317,SC2329 # suites and stages are called by name
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -57,13 +58,13 @@ suite_lint() {
     stage "the node's dependencies" check_node
     stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
     stage "alert rules" check_alerts
-    stage "Helm chart" ops/deploy/tests/run.sh
+    stage "Helm chart" test_chart
 }
 
 suite_docs() {
     stage "the site and its links" docs/build.sh
     build_for "all programs" --bins
-    stage "tutorial, README and help" tests/docs/run.sh
+    stage "tutorial, README and help" python_tests tests/docs
 }
 
 suite_cluster() {
@@ -74,7 +75,7 @@ suite_cluster() {
     fi
     build_for "all tests" --bins --tests
     stage "end-to-end tests, and the lab's unit tests" rust_tests --test cluster --bin jangbu-lab
-    stage "proxies, TLS versions and silent addresses" tests/network/run.sh
+    stage "proxies, TLS versions and silent addresses" test_network
 }
 
 suite_clients() {
@@ -91,14 +92,14 @@ suite_ecosystems() {
 suite_events() {
     build_for "all programs" --bins
     stage "unit tests of these programs" rust_tests --bin=jangbu-{publish,tlog,fraud}
-    stage "publisher" services/publish/tests/run.sh
-    stage "transparency log" services/tlog/tests/run.sh
-    stage "fraud detection" services/fraud/tests/run.sh
+    stage "publisher" test_publisher
+    stage "transparency log" test_transparency_log
+    stage "fraud detection" test_fraud_detection
 }
 
 suite_migration() {
     build_for "all programs" --bins
-    stage "migration" ops/migrate/tests/run.sh
+    stage "migration" test_migration
 }
 
 suite_console() {
@@ -109,7 +110,7 @@ suite_console() {
 suite_vouchers() {
     build_for "all programs" --bins
     stage "voucher page" services/vouchers/tests/page/run.sh
-    stage "paper vouchers and settlement" services/vouchers/tests/acceptance/run.sh
+    stage "paper vouchers and settlement" test_settlement
 }
 
 suite_budget() {
@@ -165,6 +166,48 @@ suite_long() {
     stage "random plans with seeds from $first" "$binaries/jangbu-sim" run --seeds "$seeds" --minutes 40
 }
 
+test_chart() {
+    use_tools helm:kubernetes-helm
+    need_unpacked promtool:prometheus
+    helm lint --strict --quiet --kube-version 1.34.0 ops/deploy/helm --values ops/deploy/tests/all-options.yaml
+    python_tests ops/deploy --reruns=0 # rendering is deterministic
+}
+
+test_network() {
+    need curl unshare:util-linux
+    python_tests tests/network
+}
+
+test_publisher() {
+    need openssl kcat ps:procps setpriv:util-linux
+    need_unpacked nats-server
+    use_tools postgres:postgresql
+    python_tests services/publish
+}
+
+test_transparency_log() {
+    use_go
+    [ -d /usr/share/gocode/src/golang.org/x/mod/sumdb ] || install_packages golang-golang-x-mod-dev
+    python_tests services/tlog
+}
+
+test_fraud_detection() {
+    need faketime taskset:util-linux
+    python_tests services/fraud
+}
+
+test_migration() {
+    need openssl setpriv:util-linux
+    need_unpacked pgbouncer
+    use_tools postgres:postgresql
+    python_tests ops/migrate
+}
+
+test_settlement() {
+    need curl faketime
+    python_tests services/vouchers
+}
+
 check_format() {
     cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
     cargo fmt --all --check
@@ -178,9 +221,7 @@ clippy() {
 }
 
 lint_python() {
-    cd .config/lint
-    use_venv lint
-    cd "$root"
+    use_venv tests
     ruff check --no-cache
     ruff format --no-cache --check
     mypy --cache-dir /dev/null --config-file clients/python/pyproject.toml clients/python/src clients/generate

@@ -4,13 +4,12 @@
 . "$(dirname "${BASH_SOURCE[0]}")/../ops/prepare.sh"
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/jangbu
-# Each package has a directory of its own here.
+# Each package has a directory of its own here. conftest.py looks here too.
 tools=$cache/tools
 # Debian installs servers outside of a user's PATH.
 PATH=$PATH$(printf ':%s' /usr/sbin /sbin /usr/lib/postgresql/*/bin)
 
-# Puts the named binaries, which must be built, on the PATH, and tests/python on the PYTHONPATH. Sets BINARIES to their
-# directory.
+# Puts the named binaries, which must be built, on the PATH. Sets BINARIES to their directory.
 use_binaries() {
     local binary
     BINARIES=$CARGO_TARGET_DIR/release
@@ -18,19 +17,19 @@ use_binaries() {
         [ -x "$BINARIES/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
     done
     unset "${!JANGBU_@}" # never another cluster than the test's
-    export BINARIES PATH="$BINARIES:$PATH" PYTHONPATH=$root/tests/python PYTHONDONTWRITEBYTECODE=1
+    export BINARIES PATH="$BINARIES:$PATH" PYTHONDONTWRITEBYTECODE=1
 }
 
-# Puts a virtual environment with the packages of ./requirements.txt first on the PATH. It is cached under the given
-# name.
+# Puts a virtual environment first on the PATH. It has the packages of the requirements.txt in this directory of the
+# clone.
 use_venv() {
-    local venv=$cache/$1-venv
+    local requirements=$root/$1/requirements.txt venv=$cache/${1##*/}-venv
     python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
-    if ! cmp -s requirements.txt "$venv/requirements.txt"; then
-        say "installing the tools of $PWD/requirements.txt"
+    if ! cmp -s "$requirements" "$venv/requirements.txt"; then
+        say "installing the packages of $requirements"
         python3 -m venv --clear "$venv"
-        "$venv/bin/pip" install --quiet --disable-pip-version-check -r requirements.txt
-        cp requirements.txt "$venv"
+        "$venv/bin/pip" install --quiet --disable-pip-version-check -r "$requirements"
+        cp "$requirements" "$venv"
     fi
     PATH=$venv/bin:$PATH
 }
@@ -103,10 +102,12 @@ use_crate() { # NAME VERSION
     env --chdir=/ -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=0 cargo install --locked --debug --root "$prefix" "$1@$2"
 }
 
-# Runs the Python tests of the current directory: all, or with `-k WORD` those that have the word in their name.
-python_suite() {
-    python3 "$root/tests/python/run_suite.py" "$@"
-}
+# Runs pytest on a directory of the clone. A test that fails runs once more: pytest prints the first failure, and the
+# summary names the test.
+python_tests() (
+    use_venv tests
+    cd "$root" && pytest --verbose --reruns=1 --rerun-show-tracebacks "$@"
+)
 
 # Runs a command that is a single test with real processes. If it fails, it runs once more, and the summary names it.
 retried() {

@@ -12,6 +12,9 @@ from pathlib import Path
 
 from harness import PATIENCE_S, ROOT, Process, run, wait_for
 
+if "BUILDAH" not in os.environ:
+    raise RuntimeError("these tests need an image and a network of their own: use tests/compose/run.sh")
+
 BUILDAH = os.environ["BUILDAH"].splitlines()
 IMAGE = "localhost/jangbu"
 SUBNET = "10.201.0"

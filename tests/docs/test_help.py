@@ -8,7 +8,7 @@ import unittest
 from harness import ROOT
 
 PROGRAMS = ["jangbud", "jangbu-publish", "jangbu-tlog", "jangbu-fraud", "jangbu-vouchers", "jangbu-controller"]
-UPDATE = "UPDATE_GOLDENFILES=1 tests/docs/run.sh -k help"
+UPDATE = "UPDATE_GOLDENFILES=1 pytest tests/docs -k help"
 
 
 def sections(*command):

@@ -27,6 +27,9 @@ from pathlib import Path
 
 from harness import ROOT, Process, run
 
+if "KUBECONFIG_IS_FOR_TESTS" not in os.environ:
+    raise RuntimeError("these tests would change the cluster of your current context: use tests/kubernetes/run.sh")
+
 CHART = ROOT / "ops/deploy/helm"
 #: Whether this is the Kubernetes that run.sh starts, whose processes and files the tests can see.
 IS_OWN_CLUSTER = "STATE" in os.environ

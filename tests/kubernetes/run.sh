@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the Helm chart and the controller on a real Kubernetes of three nodes. README.md says how it works.
 #
-#   run.sh [-k WORD]…      runs all tests, or those with a word in their name
+#   run.sh [-k WORD]       runs all tests, or those with a word in their name
 #   run.sh up              starts a Kubernetes, and leaves it running
 #   run.sh image           loads the present binaries into it, as localhost/jangbu:test
 #   run.sh exec COMMAND…   runs a command in its network, for example `kubectl get pods -A` or `bash`
@@ -11,7 +11,7 @@
 # They use another cluster only if these options name it, and never the current context or $KUBECONFIG:
 #
 #   run.sh archive FILE                                  writes the image, which you load into that cluster
-#   run.sh --kubeconfig FILE --context NAME [-k WORD]…   runs the tests there
+#   run.sh --kubeconfig FILE --context NAME [-k WORD]    runs the tests there
 #
 # The image is localhost/jangbu, unless TEST_IMAGE_REPOSITORY names another repository.
 set -euo pipefail
@@ -29,6 +29,9 @@ unset "${!HELM_KUBE@}" # these variables would send Helm to another cluster
 # The cluster has no route to a proxy.
 WITHOUT_PROXY=(env -u http_proxy -u https_proxy -u all_proxy -u HTTP_PROXY -u HTTPS_PROXY -u ALL_PROXY)
 
+# With -s the tests run one after the other, as they must: they share releases and measure pauses.
+PYTEST=(env KUBECONFIG_IS_FOR_TESTS=1 pytest --verbose -s)
+
 check_machine() {
     local controller
     [ "$(id -u)" -eq 0 ] || fail "the Kubernetes needs root, for its namespaces and cgroups" "run this as root"
@@ -42,6 +45,7 @@ check_machine() {
 use_test_tools() {
     use_tools kubectl:kubernetes-client helm:kubernetes-helm rclone
     need_unpacked promtool:prometheus
+    use_venv tests
 }
 
 # Provides the parts of the Kubernetes. Installing containerd would start it, and could remove the host's Docker.
@@ -145,12 +149,11 @@ down() {
     say "Kubernetes is removed, and the host's network, firewall and sysctls are unchanged"
 }
 
-# The tests run one after the other, because they share releases and measure pauses.
 run_tests() {
     use_binaries jangbu jangbud jangbu-controller jangbu-publish jangbu-vouchers
     use_test_tools
     cd "$here"
-    local tests=(inside env TMPDIR="$STATE" python3 -m unittest discover --verbose "$@")
+    local tests=(inside env TMPDIR="$STATE" "${PYTEST[@]}" "$@")
     if is_running; then
         load_image jangbu
         "${tests[@]}"
@@ -164,7 +167,7 @@ run_tests() {
 }
 
 # Runs the tests on an existing cluster. This machine must have routes to the cluster's Services and pods.
-run_tests_on() { # KUBECONFIG CONTEXT [-k WORD]…
+run_tests_on() { # KUBECONFIG CONTEXT [-k WORD]
     local resolver
     [ "$(id -u)" -eq 0 ] || fail "the tests need root, to get a resolver of their own" "run this as root"
     use_binaries jangbu
@@ -191,7 +194,7 @@ run_tests_on() { # KUBECONFIG CONTEXT [-k WORD]…
         fail "this machine can't resolve the names of the cluster's Services" "add the routes that README.md describes"
 
     cd "$here"
-    "${WITHOUT_PROXY[@]}" "${with_resolver[@]}" python3 -m unittest discover --verbose "${@:3}"
+    "${WITHOUT_PROXY[@]}" "${with_resolver[@]}" "${PYTEST[@]}" "${@:3}"
 }
 
 usage() { sed -n '2,/^set /s/^# \?//p' "$0"; }

@@ -1,6 +1,6 @@
-"""The harness of the Python tests with real processes: commands, background processes, ports, polling, and a `jangbu dev` cluster.
+"""The harness of the Python tests with real processes: commands, processes, ports, polling, and a cluster.
 
-`use_binaries` of tests/prepare.sh puts this directory on the PYTHONPATH.
+pytest.ini lets each test import the modules of this directory.
 """
 
 import atexit
@@ -31,7 +31,8 @@ PATIENCE_S = 120
 # Below the ephemeral ports, which a connection could take while a killed server restarts, and those of `jangbu dev`.
 PORTS = itertools.count(random.randrange(10_000, 15_000))
 
-signal.signal(signal.SIGTERM, signal.default_int_handler)
+#: Whether pytest was started with `--full`.
+IS_FULL_SIZE = os.environ.get("FULL_SIZE") == "1"
 
 
 def run(*command, code=0, **options):

@@ -10,7 +10,7 @@ need java:default-jre-headless php:php-cli ruby
 php -r 'require "GuzzleHttp/autoload.php"; curl_version(); mb_strlen("");' &>/dev/null ||
     install_packages php-guzzlehttp-guzzle php-curl php-mbstring
 ruby -e 'require "typhoeus"' &>/dev/null || install_packages ruby-typhoeus
-use_venv generator
+use_venv clients/conformance/generated
 
 # The test uses the highest ledger, so it needs the token for all ledgers.
 JANGBU_TOKEN=$(cat "$CLUSTER/../token-of-all") PYTHONPATH=.. python3 calls.py

@@ -54,43 +54,48 @@ def reconcile(bank):
     return f"{seconds:.1f} s, max RSS {int((bank.directory / 'rss').read_text()) / 1024:.0f} MiB"
 
 
-print(f"{ROWS:,} rows, {SIZES['wallets']:,} accounts; the load is 200 payments/s by pgbench", flush=True)
-with Bank(**SIZES) as bank:
-    bank.configure("owner")
-    report("assess", f"{timed(bank.assess):.1f} s")
-    seconds = timed(bank.copy)
-    report("copy", f"{seconds:.1f} s, {ROWS / seconds:,.0f} rows/s")
-    report("reconcile", reconcile(bank))
+def test_a_migration_under_load():
+    assert os.path.exists("/usr/bin/time"), "install GNU time, which measures the memory"
+    print(f"{ROWS:,} rows, {SIZES['wallets']:,} accounts; the load is 200 payments/s by pgbench", flush=True)
+    with Bank(**SIZES) as bank:
+        bank.configure("owner")
+        report("assess", f"{timed(bank.assess):.1f} s")
+        seconds = timed(bank.copy)
+        report("copy", f"{seconds:.1f} s, {ROWS / seconds:,.0f} rows/s")
+        report("reconcile", reconcile(bank))
 
-    load, poller = Load(bank), bank.start("run")
-    for _ in range(3):  # past the reads that have no watermark yet
-        wait_for_transfer(bank, poller, load.wait_for_payments())
-    report("lag", "p50 {:.0f} ms, p99 {:.0f} ms over {} s".format(*lag(bank), SECONDS))
-    for _ in range(5):
-        report("reconcile", f"{reconcile(bank)}, under load")
-    report("writers", f"waited at most {1000 * load.stop():.0f} ms so far")
+        load, poller = Load(bank), bank.start("run")
+        for _ in range(3):  # past the reads that have no watermark yet
+            wait_for_transfer(bank, poller, load.wait_for_payments())
+        report("lag", "p50 {:.0f} ms, p99 {:.0f} ms over {} s".format(*lag(bank), SECONDS))
+        for _ in range(5):
+            report("reconcile", f"{reconcile(bank)}, under load")
+        report("writers", f"waited at most {1000 * load.stop():.0f} ms so far")
 
-    load = Load(bank)
-    pause_ms = json.loads(bank.migrate("cutover").stdout)["pause_ms"]
-    report("cutover", f"writers waited at most {1000 * load.stop():.0f} ms; it reports a pause of {pause_ms} ms")
-    poller.finish()
+        load = Load(bank)
+        pause_ms = json.loads(bank.migrate("cutover").stdout)["pause_ms"]
+        report("cutover", f"writers waited at most {1000 * load.stop():.0f} ms; it reports a pause of {pause_ms} ms")
+        poller.finish()
 
-    count, before = ROWS // 100, bank.count()
-    pay_in_jangbu(bank, count)
-    started, failback = time.monotonic(), bank.start("failback")
-    last = f"payments WHERE id = {LARGE_ID + count - 1}"
-    wait_for("the last payment in PostgreSQL", lambda: failback.check_running() or bank.count(last))
-    report("failback", f"{count:,} payments in {time.monotonic() - started:.1f} s")
-    report("finish", f"{timed(lambda: bank.migrate('failback', '--finish')):.1f} s, no difference")
-    assert bank.count() == before + count
-    bank.assert_equal(dated=ROWS)
+        count, before = ROWS // 100, bank.count()
+        pay_in_jangbu(bank, count)
+        started, failback = time.monotonic(), bank.start("failback")
+        last = f"payments WHERE id = {LARGE_ID + count - 1}"
+        wait_for("the last payment in PostgreSQL", lambda: failback.check_running() or bank.count(last))
+        report("failback", f"{count:,} payments in {time.monotonic() - started:.1f} s")
+        report("finish", f"{timed(lambda: bank.migrate('failback', '--finish')):.1f} s, no difference")
+        assert bank.count() == before + count
+        bank.assert_equal(dated=ROWS)
 
-with Bank(**SIZES) as bank:
-    copy_under_faults(bank, kills=5, open_s=SECONDS)
-    report(
-        "faults",
-        f"poller and leader killed 5 times, a transaction open for {SECONDS} s: all {bank.count():,} rows are equal",
-    )
-    planted = plant_errors(bank)
-    assert named(bank.reconcile(code=3)) == planted
-    report("errors", f"100 planted: exactly their {len(planted)} lines are named")
+
+def test_faults_and_planted_errors():
+    with Bank(**SIZES) as bank:
+        copy_under_faults(bank, kills=5, open_s=SECONDS)
+        report(
+            "faults",
+            f"poller and leader killed 5 times, a transaction open for {SECONDS} s: "
+            f"all {bank.count():,} rows are equal",
+        )
+        planted = plant_errors(bank)
+        assert named(bank.reconcile(code=3)) == planted
+        report("errors", f"100 planted: exactly their {len(planted)} lines are named")

@@ -1,6 +1,4 @@
-"""Tests the ways to reach the source of a migration: poolers, several hosts, certificates and timeouts. run.sh runs
-them.
-"""
+"""Tests the ways to reach the source of a migration: poolers, several hosts, certificates and timeouts."""
 
 import os
 import shutil

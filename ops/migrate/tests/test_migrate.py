@@ -1,4 +1,4 @@
-"""End-to-end tests of `jangbu migrate` and `jangbu reconcile`. run.sh runs them."""
+"""End-to-end tests of `jangbu migrate` and `jangbu reconcile`."""
 
 import csv
 import hashlib

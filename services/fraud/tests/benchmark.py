@@ -1,4 +1,4 @@
-"""The benchmarks of jangbu-fraud: throughput of a replay, freeze latency and memory. `run.sh --benchmark` runs it."""
+"""The benchmarks of jangbu-fraud: throughput of a replay, freeze latency and memory."""
 
 import math
 import os

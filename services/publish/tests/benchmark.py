@@ -103,13 +103,14 @@ def dead_sink(world):
     run("no publisher")
 
 
-with Publishing(nodes=3) as world:
-    sinks = {"webhook": webhook_sink, "nats": nats_sink, "exec": exec_sink}
-    world.pay(BACKLOG)
-    print(f"catching up with {BACKLOG:,} events: events/s")
-    for name, sink in sinks.items():
-        print(f"{name:14}{catch_up(world, sink):8,.0f}", flush=True)
-    print(f"\ncommit to sink at {RATE} payments/s for {SECONDS} s: p50 and p99 in ms")
-    for name, sink in sinks.items():
-        print("{:14}{:8.1f}{:8.1f}".format(name, *latency(world, sink)), flush=True)
-    dead_sink(world)
+def test_catching_up_latency_and_the_cost_of_a_dead_sink():
+    with Publishing(nodes=3) as world:
+        sinks = {"webhook": webhook_sink, "nats": nats_sink, "exec": exec_sink}
+        world.pay(BACKLOG)
+        print(f"catching up with {BACKLOG:,} events: events/s")
+        for name, sink in sinks.items():
+            print(f"{name:14}{catch_up(world, sink):8,.0f}", flush=True)
+        print(f"\ncommit to sink at {RATE} payments/s for {SECONDS} s: p50 and p99 in ms")
+        for name, sink in sinks.items():
+            print("{:14}{:8.1f}{:8.1f}".format(name, *latency(world, sink)), flush=True)
+        dead_sink(world)

@@ -1,20 +1,43 @@
 """Measures `jangbu-publish postgres` on three local nodes and a PostgreSQL with fsync, all with TLS."""
 
-import argparse
+import os
 import time
 
+import pytest
 import shop
 from books import Books
 from postgresql import postgres
 
+#: How many transactions are paid during the kills.
+TRANSACTIONS = int(os.environ.get("TRANSACTIONS", 100_000))
+#: How often a publisher, the database or the leader is killed, in all.
+KILLS = int(os.environ.get("KILLS", 20))
+#: How many events a backlog has.
+BACKLOG = int(os.environ.get("PAYMENTS", 100_000))
+#: How long the steady load lasts.
+SECONDS = int(os.environ.get("DURATION_S", 20))
 
-def kills(books, sizes):
-    snapshots_count = shop.copy_through_kills(books, sizes.transactions, sizes.kills)
-    print(f"  {sizes.transactions:,} transactions with {sizes.kills} kills: the copy verifies")
+
+@pytest.fixture(scope="module", autouse=True)
+def turn_on_fsync():
+    with postgres().stopped():
+        postgres().command.append("--fsync=on")
+
+
+@pytest.fixture
+def books():
+    with Books(nodes=3) as books:
+        shop.open_accounts(books)
+        yield books
+
+
+def test_kills(books):
+    snapshots_count = shop.copy_through_kills(books, TRANSACTIONS, KILLS)
+    print(f"  {TRANSACTIONS:,} transactions with {KILLS} kills: the copy verifies")
     print(f"  the clearing account is 0 after every commit, and in a reader's {snapshots_count} snapshots")
 
 
-def catch_up(books, sizes):
+def test_catch_up(books):
     """Measures from the publisher's start to its exit. Legs have more columns and index entries than transfers."""
 
     def report(name, events_count, action):
@@ -22,23 +45,23 @@ def catch_up(books, sizes):
         action()
         print(f"  {name}: {events_count:,} events, {events_count / (time.monotonic() - started):,.0f} a second")
 
-    books.pay(sizes.events)
-    report("copying transfers", sizes.events, books.copy)
-    orders_count = sizes.events // shop.LEGS_PER_ORDER
+    books.pay(BACKLOG)
+    report("copying transfers", BACKLOG, books.copy)
+    orders_count = BACKLOG // shop.LEGS_PER_ORDER
     shop.pay_orders(books, range(orders_count))
     report("copying legs", orders_count * shop.LEGS_PER_ORDER, books.copy)
     report("verifying", books.count("transfers"), books.verify)
 
 
-def lag(books, sizes):
-    lags_ms = shop.measure_lags_ms(books, sizes.seconds)
+def test_lag(books):
+    lags_ms = shop.measure_lags_ms(books, SECONDS)
     p50, p99 = (lags_ms[len(lags_ms) * percent // 100] for percent in (50, 99))
     print(f"  {len(lags_ms):,} payments at 200 a second: p50 {p50:.0f} ms, p99 {p99:.0f} ms, max {lags_ms[-1]:.0f} ms")
 
 
-def outage(books, sizes):
+def test_outage(books):
     def report(name):
-        latency = shop.pay_steadily(books, max(sizes.seconds // 4, 1))["pay"]
+        latency = shop.pay_steadily(books, max(SECONDS // 4, 1))["pay"]
         payments = f"payments p50 {latency['p50_ms']:.1f} ms, p99 {latency['p99_ms']:.1f} ms"
         print(f"  {name}: {payments}; the publisher has {shop.resident_mib(publisher):.1f} MiB")
 
@@ -48,34 +71,8 @@ def outage(books, sizes):
     with postgres().stopped():
         report("database down")
         report("database still down")
-        books.pay(sizes.events)
-        report(f"down, {sizes.events:,} events later")
+        books.pay(BACKLOG)
+        report(f"down, {BACKLOG:,} events later")
     books.create("transfers", [shop.transfer(1, 1)])
     books.wait_for_rows("transfers WHERE id = '1'", 1, publisher)
     report("database up, caught up")
-
-
-PARTS = {"kills": kills, "catch-up": catch_up, "lag": lag, "outage": outage}
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("parts", nargs="*", default=list(PARTS), metavar="PART", help="what to measure")
-    parser.add_argument("--transactions", type=int, default=100_000, help="transactions during the kills")
-    parser.add_argument("--kills", type=int, default=20, help="kills of publishers, database and leader, in all")
-    parser.add_argument("--events", type=int, default=100_000, help="the size of a backlog")
-    parser.add_argument("--seconds", type=int, default=20, help="the duration of the steady load")
-    arguments = parser.parse_args()
-    if unknown := set(arguments.parts) - set(PARTS):
-        parser.error(f"no such part: {', '.join(unknown)}")
-
-    with postgres().stopped():
-        postgres().command.append("--fsync=on")
-    for name in arguments.parts:
-        print(name, flush=True)
-        with Books(nodes=3) as books:
-            shop.open_accounts(books)
-            PARTS[name](books, arguments)
-
-
-main()

@@ -1,7 +1,6 @@
-"""End-to-end tests of `jangbu-publish postgres`. run.sh runs them, and benchmark_postgres.py has the full sizes."""
+"""End-to-end tests of `jangbu-publish postgres`. benchmark_postgres.py has the full sizes."""
 
 import json
-import os
 import re
 import signal
 import tomllib
@@ -11,11 +10,10 @@ from types import SimpleNamespace
 
 import shop
 from books import Books
-from harness import ROOT, free_port, metrics, run, wait_for
+from harness import IS_FULL_SIZE, ROOT, free_port, metrics, run, wait_for
 from postgresql import Postgres, Proxy, Session, postgres
 from shop import CLEARING, FEES, LEDGER, MERCHANT, SPLITS, VOUCHER, WALLET, account, item, order, step, transfer
 
-IS_FULL_RUN = "KILLS" in os.environ
 AMOUNT_MAX = 2**128 - 1
 PAGE_RECORDS_MAX = 8189
 SUMS = ("debits_posted", "credits_posted", "debits_pending", "credits_pending")
@@ -492,7 +490,7 @@ class Schemas(Case):
         books.create("transfers", [transfer(100, 1, payee="6")])
         books.wait_for_rows("transfers", pages_count + 1, publisher)
         self.assertEqual(books.count("accounts"), 6)
-        if IS_FULL_RUN:  # An account without an event takes ten seconds.
+        if IS_FULL_SIZE:  # An account without an event takes ten seconds.
             books.create("accounts", [account(7)])
             books.wait_for_rows("accounts", 7, publisher)
 

@@ -1,4 +1,4 @@
-"""End-to-end tests of jangbu-publish. run.sh runs them."""
+"""End-to-end tests of jangbu-publish."""
 
 import contextlib
 import json
@@ -15,12 +15,12 @@ import unittest
 from pathlib import Path
 
 from documents import assert_metrics_documented, commands
-from harness import PATIENCE_S, ROOT, free_port, is_listening, metrics, wait_for
+from harness import IS_FULL_SIZE, PATIENCE_S, ROOT, free_port, is_listening, metrics, wait_for
 from sinks import GUIDE, Nats, Publishing, execute, webhook
 from standardwebhooks import Webhook
 
-PAYMENTS = int(os.environ.get("PAYMENTS", 2_000))
-KILLS = int(os.environ.get("KILLS", 4))
+PAYMENTS = 100_000 if IS_FULL_SIZE else 2_000
+KILLS = 20 if IS_FULL_SIZE else 4
 
 
 class Case(unittest.TestCase):

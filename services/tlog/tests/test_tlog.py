@@ -1,4 +1,4 @@
-"""End-to-end tests of jangbu-tlog. run.sh runs them."""
+"""End-to-end tests of jangbu-tlog."""
 
 import base64
 import functools
@@ -9,6 +9,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import tempfile
 import threading
 import time
 import unittest
@@ -47,6 +48,17 @@ def flipped(data, bit):
     return bytes(altered)
 
 
+@functools.cache
+def build_judge():
+    """Compiles judge.go against Debian's copy of Go's sumdb packages, and returns the binary's path."""
+    gopath = Path("/usr/share/gocode")
+    assert (gopath / "src/golang.org/x/mod/sumdb").exists(), "install Debian's package golang-golang-x-mod-dev"
+    judge = Path(tempfile.mkdtemp()) / "judge"
+    environment = os.environ | dict(GO111MODULE="off", GOPATH=str(gopath), CGO_ENABLED="0")
+    run("go", "build", "-o", judge, "judge.go", cwd=HERE, env=environment)
+    return judge
+
+
 class WithCluster(unittest.TestCase):
     def setUp(self):
         self.world = World()
@@ -68,7 +80,9 @@ class WithCluster(unittest.TestCase):
 
 class Formats(WithCluster):
     def judge(self, receipt, code=0):
-        return run("judge", self.world.log_key, self.world.auditor_key, self.world.path / "log", receipt, code=code)
+        return run(
+            build_judge(), self.world.log_key, self.world.auditor_key, self.world.path / "log", receipt, code=code
+        )
 
     def test_go_and_python_compute_the_same_tree_at_each_tile_boundary(self):
         size, published = 0, {}

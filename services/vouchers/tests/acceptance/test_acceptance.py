@@ -1,5 +1,6 @@
-"""The shops' side of the voucher service, on real processes. run.sh runs it; with --benchmark at full size, and with
-its time limits.
+"""The shops' side of the voucher service, on real processes.
+
+`pytest -s --full services/vouchers` is the benchmark: it runs these tests at full size, and with their time limits.
 """
 
 import csv
@@ -19,23 +20,22 @@ import urllib.request
 from collections import Counter
 from pathlib import Path
 
-from harness import PATIENCE_S, ROOT, Process, interrupt_pipeline, wait_for
+from harness import IS_FULL_SIZE, PATIENCE_S, ROOT, Process, interrupt_pipeline, wait_for
 from scheme import Scheme, in_parallel, signed
 
-IS_BENCHMARK = "BENCHMARK" in os.environ
 FUNCTIONS = ["payment", "purchase", "inquiry", "paper"]
 FRIDAY, SATURDAY, MONDAY, TUESDAY, WEDNESDAY, THURSDAY = (f"2025-03-{day:02}" for day in (7, 8, 10, 11, 12, 13))
 
 
 def size(small, full):
-    return full if IS_BENCHMARK else small
+    return full if IS_FULL_SIZE else small
 
 
 def timed(what, work, seconds_max=float("inf")):
     """Only the benchmark prints and bounds a time."""
     began = time.monotonic()
     result = work()
-    if IS_BENCHMARK:
+    if IS_FULL_SIZE:
         print(f"\n  {what}: {(seconds := time.monotonic() - began):.1f} s", end=" ", flush=True)
         assert seconds <= seconds_max, f"{what} took more than {seconds_max} s"
     return result

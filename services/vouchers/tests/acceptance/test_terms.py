@@ -1,4 +1,4 @@
-"""The minimum payment, and the clock by which an instance applies the terms. run.sh runs these tests."""
+"""The minimum payment, and the clock by which an instance applies the terms."""
 
 import os
 import unittest

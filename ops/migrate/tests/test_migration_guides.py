@@ -1,4 +1,4 @@
-"""Runs the commands of the migration's guides, and compares their output with the guides'. run.sh runs it."""
+"""Runs the commands of the migration's guides, and compares their output with the guides'."""
 
 import os
 import unittest

@@ -1,6 +1,4 @@
-"""Runs the commands of docs/guides/fraud.md, and compares the documents with what the program prints and exports.
-run.sh runs it.
-"""
+"""Runs the commands of docs/guides/fraud.md, and compares the documents with what the program prints and exports."""
 
 import unittest
 

@@ -1,0 +1,99 @@
+"""Invalid arguments and settings are refused before anything is sent."""
+
+from datetime import datetime
+from enum import Enum, IntEnum
+
+import pytest
+
+import jangbu
+
+
+@pytest.fixture
+def client():
+    with jangbu.Client(["127.0.0.1:1"], timeout=0.05) as client:
+        yield client
+
+
+def test_no_argument_of_a_read_changes_the_meaning_of_its_url(client):
+    orders = client.transactions(700)
+    for field, call in [
+        ("ledger", client.transactions),
+        ("transaction_id", orders.get),
+        ("id", client.get_account),
+        ("id", client.get_transfer),
+        ("id", client.account_transfers),
+        ("ids", lambda value: client.lookup_accounts([value])),
+        ("at", lambda value: client.get_balance_at(1, value)),
+        ("after", lambda value: next(client.events(after=value))),
+        ("ledger", lambda value: next(client.events(ledger=value))),
+        ("since", lambda value: client.query_transfers(since=value)),
+        ("limit", lambda value: client.query_transfers(limit=value)),
+    ]:
+        for value in ("3?read=local#", 2.0**53, True, -1, 2**128, datetime(2026, 2, 1)):
+            with pytest.raises(jangbu.InvalidRequest, match=f": {field}: "):
+                call(value)
+
+
+def test_a_refusal_names_the_invalid_field(client):
+    orders = client.transactions(700)
+    for field, call in [
+        ("read", lambda: jangbu.Client(["127.0.0.1:1"], read="local#")),
+        ("nodes", lambda: jangbu.Client(["a b:1"])),
+        ("nodes", lambda: jangbu.Client(["https://a:1?b"])),
+        ("nodes", lambda: jangbu.Client(["a..b:1"])),
+        ("nodes", lambda: jangbu.Client(["a:65536"])),
+        ("cluster_id", lambda: jangbu.Client(["a:1"], cluster_id="unknown")),
+        ("cluster_id", lambda: jangbu.Client(["a:1"], cluster_id="A1" * 16)),
+        ("cluster_id", lambda: jangbu.Client(["a:1"], cluster_id="a1" * 16 + "\n")),
+        ("batches_max", lambda: jangbu.Client(["a:1"], batches_max=0)),
+        ("timeout", lambda: client.with_timeout(float("nan"))),
+        ("cursor", lambda: next(client.events(None))),
+        ("refrence", lambda: client.query_transfers(refrence="A-17")),
+        ("code", lambda: client.hold(7, 1, 2, 5, 700, 2**16)),
+        ("user_data_64", lambda: client.void(8, 7, 700, user_data_64=0.0)),
+        ("flags", lambda: client.chain([jangbu.Transfer(7, flags={"pending": False}), jangbu.Transfer(8)])),
+        ("flags", lambda: client.chain([jangbu.Transfer(7, flags="pending"), jangbu.Transfer(8)])),
+        ("flags", lambda: client.create_transfer(jangbu.Transfer(7, amount=5, flags=["history"]))),
+        ("flags", lambda: client.create_account(jangbu.Account(7, 700, 1, flags=["pending"]))),
+        ("amount", lambda: client.refund(8, 7, 700, None)),
+        ("pending_id", lambda: client.refund(8, 7, 700, 5, pending_id=7)),
+        ("original_id", lambda: client.void(8, 7, 700, original_id=7)),
+        ("user_data_128", lambda: client.create_transfer(jangbu.Transfer(7, flags=["setting_limit"], user_data_128=5))),
+        ("limit", lambda: client.create_transfer(jangbu.Transfer(7, flags=["setting_limit"]))),
+        ("limit", lambda: client.void(8, 7, 700, limit=0)),
+        ("memo", lambda: client.void(8, 7, 700, memo="\u202e")),
+        (r"transfers\[0\].memo", lambda: client.chain([jangbu.Transfer(7, amount=5, memo="가" * 86)])),
+        ("ids", lambda: client.lookup_accounts([])),
+        ("token_file", lambda: jangbu.Client(["a:1"], token_file="missing")),
+        ("token_file", lambda: jangbu.Client(["a:1"], token_file=__file__)),
+        ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["b:1"], token="w")),
+        ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["b:1"], token="w", read_token="w")),
+        ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["b:1"], read_token="r")),
+        ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["http://b:1"], token="w", read_token="r")),
+        ("closed_until", lambda: client.void(8, 7, 700, closed_until=10**18)),
+        ("closed_until", lambda: client.close_period(7, closed_until=10**9, account=1, against=2, ledger=700, code=1)),
+        ("timeout", lambda: orders.pay("a", [jangbu.Item(amount=5)], timeout=60)),
+        ("items", lambda: orders.capture("a", 700)),
+        ("items", lambda: orders.refund("a", "b", 700)),
+        (r"items\[0\].amount", lambda: orders.refund("a", "b", {"fare": 7.0})),
+        (r"items\[0\].sources", lambda: orders.pay("a", [jangbu.Item(amount=5, sources=[1])])),
+        ("ledger", lambda: jangbu.Steps("700")),
+        (r"steps\[0\]", lambda: client.together([jangbu.Steps(700).void("a")])),
+        (r"steps\[1\]", lambda: client.together(jangbu.Steps(700).void("a"), 2)),
+        ("attempt", lambda: client.together(jangbu.Steps(700).void("a"), attempt="2")),
+        ("key", lambda: jangbu.account_id(bytes(16), 700, "\ud800")),
+        ("transfers", lambda: client.create_transfer(jangbu.Account(7, 700, 1))),
+    ]:
+        with pytest.raises(jangbu.InvalidRequest, match=f": {field}: "):
+            call()
+
+
+def test_a_time_in_another_unit_than_nanoseconds_is_refused(client):
+    for value in (1_769_871_600, 1_769_871_600_000, 1_769_871_600.5, "2026-02-01T00:00:00Z"):
+        with pytest.raises(jangbu.InvalidRequest, match="at: must be a datetime .* nanoseconds"):
+            client.get_balance_at(1, value)
+
+
+def test_enums_of_integers_are_sent_as_their_values():
+    code, id = IntEnum("Code", "FEE").FEE, Enum("Id", "BANK", type=int).BANK
+    assert jangbu.Account(id, 700, code).to_json() == {"id": "1", "ledger": 700, "code": 1}
