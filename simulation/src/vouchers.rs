@@ -154,7 +154,7 @@ impl Platform {
             seed: plan.seed,
             nodes: plan.nodes,
             // No run lasts until a later payout day.
-            scheme: Scheme { settlement_days: 0, paper_keys: vec![notes::printer().public_key()], ..scheme },
+            scheme: Scheme { settlement_days: 0, paper_keys: vec![notes::printer_key().public_key()], ..scheme },
             secret: Secret::new(std::array::from_fn(|_| rng.next_u64() as u8)),
             bank: UnreliableBank::new(Rng::new(plan.seed, "bank")),
             is_crowded: plan.crowd.is_some(),

@@ -104,7 +104,7 @@ fn an_untrusted_local_cluster_fails_only_commands_that_name_no_other() {
 fn a_certificate_of_an_account_admin_is_shown_with_that_name() {
     let directory = tempfile::tempdir().expect("there is room");
     let dir = directory.path().to_str().expect("the path is UTF-8");
-    let created = jangbu(&["cert", "authority", "--cluster", "demo", "--dir", dir]);
+    let created = jangbu(&["cert", "ca", "--cluster", "demo", "--dir", dir]);
     assert_eq!(exit_code(&created), 0, "{}", stderr(&created));
 
     let issued = jangbu(&["cert", "client", "finance", "--roles", "account-admin", "--ledgers", "all", "--dir", dir]);
