@@ -4,6 +4,8 @@
 //!
 //! Not here: what a subcommand does (its own file), global options (`ops/cluster/src/connection.rs`).
 
+use std::process::ExitCode;
+
 use clap::{CommandFactory as _, Parser, Subcommand, builder::Styles};
 use jangbu_cluster::connection::Global;
 use jangbu_migrate::{import, migrate, reconcile};
@@ -140,6 +142,14 @@ pub enum Command {
     },
     /// Print the version.
     Version,
+}
+
+/// Runs the command that the arguments of this process name, and returns its exit code.
+///
+/// The body of an async function is compiled in the crate that polls it. If this call stood in `main.rs`, the binary
+/// would compile all commands, and could begin with that only after RocksDB and all libraries were built.
+pub fn main() -> ExitCode {
+    jangbu_program::program::main(Cli::run)
 }
 
 impl Cli {

@@ -2,8 +2,6 @@
 
 use std::process::ExitCode;
 
-use jangbu_cli::cli::Cli;
-
 #[global_allocator]
 static ALLOCATOR: jangbu_transport::MeteredAllocator = jangbu_transport::MeteredAllocator;
 
@@ -11,5 +9,5 @@ fn main() -> ExitCode {
     // Exports, backups and data directories hold every transfer: only their owner may read what this command creates.
     // SAFETY: umask only sets a number of this process.
     unsafe { libc::umask(0o077) };
-    jangbu_program::program::main(Cli::run)
+    jangbu_cli::cli::main()
 }
