@@ -24,7 +24,7 @@
 #                          hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
-# One test: cargo test --release -p CRATE NAME, or pytest DIRECTORY -k NAME.
+# One test: cargo test -p CRATE NAME, or pytest DIRECTORY -k NAME.
 # The exit code is 1 if a stage failed, 2 for an unknown suite.
 # shellcheck disable=SC2317,SC2329 # suites and stages are called by name
 set -euo pipefail

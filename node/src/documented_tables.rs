@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --release -p jangbu-node --lib documented_tables";
+const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p jangbu-node --lib documented_tables";
 const START: &str = "<!-- generated: ";
 const END: &str = "<!-- end -->";
 

@@ -13,7 +13,7 @@ use prost_types::{
 };
 
 const LISTING: &str = "jangbu/v1/ledger.stable.txt";
-const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --release -p jangbu-proto --lib compatibility";
+const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p jangbu-proto --lib compatibility";
 
 #[test]
 fn the_grpc_api_keeps_all_that_was_published() {

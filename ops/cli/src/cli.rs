@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn the_reference_matches_the_definitions() {
-        const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --release -p jangbu-cli --lib the_reference";
+        const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p jangbu-cli --lib the_reference";
         let root = Cli::command();
         let mut reference = format!(
             "# The `jangbu` command\n\nGenerated from the help texts by `{UPDATE}`; don't edit. \
