@@ -480,7 +480,7 @@ impl Model {
 
         if let Some(&place) = self.transfer_index.get(&event.id) {
             let existing = self.entries[place].transfer;
-            let status = self.compare_with_existing(event, &existing);
+            let status = self.compare_transfers(event, &existing);
             let timestamp = if status == tc::EXISTS { existing.timestamp } else { now };
             return Outcome { status, timestamp };
         }
@@ -507,7 +507,7 @@ impl Model {
 
     /// Returns `EXISTS` if `event` is a retry of the stored transfer with its id, and otherwise the status that names
     /// the first field that differs.
-    fn compare_with_existing(&self, event: &Transfer, existing: &Transfer) -> u32 {
+    fn compare_transfers(&self, event: &Transfer, existing: &Transfer) -> u32 {
         let names_other_transfer = event.flags & (tf::POST | tf::VOID | tf::REFUND) != 0;
         let inherits_ledger = names_other_transfer && event.ledger == 0;
         if event.ledger != existing.ledger && !inherits_ledger {
@@ -898,7 +898,7 @@ impl Model {
         match op {
             Op::CreateTransfers(events) => {
                 let existing = self.transfer(events[index].id)?;
-                let status = self.compare_with_existing(&events[index], existing);
+                let status = self.compare_transfers(&events[index], existing);
                 Some(Outcome { status, timestamp: existing.timestamp })
             }
             Op::CreateAccounts(events) => {
