@@ -32,7 +32,7 @@ x-settings: &settings
   JANGBU__LISTEN__METRICS: 0.0.0.0:7402
   JANGBU__LISTEN__API: 0.0.0.0:7403
   JANGBU__TLS__MODE: "off"
-  JANGBU__TLS__OFF_BEYOND_LOOPBACK: "true"
+  JANGBU__TLS__ALLOW_INSECURE_REMOTE: "true"
 
 services:
   node1:

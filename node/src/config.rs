@@ -95,7 +95,7 @@ pub struct Tls {
     /// Whether TLS is used. With `off`, traffic is plain text, and every caller may do everything.
     pub mode: Option<TlsMode>,
     /// Allows `off` on addresses that other machines can reach.
-    pub off_beyond_loopback: bool,
+    pub allow_insecure_remote: bool,
     /// The cluster's name, as certificates have it. 1 to 64 letters, digits, dots, hyphens and underscores.
     pub cluster: String,
     /// Whether a client needs a certificate to connect at all. A client with neither a certificate nor a token may only
@@ -148,7 +148,7 @@ pub struct TlsFiles {
 impl Tls {
     /// Returns settings that allow plain text on any address, for simulations and tests.
     pub fn off() -> Self {
-        Self { mode: Some(TlsMode::Off), off_beyond_loopback: true, ..Self::default() }
+        Self { mode: Some(TlsMode::Off), allow_insecure_remote: true, ..Self::default() }
     }
 
     pub fn is_on(&self) -> bool {
@@ -183,15 +183,15 @@ impl Tls {
         }
     }
 
-    /// Refuses plain text on an address that other machines can reach, unless `off_beyond_loopback` allows it.
+    /// Refuses plain text on an address that other machines can reach, unless `allow_insecure_remote` allows it.
     fn check_off(&self, listen: &Listen) -> Result<(), String> {
         let api = listen.api.iter().map(|address| ("api", address));
         for (name, address) in [("client", &listen.client), ("peer", &listen.peer)].into_iter().chain(api) {
-            if !self.off_beyond_loopback && !is_loopback(address) {
+            if !self.allow_insecure_remote && !is_loopback(address) {
                 return Err(format!(
                     "tls.mode = \"off\", and listen.{name} = \"{address}\" can be reached from other machines, which could \
                      then move money. Set tls.mode = \"on\" (jangbu cert makes the certificates), or allow it with \
-                     tls.off_beyond_loopback = true"
+                     tls.allow_insecure_remote = true"
                 ));
             }
         }
@@ -958,8 +958,8 @@ mod tests {
         assert!(read(&unset).unwrap_err().starts_with("tls.mode is not set"));
         let beyond = SMALLEST.replace("127.0.0.1:7400", "10.0.0.1:7400");
         let error = read(&beyond).unwrap_err();
-        assert!(error.contains("listen.client") && error.contains("tls.off_beyond_loopback = true"), "{error}");
-        assert!(read(&format!("{beyond}\noff_beyond_loopback = true")).is_ok());
+        assert!(error.contains("listen.client") && error.contains("tls.allow_insecure_remote = true"), "{error}");
+        assert!(read(&format!("{beyond}\nallow_insecure_remote = true")).is_ok());
         for here in ["localhost:1", "[::1]:1", "127.8.8.8:1"] {
             assert!(read(&SMALLEST.replace("127.0.0.1:7401", here)).is_ok(), "{here}");
         }

@@ -18,7 +18,7 @@ listen.metrics = "127.0.0.3:{metrics}"
 advertise.client = "ledger.test:{client}"
 advertise.peer = "ledger.test:{peer}"
 tls.mode = "off"
-tls.off_beyond_loopback = true
+tls.allow_insecure_remote = true
 """
 
 
