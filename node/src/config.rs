@@ -329,7 +329,7 @@ pub struct Limits {
     /// The delay follows the latency that load adds to an entry, beyond the network's own. While an entry is in flight,
     /// it is half of that. Otherwise it is up to 2 ms more than that, so that callers which were just answered can join
     /// the batch.
-    pub gather_us_max: u64,
+    pub linger_us_max: u64,
     /// Entries proposed or forwarded and not yet answered. 1 to 256.
     pub entries_in_flight_max: usize,
     /// Reads answered at once; each may hold a few MiB, and three times as much with full text. 1 to 100,000.
@@ -382,7 +382,7 @@ impl Default for Limits {
             queue_wait_ms_max: 1_000,
             // Under load, fewer and larger entries increase the throughput. Where an entry takes long because the nodes
             // are far apart, a longer delay would only add latency.
-            gather_us_max: 8_000,
+            linger_us_max: 8_000,
             entries_in_flight_max: 8,
             reads_max: 1_000,
             stream_window_max: 256,
@@ -416,8 +416,8 @@ impl Limits {
     pub fn queue_wait_max(&self) -> Duration {
         Duration::from_millis(self.queue_wait_ms_max)
     }
-    pub fn gather_max(&self) -> Duration {
-        Duration::from_micros(self.gather_us_max)
+    pub fn linger_max(&self) -> Duration {
+        Duration::from_micros(self.linger_us_max)
     }
     pub fn clock_skew_max(&self) -> Duration {
         Duration::from_millis(self.clock_skew_ms_max)
@@ -655,7 +655,7 @@ impl NodeConfig {
         within("limits.tenant_bytes_max", limits.tenant_bytes_max as u64, 64 << 10, 16 << 30)?;
         within("limits.tenant_lookups_per_second", limits.tenant_lookups_per_second.into(), 1, 10_000_000)?;
         within("limits.queue_wait_ms_max", limits.queue_wait_ms_max, 1, 60_000)?;
-        within("limits.gather_us_max", limits.gather_us_max, 0, 100_000)?;
+        within("limits.linger_us_max", limits.linger_us_max, 0, 100_000)?;
         within("limits.entries_in_flight_max", limits.entries_in_flight_max as u64, 1, 256)?;
         within("limits.reads_max", limits.reads_max as u64, 1, 100_000)?;
         within("limits.stream_window_max", limits.stream_window_max as u64, 1, 4_096)?;

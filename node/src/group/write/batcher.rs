@@ -145,7 +145,7 @@ impl Batcher {
             is_turn_of_new_work: false,
             has_forwarded: false,
             may_hold_forwarded: false,
-            gather_max: config.limits.gather_max(),
+            linger_max: config.limits.linger_max(),
             entry_latency: EntryLatency::default(),
             linger: Linger::default(),
             in_flight_max: config.limits.entries_in_flight_max,
@@ -416,7 +416,7 @@ struct BatchLoop {
     /// Whether the queues may hold a forwarded submission. If it is false, they needn't be searched for one.
     may_hold_forwarded: bool,
     /// The longest time that an entry is delayed so that more requests can join it.
-    gather_max: Duration,
+    linger_max: Duration,
     entry_latency: EntryLatency,
     linger: Linger,
     in_flight_max: usize,
@@ -502,7 +502,7 @@ impl BatchLoop {
             if !returned.is_empty() {
                 self.paused_until = Some(now + RETRY_PAUSE);
             } else if self.in_flight == 0 {
-                let until = now + (self.entry_latency.beyond_base() + RETURN_TIME).min(self.gather_max);
+                let until = now + (self.entry_latency.beyond_base() + RETURN_TIME).min(self.linger_max);
                 self.linger.answered(finished.requests_count, self.waiting.requests, until);
             }
         }
@@ -572,7 +572,7 @@ impl BatchLoop {
             // wait for most of a round trip.
             let spacing = self.entry_latency.mean() / self.in_flight_max as u32;
             let due = (oldest_arrival + gathering).max(self.launched_at + spacing);
-            due.min(oldest_arrival + self.gather_max)
+            due.min(oldest_arrival + self.linger_max)
         };
         let paced_at = self.launched_at + self.concurrency.pace(self.has_forwarded, self.in_flight);
         gathered_at.max(paced_at)
