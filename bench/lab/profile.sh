@@ -21,7 +21,7 @@ work=$(mktemp -d)
 cd "$work"
 trap '"$jangbu" dev stop --remove >&2; rm -rf "$work"' EXIT
 
-"$jangbu" dev start --plain >&2
+"$jangbu" dev start --plaintext >&2
 "$jangbu" load --clients "$clients" --batch "$batch" --duration 8s >&2 &
 sleep 2
 nodes=$(pgrep -d, -f "jangbud --config $(pwd -P)/jangbu-dev/")

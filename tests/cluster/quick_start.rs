@@ -279,7 +279,8 @@ fn dev_start_prints_why_a_node_exited_and_refuses_options_that_the_cluster_lacks
         let cause = complaint(&start(options));
         assert!(cause.contains("invalid type") && cause.contains("`storage.filter_bytes`"), "{options}: {cause}");
     }
-    let others = ["--nodes 3", "--data-centers b", "--jangbud /bin/sh", "--network loopback", "--plain", "--port 7400"];
+    let others =
+        ["--nodes 3", "--data-centers b", "--jangbud /bin/sh", "--network loopback", "--plaintext", "--port 7400"];
     for options in others.into_iter().chain(["--set storage.filter_bytes=65536"]) {
         let refused = start(options);
         assert_eq!(refused.status.code(), Some(USAGE), "{options}: {}", complaint(&refused));

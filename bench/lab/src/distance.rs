@@ -178,7 +178,7 @@ async fn configure_cluster(
         jangbud: jangbud.to_owned(),
         network,
         settings: &[],
-        plain: false,
+        plaintext: false,
         first_port: None,
     };
     let cluster = LocalCluster::create(directory, &spec)?;

@@ -95,7 +95,7 @@ pub struct ClusterSpec<'a> {
     /// Additional settings for each node's configuration: `section.key` and value.
     pub settings: &'a [(String, String)],
     /// Whether the nodes use plain text instead of TLS.
-    pub plain: bool,
+    pub plaintext: bool,
 }
 
 /// The settings of a node's listeners, in the order in which they get their ports.
@@ -180,7 +180,7 @@ impl LocalCluster {
         for node in &cluster.nodes {
             cluster.write_config(node, spec)?;
         }
-        cluster.make_certs(spec.plain)?;
+        cluster.make_certs(spec.plaintext)?;
         cluster.write_description()?;
         Ok(cluster)
     }
@@ -223,11 +223,11 @@ impl LocalCluster {
     }
 
     /// Issues the cluster's certificates, unless it uses plain text. Those of an interrupted attempt are removed.
-    fn make_certs(&self, plain: bool) -> Result<(), Failure> {
+    fn make_certs(&self, plaintext: bool) -> Result<(), Failure> {
         let certs = self.certs();
         let unfinished = self.path.join(UNFINISHED_CERTS);
         fs::remove_dir_all(&unfinished).during(|| unfinished.display().to_string())?;
-        if plain {
+        if plaintext {
             return Ok(());
         }
         issuer::for_local_cluster(&unfinished, CLUSTER, self.nodes.iter().map(|node| (node.id, node.host())))?;
@@ -356,7 +356,7 @@ impl LocalCluster {
         if let Some(address) = &node.api {
             settings.push(("listen.api", address.clone()));
         }
-        settings.extend(self.tls(node, spec.plain));
+        settings.extend(self.tls(node, spec.plaintext));
         for (key, value) in &settings {
             set(&mut config, key, value);
         }
@@ -379,8 +379,8 @@ impl LocalCluster {
     }
 
     /// Returns a node's TLS settings, as pairs of a dotted key and a value.
-    fn tls(&self, node: &Node, plain: bool) -> Vec<(&'static str, String)> {
-        if plain {
+    fn tls(&self, node: &Node, plaintext: bool) -> Vec<(&'static str, String)> {
+        if plaintext {
             return vec![("tls.mode", "off".into())];
         }
         let certs = self.certs();
@@ -465,7 +465,7 @@ mod tests {
                 jangbud: "jangbud".into(),
                 network: "loopback",
                 settings: &[("limits.reads_max".into(), "7".into())],
-                plain: false,
+                plaintext: false,
             },
         )
         .unwrap();

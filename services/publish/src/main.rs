@@ -67,7 +67,7 @@ enum Command {
         secret_files: Vec<PathBuf>,
         /// Allow an http URL. Events, with both accounts' balances, then travel in plain text.
         #[arg(long)]
-        allow_plain_text: bool,
+        allow_plaintext: bool,
         #[command(flatten)]
         delivery: Delivery,
         #[command(flatten)]
@@ -80,7 +80,7 @@ enum Command {
         /// Allow nats://HOST:PORT. The credentials and the events, with both accounts' balances, may then travel in
         /// plain text.
         #[arg(long)]
-        allow_plain_text: bool,
+        allow_plaintext: bool,
         /// An existing stream with retention by limits, to which nothing else is published.
         #[arg(long, value_name = "NAME", value_parser = nats::stream_name)]
         stream: String,
@@ -135,14 +135,14 @@ async fn run(Cli { command, cluster }: Cli) -> Result<(), Failure> {
     let _shutdown = interruption::graceful_shutdown("finishing the batch in flight");
     let source = source::Source { client: cluster.client()?, token_file: cluster.credentials.renewable_token_file() };
     match command {
-        Command::Webhook { url, secret_files, allow_plain_text, delivery, options } => {
+        Command::Webhook { url, secret_files, allow_plaintext, delivery, options } => {
             let file = CursorFile::lock(delivery.cursor_file)?;
-            let sink = Webhook::new(&url, allow_plain_text, &secret_files, delivery.sink_timeout, file)?;
+            let sink = Webhook::new(&url, allow_plaintext, &secret_files, delivery.sink_timeout, file)?;
             publisher::run(sink, source, options).await
         }
-        Command::Nats { servers, allow_plain_text, stream, subject, nats_auth_file, options } => {
+        Command::Nats { servers, allow_plaintext, stream, subject, nats_auth_file, options } => {
             let sink =
-                Nats::new(&servers, allow_plain_text, nats_auth_file.as_deref(), stream, subject, options.ledger())?;
+                Nats::new(&servers, allow_plaintext, nats_auth_file.as_deref(), stream, subject, options.ledger())?;
             publisher::run(sink, source, options).await
         }
         Command::Exec { command, delivery, options } => {

@@ -67,7 +67,7 @@ impl Nats {
     /// Checks the servers' addresses and reads the credentials. Doesn't connect yet.
     pub(crate) fn new(
         servers: &str,
-        allow_plain_text: bool,
+        allow_plaintext: bool,
         auth_file: Option<&Path>,
         stream: String,
         subject: String,
@@ -77,9 +77,9 @@ impl Nats {
             Failure::usage("the address of a NATS server is invalid")
                 .advise("write nats://HOST:PORT or tls://HOST:PORT; credentials go in --nats-auth-file")
         })?;
-        if !allow_plain_text && !servers.iter().all(ServerAddr::tls_required) {
+        if !allow_plaintext && !servers.iter().all(ServerAddr::tls_required) {
             return Err(Failure::usage("the credentials and the events could be sent in plain text (nats://)")
-                .advise("use tls://, or allow it with --allow-plain-text"));
+                .advise("use tls://, or allow it with --allow-plaintext"));
         }
 
         let read = |path: &Path| small_file::read_secret(path, str::parse::<String>);

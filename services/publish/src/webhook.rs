@@ -57,12 +57,12 @@ impl Webhook {
     /// Checks the URL, reads the signing secrets, and chooses the proxy. Doesn't connect yet.
     pub(crate) fn new(
         url: &str,
-        allow_plain_text: bool,
+        allow_plaintext: bool,
         secret_files: &[PathBuf],
         time_limit: Duration,
         file: CursorFile,
     ) -> Result<Webhook, Failure> {
-        let url = parse_url(url, allow_plain_text)?;
+        let url = parse_url(url, allow_plaintext)?;
         let keys = secret_files.iter().map(|path| read_key(path)).collect::<Result<Vec<_>, _>>()?;
         let client = http_client::external(Trust::System, time_limit)?;
         Ok(Webhook { client, url, keys, time_limit, file })
@@ -161,13 +161,13 @@ fn date_header(headers: &HeaderMap, name: &str) -> Option<SystemTime> {
 }
 
 /// Parses the webhook's URL. This isn't left to clap, whose errors would repeat a URL that may hold a secret.
-fn parse_url(url: &str, allow_plain_text: bool) -> Result<Url, Failure> {
+fn parse_url(url: &str, allow_plaintext: bool) -> Result<Url, Failure> {
     let invalid =
         || Failure::usage("the URL is invalid").advise("write https://HOST[:PORT]/PATH, without a user or password");
     let url = http_client::parse_url(url).ok_or_else(invalid)?;
-    if url.scheme() == "http" && !allow_plain_text {
+    if url.scheme() == "http" && !allow_plaintext {
         return Err(Failure::usage("the events would be sent in plain text (http)")
-            .advise("use https, or allow it with --allow-plain-text"));
+            .advise("use https, or allow it with --allow-plaintext"));
     }
     Ok(url)
 }

@@ -101,7 +101,7 @@ def webhook(url, *options, cursor_file="webhook.cursor"):
     return [
         "webhook",
         url,
-        "--allow-plain-text",
+        "--allow-plaintext",
         "--secret-file",
         "webhook.secret",
         "--cursor-file",
@@ -126,7 +126,7 @@ class Nats:
         self.call("STREAM.CREATE.EVENTS", **config, **limits)
 
     def sink(self, *options):
-        return ["nats", self.url, "--allow-plain-text", "--stream", "EVENTS", "--subject", "jangbu", *options]
+        return ["nats", self.url, "--allow-plaintext", "--stream", "EVENTS", "--subject", "jangbu", *options]
 
     def request(self, subject, body):
         """Sends a request to the JetStream API, and yields the bodies of the replies."""

@@ -195,7 +195,7 @@ class Sinks(Case):
         world.pay(3)
         (world.directory / "auth").write_text("publisher:secret\n")
         options = ["--stream", "EVENTS", "--subject", "jangbu", "--nats-auth-file", "auth", "--from", "start", "--once"]
-        self.assertIn("--allow-plain-text", world.publisher("nats", nats.url, *options).finish(2))
+        self.assertIn("--allow-plaintext", world.publisher("nats", nats.url, *options).finish(2))
         secure = ["nats", f"tls://127.0.0.1:{nats.port}", *options]
         publisher = world.publisher(*secure, SSL_CERT_FILE="jangbu-dev/certs/client-authority.crt")
         wait_for("the refusal of a server without TLS", lambda: "sink failed" in publisher.output())

@@ -42,7 +42,7 @@ pub struct Jangbu {
 impl Jangbu {
     pub async fn start(directory: &Path) -> Result<Jangbu> {
         // Without encryption, like the other systems.
-        let arguments = dev::StartArgs { plain: true, ..dev::StartArgs::three_in(directory) };
+        let arguments = dev::StartArgs { plaintext: true, ..dev::StartArgs::three_in(directory) };
         let (cluster, nodes) = nodes::start(&arguments, TIMEOUT).await?;
         Ok(Jangbu { cluster, killed: None, _nodes: nodes })
     }

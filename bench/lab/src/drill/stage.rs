@@ -123,7 +123,7 @@ impl<'a> Stage<'a> {
             jangbud: confinement.program.clone(),
             network: "metro",
             settings: &settings,
-            plain: false,
+            plaintext: false,
             first_port: None,
         };
         let cluster = LocalCluster::create(&setting.dir, &spec)?;

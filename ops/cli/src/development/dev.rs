@@ -106,11 +106,11 @@ pub struct StartArgs {
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub set: Vec<(String, String)>,
     /// A file with `[[oidc]]` sections for every node. A relative `keys_file` begins at the current directory.
-    #[arg(long, value_name = "FILE", value_parser = oidc_setting, conflicts_with = "plain")]
+    #[arg(long, value_name = "FILE", value_parser = oidc_setting, conflicts_with = "plaintext")]
     pub oidc: Option<(String, String)>,
     /// Plain text, without authentication. Default: TLS, with certificates in the directory.
     #[arg(long)]
-    pub plain: bool,
+    pub plaintext: bool,
     /// Don't initialize the cluster; use `jangbu cluster init` or `jangbu member add` later.
     #[arg(long)]
     pub no_init: bool,
@@ -153,7 +153,7 @@ impl StartArgs {
             network: None,
             set: Vec::new(),
             oidc: None,
-            plain: false,
+            plaintext: false,
             no_init: false,
         }
     }
@@ -174,7 +174,7 @@ impl StartArgs {
             ("--network", self.network.as_deref().is_none_or(has_network)),
             ("--set", self.set.is_empty() || cluster.has_settings(&self.set)),
             ("--oidc", cluster.has_settings(self.oidc.as_slice())),
-            ("--plain", !self.plain || cluster.credentials().are_none()),
+            ("--plaintext", !self.plaintext || cluster.credentials().are_none()),
         ];
         let Some((option, _)) = agreements.iter().find(|(_, agrees)| !agrees) else { return Ok(()) };
         let dir = output::shell_word(self.dir.dir.display());
@@ -392,7 +392,7 @@ pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failu
                 first_port: args.port,
                 network: args.network.as_deref().unwrap_or("loopback"),
                 settings: &[args.set.as_slice(), args.oidc.as_slice()].concat(),
-                plain: args.plain,
+                plaintext: args.plaintext,
             };
             LocalCluster::create(&args.dir.dir, &spec)?
         }
