@@ -61,7 +61,7 @@ impl Bank {
 
     /// Archives continuously, as an operator would.
     pub(crate) fn follow(&self, log: &str) -> Process {
-        let arguments = ["backup", "run", &self.location(), "--follow", "--every", "200ms", "-o", "json"];
+        let arguments = ["backup", "run", &self.location(), "--follow", "--interval", "200ms", "-o", "json"];
         self.cluster.start_command(&self.cluster.ids(), &arguments, &self.location.with_file_name(log))
     }
 
@@ -693,7 +693,7 @@ async fn following_keeps_up_with_a_log_that_grows_faster_than_the_rate_limit() {
     let location = cluster.node(1).data.with_file_name("backups");
     let bank = Bank { cluster, location };
     let location = bank.location();
-    let arguments = ["backup", "run", &location, "--follow", "--every", "200ms", "--rate", "1", "-o", "json"];
+    let arguments = ["backup", "run", &location, "--follow", "--interval", "200ms", "--rate", "1", "-o", "json"];
     let follower = bank.cluster.start_command(&[1], &arguments, &bank.location.with_file_name("archiver.log"));
     until("it follows", async || follower.output().contains("archived_to").then_some(())).await;
 

@@ -27,7 +27,7 @@ const PROGRAMS: [[&str; 3]; 5] = [
     [
         "jangbu-tlog",
         "write @/t --signing-key @/key --salt-file @/salt",
-        "write @/t --signing-key @/key --salt-file @/salt --every 1s",
+        "write @/t --signing-key @/key --salt-file @/salt --interval 1s",
     ],
     [
         "jangbu-fraud --rules ../../services/fraud/rules.toml",

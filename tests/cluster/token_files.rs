@@ -49,7 +49,7 @@ async fn a_backup_reopens_its_streams_with_the_new_token() {
     fill(&cluster).await;
     rotate(&cluster, 0);
     let location = path(&cluster, "backups").display().to_string();
-    let backup = start(&cluster, &["backup", "run", &location, "--follow", "--every", "100ms", "--rate", "1"]);
+    let backup = start(&cluster, &["backup", "run", &location, "--follow", "--interval", "100ms", "--rate", "1"]);
 
     // The token changes all the time: while the snapshot is read, and while the log is followed.
     let mut number = 0;

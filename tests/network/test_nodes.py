@@ -72,7 +72,7 @@ class Tokens(Case):
 
     def test_a_continuous_backup_waits_for_a_new_token_and_the_nodes_show_that(self):
         self.supply_token("first")
-        backup = self.world.spawn("jangbu", *self.BACKUP, "--follow", "--every", "100ms")
+        backup = self.world.spawn("jangbu", *self.BACKUP, "--follow", "--interval", "100ms")
         self.wait_until_printed(backup, "following its log")
 
         self.world.jangbu("token", "revoke", "first")

@@ -96,7 +96,7 @@ before(async () => {
   const issuerLine = /^http:\S+$/m;
   provider = await start(issuerLine, join(TRIAL, "start.sh"), "--port", "0", ...redirects);
   [issuer] = issuerLine.exec(provider.output);
-  const follow = ["--file", KEYS_FILE, "--follow", "--every", "500ms"];
+  const follow = ["--file", KEYS_FILE, "--follow", "--interval", "500ms"];
   follower = await start(/now has/, JANGBU, "oidc", "keys", issuer, ...follow);
   await startCluster();
 

@@ -86,7 +86,7 @@ class Recovery(unittest.TestCase):
         self.common.wallet_with(LEDGER, "seller:2", 30_00)
         frozen = self.common.wallet_with(LEDGER, "seller:3", 5_00)
         self.control("freeze", frozen)
-        continuous = self.world.spawn("jangbu", "backup", "run", "backup", "--follow", "--every", "1h")
+        continuous = self.world.spawn("jangbu", "backup", "run", "backup", "--follow", "--interval", "1h")
         wait_for("the continuous backup", lambda: "following its log" in continuous.output())
 
         self.assertEqual(self.payouts.pay_out(sellers, "W47", bank.send), 80_00)

@@ -70,7 +70,7 @@ const RECEIPTS_AT_ONCE: usize = 8;
   jangbu-tlog keygen auditor.example --out auditor.key --cosigner
   jangbu-tlog saltgen --out salt
   cat log.key.pub auditor.key.pub > policy
-  jangbu-tlog write log --signing-key log.key --salt-file salt --every 1s
+  jangbu-tlog write log --signing-key log.key --salt-file salt --interval 1s
   jangbu-tlog audit log --policy policy --signing-key auditor.key --salt-file salt --out cosigned --init
   jangbu-tlog receipt log --policy policy --salt-file salt --checkpoint cosigned --transfer 77
   jangbu-tlog verify --policy policy 77.tlog-proof"
@@ -141,7 +141,7 @@ struct AuditArgs {
     #[arg(long, value_name = "LOCATION")]
     out: String,
     /// This is the first audit: --out has no cosigned checkpoint yet.
-    #[arg(long, conflicts_with = "every")]
+    #[arg(long, conflicts_with = "interval")]
     init: bool,
     /// Cosign the checkpoint in another auditor's --out, keeping the cosignatures that the policy names.
     #[arg(long, value_name = "LOCATION")]
@@ -172,7 +172,7 @@ struct Repeat {
     /// Go on for ever, with this pause between rounds, as 500ms or 2s, and wait out outages. Default: exit when caught
     /// up.
     #[arg(long, value_name = "DURATION", value_parser = text::duration)]
-    every: Option<Duration>,
+    interval: Option<Duration>,
     #[command(flatten)]
     metrics: MetricsListener,
 }
@@ -274,9 +274,9 @@ impl SourceArgs {
 }
 
 impl Repeat {
-    /// Runs the rounds. With `--every`, a signal is their normal end, and not a failure.
+    /// Runs the rounds. With `--interval`, a signal is their normal end, and not a failure.
     async fn run(self, metrics: &Metrics, round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
-        if self.every.is_some() {
+        if self.interval.is_some() {
             interruption::until_signal(self.rounds(metrics, round)).await
         } else {
             self.rounds(metrics, round).await
@@ -285,13 +285,13 @@ impl Repeat {
 
     /// Repeats `round` until it has caught up, and prints each checkpoint that it stores.
     ///
-    /// With `--every`, pauses then and starts again, and waits out outages and expired credentials.
+    /// With `--interval`, pauses then and starts again, and waits out outages and expired credentials.
     async fn rounds(
         self,
         metrics: &Metrics,
         mut round: impl AsyncFnMut() -> Result<Outcome, Failure>,
     ) -> Result<(), Failure> {
-        let runs_for_ever = self.every.is_some();
+        let runs_for_ever = self.interval.is_some();
         let mut backoff = Backoff::new("cluster or the storage", metrics.failures.clone());
         loop {
             let outcome = match round().await {
@@ -316,7 +316,7 @@ impl Repeat {
                 Outcome::Unchanged(checkpoint) => print_checkpoint(&checkpoint)?,
                 Outcome::Overtaken => continue,
             }
-            let Some(pause) = self.every else { return Ok(()) };
+            let Some(pause) = self.interval else { return Ok(()) };
             tokio::time::sleep(pause).await;
         }
     }

@@ -34,6 +34,6 @@ def test_throughput_and_the_time_until_a_receipt():
             latencies.append(seconds(log.receipts, "--transfer", cluster.pay()))
         assert len(world.verify(*(world.path / "log-receipts").iterdir())) == SAMPLES_COUNT
         print(
-            "from a payment's confirmation to its cosigned receipt, with --every 1s: "
+            "from a payment's confirmation to its cosigned receipt, with --interval 1s: "
             f"median {statistics.median(latencies):.2f} s, maximum {max(latencies):.2f} s of {SAMPLES_COUNT}"
         )

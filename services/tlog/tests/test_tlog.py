@@ -375,7 +375,7 @@ class Tampering(WithCluster):
         # This alarm needs no node, and its proof waits for one that never responds.
         silent = self.world.enter_context(socket.create_server(("127.0.0.1", 0)))
         env = self.log.env | {"JANGBU_GRPC_ENDPOINTS": f"127.0.0.1:{silent.getsockname()[1]}"}
-        for words in [[], ["--every", "1s"]]:
+        for words in [[], ["--interval", "1s"]]:
             auditor = Process(
                 self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--timeout", "60s", *words], env
             )
@@ -390,7 +390,7 @@ class Tampering(WithCluster):
         self.cluster.pay()
         written = self.log.run("write").stdout.splitlines()[-1]
         auditor = Process(
-            self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--every", "100ms"], self.log.env
+            self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--interval", "100ms"], self.log.env
         )
         self.addCleanup(auditor.stop)
         wait_for("the first round", lambda: written in auditor.output())
@@ -462,7 +462,7 @@ class Tampering(WithCluster):
         self.cluster.pay()
         self.log.publish()
         (self.world.path / "cosigned/checkpoint").unlink()
-        for words in [[], ["--full"], ["--every", "1s"], ["--every", "1s", "--init"]]:
+        for words in [[], ["--full"], ["--interval", "1s"], ["--interval", "1s", "--init"]]:
             refused = self.world.tlog(*self.log.commands["audit"], *words, code=USAGE, env=self.log.env)
             self.assertIn("--init", refused.stderr)
             self.assertEqual(self.world.files("cosigned"), {})
@@ -535,7 +535,7 @@ class Operations(WithCluster):
         self.cluster.pay()
         self.log.run("write")
         self.cluster.pay(5)
-        for words in [[], ["--full"], ["--every", "1s"]]:
+        for words in [[], ["--full"], ["--interval", "1s"]]:
             errors = self.assert_refuses(self.log, "audit", "--delay-max", "0s", *words)
             self.assertRegex(errors, "maximum merge delay .* lacks event 2,")
             self.assertNotRegex(errors, "tampered|proven")

@@ -171,13 +171,13 @@ class Log:
             words += ("--init",)
         return self.world.tlog(*self.commands[command], *words, code=code, env=self.env)
 
-    def follow(self, command, every, output=subprocess.DEVNULL):
-        return self.world.start("jangbu-tlog", *self.commands[command], "--every", every, env=self.env, output=output)
+    def follow(self, command, interval, output=subprocess.DEVNULL):
+        return self.world.start("jangbu-tlog", *self.commands[command], "--interval", interval, env=self.env, output=output)
 
     def serve(self, command):
         """Starts the command as a service. Returns a function that reads its metrics."""
         port = harness.free_port()
-        options = ["--every", "100ms", "--metrics-listen", f"127.0.0.1:{port}"]
+        options = ["--interval", "100ms", "--metrics-listen", f"127.0.0.1:{port}"]
         process = harness.Process(self.world.path, ["jangbu-tlog", *self.commands[command], *options], self.env)
         self.world.callback(process.stop)
         return lambda: harness.metrics(port)

@@ -58,7 +58,7 @@ pub struct KeysArgs {
     pub follow: bool,
     /// The pause between two fetches.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration, requires = "follow")]
-    pub every: Duration,
+    pub interval: Duration,
     /// The URL of the keys. Default: the URL that the provider's discovery document names.
     #[arg(long, value_name = "URL")]
     pub jwks_url: Option<Url>,
@@ -96,8 +96,8 @@ impl Refreshed {
 impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let Command::Keys(args) = self;
-        if args.every.is_zero() {
-            return Err(Failure::usage("--every must be more than 0"));
+        if args.interval.is_zero() {
+            return Err(Failure::usage("--interval must be more than 0"));
         }
         let provider = Provider::new(args.issuer.clone(), args.provider_ca.as_deref(), global.timeout)?
             .with_token_file(args.provider_token_file.clone());
@@ -125,7 +125,7 @@ impl KeysArgs {
                 Err(failure) => output::note(format!("warning: {failure}")),
             }
             was_current = result.is_ok();
-            let pause = if was_current { self.every } else { self.every.min(RETRY_PAUSE) };
+            let pause = if was_current { self.interval } else { self.interval.min(RETRY_PAUSE) };
             tokio::time::sleep(pause).await;
         }
     }

@@ -55,7 +55,7 @@ use super::{
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource, is_snapshot_replaced},
 };
 
-/// A segment is stored when it has this size, before `--every` is over.
+/// A segment is stored when it has this size, before `--interval` is over.
 const SEGMENT_BYTES: usize = 8 << 20;
 
 /// How often `--follow` records its progress in the cluster. The metric of the backup's lag is as coarse as this
@@ -83,7 +83,7 @@ pub struct Arguments {
     pub follow: bool,
     /// With --follow: how long entries are collected before they are stored, as 2s.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = text::duration)]
-    pub every: Duration,
+    pub interval: Duration,
     /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers. With --follow,
     /// the log is read without a limit.
     #[arg(long, value_name = "MIB", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -143,7 +143,7 @@ impl Arguments {
         let mut archiver = LogArchiver {
             repository: &repository,
             location: repository.canonical_location()?,
-            every: self.every,
+            interval: self.interval,
             rate_limit: RateLimit::new(self.rate),
             is_log_paced: !self.follow,
             last_archived: LogId { term: 0, node_id: 0, index: 0 },
@@ -481,7 +481,7 @@ struct LogArchiver<'a> {
     repository: &'a Repository,
     /// The repository's name in the audit trail. It is resolved only once, because a directory may vanish.
     location: String,
-    every: Duration,
+    interval: Duration,
     rate_limit: RateLimit,
     /// Whether `rate_limit` applies to the log too. With --follow it doesn't: the backup would fall behind a log that
     /// grows faster.
@@ -574,7 +574,7 @@ impl LogArchiver<'_> {
             tokio::select! {
                 biased;
                 () = shutdown.requested() => return self.store_segment(&mut segment).await,
-                () = sleep_until(began + self.every), if can_be_stored => self.store_segment(&mut segment).await?,
+                () = sleep_until(began + self.interval), if can_be_stored => self.store_segment(&mut segment).await?,
                 () = sleep_until(self.next_record_at()), if self.follow && segment.is_empty() => {
                     self.record_in_cluster(source).await?;
                 }
