@@ -218,7 +218,7 @@ async fn log_record(rounds: u64, body: impl Fn(u64) -> Bytes) {
 
 async fn state_write(rounds: u64, body: impl Fn(u64) -> Bytes) {
     let directory = tempfile::tempdir().expect("a directory to write to");
-    let mut store = open(directory.path(), StateConfig::default().filter_bytes).await;
+    let mut store = open(directory.path(), StateConfig::default().id_filter_bytes).await;
     for round in 0..rounds {
         std::hint::black_box(apply_next(&mut store, body(round)).await);
     }
@@ -226,7 +226,7 @@ async fn state_write(rounds: u64, body: impl Fn(u64) -> Bytes) {
 
 async fn transaction(rounds: u64) {
     let directory = tempfile::tempdir().expect("a directory to write to");
-    let mut store = open(directory.path(), StateConfig::default().filter_bytes).await;
+    let mut store = open(directory.path(), StateConfig::default().id_filter_bytes).await;
     for round in 0..rounds {
         let first = round * TRANSFERS_PER_ROUND;
         let payments: Vec<Step> = (first..first + TRANSFERS_PER_ROUND).map(payment).collect();
@@ -305,7 +305,7 @@ impl Blocking for SynchronousFlush {
 }
 
 /// Opens a new store, and creates the accounts.
-async fn open(directory: &Path, filter_bytes: usize) -> Store {
+async fn open(directory: &Path, id_filter_bytes: usize) -> Store {
     let config = StoreConfig {
         node_id: 1,
         data_dir: directory.to_owned(),
@@ -313,7 +313,7 @@ async fn open(directory: &Path, filter_bytes: usize) -> Store {
         new_keys: Keys::new([2; 16], [3; 16]),
         group: 0,
         log: LogConfig::default(),
-        state: StateConfig { flush_events: FLUSH_EVENTS, filter_bytes, ..StateConfig::default() },
+        state: StateConfig { flush_events: FLUSH_EVENTS, id_filter_bytes, ..StateConfig::default() },
     };
     let env = StoreEnv {
         log_vfs: Arc::new(StdVfs),

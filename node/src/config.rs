@@ -452,7 +452,7 @@ pub struct Storage {
     ///
     /// A filter takes memory only once it is read: for random ids, and for lookups and retries of any stored id.
     /// Filters that don't fit are read from the disk.
-    pub filter_bytes: Option<usize>,
+    pub id_filter_bytes: Option<usize>,
     /// Bytes of RocksDB's block cache. 8 MiB to 1 TiB; 1/64 of the memory and at least 64 MiB if it isn't set.
     pub block_cache_bytes: Option<usize>,
     /// The free bytes below which this node's disk counts as low, not counting 1 KiB that is reserved for each open
@@ -472,7 +472,7 @@ impl Default for Storage {
             flush_events: None,
             log_segment_bytes: None,
             log_cache_bytes: None,
-            filter_bytes: None,
+            id_filter_bytes: None,
             block_cache_bytes: None,
             disk_free_bytes_min: None,
         }
@@ -482,7 +482,7 @@ impl Default for Storage {
 /// The sizes of the store's caches, as configured or as derived from the memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheSizes {
-    pub filter_bytes: usize,
+    pub id_filter_bytes: usize,
     pub block_cache_bytes: usize,
 }
 
@@ -491,7 +491,7 @@ impl Storage {
     /// a node in a simulation or a test doesn't depend on the machine.
     pub fn cache_sizes(&self, memory_bytes: usize) -> CacheSizes {
         CacheSizes {
-            filter_bytes: self.filter_bytes.unwrap_or(memory_bytes / 8),
+            id_filter_bytes: self.id_filter_bytes.unwrap_or(memory_bytes / 8),
             block_cache_bytes: self.block_cache_bytes.unwrap_or((memory_bytes / 64).max(64 << 20)),
         }
     }
@@ -691,8 +691,8 @@ impl NodeConfig {
         if let Some(bytes) = storage.log_cache_bytes {
             within("storage.log_cache_bytes", bytes, 4 << 10, 64 << 30)?;
         }
-        if let Some(bytes) = storage.filter_bytes {
-            within("storage.filter_bytes", bytes as u64, 0, 1 << 40)?;
+        if let Some(bytes) = storage.id_filter_bytes {
+            within("storage.id_filter_bytes", bytes as u64, 0, 1 << 40)?;
         }
         if let Some(bytes) = storage.block_cache_bytes {
             within("storage.block_cache_bytes", bytes as u64, 8 << 20, 1 << 40)?;
@@ -783,8 +783,8 @@ impl NodeConfig {
             // An event takes 128 bytes of log. Allow twice that, or the bound on bytes would trigger the flush first.
             state.flush_log_bytes = state.flush_log_bytes.max(256 * events as u64);
         }
-        if let Some(bytes) = self.storage.filter_bytes {
-            state.filter_bytes = bytes;
+        if let Some(bytes) = self.storage.id_filter_bytes {
+            state.id_filter_bytes = bytes;
         }
         if let Some(count) = self.state_overrides.accounts_per_stripe {
             state.accounts_per_stripe = count;
@@ -898,11 +898,11 @@ mod tests {
     fn cache_sizes_follow_the_memory_unless_they_are_set() {
         let with = |settings: &str| read(&format!("{SMALLEST}\n[storage]\n{settings}"));
         let unset = with("").unwrap().storage;
-        assert_eq!(unset.cache_sizes(64 << 30), CacheSizes { filter_bytes: 8 << 30, block_cache_bytes: 1 << 30 });
-        assert_eq!(unset.cache_sizes(1 << 30), CacheSizes { filter_bytes: 128 << 20, block_cache_bytes: 64 << 20 });
-        let set = with("filter_bytes = 0\nblock_cache_bytes = 8388608").unwrap();
-        assert_eq!(set.storage.cache_sizes(64 << 30), CacheSizes { filter_bytes: 0, block_cache_bytes: 8 << 20 });
-        assert_eq!(set.state().filter_bytes, 0);
+        assert_eq!(unset.cache_sizes(64 << 30), CacheSizes { id_filter_bytes: 8 << 30, block_cache_bytes: 1 << 30 });
+        assert_eq!(unset.cache_sizes(1 << 30), CacheSizes { id_filter_bytes: 128 << 20, block_cache_bytes: 64 << 20 });
+        let set = with("id_filter_bytes = 0\nblock_cache_bytes = 8388608").unwrap();
+        assert_eq!(set.storage.cache_sizes(64 << 30), CacheSizes { id_filter_bytes: 0, block_cache_bytes: 8 << 20 });
+        assert_eq!(set.state().id_filter_bytes, 0);
         assert!(with("block_cache_bytes = 0").unwrap_err().contains("storage.block_cache_bytes"));
     }
 

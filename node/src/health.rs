@@ -233,7 +233,7 @@ impl Health {
             author_ratios: self.group.quotas.author_ratios(),
             filter_bytes: filters.total_bytes,
             filter_memory_bytes: filters.memory_bytes,
-            filter_memory_limit_bytes: self.process.config.state().filter_bytes as u64,
+            filter_memory_limit_bytes: self.process.config.state().id_filter_bytes as u64,
             filter_page_reads: filters.page_reads,
             log_bytes: self.group.log_stats.bytes_unpurged(),
             log_syncs: self.group.log_stats.sync_times(),

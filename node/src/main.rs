@@ -238,10 +238,10 @@ fn fit_connections_to_open_files(config: &mut NodeConfig, allowed: usize) {
 /// Sizes the store's caches by the memory, and its open tables by the file descriptors that the ports leave.
 fn fit_store_to_machine(config: &mut NodeConfig, open_files_max: usize) -> StoreEnv {
     let memory_bytes = memory_limit_bytes().unwrap_or(MEMORY_BYTES_ASSUMED) as usize;
-    let CacheSizes { filter_bytes, block_cache_bytes } = config.storage.cache_sizes(memory_bytes);
+    let CacheSizes { id_filter_bytes, block_cache_bytes } = config.storage.cache_sizes(memory_bytes);
     let open_tables_max = config.tables_that_fit(open_files_max);
-    tracing::info!(memory_bytes, filter_bytes, block_cache_bytes, open_tables_max, "sized the store's caches");
-    config.storage.filter_bytes = Some(filter_bytes);
+    tracing::info!(memory_bytes, id_filter_bytes, block_cache_bytes, open_tables_max, "sized the store's caches");
+    config.storage.id_filter_bytes = Some(id_filter_bytes);
     let engines = RocksEngines::new(block_cache_bytes).with_open_files_max(open_tables_max);
     StoreEnv { engines: Arc::new(engines), ..StoreEnv::production() }
 }

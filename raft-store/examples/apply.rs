@@ -59,7 +59,7 @@ enum References {
 struct Setup {
     accounts: u64,
     random_ids: bool,
-    filter_bytes: usize,
+    id_filter_bytes: usize,
     cache_bytes: usize,
     references: References,
 }
@@ -72,7 +72,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let setup = Setup {
         accounts: number(2, 1_000_000)?,
         random_ids: argument(3).as_deref() == Some("random"),
-        filter_bytes: (number(4, 1_024)? as usize) << 20,
+        id_filter_bytes: (number(4, 1_024)? as usize) << 20,
         cache_bytes: (number(5, 64)? as usize) << 20,
         references: match argument(6).as_deref() {
             None | Some("plain") => References::None,
@@ -111,7 +111,7 @@ impl Setup {
             new_keys: Keys::new([2; 16], [3; 16]),
             group: 0,
             log: Default::default(),
-            state: StateConfig { filter_bytes: self.filter_bytes, ..StateConfig::default() },
+            state: StateConfig { id_filter_bytes: self.id_filter_bytes, ..StateConfig::default() },
         };
         let engines = Arc::new(RocksEngines::new(self.cache_bytes).with_open_files_max(OPEN_TABLES_MAX));
         Ok(jangbu_raft_store::open(config, StoreEnv { engines, ..StoreEnv::production() }).await?)

@@ -182,11 +182,11 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());
 
     let group_directory = GroupDirectory::new(env.state_vfs, env.engines, group_dir);
-    let StateConfig { filter_bytes, page_text_bytes_max, .. } = config.state;
+    let StateConfig { id_filter_bytes, page_text_bytes_max, .. } = config.state;
     let new_key = Some(config.new_keys.state);
     let open_state = move || {
         let number = group_directory.prepare(is_initialized)?;
-        let (state, flusher) = snapshot::install::open_state(&group_directory, number, filter_bytes, new_key)?;
+        let (state, flusher) = snapshot::install::open_state(&group_directory, number, id_filter_bytes, new_key)?;
         Ok::<_, StoreError>((group_directory, number, state, flusher))
     };
     let state = async { run_blocking(&*env.blocking, Lane::Snapshot, open_state).await };

@@ -46,7 +46,7 @@ pub struct StateConfig {
     pub flush_log_bytes: u64,
     /// The memory budget of the Bloom filters, which take two bytes per transfer id and per step. Lookups, retries and
     /// steps load filters; new ids that grow with time don't. Filters beyond the budget are read from disk.
-    pub filter_bytes: usize,
+    pub id_filter_bytes: usize,
     /// The newest cluster version that this replica takes part in; lower than [`VERSION_MAX`] only where an upgrade is
     /// rehearsed.
     pub version_max: u32,
@@ -69,7 +69,7 @@ impl Default for StateConfig {
         StateConfig {
             flush_events: 128 << 10,
             flush_log_bytes: 32 << 20,
-            filter_bytes: 1 << 30,
+            id_filter_bytes: 1 << 30,
             version_max: VERSION_MAX,
             accounts_per_stripe: ACCOUNTS_PER_STRIPE,
             page_text_bytes_max: PAGE_TEXT_BYTES_MAX,

@@ -302,8 +302,8 @@ impl StateMachine {
         install::check(&snapshot, meta, applied)?;
 
         let snapshots = self.snapshots.clone();
-        let filter_bytes = self.config.filter_bytes;
-        let work = run_blocking(&*self.blocking, Lane::Snapshot, move || snapshots.install(&snapshot, filter_bytes));
+        let id_filter_bytes = self.config.id_filter_bytes;
+        let work = run_blocking(&*self.blocking, Lane::Snapshot, move || snapshots.install(&snapshot, id_filter_bytes));
         let install::Installed { number, state, flusher } = work.await?;
         let old_state = self.flushes.replace_state(state, flusher);
         self.snapshots.retire_state(number, &old_engine);

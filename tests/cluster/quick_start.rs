@@ -274,14 +274,14 @@ fn dev_start_prints_why_a_node_exited_and_refuses_options_that_the_cluster_lacks
         command.output().expect("the command starts")
     };
     // The node never starts, so nothing is left running.
-    let first = "--nodes 1 --data-centers a --network metro --set storage.filter_bytes=64KiB";
+    let first = "--nodes 1 --data-centers a --network metro --set storage.id_filter_bytes=64KiB";
     for options in [first, first, ""] {
         let cause = complaint(&start(options));
-        assert!(cause.contains("invalid type") && cause.contains("`storage.filter_bytes`"), "{options}: {cause}");
+        assert!(cause.contains("invalid type") && cause.contains("`storage.id_filter_bytes`"), "{options}: {cause}");
     }
     let others =
         ["--nodes 3", "--data-centers b", "--jangbud /bin/sh", "--network loopback", "--plaintext", "--port 7400"];
-    for options in others.into_iter().chain(["--set storage.filter_bytes=65536"]) {
+    for options in others.into_iter().chain(["--set storage.id_filter_bytes=65536"]) {
         let refused = start(options);
         assert_eq!(refused.status.code(), Some(USAGE), "{options}: {}", complaint(&refused));
         let option = options.split(' ').next().expect("it has a name");

@@ -226,7 +226,7 @@ async fn long_polls_are_limited_and_end_with_their_token() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_that_repeats_stored_ids_is_refused_and_new_transfers_go_on() {
     repeats_stored_ids(Bank::open().await).await;
-    repeats_stored_ids(Bank::with("filter_bytes = 0").await).await;
+    repeats_stored_ids(Bank::with("id_filter_bytes = 0").await).await;
 }
 
 async fn repeats_stored_ids(bank: Bank) {

@@ -22,8 +22,8 @@ fn the_default_quotas_fit_into_the_memory_that_the_chart_gives_a_node() {
     for nodes in ["voters", "replicas"] {
         let limit = values[nodes]["resources"]["limits"]["memory"].as_str().and_then(|it| it.strip_suffix("Gi"));
         let limit_bytes = limit.expect("a limit in Gi").parse::<u64>().expect("a number") << 30;
-        let CacheSizes { filter_bytes, block_cache_bytes } = config.storage.cache_sizes(limit_bytes as usize);
-        let needed_bytes = state_bytes + (1 << 30) + (filter_bytes + block_cache_bytes) as u64;
+        let CacheSizes { id_filter_bytes, block_cache_bytes } = config.storage.cache_sizes(limit_bytes as usize);
+        let needed_bytes = state_bytes + (1 << 30) + (id_filter_bytes + block_cache_bytes) as u64;
         assert!(needed_bytes < limit_bytes / 10 * 8, "{nodes}: {needed_bytes} bytes would set off the alert at 80 %");
     }
 }

@@ -87,7 +87,7 @@ async fn every_metric_in_an_alert_or_on_a_dashboard_is_exported_by_a_running_clu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_memory_limit_of_the_id_filters_is_the_configured_one() {
-    let cluster = Cluster::adjusted(1, |config| config.storage.filter_bytes = Some(12_288)).await;
+    let cluster = Cluster::adjusted(1, |config| config.storage.id_filter_bytes = Some(12_288)).await;
     assert_eq!(cluster.metric(1, "jangbu_id_filter_memory_limit_bytes").await, 12_288);
 }
 

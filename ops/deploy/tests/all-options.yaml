@@ -28,7 +28,7 @@ controller: *pod
 toolbox: *pod
 settings:
   limits: { drain_ms_max: 60000, overload_control: false }
-  storage: { filter_bytes: 4294967296 }
+  storage: { id_filter_bytes: 4294967296 }
 clients:
   shop: { roles: [writer, freezer], ledgers: [700, 4000000000] }
 replicas: { <<: *pod, enabled: true, service: *service }

@@ -172,7 +172,7 @@ class Chart(unittest.TestCase):
 
     def test_settings_keep_their_types(self):
         settings = node_settings(self.pods["books"])
-        self.assertEqual(repr(settings["storage"]["filter_bytes"]), "4294967296")
+        self.assertEqual(repr(settings["storage"]["id_filter_bytes"]), "4294967296")
         self.assertIs(settings["limits"]["overload_control"], False)
 
     def test_settings_restart_the_voters_and_optional_parts_do_not(self):

@@ -67,7 +67,7 @@ impl Snapshots {
     }
 
     /// Creates a state from a snapshot and switches to it. Blocks on the disk.
-    pub(crate) fn install(&self, snapshot: &SnapshotData, filter_bytes: usize) -> Result<Installed, StoreError> {
+    pub(crate) fn install(&self, snapshot: &SnapshotData, id_filter_bytes: usize) -> Result<Installed, StoreError> {
         let manifest = snapshot.description();
         if let Some(reason) = self.foreign(manifest.group, &manifest.cluster_id) {
             return Err(StoreError::Refused { path: snapshot.dir().to_owned(), reason });
@@ -77,7 +77,7 @@ impl Snapshots {
         let number = self.state_number() + 1;
         let dir = directory.make_state(number)?;
         self.link_files(snapshot, &dir)?;
-        let (state, flusher) = open_state(directory, number, filter_bytes, None)?;
+        let (state, flusher) = open_state(directory, number, id_filter_bytes, None)?;
         check_is_described(&state, snapshot.description(), &dir)?;
 
         // The snapshot is kept before the switch, because the log is purged afterwards, and a follower that lacks those
@@ -161,11 +161,11 @@ pub(crate) fn try_open(directory: &GroupDirectory, dir: &Path, manifest: &Manife
 pub(crate) fn open_state(
     directory: &GroupDirectory,
     number: u64,
-    filter_bytes: usize,
+    id_filter_bytes: usize,
     new_key: Option<HashKey>,
 ) -> Result<(ReplicaState, Flusher), StoreError> {
     let engine = directory.engines.open(&directory.state(number))?;
-    let (flusher, flushed) = Flusher::new(FlushedState::open(engine, new_key)?, filter_bytes)?;
+    let (flusher, flushed) = Flusher::new(FlushedState::open(engine, new_key)?, id_filter_bytes)?;
     let state = ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed);
     Ok((state, flusher))
 }

@@ -623,8 +623,8 @@ fn random_requests_match_the_in_memory_model() {
             // From a flush after each entry to a few in all.
             let flush_events = [1, 33, 300, 2_000][seed as usize % 4];
             // Filters that fit, and filters that are read from disk.
-            let filter_bytes = if seed % 2 == 0 { 1 << 20 } else { 0 };
-            let config = StateConfig { flush_events, filter_bytes, ..StateConfig::default() };
+            let id_filter_bytes = if seed % 2 == 0 { 1 << 20 } else { 0 };
+            let config = StateConfig { flush_events, id_filter_bytes, ..StateConfig::default() };
             let mut trial = Trial::new(kind, config, seed);
             trial.run(if kind == Kind::Memory { 300 } else { 150 });
             trial.has_seen_life();
@@ -637,8 +637,8 @@ fn random_requests_match_the_in_memory_model() {
 /// A tenant's limit on lookups must neither end at the filters' budget, nor limit its payments beyond it.
 #[test]
 fn stored_ids_are_counted_and_new_ones_are_not_whatever_the_budget_for_filters() {
-    for filter_bytes in [0, 1 << 20] {
-        let mut replica = Replica::new(Kind::Memory, StateConfig { filter_bytes, ..tiny() });
+    for id_filter_bytes in [0, 1 << 20] {
+        let mut replica = Replica::new(Kind::Memory, StateConfig { id_filter_bytes, ..tiny() });
         replica.apply_body(accounts_body(SECOND, &[account(1), account(2)]));
         let transfers = |first: u128| (first..1_001).step_by(2).map(|id| transfer(id, 1, 2, 1)).collect::<Vec<_>>();
         replica.apply_body(transfers_body(SECOND, &transfers(1)));

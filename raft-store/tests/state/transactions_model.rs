@@ -333,8 +333,8 @@ impl Trial {
 #[test]
 fn steps_get_the_answers_of_books_that_are_never_flushed() {
     // Without memory for filters, every key is looked up on disk.
-    for (seed, flush_events, filter_bytes) in [(1, 1, 1 << 20), (2, 60, 0), (3, 100, 1 << 20), (4, 400, 8 << 10)] {
-        let mut trial = Trial::new(Kind::Memory, seed, StateConfig { flush_events, filter_bytes, ..tiny() });
+    for (seed, flush_events, id_filter_bytes) in [(1, 1, 1 << 20), (2, 60, 0), (3, 100, 1 << 20), (4, 400, 8 << 10)] {
+        let mut trial = Trial::new(Kind::Memory, seed, StateConfig { flush_events, id_filter_bytes, ..tiny() });
         trial.run(800);
         trial.assert_all_cases_occurred();
     }

@@ -291,7 +291,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             flush_events: Some(tuning.flush_events),
             log_segment_bytes: Some(tuning.segment_bytes),
             log_cache_bytes: Some(tuning.cache_bytes),
-            filter_bytes: None,
+            id_filter_bytes: None,
             block_cache_bytes: None,
             disk_free_bytes_min: None,
         },
