@@ -356,7 +356,7 @@ pub struct Limits {
     pub connections_bytes_max: usize,
     /// The milliseconds that a client may stall. After this time, an unread response closes its connection, and an
     /// unfinished request or an idle stream ends its call. 100 to 3,600,000.
-    pub unread_ms_max: u64,
+    pub client_stall_ms_max: u64,
     /// The calls and packed requests that one caller may make per second, and also in one burst. A caller is identified
     /// by its name, or without TLS by its address. 0 means no limit; up to 1,000,000.
     pub identity_calls_per_second: u32,
@@ -398,7 +398,7 @@ impl Default for Limits {
             // Half for the writes that are queued, half for messages on their way in and out.
             connections_bytes_max: 512 << 20,
             // As long as the slowest honest link takes for the largest response: 16 MiB at 5 Mbit/s.
-            unread_ms_max: 30_000,
+            client_stall_ms_max: 30_000,
             // A useful limit depends on the callers; admission limits the total.
             identity_calls_per_second: 0,
             cluster_version_max: VERSION_MAX,
@@ -663,7 +663,7 @@ impl NodeConfig {
         within("limits.connections_max", limits.connections_max as u64, 1, 1_000_000)?;
         let per_address = limits.connections_per_address_max as u64;
         within("limits.connections_per_address_max", per_address, 1, 1_000_000)?;
-        within("limits.unread_ms_max", limits.unread_ms_max, 100, 3_600_000)?;
+        within("limits.client_stall_ms_max", limits.client_stall_ms_max, 100, 3_600_000)?;
         let per_second = limits.identity_calls_per_second;
         within("limits.identity_calls_per_second", per_second.into(), 0, 1_000_000)?;
         within("limits.message_bytes_max", limits.message_bytes_max as u64, 4 << 20, 64 << 20)?;
@@ -717,7 +717,7 @@ impl NodeConfig {
             // Nodes are trusted, and no other caller gets past the TLS handshake.
             connections_bytes_max: usize::MAX,
             connections_per_address_max: self.limits.connections_per_address_max,
-            stall_timeout: Duration::from_millis(self.limits.unread_ms_max),
+            stall_timeout: Duration::from_millis(self.limits.client_stall_ms_max),
             ..Http2Settings::default()
         }
     }

@@ -105,7 +105,7 @@ pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_never_reads_responses_is_disconnected() {
-    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+    assert_harmless(cluster("client_stall_ms_max = 1000", false).await, async |cluster| {
         create_many_accounts(cluster).await;
         for window in [0, 100_000] {
             let (mut sender, ended) = http2(&cluster.node(1).addresses.client, window).await;
@@ -263,7 +263,7 @@ async fn an_oversized_message_is_refused_before_its_body_arrives() {
 async fn incomplete_messages_take_bounded_memory_and_time_out() {
     // Far less than the gigabyte that 256 of the largest messages are.
     const HALF_SENT_MAX_KIB: u64 = 160 * 1024;
-    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+    assert_harmless(cluster("client_stall_ms_max = 1000", false).await, async |cluster| {
         let (mut sender, _ended) = http2(&cluster.node(1).addresses.client, 65_535).await;
         let before = memory_kib(cluster);
         let almost_all = Bytes::from(vec![0; 4 * 1024 * 1024 - 100]);
@@ -345,7 +345,7 @@ async fn lists_of_empty_elements_are_refused_before_they_are_decoded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unary_calls_that_are_left_open_and_idle_streams_are_ended() {
-    let cluster = cluster("unread_ms_max = 500", false).await;
+    let cluster = cluster("client_stall_ms_max = 500", false).await;
     let unary = [
         "/jangbu.v1.Ledger/CreateTransfers",
         "/cluster.v1.Operator/Status",
@@ -380,7 +380,7 @@ async fn compressed_messages_and_large_ones_for_health_and_operators_are_refused
 async fn unread_errors_that_quote_their_requests_count_as_memory() {
     // Each is quoted in 7 kB, and there are more than the socket's buffers take.
     let encoding = [&b"\x40\x0dgrpc-encoding\x7f\xe9\x06"[..], &[0xff; 1_000]].concat();
-    let cluster = cluster("connections_bytes_max = 67108864\nunread_ms_max = 600000", false).await;
+    let cluster = cluster("connections_bytes_max = 67108864\nclient_stall_ms_max = 600000", false).await;
     let port = &cluster.node(1).addresses.client;
     let check = begun_call(port, "/grpc.health.v1.Health/Check", "application/grpc");
     let mut connections = Vec::new();
@@ -407,7 +407,7 @@ async fn unread_errors_that_quote_their_requests_count_as_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_reflection_may_queue_counts_as_memory() {
-    let cluster = cluster("connections_bytes_max = 67108864\nunread_ms_max = 600000", false).await;
+    let cluster = cluster("connections_bytes_max = 67108864\nclient_stall_ms_max = 600000", false).await;
     let path = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
     let mut calls = Vec::new();
     for _ in 0..2 {
@@ -426,7 +426,7 @@ async fn one_identity_on_many_connections_takes_bounded_memory() {
     // An attack costs about three times the limit (docs/security/roles.md). A fourth is for that "about" and for the
     // workload.
     const GROWN_MAX_KIB: u64 = 4 * LIMIT_KIB;
-    let limits = format!("connections_bytes_max = {}\nunread_ms_max = 600000", LIMIT_KIB << 10);
+    let limits = format!("connections_bytes_max = {}\nclient_stall_ms_max = 600000", LIMIT_KIB << 10);
     let half_sent = framed_bytes(&vec![0; MESSAGE_BYTES_MAX]).slice(..MESSAGE_BYTES_MAX);
     let announced = half_sent.slice(..6);
     let answered = framed(&SubmitRequest { records: vec![0; MESSAGE_BYTES_MAX - 100].into(), ..Default::default() });
@@ -605,7 +605,7 @@ const BEGUN_PUT: &str = "PUT /v1/transfers/1 HTTP/1.1\r\nhost: x\r\ncontent-type
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unfinished_requests_over_http1_are_cut_off() {
-    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+    assert_harmless(cluster("client_stall_ms_max = 1000", false).await, async |cluster| {
         let half_a_body = format!("{BEGUN_PUT}content-length: 1000000\r\n\r\n{{\"amount\": ");
         let half_a_chunk = format!("{BEGUN_PUT}transfer-encoding: chunked\r\n\r\nfffff\r\n{{");
         let begun = (0..200).map(async |number| {
@@ -645,7 +645,7 @@ async fn headers_without_end_over_http1_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_pipelines_requests_and_never_reads_is_cut_off() {
-    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+    assert_harmless(cluster("client_stall_ms_max = 1000", false).await, async |cluster| {
         create_many_accounts(cluster).await;
         let asked = "GET /v1/accounts?limit=8189 HTTP/1.1\r\nhost: x\r\n\r\n".repeat(100);
         let unread = [http1(cluster, asked.as_bytes()).await, http1(cluster, asked.as_bytes()).await];
@@ -690,7 +690,7 @@ async fn a_request_whose_end_is_ambiguous_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn headers_and_bodies_that_arrive_byte_by_byte_get_no_more_time() {
-    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+    assert_harmless(cluster("client_stall_ms_max = 1000", false).await, async |cluster| {
         let dripping = ["x-slow: ", "content-length: 1000000\r\n\r\n"].map(async |begun| {
             let mut io = http1(cluster, format!("{BEGUN_PUT}{begun}").as_bytes()).await;
             while io.write_all(b" ").await.is_ok() {
@@ -749,7 +749,7 @@ async fn large_numbers_duplicate_keys_and_deep_nesting_are_refused_briefly() {
 #[tokio::test(flavor = "multi_thread")]
 async fn incomplete_bodies_on_one_connection_take_bounded_memory() {
     const BODY_BYTES: usize = 4 << 20;
-    assert_harmless(cluster("unread_ms_max = 3000", false).await, async |cluster| {
+    assert_harmless(cluster("client_stall_ms_max = 3000", false).await, async |cluster| {
         let api = &cluster.node(1).addresses.api;
         let (sender, _ended) = http2(api, 65_535).await;
         let before = memory_kib(cluster);
@@ -773,7 +773,7 @@ async fn incomplete_bodies_on_one_connection_take_bounded_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_with_too_many_unread_responses_gets_429() {
-    assert_harmless(cluster("unread_ms_max = 600000", false).await, async |cluster| {
+    assert_harmless(cluster("client_stall_ms_max = 600000", false).await, async |cluster| {
         create_many_accounts(cluster).await;
         let api = &cluster.node(1).addresses.api;
         let (sender, _ended) = http2(api, 0).await;

@@ -144,7 +144,7 @@ pub(super) fn monitoring_port() -> String {
         &[
             ["memory", &size(port.connections_bytes_max)],
             ["calls on a connection", &count(port.streams_max as usize)],
-            ["in the place of `unread_ms_max`", &seconds(port.stall_timeout)],
+            ["in the place of `client_stall_ms_max`", &seconds(port.stall_timeout)],
             ["scrapes per second", &count(scrapes as usize)],
         ],
     )
@@ -159,8 +159,8 @@ fn default_config() -> NodeConfig {
 }
 
 fn stall_timeout() -> String {
-    let timeout = Duration::from_millis(Limits::default().unread_ms_max);
-    format!("{} (`unread_ms_max`)", seconds(timeout))
+    let timeout = Duration::from_millis(Limits::default().client_stall_ms_max);
+    format!("{} (`client_stall_ms_max`)", seconds(timeout))
 }
 
 /// Writes a number with commas between its thousands.

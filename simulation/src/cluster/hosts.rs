@@ -278,7 +278,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
         limits: Limits {
             deadline_ms_default: tuning.deadline_ms,
             // No client here leaves answers unread; checking for it would only add ticks.
-            unread_ms_max: 3_600_000,
+            client_stall_ms_max: 3_600_000,
             cluster_version_max,
             ..Limits::default()
         },
