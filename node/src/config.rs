@@ -435,9 +435,9 @@ pub struct Storage {
     /// higher value makes restarts slower. 4 KiB to 1 TiB.
     pub snapshot_after_log_bytes: u64,
     /// The bytes of log kept behind a snapshot, so that a replica that was briefly away needs no snapshot. 0 to 1 TiB.
-    pub log_bytes_kept: u64,
+    pub log_retention_bytes: u64,
     /// The most entries that are kept behind a snapshot. 0 to 10,000,000.
-    pub log_entries_kept: u64,
+    pub log_retention_entries: u64,
     /// Milliseconds between comparisons of the replicas' digests, clocks and disk space. 100 to 3,600,000.
     pub digest_interval_ms: u64,
     /// Events after which the working set is written to the state's disk. 1 to 10,000,000.
@@ -466,8 +466,8 @@ impl Default for Storage {
     fn default() -> Self {
         Self {
             snapshot_after_log_bytes: 128 << 20,
-            log_bytes_kept: 64 << 20,
-            log_entries_kept: 1_000_000,
+            log_retention_bytes: 64 << 20,
+            log_retention_entries: 1_000_000,
             digest_interval_ms: 5_000,
             flush_events: None,
             log_segment_bytes: None,
@@ -679,8 +679,8 @@ impl NodeConfig {
     fn check_storage(&self) -> Result<(), String> {
         let storage = &self.storage;
         within("storage.snapshot_after_log_bytes", storage.snapshot_after_log_bytes, 4 << 10, 1 << 40)?;
-        within("storage.log_bytes_kept", storage.log_bytes_kept, 0, 1 << 40)?;
-        within("storage.log_entries_kept", storage.log_entries_kept, 0, 10_000_000)?;
+        within("storage.log_retention_bytes", storage.log_retention_bytes, 0, 1 << 40)?;
+        within("storage.log_retention_entries", storage.log_retention_entries, 0, 10_000_000)?;
         within("storage.digest_interval_ms", storage.digest_interval_ms, 100, 3_600_000)?;
         if let Some(events) = storage.flush_events {
             within("storage.flush_events", events as u64, 1, 10_000_000)?;

@@ -115,7 +115,7 @@ pub struct Tuning {
     pub segment_bytes: u64,
     pub cache_bytes: u64,
     pub snapshot_after_log_bytes: u64,
-    pub log_entries_kept: u64,
+    pub log_retention_entries: u64,
     pub flush_events: usize,
     pub deadline_ms: u64,
     /// How many accounts with a small balance the clients pay from.
@@ -279,7 +279,7 @@ impl Plan {
                 segment_bytes: 128 << 10,
                 cache_bytes: 256 << 10,
                 snapshot_after_log_bytes: 64 << 20,
-                log_entries_kept: 10,
+                log_retention_entries: 10,
                 flush_events: 300,
                 deadline_ms: 2_000,
                 wallets: 12,
@@ -342,7 +342,7 @@ impl Plan {
         // These faults need five nodes. For example, a ring of three nodes would be fully connected.
         let nodes = if matches!(name, "bridge" | "ring" | "data-center-lost" | "leader-deposed") { 5 } else { 3 };
         let mut plan = Plan::quiet(seed, nodes, 12_000);
-        plan.tuning.log_entries_kept = 0;
+        plan.tuning.log_retention_entries = 0;
         plan.tuning.segment_bytes = 32 << 10;
         // With a small cache, a replica that was away is served from the leader's disk.
         plan.tuning.cache_bytes = 8 << 10;

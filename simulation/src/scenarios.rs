@@ -89,7 +89,7 @@ fn stalls_with_one_dead(seed: u64) -> Plan {
 fn purged_under_a_paused_follower(seed: u64) -> Plan {
     let mut plan = Plan::quiet(seed, 3, 12_000);
     plan.tuning.snapshot_after_log_bytes = 64 << 10;
-    plan.tuning.log_entries_kept = [0, 10, 200][seed as usize % 3];
+    plan.tuning.log_retention_entries = [0, 10, 200][seed as usize % 3];
     for client in &mut plan.clients {
         client.habits.push(Habit::Pay);
         client.think_ms = 5;

@@ -46,7 +46,7 @@ const SMALL_STORAGE: &str = "
 flush_events = 1000
 log_segment_bytes = 1048576
 snapshot_after_log_bytes = 1048576
-log_entries_kept = 100
+log_retention_entries = 100
 digest_interval_ms = 500
 ";
 

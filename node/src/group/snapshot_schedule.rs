@@ -50,9 +50,9 @@ pub struct SnapshotSchedule {
     applied: AppliedIndex,
     after_log_bytes: u64,
     /// The most entries that stay in the log behind a snapshot.
-    log_entries_kept: u64,
+    log_retention_entries: u64,
     /// The most bytes that stay in the log behind a snapshot.
-    log_bytes_kept: u64,
+    log_retention_bytes: u64,
     disk_space: Arc<DiskSpace>,
     peers: Arc<Common>,
     pub log_readers: LogReaders,
@@ -72,8 +72,8 @@ impl SnapshotSchedule {
             log,
             applied,
             after_log_bytes: storage.snapshot_after_log_bytes,
-            log_entries_kept: storage.log_entries_kept,
-            log_bytes_kept: storage.log_bytes_kept,
+            log_retention_entries: storage.log_retention_entries,
+            log_retention_bytes: storage.log_retention_bytes,
             disk_space,
             peers: peers.common.clone(),
             log_readers: LogReaders::default(),
@@ -144,7 +144,7 @@ impl SnapshotSchedule {
 
     /// Returns the last entry to purge behind a snapshot, or `None` if there is nothing to purge.
     fn last_to_purge(&self, snapshot_index: u64) -> Option<u64> {
-        let upto = self.log.last_to_purge(snapshot_index, self.log_entries_kept, self.log_bytes_kept)?;
+        let upto = self.log.last_to_purge(snapshot_index, self.log_retention_entries, self.log_retention_bytes)?;
         let purged_index = self.log.purged_index().unwrap_or(0);
         let read_index = self.log_readers.slowest(purged_index).unwrap_or(upto);
         if read_index >= upto {

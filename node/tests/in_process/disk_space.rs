@@ -112,7 +112,7 @@ fn frequent_reports(config: &mut NodeConfig) {
 
 fn no_log_behind_snapshots(config: &mut NodeConfig) {
     frequent_reports(config);
-    config.storage.log_entries_kept = 0;
+    config.storage.log_retention_entries = 0;
 }
 
 fn frequent_snapshots(config: &mut NodeConfig) {

@@ -284,9 +284,9 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
         },
         storage: Storage {
             snapshot_after_log_bytes: tuning.snapshot_after_log_bytes,
-            log_entries_kept: tuning.log_entries_kept,
+            log_retention_entries: tuning.log_retention_entries,
             // Small segments, so that in some seeds the bytes decide, and in others the entries.
-            log_bytes_kept: 2 * tuning.segment_bytes,
+            log_retention_bytes: 2 * tuning.segment_bytes,
             digest_interval_ms: 1_000,
             flush_events: Some(tuning.flush_events),
             log_segment_bytes: Some(tuning.segment_bytes),

@@ -194,7 +194,7 @@ impl Cluster<'_> {
             let storage = &mut node.config.borrow_mut().storage;
             storage.log_segment_bytes = Some(*self.rng.pick(&[32 << 10, 128 << 10, 1 << 20]));
             storage.flush_events = Some(flush_events_min.max(*self.rng.pick(&[1, 50, 1_000])));
-            storage.log_entries_kept = *self.rng.pick(&[0, 10, 1_000]);
+            storage.log_retention_entries = *self.rng.pick(&[0, 10, 1_000]);
             storage.snapshot_after_log_bytes = *self.rng.pick(&[64 << 10, 512 << 10, 64 << 20]);
         }
         node.up_at_ms = Some(now_ms + self.rng.range(1, PLANNED_RESTART_MS_MAX));

@@ -329,7 +329,7 @@ fn draw_tuning(seed: u64, rng: &mut Rng) -> Tuning {
         segment_bytes: *rng.pick(&[32 << 10, 128 << 10, 1 << 20]),
         cache_bytes: *rng.pick(&[8 << 10, 256 << 10, 8 << 20]),
         snapshot_after_log_bytes: *rng.pick(&[64 << 10, 512 << 10, 64 << 20]),
-        log_entries_kept: *rng.pick(&[0, 10, 1_000]),
+        log_retention_entries: *rng.pick(&[0, 10, 1_000]),
         flush_events: *rng.pick(&[1, 20, 300, 100_000]),
         deadline_ms: *rng.pick(&[500, 2_000, 5_000]),
         wallets: *rng.pick(&[3, 12, 60]),

@@ -355,7 +355,7 @@ groups:
           runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
 
       - alert: JangbuLogNotPurged
-        # Half of what a leader may keep for a new node; otherwise it is 192 MiB (storage.snapshot_after_log_bytes, log_bytes_kept).
+        # Half of what a leader may keep for a new node; otherwise it is 192 MiB (storage.snapshot_after_log_bytes, log_retention_bytes).
         expr: jangbu_log_unpurged_bytes > 4 * 1024 * 1024 * 1024
         for: 15m
         labels: { severity: warning }
