@@ -533,7 +533,7 @@ pub struct Tracing {
     /// Where spans are sent: an OTLP/gRPC receiver, http://host:port, in plain text. Absent: nothing is traced.
     pub endpoint: Option<String>,
     /// How many of a million calls are traced if the caller hasn't decided (header `traceparent`). 0 to 1,000,000.
-    pub calls_per_million: u32,
+    pub samples_per_million: u32,
     /// Spans waiting for export, each under a kilobyte; more are dropped. 512 to 1,000,000.
     pub queue_max: usize,
 }
@@ -541,7 +541,7 @@ pub struct Tracing {
 impl Default for Tracing {
     fn default() -> Self {
         // The largest cluster then traces some dozens of calls a second, which shows where time is spent.
-        Self { endpoint: None, calls_per_million: 1_000, queue_max: 2_048 }
+        Self { endpoint: None, samples_per_million: 1_000, queue_max: 2_048 }
     }
 }
 
@@ -553,7 +553,7 @@ impl Tracing {
             })?;
             check_address("tracing.endpoint", address)?;
         }
-        within("tracing.calls_per_million", self.calls_per_million.into(), 0, 1_000_000)?;
+        within("tracing.samples_per_million", self.samples_per_million.into(), 0, 1_000_000)?;
         within("tracing.queue_max", self.queue_max as u64, 512, 1_000_000)
     }
 }
@@ -993,7 +993,7 @@ mod tests {
             let error = with(&format!("endpoint = \"{endpoint}\"")).unwrap_err();
             assert!(error.contains("tracing.endpoint"), "{error}");
         }
-        assert!(with("calls_per_million = 1000001").unwrap_err().contains("tracing.calls_per_million"));
+        assert!(with("samples_per_million = 1000001").unwrap_err().contains("tracing.samples_per_million"));
     }
 
     #[test]

@@ -189,7 +189,7 @@ impl Exporter {
         let sender = SpanExporter::builder().with_tonic().with_channel(channel).with_timeout(EXPORT_MAX);
         let sender = sender.build().map_err(|error| invalid(error.to_string()))?;
         let queue = BatchConfigBuilder::default().with_max_queue_size(config.queue_max).build();
-        let share = f64::from(config.calls_per_million) / 1e6;
+        let share = f64::from(config.samples_per_million) / 1e6;
         let attributes = [
             KeyValue::new("service.instance.id", node_id.to_string()),
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),

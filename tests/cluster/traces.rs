@@ -41,11 +41,11 @@ async fn a_trace_spans_both_nodes_shows_quorum_latency_and_never_blocks_on_the_c
     let mut cluster = Cluster::not_started(Settings::default());
     for id in [1, 2] {
         // Only what a client asks to trace.
-        let settings = format!("[tracing]\nendpoint = \"http://{address}\"\ncalls_per_million = 0\n");
+        let settings = format!("[tracing]\nendpoint = \"http://{address}\"\nsamples_per_million = 0\n");
         cluster.node(id).adjust(&settings);
     }
     // Node 3 traces everything, and has no collector.
-    cluster.node(3).adjust("[tracing]\nendpoint = \"http://127.0.0.1:1\"\ncalls_per_million = 1000000\n");
+    cluster.node(3).adjust("[tracing]\nendpoint = \"http://127.0.0.1:1\"\nsamples_per_million = 1000000\n");
     cluster.start_all();
     cluster.initialize().await;
     cluster.until_serving().await;
