@@ -761,7 +761,7 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     }
     let dir = bank.cluster.node(3).data.display().to_string();
     let (told, _) = ask(&[], CONFLICT, &[], &["recover", &dir, "-o", "json"]);
-    json_standalone(&["recover", &dir, "--i-understand", &told["survivor"]["last_index"].to_string()]);
+    json_standalone(&["recover", &dir, "--accept-data-loss-after", &told["survivor"]["last_index"].to_string()]);
     bank.cluster.node_mut(3).start();
     bank.cluster.until_serving().await;
 

@@ -601,11 +601,11 @@ async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
     let told = run_command(&cluster, &["recover", &dir]);
     let told = String::from_utf8_lossy(&told.stderr).into_owned();
     let last = told
-        .split("--i-understand ")
+        .split("--accept-data-loss-after ")
         .nth(1)
         .and_then(|rest| rest.split_whitespace().next())
         .expect("it tells the entry");
-    let recover = ["recover", &dir, "--i-understand", last];
+    let recover = ["recover", &dir, "--accept-data-loss-after", last];
     for signal in [Signal::Kill, Signal::Interrupt] {
         broken_off(cluster.start_command(&[1], &recover, &log), "", signal).await;
     }

@@ -37,9 +37,10 @@ async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_a
     assert_eq!(told["recovered"], false, "{told}");
     assert!(refused.contains("needs a confirmation"), "{refused}");
     let last = told["survivor"]["last_index"].as_u64().expect("an index");
-    let (_, refused) = exits_standalone(CONFLICT, &["recover", &better, "--i-understand", &(last + 1).to_string()]);
-    assert!(refused.contains("run it without --i-understand first"), "{refused}");
-    let told = json_standalone(&["recover", &better, "--i-understand", &last.to_string()]);
+    let (_, refused) =
+        exits_standalone(CONFLICT, &["recover", &better, "--accept-data-loss-after", &(last + 1).to_string()]);
+    assert!(refused.contains("run it without --accept-data-loss-after first"), "{refused}");
+    let told = json_standalone(&["recover", &better, "--accept-data-loss-after", &last.to_string()]);
     assert_eq!(told["recovered"], true, "{told}");
     let (_, refused) = exits_standalone(CONFLICT, &["recover", &lost.data.display().to_string(), "--compare", &better]);
     assert!(refused.contains("the only voter of the cluster already"), "{refused}");

@@ -57,7 +57,7 @@ async fn a_node_keeps_committed_entries_that_the_others_have_lost() {
     fs::remove_file(data.join("group-0/FENCED")).unwrap();
     let dir = data.display().to_string();
     let last_index = json_output(&cluster, &["inspect", "vote", &dir])["last_index"].to_string();
-    exits(SUCCESS, &cluster, &["recover", &dir, "--i-understand", &last_index]);
+    exits(SUCCESS, &cluster, &["recover", &dir, "--accept-data-loss-after", &last_index]);
     cluster.node_mut(leader).start();
     cluster.until_serving().await;
     exits(SUCCESS, &cluster, &["transfer", "show", &transfer.0.to_string()]);

@@ -52,8 +52,8 @@ class LostMajority(unittest.TestCase):
 
     def recover(self):
         advice = run(*self.in_pod("jangbu", "recover", DATA), code=CONFLICT).stderr
-        last_index = re.search(r"--i-understand (\d+)", advice)[1]
-        run(*self.in_pod("jangbu", "recover", DATA, "--i-understand", last_index))
+        last_index = re.search(r"--accept-data-loss-after (\d+)", advice)[1]
+        run(*self.in_pod("jangbu", "recover", DATA, "--accept-data-loss-after", last_index))
 
     def check_without_clients(self):
         self.release.spawn(*self.in_pod("jangbud", "--config", "identity/node.toml"))

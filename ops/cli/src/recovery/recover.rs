@@ -44,7 +44,7 @@ pub const ACTION: &str = "recover";
   # is there a better survivor?
   jangbu recover /var/lib/jangbu --compare /mnt/node-2
   # recovers; 120345 is the last entry, as the first call showed
-  jangbu recover /var/lib/jangbu --i-understand 120345
+  jangbu recover /var/lib/jangbu --accept-data-loss-after 120345
 
 If a majority can be started again with its disks, do that instead: then nothing is lost. If a backup reaches further than the
 survivor, restore that instead (jangbu backup list).")]
@@ -57,7 +57,7 @@ pub struct Arguments {
     pub compare: Vec<PathBuf>,
     /// The last entry, as shown by the first call: confirms that later transfers on the lost nodes are given up.
     #[arg(long, value_name = "INDEX")]
-    pub i_understand: Option<u64>,
+    pub accept_data_loss_after: Option<u64>,
 }
 
 /// The data of a surviving node.
@@ -88,7 +88,7 @@ struct Report {
 }
 
 impl Arguments {
-    /// Shows what the survivor has, and recovers if `--i-understand` names its last entry. Without that option, it
+    /// Shows what the survivor has, and recovers if `--accept-data-loss-after` names its last entry. Without that option, it
     /// changes nothing, and fails with the command that confirms.
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         inspect::check_owner(&self.dir)?;
@@ -96,11 +96,11 @@ impl Arguments {
         global.check_cluster_id(self.dir.display(), &survivor.cluster_id)?;
         self.check(&survivor).await?;
         let last = survivor.last_index;
-        let recovered = match self.i_understand {
+        let recovered = match self.accept_data_loss_after {
             None => false,
             Some(confirmed) if confirmed != last => {
                 return Err(Failure::new(Kind::Conflict, format!("the last entry is {last}, not {confirmed}"))
-                    .advise("run it without --i-understand first"));
+                    .advise("run it without --accept-data-loss-after first"));
             }
             Some(_) => {
                 self.make_only_member(&survivor).await?;
@@ -112,7 +112,7 @@ impl Arguments {
             return Ok(());
         }
         Err(Failure::new(Kind::Conflict, "nothing was changed: this needs a confirmation").advise(format!(
-            "to recover: jangbu recover {} --i-understand {last}",
+            "to recover: jangbu recover {} --accept-data-loss-after {last}",
             output::shell_word(self.dir.display())
         )))
     }
