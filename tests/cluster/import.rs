@@ -98,9 +98,9 @@ async fn dates_are_kept_and_given_up_only_on_request() {
     for options in ["--dry-run", ""] {
         let refused = run(CONFLICT, &cluster, &format!("{} {options}", command(&cluster, ACCOUNTS, &march)));
         let message = String::from_utf8_lossy(&refused.stderr);
-        assert!(message.contains("transfer 15") && message.contains("--no-dates"), "{message}");
+        assert!(message.contains("transfer 15") && message.contains("--reset-timestamps"), "{message}");
     }
-    assert_eq!(import(SUCCESS, &cluster, ACCOUNTS, &march, "--no-dates")["dates"], "not_kept");
+    assert_eq!(import(SUCCESS, &cluster, ACCOUNTS, &march, "--reset-timestamps")["dates"], "not_kept");
     assert_eq!(history("--until 2021-01-01T00:00:00Z"), json!(["11", "12", "13", "14"]));
     assert_eq!(history("--since 2021-01-01T00:00:00Z"), json!(["15", "16"]));
 }
@@ -150,8 +150,8 @@ async fn a_later_transfer_that_the_credential_cannot_see_burns_no_id() {
     let tried = import(SUCCESS, &cluster, ACCOUNTS, &rows, &format!("{as_shop} --dry-run"));
     assert!(tried["warnings"][0].as_str().is_some_and(|it| it.contains("all ledgers")), "{tried}");
     let refused = run(CONFLICT, &cluster, &format!("{} {as_shop}", command(&cluster, ACCOUNTS, &rows)));
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("--no-dates"), "{refused:?}");
-    assert_eq!(loaded(&import(SUCCESS, &cluster, ACCOUNTS, &rows, &format!("{as_shop} --no-dates"))), (2, 0));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("--reset-timestamps"), "{refused:?}");
+    assert_eq!(loaded(&import(SUCCESS, &cluster, ACCOUNTS, &rows, &format!("{as_shop} --reset-timestamps"))), (2, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

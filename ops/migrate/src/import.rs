@@ -79,7 +79,7 @@ pub struct Arguments {
     pub accounts: Option<PathBuf>,
     /// Gives every row the time of its creation. Needed if the cluster has records that are later than the rows.
     #[arg(long)]
-    pub no_dates: bool,
+    pub reset_timestamps: bool,
     /// Events per request, 1 to 8189.
     #[arg(long, default_value_t = 8_189, value_parser = clap::value_parser!(u32).range(1..=8_189))]
     pub batch: u32,
@@ -112,7 +112,7 @@ impl Arguments {
             format: Format::Csv,
             dry_run: false,
             accounts: Some(accounts),
-            no_dates: false,
+            reset_timestamps: false,
             batch: 8_189,
             retry_timeout: RETRY_TIMEOUT,
             reading: ReadingOptions::default(),
@@ -143,7 +143,7 @@ impl Arguments {
         let target = client.as_ref().map(|client| Target { client });
         let spinner = progress::spinner("trying the rows");
         let mut plan = Plan::of(&extract, target).await?;
-        if !self.no_dates {
+        if !self.reset_timestamps {
             report.dates_failure = plan.keep_dates(&extract, target).await.err();
         }
         spinner.finish_and_clear();

@@ -569,7 +569,7 @@ class Run(Case):
     def test_a_first_copy_books_nothing_on_another_account_with_the_same_id(self):
         bank = self.bank()
         bank.jangbu("account", "create", "--id", 1, "--ledger", LEDGER, "--code", 9)
-        self.assertIn("exists_with_different_code", bank.copy("--no-dates", code=7).stderr)
+        self.assertIn("exists_with_different_code", bank.copy("--reset-timestamps", code=7).stderr)
         self.assertFalse(bank.has_transfer(1))
 
     def test_a_later_row_whose_id_another_ledger_has_is_not_skipped(self):
@@ -587,10 +587,10 @@ class Run(Case):
     def test_the_history_is_not_copied_again_under_other_ids(self):
         bank = self.copied_bank()
         bank.configure(transfers=TRANSFERS.replace("SELECT id,", "SELECT id + 1000 AS id,"))
-        for options in [], ["--no-dates", "--rescan"]:
+        for options in [], ["--reset-timestamps", "--rescan"]:
             self.assertIn("--allow-extra", bank.copy(*options, code=7).stderr)
         self.assertFalse(bank.has_transfer(1001))
-        bank.copy("--no-dates", "--allow-extra")
+        bank.copy("--reset-timestamps", "--allow-extra")
         self.assertTrue(bank.has_transfer(1001))
 
     def test_holds_are_not_copied_again_under_other_ids(self):
@@ -602,16 +602,16 @@ class Run(Case):
         )
         transfers = TRANSFERS.replace(" FROM", ", pending_id, flags FROM")
         bank.configure(transfers=transfers)
-        bank.copy("--no-dates")
+        bank.copy("--reset-timestamps")
         # The voided hold must not hide the open one.
         bank.configure(transfers=transfers.replace("SELECT id,", "SELECT CASE id WHEN 1 THEN 1001 ELSE id END AS id,"))
-        self.assertIn("--allow-extra", bank.copy("--no-dates", code=7).stderr)
+        self.assertIn("--allow-extra", bank.copy("--reset-timestamps", code=7).stderr)
         self.assertFalse(bank.has_transfer(1001))
 
         # Another query has no watermark. The source's own holds stop nothing.
         bank.configure(transfers=f"{transfers} WHERE true")
         bank.sql("SELECT apply_payment(4, 1, 2, 1)")
-        bank.copy("--no-dates")
+        bank.copy("--reset-timestamps")
         self.assertTrue(bank.has_transfer(4))
 
     def test_a_database_setting_does_not_round_floats(self):
@@ -625,7 +625,7 @@ class Run(Case):
         bank = self.copied_bank()
         bank.sql("SELECT apply_payment(101, 2, 3, 1, 5)")  # below the watermark
         bank.configure(parameters="?options=-csearch_path%3Dpublic")
-        bank.copy("--no-dates")
+        bank.copy("--reset-timestamps")
         self.assertTrue(bank.has_transfer(101))
 
     def test_a_link_under_the_name_of_the_state_is_not_followed(self):
@@ -710,10 +710,10 @@ class Run(Case):
     def test_dates_are_given_up_only_on_request(self):
         bank = self.bank()
         bank.pay(1)  # in another ledger
-        self.assertTrue(any("--no-dates" in warning for warning in bank.assess()["warnings"]))
-        self.assertIn("--no-dates", bank.copy(code=7).stderr)
+        self.assertTrue(any("--reset-timestamps" in warning for warning in bank.assess()["warnings"]))
+        self.assertIn("--reset-timestamps", bank.copy(code=7).stderr)
         self.assert_empty(bank)
-        bank.copy("--no-dates")
+        bank.copy("--reset-timestamps")
         self.assertEqual(bank.reconcile()["differences"], [])
 
 

@@ -20,7 +20,7 @@ use jangbu_program::{
 };
 use serde::Serialize;
 
-use super::plan::{NO_DATES, Plan, chain_too_long};
+use super::plan::{Plan, RESET_TIMESTAMPS_ADVICE, chain_too_long};
 use crate::target::Target;
 
 /// What was created.
@@ -168,7 +168,7 @@ const OTHER_WRITER: &str =
 
 fn advice_for_account(status: CreateAccountStatus) -> &'static str {
     match status {
-        CreateAccountStatus::ImportedEventTimestampMustNotRegress => NO_DATES,
+        CreateAccountStatus::ImportedEventTimestampMustNotRegress => RESET_TIMESTAMPS_ADVICE,
         CreateAccountStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
         _ => OTHER_WRITER,
     }
@@ -176,7 +176,7 @@ fn advice_for_account(status: CreateAccountStatus) -> &'static str {
 
 fn advice_for_transfer(status: CreateTransferStatus) -> &'static str {
     match status {
-        CreateTransferStatus::ImportedEventTimestampMustNotRegress => NO_DATES,
+        CreateTransferStatus::ImportedEventTimestampMustNotRegress => RESET_TIMESTAMPS_ADVICE,
         CreateTransferStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
         CreateTransferStatus::ClosedUntilMustAdvance => "that period is closed already: leave the row out",
         CreateTransferStatus::PendingTransferExpired => "its hold has timed out meanwhile; what was created stays",

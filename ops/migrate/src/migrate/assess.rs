@@ -58,7 +58,7 @@ impl Arguments {
         let target = client.as_ref().map(|client| Target { client });
         match plan.keep_dates(&extract, target).await {
             Err(failure) if failure.kind == Kind::Conflict => {
-                report.warnings.push(format!("{failure}; `run` needs --no-dates, or another cluster"));
+                report.warnings.push(format!("{failure}; `run` needs --reset-timestamps, or another cluster"));
             }
             Err(failure) => {
                 report.warnings.push(format!("whether the cluster can keep the dates is unknown: {failure}"))

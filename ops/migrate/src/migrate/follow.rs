@@ -80,7 +80,7 @@ pub struct Arguments {
     once: bool,
     /// Give every row the time of its creation. Needed if the cluster has records that are later than the rows.
     #[arg(long)]
-    no_dates: bool,
+    reset_timestamps: bool,
     /// Read all rows again, and add those that are missing.
     #[arg(long)]
     rescan: bool,
@@ -110,7 +110,7 @@ impl Arguments {
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
         let mut loader = Loader {
             target: Target { client: &client },
-            keeps_dates: !self.no_dates,
+            keeps_dates: !self.reset_timestamps,
             is_reconciled: false,
             first_load: Some(FirstLoad { allows_different: self.rescan, allows_extra: self.allow_extra }),
             different: HashSet::new(),
