@@ -234,10 +234,10 @@ fn an_import_names_the_flag_or_the_command_that_decides() {
     let import = ["import", file.path(), "--format", "csv", "--dry-run"];
     let refused = jangbu(&import);
     assert_eq!(exit_code(&refused), 2);
-    for words in ["line 2: amount: `1.000`", "1000 with --amounts \"1.234,56\""] {
+    for words in ["line 2: amount: `1.000`", "1000 with --amount-format \"1.234,56\""] {
         assert!(stdout(&refused).contains(words), "{}", stdout(&refused));
     }
-    let dots = stdout(&jangbu(&[&import[..], &["--amounts", "1.234,56"]].concat()));
+    let dots = stdout(&jangbu(&[&import[..], &["--amount-format", "1.234,56"]].concat()));
     assert!(dots.contains("1000 in ledger 410"), "{dots}");
     for twice in [["--map", "amount=a", "--map", "amount=b"], ["--map", "ledger=a", "--set", "ledger=1"]] {
         assert!(stderr(&jangbu(&[&import[..], &twice].concat())).contains("more than once"), "{twice:?}");

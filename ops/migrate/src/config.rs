@@ -240,7 +240,7 @@ mod tests {
             ("write_block = ['URL']", "write_block: expected a name"),
             ("accounts_file = 'URL'\ntransfers_file = 't'", "accounts_file: expected a name"),
             ("import_options = ['URL']", "import_options"),
-            ("import_options = ['--dates', 'URL']", "--dates"),
+            ("import_options = ['--date-order', 'URL']", "--date-order"),
         ] {
             std::fs::write(file.path(), text.replace("URL", "postgres://me:secret@old/bank")).unwrap();
             let Err(Failure { message, .. }) = Migration::read(file.path()) else { panic!("{text} is accepted") };

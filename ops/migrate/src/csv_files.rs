@@ -33,7 +33,7 @@ pub struct ReadingOptions {
     /// How the file writes 1234.56, such as 1,234.56 or 1.234,56. Without it, only 1234.56 and 1234 are read, and what
     /// could be two amounts is refused.
     #[arg(long, value_name = "EXAMPLE")]
-    amounts: Option<Notation>,
+    amount_format: Option<Notation>,
     /// The currency's sign or code that stands before or after amounts.
     #[arg(long, value_name = "SIGN")]
     currency: Option<String>,
@@ -48,7 +48,7 @@ pub struct ReadingOptions {
     reverse_if: Vec<(String, String)>,
     /// The order of year, month and day in dates: ymd, dmy or mdy.
     #[arg(long, value_name = "ORDER", default_value = "ymd")]
-    dates: date::Order,
+    date_order: date::Order,
     /// The IANA time zone of dates and times without an offset from UTC, such as Europe/Berlin.
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<TimeZone>,
@@ -87,12 +87,12 @@ impl ReadingOptions {
             set: options.set.into_iter().collect(),
             id_from: options.id_from,
             text_ids: options.text_ids,
-            notation: options.amounts,
+            notation: options.amount_format,
             currency: options.currency,
             scale: Scale::All(options.scale),
             forward_if: options.forward_if,
             reverse_if: options.reverse_if,
-            dates: options.dates,
+            date_order: options.date_order,
             time_zone: options.time_zone,
             newest_first: options.newest_first,
             no_header: options.no_header,

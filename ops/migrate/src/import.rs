@@ -37,7 +37,7 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu import payments.csv --format csv --accounts accounts.csv --scale 2 --dry-run
-  jangbu import payments.csv --format csv --map id=nr --map amount=betrag --amounts 1.234,56
+  jangbu import payments.csv --format csv --map id=nr --map amount=betrag --amount-format 1.234,56
 
 CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
   optional:               pending_id original_id limit user_data_128 user_data_64 user_data_32 timeout flags
@@ -52,7 +52,7 @@ from and go to account 9000:
   2025-12-01;Salary;;2,500.00;2,500.00
   2025-12-02;Coffee;4.50;;2,495.50
 is loaded by
-  jangbu import statement.csv --format csv --accounts accounts.csv --scale 2 --amounts 1,234.56 \\
+  jangbu import statement.csv --format csv --accounts accounts.csv --scale 2 --amount-format 1,234.56 \\
     --set debit_account_id=41 --set credit_account_id=9000 --set ledger=700 --set code=1 \\
     --map amount=Out --map reverse_amount=In --map debit_balance_after=Balance \\
     --map timestamp=Date --time-zone Asia/Seoul \\

@@ -18,7 +18,7 @@ pub fn import_csv(bytes: &[u8]) {
         scale: Scale::All(u32::from(options % 19)),
         text_ids: options & 64 != 0,
         newest_first: options & 32 != 0,
-        dates: date::Order::Dmy,
+        date_order: date::Order::Dmy,
         time_zone: Some("America/Santiago".parse().expect("it is one")),
         currency: Some("$".into()),
         ..Reading::default()

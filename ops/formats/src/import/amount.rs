@@ -181,7 +181,8 @@ pub fn read(text: &str, notation: Option<Notation>, scale: u32) -> Result<i128, 
         [] => Err(format!("`{text}` is not an amount; {SYNTAX_ADVICE}")),
         [(plain, notation)] if *plain == written => read_without_notation(plain, *notation, scale),
         readings => {
-            let readings = readings.iter().map(|(plain, notation)| format!("{plain} with --amounts \"{notation}\""));
+            let readings =
+                readings.iter().map(|(plain, notation)| format!("{plain} with --amount-format \"{notation}\""));
             Err(format!("`{text}` is {}", readings.collect::<Vec<_>>().join(", but ")))
         }
     }
@@ -235,7 +236,7 @@ fn read_without_notation(plain: &str, notation: Notation, scale: u32) -> Result<
     }
     let finer = text::decimal(plain, places)?;
     Err(format!(
-        "`{plain}` has more than {scale} decimal places: it is {finer} with --scale {places}, but {amount} with --amounts \
+        "`{plain}` has more than {scale} decimal places: it is {finer} with --scale {places}, but {amount} with --amount-format \
          \"{notation}\""
     ))
 }
@@ -271,12 +272,12 @@ mod tests {
                 [("1.000", "1.000", "1000"), ("1,000", "1000", "1.000"), ("-25,123", "-25123", "-25.123")]
             {
                 let reason = read(text, None, scale).unwrap_err();
-                assert!(reason.contains(&format!("{point} with --amounts \"1,234.56\"")), "{reason}");
-                assert!(reason.contains(&format!("{comma} with --amounts \"1.234,56\"")), "{reason}");
+                assert!(reason.contains(&format!("{point} with --amount-format \"1,234.56\"")), "{reason}");
+                assert!(reason.contains(&format!("{comma} with --amount-format \"1.234,56\"")), "{reason}");
             }
         }
         let zeros = read("100.00", None, 0).unwrap_err();
-        assert!(zeros.contains("10000 with --scale 2, but 100 with --amounts \"1,234.56\""), "{zeros}");
+        assert!(zeros.contains("10000 with --scale 2, but 100 with --amount-format \"1,234.56\""), "{zeros}");
     }
 
     #[test]
@@ -290,7 +291,7 @@ mod tests {
             ("1\u{2019}234.56", "1234.56", "1'234.56"),
             ("1,000,000", "1000000", "1,234.56"),
         ] {
-            assert_eq!(read(text, None, 2), Err(format!("`{text}` is {plain} with --amounts \"{example}\"")));
+            assert_eq!(read(text, None, 2), Err(format!("`{text}` is {plain} with --amount-format \"{example}\"")));
             assert_eq!(read_as(example, text), text::decimal(plain, 2), "{text}");
         }
     }

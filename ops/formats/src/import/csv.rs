@@ -64,7 +64,7 @@ pub struct Reading {
     pub multiline: bool,
     /// Whether an id is hashed unless it is a decimal number without zeros in front, or a UUID in lower case.
     pub text_ids: bool,
-    pub dates: date::Order,
+    pub date_order: date::Order,
     /// The time zone of the timestamps that have no offset from UTC.
     pub time_zone: Option<TimeZone>,
     /// Pairs of the direction column's name and a value that marks a row as moving from the credit to the debit

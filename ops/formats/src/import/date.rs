@@ -92,7 +92,7 @@ fn instant(text: &str, order: Order, zone: Option<&TimeZone>, origin: Origin) ->
     };
     let day = date(day, order).ok_or_else(|| match origin {
         Origin::File => {
-            format!("is not a date in the order {order} with a year of four digits; --dates names the order")
+            format!("is not a date in the order {order} with a year of four digits; --date-order names the order")
         }
         Origin::Query => {
             "is not a time in the years 1970 to 2261: give the row a timestamptz, with CASE if need be".to_owned()

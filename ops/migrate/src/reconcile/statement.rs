@@ -271,14 +271,14 @@ fn check_dates(rows: &[Item], extract: &Extract, period: &Period) -> Result<(), 
     let reach = period.with_graces(1);
     if !rows.is_empty() && !rows.iter().any(|row| reach.contains(&row.time)) {
         return Err(Failure::usage("all rows of the statement lie outside the period and its grace")
-            .advise("check the period, --dates and --time-zone"));
+            .advise("check the period, --date-order and --time-zone"));
     }
     let returns_into_period = |pair: &&[Item]| pair[0].time >= period.end && pair[1].time < period.end;
     if has_balances(extract)
         && let Some(pair) = rows.windows(2).find(returns_into_period)
     {
         let message = format!("line {}: dated after the period, but the next row isn't", pair[0].line);
-        return Err(Failure::usage(message).advise("check its date, --dates and --newest-first"));
+        return Err(Failure::usage(message).advise("check its date, --date-order and --newest-first"));
     }
     Ok(())
 }

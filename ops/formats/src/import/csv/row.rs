@@ -188,7 +188,7 @@ impl Row<'_> {
 
     fn time(&self, field: Field) -> Result<Option<u64>, String> {
         let Table { reading, origin, .. } = self.table;
-        self.parsed(field, |text| date::read(text, reading.dates, reading.time_zone.as_ref(), origin))
+        self.parsed(field, |text| date::read(text, reading.date_order, reading.time_zone.as_ref(), origin))
     }
 
     /// Parses the fields that share their storage in a transfer's record.

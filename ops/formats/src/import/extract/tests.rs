@@ -415,7 +415,7 @@ fn a_statement_with_a_title_and_currency_signs_and_no_header_is_read() {
         currency: Some("£".into()),
         notation: Some("1234,56".parse().unwrap()),
         scale: Scale::All(2),
-        dates: "dmy".parse().unwrap(),
+        date_order: "dmy".parse().unwrap(),
         ..reading_of(&[("timestamp", "1"), ("signed_amount", "2")])
     };
     let file = "\"Account 41\n\n02.01.1970;-£1,50\n03.01.1970;£-2\n04.01.1970;3 £\n05.01.1970;$4\n";
