@@ -110,7 +110,7 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("transaction capture", Waiting("transaction capture a --ledger 1 --all", PERHAPS)),
     ("transaction void", Waiting("transaction void a --ledger 1", PERHAPS)),
     ("transaction refund", Waiting("transaction refund a b --ledger 1 --all", PERHAPS)),
-    ("transaction get", Waiting("transaction get a --ledger 1", UNCHANGED)),
+    ("transaction show", Waiting("transaction show a --ledger 1", UNCHANGED)),
     ("transfer create", Waiting("transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1", "with --id ")),
     ("transfer show", Waiting("transfer show 1", UNCHANGED)),
     ("transfer post", Waiting("transfer post 1", "with --id ")),

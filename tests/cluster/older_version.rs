@@ -41,7 +41,7 @@ async fn the_transactions_of_an_older_binary_are_read_retried_and_continued() {
             let line = format!("jangbu transaction {arguments} --ledger 978 -o json");
             parse(&old.ask(expected, &cluster, &line))
         };
-        assert_includes(&transaction(SUCCESS, "get ride-17"), &old.json("transaction.json"));
+        assert_includes(&transaction(SUCCESS, "show ride-17"), &old.json("transaction.json"));
 
         let retried = transaction(SUCCESS, "refund ride-17 case-4 --item fare --amount 700");
         assert_eq!(retried["status"], "exists", "{retried}");

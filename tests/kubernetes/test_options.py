@@ -114,7 +114,7 @@ class Options(unittest.TestCase):
 
         self.assertEqual(release.get("configmap", "jangbu-ca")["data"], ca)
         self.assertTrue(release.secret("jangbu-client-admin") == credential, "the admin has another certificate")
-        self.execute("toolbox", f"jangbu transaction get {order} --ledger 700")
+        self.execute("toolbox", f"jangbu transaction show {order} --ledger 700")
         self.execute("toolbox", "jangbu verify")
         self.wait_until_published(self.pay())
         self.wait_until_archived()

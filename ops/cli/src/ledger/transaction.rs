@@ -38,7 +38,7 @@ pub enum Command {
 END
 
 Repeated, it pays only once. Exits with 7 if the payment is refused, and also if the transaction is booked
-already with other items. With -o json, money has moved only if `state` is `posted`. `transaction get`
+already with other items. With -o json, money has moved only if `state` is `posted`. `transaction show`
 shows how much."#)]
     Pay(PayArgs),
     /// Reserve a payment's money until it is captured, voided or expires.
@@ -64,11 +64,10 @@ Repeated, it reserves only once. Exits with 7 if the hold has been voided or has
 Repeated with the same refund id, it refunds only once.")]
     Refund(RefundArgs),
     /// Show a transaction: its state, its items with their refunded sums, and all its legs.
-    #[command(visible_alias = "show")]
     #[command(after_help = "Example:
-  jangbu transaction get ride-17 --ledger 700
+  jangbu transaction show ride-17 --ledger 700
 Exits with 1 if there is no such transaction, and then names the latest refusal of its payment or hold.")]
-    Get {
+    Show {
         #[command(flatten)]
         transaction: TransactionArgs,
         #[command(flatten)]
@@ -84,9 +83,9 @@ impl Command {
             Command::Capture(args) => args.step().await?,
             Command::Void(args) => args.void()?,
             Command::Refund(args) => args.step().await?,
-            Command::Get { transaction, consistency } => {
+            Command::Show { transaction, consistency } => {
                 let client = consistency.client(global)?;
-                return get(&client, transaction.ledger, &transaction.transaction_id, global).await;
+                return show(&client, transaction.ledger, &transaction.transaction_id, global).await;
             }
         };
         book(&global.client()?, &step, global).await
@@ -117,23 +116,23 @@ async fn book(client: &Client, step: &Step, global: &Global) -> Result<(), Failu
 
 fn failure_of(step: &Step, error: StepError) -> Failure {
     let message = error.to_string();
-    let get_command = format!("jangbu transaction get {} --ledger {}", step.transaction_id, step.ledger);
+    let show_command = format!("jangbu transaction show {} --ledger {}", step.transaction_id, step.ledger);
     let advice = match error {
         StepError::Client(error) => return connection::failure(error),
-        StepError::AlreadyBooked(_) => format!("don't book it again under another id; see its legs: {get_command}"),
+        StepError::AlreadyBooked(_) => format!("don't book it again under another id; see its legs: {show_command}"),
         StepError::HoldEnded(_) => "to pay or hold after all, use a new transaction id".to_owned(),
         StepError::Refused { cause, next_attempt: Some(next), .. } if !cause.is_final_state() => format!(
             "the refusal is stored for attempt {}; to have the step decided again, use --attempt {next}; \
              see the status in docs/reference/transactions.md",
             next - 1
         ),
-        StepError::Refused { .. } => format!("no further attempt can succeed; see the transaction: {get_command}"),
+        StepError::Refused { .. } => format!("no further attempt can succeed; see the transaction: {show_command}"),
     };
     Failure::new(Kind::Conflict, message).advise(advice)
 }
 
 /// Prints a transaction with all its steps. If there is none, fails with the latest refusal of its payment or hold.
-async fn get(client: &Client, ledger: u32, id: &Name, global: &Global) -> Result<(), Failure> {
+async fn show(client: &Client, ledger: u32, id: &Name, global: &Global) -> Result<(), Failure> {
     if let Some(transaction) = client.transactions(ledger).get(id.as_str()).await? {
         let view = TransactionView::new(ledger, id, &transaction);
         return output::show(global.output, &view, |_| transaction_text(id, &transaction));

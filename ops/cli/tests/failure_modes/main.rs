@@ -62,7 +62,7 @@ const ASK_A_CLUSTER: &[&str] = &[
     "transaction capture a --ledger 1 --all",
     "transaction void a --ledger 1",
     "transaction refund a b --ledger 1 --all",
-    "transaction get a --ledger 1",
+    "transaction show a --ledger 1",
     "transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1",
     "transfer show 1",
     "transfer post 1",
