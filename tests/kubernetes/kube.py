@@ -3,7 +3,7 @@
 The tests resolve the names of Services, and reach Services and pods directly. They run on the Kubernetes that run.sh
 starts, or on an existing cluster. Mark a test that works only on the former with `needs_own_cluster`.
 
-    with Release("example", {"replicas": {"enabled": True}}) as release:
+    with Release("example", {"readReplicas": {"enabled": True}}) as release:
         release.install()
         with release.under_load("a restart"):
             release.kubectl("delete", "pod", "jangbu-1")

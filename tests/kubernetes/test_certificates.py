@@ -70,7 +70,7 @@ class Certificates(unittest.TestCase):
 
     def test_both_cas_are_rotated(self):
         publisher = {"enabled": True, "args": ["exec", "--cursor-file", "cursor", "--from", "start", "--", "cat"]}
-        release = self.start("rotation", {"replicas": {"enabled": True, "max": 1}, "publisher": publisher})
+        release = self.start("rotation", {"readReplicas": {"enabled": True, "maxReplicas": 1}, "publisher": publisher})
         release.install()
         first_state = release.secret("jangbu-controller")
         old = {name: self.published(f"{name}.crt") for name in ("client-authority", "peer-authority")}

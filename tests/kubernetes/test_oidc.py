@@ -49,7 +49,7 @@ def values(subject):
         # The nodes must become ready although this provider's `jangbu oidc keys` can't even start.
         "offline": provider(OFFLINE_ISSUER, AUDIENCE, "writer") | {"caConfigMap": "missing"},
     }
-    return {"oidc": providers, "replicas": {"enabled": True, "max": 1}}
+    return {"oidc": providers, "readReplicas": {"enabled": True, "maxReplicas": 1}}
 
 
 class ServiceAccounts(unittest.TestCase):

@@ -14,11 +14,11 @@ REPLICA_CPU_MILLIS = 100
 VALUES = {
     # A request is also a pod's weight in the CPU scheduler. With it, the other pods can't starve the voters.
     "voters": {"resources": {"requests": {"cpu": "700m"}}},
-    "replicas": {
+    "readReplicas": {
         "enabled": True,
-        "min": 1,
-        "max": 1,
-        "scaleInAfterSeconds": 0,
+        "minReplicas": 1,
+        "maxReplicas": 1,
+        "scaleDownStabilizationSeconds": 0,
         "resources": {"requests": {"cpu": f"{REPLICA_CPU_MILLIS}m", "memory": "256Mi"}, "limits": {"cpu": "200m"}},
     },
 }
@@ -132,7 +132,7 @@ class Scaling(unittest.TestCase):
 
     def set_replicas(self, count):
         """Fixes the number of replicas, and waits until pods and members have followed."""
-        self.release.upgrade({"replicas": {"min": count, "max": count}})
+        self.release.upgrade({"readReplicas": {"minReplicas": count, "maxReplicas": count}})
         self.check_cluster()
         wait_for(f"{count} replicas", lambda: len(ready(self.release, "replica")) == len(self.replica_ids()) == count)
 
@@ -157,7 +157,7 @@ class Scaling(unittest.TestCase):
             wait_for_connections(replica)
             [cores] = rates(lambda: [total(replica, "process_cpu_seconds_total")])
         utilization = 100 * 1000 * cores / REPLICA_CPU_MILLIS
-        self.release.upgrade({"replicas": {"max": REPLICAS_MAX, "targetCPUUtilization": round(1.2 * utilization)}})
+        self.release.upgrade({"readReplicas": {"maxReplicas": REPLICAS_MAX, "targetCPUUtilization": round(1.2 * utilization)}})
         self.allow_voucher_pods(VOUCHER_PODS_MAX)
 
     def voucher_utilization(self):

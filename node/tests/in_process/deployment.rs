@@ -19,7 +19,7 @@ fn the_default_quotas_fit_into_the_memory_that_the_chart_gives_a_node() {
     let max = |resource| Quotas::default().max(resource, None);
     // As docs/operating/quotas.md says, with full text on every account.
     let state_bytes = (330 + 740) * max(Resource::Accounts) + 70 * max(Resource::Pendings);
-    for nodes in ["voters", "replicas"] {
+    for nodes in ["voters", "readReplicas"] {
         let limit = values[nodes]["resources"]["limits"]["memory"].as_str().and_then(|it| it.strip_suffix("Gi"));
         let limit_bytes = limit.expect("a limit in Gi").parse::<u64>().expect("a number") << 30;
         let CacheSizes { id_filter_bytes, block_cache_bytes } = config.storage.cache_sizes(limit_bytes as usize);

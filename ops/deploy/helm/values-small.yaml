@@ -9,10 +9,10 @@ voters:
     limits: { memory: 1Gi }
   storage: { size: 4Gi }
   spread: preferred
-replicas:
+readReplicas:
   resources: *node
   storage: { size: 4Gi }
-  scaleInAfterSeconds: 30
+  scaleDownStabilizationSeconds: 30
 toolbox: &small
   resources:
     requests: { cpu: 10m, memory: 32Mi }

@@ -24,7 +24,7 @@ commonLabels: {}
 # Annotations for all objects of the chart, but not for pods.
 commonAnnotations: {}
 
-# Each of voters, replicas, controller, toolbox, backup, console and publisher also takes these settings for its pods.
+# Each of voters, readReplicas, controller, toolbox, backup, console and publisher also takes these pod settings.
 # They add to what the chart sets (docs/operating/kubernetes.md#platform-settings).
 #
 #   podAnnotations: {}
@@ -120,15 +120,15 @@ toolbox:
     requests: { cpu: 10m, memory: 64Mi }
 
 # Read replicas behind the Service RELEASE-read, under a HorizontalPodAutoscaler.
-replicas:
+readReplicas:
   enabled: false
-  min: 1
+  minReplicas: 1
   # At most 6, so that a voter can be replaced while replicas are replaced too.
-  max: 3
+  maxReplicas: 3
   # The percentage of `resources.requests.cpu` above which a replica is added.
   targetCPUUtilization: 60
   # How long the load must stay low before a replica is removed.
-  scaleInAfterSeconds: 600
+  scaleDownStabilizationSeconds: 600
   # A replica has all data, so it needs as much memory and disk space as a voter.
   resources:
     requests: { cpu: "2", memory: 18Gi }

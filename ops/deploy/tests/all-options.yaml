@@ -31,7 +31,7 @@ settings:
   storage: { id_filter_bytes: 4294967296 }
 clients:
   shop: { roles: [writer, freezer], ledgers: [700, 4000000000] }
-replicas: { <<: *pod, enabled: true, service: *service }
+readReplicas: { <<: *pod, enabled: true, service: *service }
 backup:
   <<: *pod
   enabled: true

@@ -101,7 +101,7 @@ class Chart(unittest.TestCase):
             "backup.s3=s3://a/b": "backup.enabled",
             "restore.s3=s3://a/b": "restore.enabled",
             "clients.admin.roles={root}": "clients.admin.roles",
-            "replicas.min=4": "replicas.min",
+            "readReplicas.minReplicas=4": "readReplicas.minReplicas",
             "backup.enabled=true": "backup.existingClaim",
             "restore.enabled=true,restore.s3=s3://a/b,restore.existingClaim=c": "restore.s3",
             "publisher.enabled=true": "publisher.args",
@@ -146,7 +146,7 @@ class Chart(unittest.TestCase):
 
     def test_another_name_replaces_that_of_the_release_everywhere(self):
         values = ["--set=fullnameOverride=ledger,maintenance.voters={1},backup.enabled=true,backup.existingClaim=c"]
-        values += ["--set=replicas.enabled=true,console.enabled=true,publisher.enabled=true,publisher.args={exec}"]
+        values += ["--set=readReplicas.enabled=true,console.enabled=true,publisher.enabled=true,publisher.args={exec}"]
         rendered = json.dumps(list(render(*values).values()))
         self.assertIn("data-ledger-1", rendered)
         self.assertNotIn("books", rendered)
@@ -179,7 +179,7 @@ class Chart(unittest.TestCase):
         def voter(*options):
             return pod_templates(render(*options))["books"]
 
-        parts = "replicas.enabled=true,console.enabled=true,backup.enabled=true,backup.s3=s3://a/b"
+        parts = "readReplicas.enabled=true,console.enabled=true,backup.enabled=true,backup.s3=s3://a/b"
         self.assertEqual(voter("--set", parts), voter())
         self.assertNotEqual(voter("--set", "settings.limits.reads_max=5"), voter())
 
@@ -270,7 +270,7 @@ class Platform(unittest.TestCase):
                     self.assertIn({"name": "HTTPS_PROXY", "value": "http://proxy:3128"}, container["env"])
 
     def test_a_setting_reaches_only_its_component(self):
-        pods = pod_templates(render(ALL_OPTIONS, "--set=replicas.priorityClassName=low"))
+        pods = pod_templates(render(ALL_OPTIONS, "--set=readReplicas.priorityClassName=low"))
         self.assertEqual([name for name in pods if pods[name] != self.pods[name]], ["books-replica"])
 
     def test_common_metadata_reaches_every_object_and_no_immutable_field(self):
@@ -298,7 +298,7 @@ class Platform(unittest.TestCase):
             ("toolbox.podLabels", {"app.kubernetes.io/component": "voter"}),
             ("voters.podLabels", {"controller-revision-hash": "1"}),
             ("voters.podLabels", {"statefulset.kubernetes.io/pod-name": "books-1"}),
-            ("replicas.podAnnotations", {"jangbu/settings": ""}),
+            ("readReplicas.podAnnotations", {"jangbu/settings": ""}),
             ("controller.podAnnotations", {"checksum/config": "1"}),
             ("backup.extraEnv", [{"name": "JANGBU_BACKUP_KEY_FILE", "value": ""}]),
             ("voters.topologySpreadConstraints", [zones]),

@@ -6,7 +6,7 @@ A user's settings add to the chart's own, and never replace them. A conflict fai
 
 {{/* Returns the key under which the values have a component's settings. Its argument is the component. */}}
 {{- define "jangbu.valuesKey" -}}
-{{ get (dict "voter" "voters" "replica" "replicas" "full-backup" "backup") . | default . }}
+{{ get (dict "voter" "voters" "replica" "readReplicas" "full-backup" "backup") . | default . }}
 {{- end }}
 
 {{/*

@@ -4,12 +4,12 @@
 {{- fail "fullnameOverride, or else the release's name, must begin with a letter, and have at most 40 lower-case letters, digits and hyphens" }}
 {{- end }}
 
-{{- if gt (int .Values.replicas.min) (int .Values.replicas.max) }}
-{{- fail "replicas.min must not be above replicas.max" }}
+{{- if gt (int .Values.readReplicas.minReplicas) (int .Values.readReplicas.maxReplicas) }}
+{{- fail "readReplicas.minReplicas must not be above readReplicas.maxReplicas" }}
 {{- end }}
 
-{{- if and .Values.replicas.enabled (not (dig "requests" "cpu" "" .Values.replicas.resources)) }}
-{{- fail "replicas.resources.requests.cpu is needed, because the autoscaler compares the load with it" }}
+{{- if and .Values.readReplicas.enabled (not (dig "requests" "cpu" "" .Values.readReplicas.resources)) }}
+{{- fail "readReplicas.resources.requests.cpu is needed, because the autoscaler compares the load with it" }}
 {{- end }}
 
 {{- range $name := list "backup" "restore" }}

@@ -1,4 +1,4 @@
-{{- if .Values.replicas.enabled }}
+{{- if .Values.readReplicas.enabled }}
 {{- $labels := include "jangbu.selector" (list . "replica") }}
 apiVersion: v1
 kind: ServiceAccount
@@ -33,19 +33,19 @@ metadata:
   {{- include "jangbu.metadata" (list . "replica") | nindent 2 }}
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: {{ include "jangbu.baseName" . }}-replica }
-  minReplicas: {{ .Values.replicas.min }}
-  maxReplicas: {{ .Values.replicas.max }}
+  minReplicas: {{ .Values.readReplicas.minReplicas }}
+  maxReplicas: {{ .Values.readReplicas.maxReplicas }}
   metrics:
     - type: ContainerResource
       containerResource:
         container: jangbud
         name: cpu
-        target: { type: Utilization, averageUtilization: {{ .Values.replicas.targetCPUUtilization }} }
+        target: { type: Utilization, averageUtilization: {{ .Values.readReplicas.targetCPUUtilization }} }
   # Replicas are added one at a time, because each join costs the leader a snapshot.
   behavior:
     scaleUp:
       policies: [{ type: Pods, value: 1, periodSeconds: 30 }]
     scaleDown:
-      stabilizationWindowSeconds: {{ .Values.replicas.scaleInAfterSeconds }}
+      stabilizationWindowSeconds: {{ .Values.readReplicas.scaleDownStabilizationSeconds }}
       policies: [{ type: Pods, value: 1, periodSeconds: 30 }]
 {{- end }}
