@@ -157,7 +157,9 @@ class Scaling(unittest.TestCase):
             wait_for_connections(replica)
             [cores] = rates(lambda: [total(replica, "process_cpu_seconds_total")])
         utilization = 100 * 1000 * cores / REPLICA_CPU_MILLIS
-        self.release.upgrade({"readReplicas": {"maxReplicas": REPLICAS_MAX, "targetCPUUtilization": round(1.2 * utilization)}})
+        self.release.upgrade(
+            {"readReplicas": {"maxReplicas": REPLICAS_MAX, "targetCPUUtilization": round(1.2 * utilization)}}
+        )
         self.allow_voucher_pods(VOUCHER_PODS_MAX)
 
     def voucher_utilization(self):

@@ -172,7 +172,8 @@ class Log:
         return self.world.tlog(*self.commands[command], *words, code=code, env=self.env)
 
     def follow(self, command, interval, output=subprocess.DEVNULL):
-        return self.world.start("jangbu-tlog", *self.commands[command], "--interval", interval, env=self.env, output=output)
+        arguments = [*self.commands[command], "--interval", interval]
+        return self.world.start("jangbu-tlog", *arguments, env=self.env, output=output)
 
     def serve(self, command):
         """Starts the command as a service. Returns a function that reads its metrics."""

@@ -88,8 +88,8 @@ struct Report {
 }
 
 impl Arguments {
-    /// Shows what the survivor has, and recovers if `--accept-data-loss-after` names its last entry. Without that option, it
-    /// changes nothing, and fails with the command that confirms.
+    /// Shows what the survivor has, and recovers if `--accept-data-loss-after` names its last entry. Without that
+    /// option, it changes nothing, and fails with the command that confirms.
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         inspect::check_owner(&self.dir)?;
         let survivor = Survivor::read(self.dir.clone())?;

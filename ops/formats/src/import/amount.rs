@@ -236,8 +236,8 @@ fn read_without_notation(plain: &str, notation: Notation, scale: u32) -> Result<
     }
     let finer = text::decimal(plain, places)?;
     Err(format!(
-        "`{plain}` has more than {scale} decimal places: it is {finer} with --scale {places}, but {amount} with --amount-format \
-         \"{notation}\""
+        "`{plain}` has more than {scale} decimal places: it is {finer} with --scale {places}, but {amount} with \
+         --amount-format \"{notation}\""
     ))
 }
 

@@ -555,8 +555,8 @@ impl Plan {
     }
 }
 
-pub const RESET_TIMESTAMPS_ADVICE: &str = "timestamps are ordered over the whole cluster: use a cluster that nothing else writes to, or add \
-    --reset-timestamps, which gives every row the time of its creation";
+pub const RESET_TIMESTAMPS_ADVICE: &str = "timestamps are ordered over the whole cluster: use a cluster that \
+    nothing else writes to, or add --reset-timestamps, which gives every row the time of its creation";
 
 /// Returns whether a chain is dated more than `DATES_SLACK` before a chain that precedes it.
 fn are_dates_far_from_order(extract: &Extract, chains: &[Chain]) -> bool {
