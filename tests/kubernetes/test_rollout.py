@@ -1,4 +1,4 @@
-"""Bad upgrades and their rollbacks, and larger volumes, by "Upgrade" and "Enlarge the volumes" in the guide."""
+"""Bad upgrades and their rollbacks, and larger volumes, by "Upgrade" and "Expand the volumes" in the guide."""
 
 import unittest
 

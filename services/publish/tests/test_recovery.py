@@ -199,7 +199,7 @@ class Recovery(unittest.TestCase):
         self.assertEqual(self.common.balance(shop), 20_00)
 
     def test_cancelling_releases_a_hold_that_was_rebooked_behind_an_expired_hold(self):
-        for page in ("split-shipments.md", "raising-a-hold.md"):
+        for page in ("split-shipments.md", "increasing-a-hold.md"):
             recipe = load(read_guide(f"recipes/{page}").partition("## Try it")[0])
             bob = self.common.wallet_with(recipe.LEDGER, "bob", 50_00)
             shop = self.common.open_account(recipe.LEDGER, "shop")
