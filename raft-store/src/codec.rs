@@ -127,13 +127,13 @@ fn gather(bytes: u64) -> u64 {
 
 /// Reads numbers from a payload. Every method returns `None` past the end: that never happens with a valid checksum, so
 /// callers make one error of it for the whole value.
-pub struct Take<'a> {
+pub struct Decoder<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Take<'a> {
-    pub fn new(payload: &'a [u8]) -> Take<'a> {
-        Take { rest: payload }
+impl<'a> Decoder<'a> {
+    pub fn new(payload: &'a [u8]) -> Decoder<'a> {
+        Decoder { rest: payload }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -266,9 +266,9 @@ mod tests {
             for value in [1u128 << shift, (1u128 << shift) - 1, u128::MAX >> shift] {
                 let mut payload = Vec::new();
                 payload.put_varint(value);
-                let mut take = Take::new(&payload);
-                assert_eq!(take.varint(), Some(value));
-                assert!(take.is_empty());
+                let mut decoder = Decoder::new(&payload);
+                assert_eq!(decoder.varint(), Some(value));
+                assert!(decoder.is_empty());
             }
         }
     }
@@ -278,16 +278,16 @@ mod tests {
         let values: Vec<u128> = (0..128).flat_map(|shift| [1 << shift, u128::MAX >> shift, shift]).collect();
         let mut payload = Vec::new();
         values.iter().for_each(|value| payload.put_varint(*value));
-        let mut take = Take::new(&payload);
-        let taken: Vec<u128> = values.iter().map_while(|_| take.varint()).collect();
+        let mut decoder = Decoder::new(&payload);
+        let taken: Vec<u128> = values.iter().map_while(|_| decoder.varint()).collect();
         assert_eq!(taken, values);
-        assert!(take.is_empty());
+        assert!(decoder.is_empty());
     }
 
     #[test]
     fn a_varint_of_more_than_128_bits_is_refused() {
         let mut payload = vec![0xff; 18];
         payload.push(0x04);
-        assert_eq!(Take::new(&payload).varint(), None);
+        assert_eq!(Decoder::new(&payload).varint(), None);
     }
 }

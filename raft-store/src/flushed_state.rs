@@ -348,7 +348,7 @@ impl FlushedState {
         let (from, to) = schema::expiry_rows();
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
             let payload = codec::verify_checksum(Family::Rows, key, value)?;
-            let row = schema::parse_expiry_row(key).zip(codec::Take::new(payload).u32());
+            let row = schema::parse_expiry_row(key).zip(codec::Decoder::new(payload).u32());
             let ((at, pending), ledger) =
                 row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of an expiry"))?;
             visit(at, pending, ledger);
@@ -370,7 +370,7 @@ impl FlushedState {
         let (from, to) = schema::burnt_rows();
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
             let payload = codec::verify_checksum(Family::Rows, key, value)?;
-            let row = schema::parse_burnt_row(key).zip(codec::Take::new(payload).u64());
+            let row = schema::parse_burnt_row(key).zip(codec::Decoder::new(payload).u64());
             let (id, flushed_at) =
                 row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a burnt id"))?;
             if flushed_at <= self.header.applied_index() {

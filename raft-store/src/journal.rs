@@ -25,7 +25,7 @@ use jangbu_ledger::{
 };
 
 use crate::{
-    codec::{Put, Take},
+    codec::{Decoder, Put},
     schema::EVENTS_PER_PAGE,
 };
 
@@ -71,10 +71,10 @@ const PAGE_HEADER_BYTES: usize = 16;
 impl<P: Deref<Target = [u8]>> JournalPage<P> {
     /// Decodes the header of a page of `count` events. Returns `None` if the payload is too short.
     pub fn decode(payload: P, count: usize) -> Option<Self> {
-        let mut take = Take::new(&payload);
-        let first_timestamp = take.u64()?;
-        let transfer_floor = take.u64()?;
-        take.bytes(count * 2)?;
+        let mut decoder = Decoder::new(&payload);
+        let first_timestamp = decoder.u64()?;
+        let transfer_floor = decoder.u64()?;
+        decoder.bytes(count * 2)?;
         Some(JournalPage { payload, count, first_timestamp, transfer_floor })
     }
 
@@ -201,47 +201,47 @@ fn put_side(out: &mut Vec<u8>, side: &Side) {
 
 /// Decodes what [`put_event`] wrote. Returns `None` unless the bytes are exactly one event.
 fn take_event(bytes: &[u8], first_timestamp: u64) -> Option<JournalEvent> {
-    let mut take = Take::new(bytes);
-    let marks = take.u16()?;
+    let mut decoder = Decoder::new(bytes);
+    let marks = decoder.u16()?;
     let has = |mark: u16| marks & mark != 0;
     let kind = EventKind::from_code((marks & KIND) as u8)?;
-    let timestamp = first_timestamp.checked_add(take.varint_u64()?)?;
-    let pending = if has(PENDING) { Some(EventNumber(take.varint_u64()?)) } else { None };
+    let timestamp = first_timestamp.checked_add(decoder.varint_u64()?)?;
+    let pending = if has(PENDING) { Some(EventNumber(decoder.varint_u64()?)) } else { None };
     let mut transfer = Transfer {
-        id: TransferId(take.u128()?),
-        debit_account_id: AccountId(take.u128()?),
-        credit_account_id: AccountId(take.u128()?),
-        amount: Amount(take.varint()?),
-        ledger: take.varint_u32()?,
-        code: u16::try_from(take.varint_u32()?).ok()?,
-        timestamp: if has(OWN_TIMESTAMP) { take.u64()? } else { timestamp },
-        pending_id: if has(PENDING_ID) { TransferId(take.u128()?) } else { TransferId::ZERO },
-        user_data_128: if has(USER_DATA_128) { take.u128()? } else { 0 },
-        user_data_64: if has(USER_DATA_64) { take.u64()? } else { 0 },
-        user_data_32: if has(USER_DATA_32) { take.u32()? } else { 0 },
-        timeout: if has(TIMEOUT) { take.varint_u32()? } else { 0 },
-        flags: if has(FLAGS) { TransferFlags(take.u16()?) } else { TransferFlags::NONE },
+        id: TransferId(decoder.u128()?),
+        debit_account_id: AccountId(decoder.u128()?),
+        credit_account_id: AccountId(decoder.u128()?),
+        amount: Amount(decoder.varint()?),
+        ledger: decoder.varint_u32()?,
+        code: u16::try_from(decoder.varint_u32()?).ok()?,
+        timestamp: if has(OWN_TIMESTAMP) { decoder.u64()? } else { timestamp },
+        pending_id: if has(PENDING_ID) { TransferId(decoder.u128()?) } else { TransferId::ZERO },
+        user_data_128: if has(USER_DATA_128) { decoder.u128()? } else { 0 },
+        user_data_64: if has(USER_DATA_64) { decoder.u64()? } else { 0 },
+        user_data_32: if has(USER_DATA_32) { decoder.u32()? } else { 0 },
+        timeout: if has(TIMEOUT) { decoder.varint_u32()? } else { 0 },
+        flags: if has(FLAGS) { TransferFlags(decoder.u16()?) } else { TransferFlags::NONE },
         text: Text::NONE,
     };
-    let author = if has(AUTHOR) { AuthorNumber(take.varint_u32()?) } else { AuthorNumber::NONE };
-    let debit = take_side(&mut take)?;
-    let credit = take_side(&mut take)?;
+    let author = if has(AUTHOR) { AuthorNumber(decoder.varint_u32()?) } else { AuthorNumber::NONE };
+    let debit = take_side(&mut decoder)?;
+    let credit = take_side(&mut decoder)?;
     if has(TEXT) {
-        transfer.text = take.text()?;
+        transfer.text = decoder.text()?;
     }
-    take.is_empty().then_some(JournalEvent { timestamp, kind, author, transfer, pending, debit, credit })
+    decoder.is_empty().then_some(JournalEvent { timestamp, kind, author, transfer, pending, debit, credit })
 }
 
 #[inline(always)]
-fn take_side(take: &mut Take<'_>) -> Option<Side> {
+fn take_side(decoder: &mut Decoder<'_>) -> Option<Side> {
     Some(Side {
-        slot: Slot(take.varint_u32()?),
-        flags: AccountFlags(u16::try_from(take.varint_u32()?).ok()?),
+        slot: Slot(decoder.varint_u32()?),
+        flags: AccountFlags(u16::try_from(decoder.varint_u32()?).ok()?),
         balances: Balances {
-            debits_pending: Amount(take.varint()?),
-            debits_posted: Amount(take.varint()?),
-            credits_pending: Amount(take.varint()?),
-            credits_posted: Amount(take.varint()?),
+            debits_pending: Amount(decoder.varint()?),
+            debits_posted: Amount(decoder.varint()?),
+            credits_pending: Amount(decoder.varint()?),
+            credits_posted: Amount(decoder.varint()?),
         },
     })
 }

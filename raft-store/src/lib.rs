@@ -63,7 +63,7 @@ pub use jangbu_raft_log::{
 pub use reader::{MissingStart, Page, Read, StateReader, VerifyReport};
 pub use snapshot::{
     SnapshotData,
-    receive::{Incoming, Offered, ReceiveError, SnapshotReceiver},
+    receive::{Incoming, OfferResponse, ReceiveError, SnapshotReceiver},
 };
 pub use state::{AppliedPoint, StateConfig, StateMark};
 pub use state_machine::StateMachine;

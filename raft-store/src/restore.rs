@@ -46,7 +46,7 @@ use prost::Message as _;
 use crate::{
     Identity, Keys, LogConfig, StateConfig, Store, StoreConfig, StoreEnv, StoreError,
     export_reader::ExportReader,
-    snapshot::receive::{Incoming, Offered, ReceiveError},
+    snapshot::receive::{Incoming, OfferResponse, ReceiveError},
     state::StateMark,
 };
 
@@ -127,8 +127,8 @@ impl Restoring {
         let mut manifest = Manifest::parse(snapshot)?;
         manifest.cluster_id = store.directory.identity().cluster_id.map(|id| hex(&id)).unwrap_or_default();
         let incoming = match store.incoming.begin(manifest.encode()).await? {
-            Offered::Wanted(incoming) => Some(incoming),
-            Offered::Here => None,
+            OfferResponse::Wanted(incoming) => Some(incoming),
+            OfferResponse::Here => None,
         };
         let mut restoring = Restoring { store, incoming, last: None };
         restoring.last = restoring.store.state.applied_state().await?.0;

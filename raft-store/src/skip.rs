@@ -45,7 +45,7 @@ use crate::{
 };
 
 /// The result of applying a stopped node's log in memory. The node's directory stays locked while this value lives.
-pub struct Examination {
+pub struct ReplayReport {
     pub identity: Identity,
     pub membership: StoredMembership,
     /// The last entry of the log.
@@ -78,7 +78,7 @@ pub struct FaultyEntry {
 
 /// Applies the log behind the flushed state, in memory only, up to the first entry whose assertion fails. Without one,
 /// finds the last entry that is marked as skipped. Blocks on the disk, for as long as a start of the node does.
-pub async fn examine(data_dir: &Path) -> Result<Examination, RestoreError> {
+pub async fn examine(data_dir: &Path) -> Result<ReplayReport, RestoreError> {
     let inspector = Inspector::open(data_dir)?;
     let identity = inspector.identity();
     let header = inspector.state()?.header;
@@ -104,7 +104,7 @@ pub async fn examine(data_dir: &Path) -> Result<Examination, RestoreError> {
         Some(failing) => Some(FaultyEntry::of(failing).map_err(refuse)?),
     };
     let directory = store.directory.clone();
-    Ok(Examination { identity, membership, last, faulty, data_dir: data_dir.to_owned(), _directory: directory })
+    Ok(ReplayReport { identity, membership, last, faulty, data_dir: data_dir.to_owned(), _directory: directory })
 }
 
 /// An entry, with what the state held before it.
@@ -184,7 +184,7 @@ impl FaultyEntry {
     }
 }
 
-impl Examination {
+impl ReplayReport {
     /// Returns the confirmation code that member `node_id` has if it holds the same faulty entry after the same state.
     /// Returns `None` if this node has no faulty entry.
     pub fn code(&self, node_id: u64) -> Option<String> {

@@ -13,7 +13,7 @@ use jangbu_raft_log::{
 };
 
 use crate::{
-    codec::{self, Put, Take},
+    codec::{self, Decoder, Put},
     engine::{Engine, get_checksummed},
     schema::{Family, STATE_HEADER},
 };
@@ -99,22 +99,22 @@ impl StateHeader {
 
     /// Decodes what [`Self::encode`] wrote. Returns `None` if the payload is malformed.
     fn decode(payload: &[u8]) -> Option<StateHeader> {
-        let mut take = Take::new(payload);
-        let applied = take_log_id(&mut take)?;
-        let membership_at = take_log_id(&mut take)?;
-        let membership_bytes = take.u32()? as usize;
-        let membership = entry::Membership::parse(Bytes::copy_from_slice(take.bytes(membership_bytes)?)).ok()?;
+        let mut decoder = Decoder::new(payload);
+        let applied = take_log_id(&mut decoder)?;
+        let membership_at = take_log_id(&mut decoder)?;
+        let membership_bytes = decoder.u32()? as usize;
+        let membership = entry::Membership::parse(Bytes::copy_from_slice(decoder.bytes(membership_bytes)?)).ok()?;
         let header = StateHeader {
             applied,
             membership: StoredMembership::new(membership_at, decode_membership(membership).ok()?),
-            highest_node_id: take.u64()?,
-            head: take_head(&mut take)?,
-            accounts_count: take.u32()?,
-            authors_count: take.u32()?,
-            stripes: (0..take.u32()?).map(|_| take.u64().map(EventNumber)).collect::<Option<_>>()?,
-            version: if take.is_empty() { VERSION_MIN } else { take.u32()? },
+            highest_node_id: decoder.u64()?,
+            head: take_head(&mut decoder)?,
+            accounts_count: decoder.u32()?,
+            authors_count: decoder.u32()?,
+            stripes: (0..take.u32()?).map(|_| decoder.u64().map(EventNumber)).collect::<Option<_>>()?,
+            version: if decoder.is_empty() { VERSION_MIN } else { decoder.u32()? },
         };
-        take.is_empty().then_some(header)
+        decoder.is_empty().then_some(header)
     }
 }
 
@@ -135,9 +135,9 @@ fn put_log_id(out: &mut Vec<u8>, id: Option<LogId>) {
 }
 
 /// Reads an optional log id. The outer `None` means that the payload is too short.
-fn take_log_id(take: &mut Take<'_>) -> Option<Option<LogId>> {
-    let present = take.u8()? == 1;
-    let id = log_id(take.u64()?, take.u64()?, take.u64()?);
+fn take_log_id(decoder: &mut Decoder<'_>) -> Option<Option<LogId>> {
+    let present = decoder.u8()? == 1;
+    let id = log_id(decoder.u64()?, decoder.u64()?, decoder.u64()?);
     Some(present.then_some(id))
 }
 
@@ -152,14 +152,14 @@ fn put_head(out: &mut Vec<u8>, head: &Head) {
     out.extend_from_slice(&digest);
 }
 
-fn take_head(take: &mut Take<'_>) -> Option<Head> {
+fn take_head(decoder: &mut Decoder<'_>) -> Option<Head> {
     Some(Head {
-        next_event: EventNumber(take.u64()?),
-        last_timestamp: take.u64()?,
-        last_account_timestamp: take.u64()?,
-        last_transfer_timestamp: take.u64()?,
-        pendings_open: take.u64()?,
-        digest: Digest::decode(take.bytes(Digest::BYTES)?.try_into().ok()?),
+        next_event: EventNumber(decoder.u64()?),
+        last_timestamp: decoder.u64()?,
+        last_account_timestamp: decoder.u64()?,
+        last_transfer_timestamp: decoder.u64()?,
+        pendings_open: decoder.u64()?,
+        digest: Digest::decode(decoder.bytes(Digest::BYTES)?.try_into().ok()?),
     })
 }
 

@@ -39,7 +39,7 @@ use std::{
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use jangbu_program::{
-    failure::{During as _, Failure},
+    failure::{Failure, IoContext as _},
     interruption,
     output::{self, Output},
     progress,

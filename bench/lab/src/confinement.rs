@@ -14,7 +14,7 @@ use std::{
 };
 
 use jangbu_program::{
-    failure::{During as _, Failure},
+    failure::{Failure, IoContext as _},
     output,
 };
 

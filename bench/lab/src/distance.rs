@@ -28,7 +28,7 @@ use futures_util::future::try_join_all;
 use jangbu_cli::development::dev::{self, StartArgs};
 use jangbu_cluster::local_cluster::{ClusterSpec, LocalCluster, Node};
 use jangbu_program::{
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     interruption,
     output::{self, Output},
     progress,

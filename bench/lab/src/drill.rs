@@ -45,7 +45,7 @@ use jangbu_cli::{
 use jangbu_drill_plan as plan;
 use jangbu_drill_plan::{Event, Plan, What};
 use jangbu_program::{
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     output::{self, Output},
     text,
 };

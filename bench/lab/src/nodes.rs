@@ -11,7 +11,7 @@ use std::{
 use jangbu_cli::development::dev::{self, StartArgs};
 use jangbu_cluster::{local_cluster::LocalCluster, process::ProcessHandle};
 use jangbu_program::{
-    failure::{During as _, Failure},
+    failure::{Failure, IoContext as _},
     temporary_directory::TemporaryDirectory,
 };
 

@@ -38,10 +38,10 @@ use jangbu_cli::{
     },
     monitoring::verify,
 };
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{
     credentials::SharedTransport,
-    failure::{During as _, Failure},
+    failure::{Failure, IoContext as _},
     interruption::{self, Shutdown},
     output::{self, Output},
     progress, text,
@@ -392,7 +392,7 @@ impl Experiment<'_> {
     }
 
     async fn verify(&self) -> Result<Vec<String>, Failure> {
-        let global = Global {
+        let global = GlobalOptions {
             endpoints: self.endpoints(),
             cluster_id: None,
             output: Output::Table,

@@ -35,7 +35,7 @@ use std::{
 use clap::Args;
 use jangbu_cli::development::dev::{self, StartArgs};
 use jangbu_program::{
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     interruption,
     output::{self, Output},
     progress, text,

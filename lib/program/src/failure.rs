@@ -134,11 +134,11 @@ pub fn root_cause(error: &dyn std::error::Error) -> String {
 }
 
 /// Adds context to an I/O error, which doesn't name its file.
-pub trait During<T> {
+pub trait IoContext<T> {
     fn during(self, what: impl FnOnce() -> String) -> Result<T, Failure>;
 }
 
-impl<T> During<T> for std::io::Result<T> {
+impl<T> IoContext<T> for std::io::Result<T> {
     fn during(self, what: impl FnOnce() -> String) -> Result<T, Failure> {
         self.map_err(|error| Failure::general(format!("{}: {error}", what())))
     }

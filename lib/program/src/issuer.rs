@@ -20,7 +20,7 @@ use x509_parser::{
 
 use crate::{
     atomic_file::{self, FileSet},
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
 };
 
 /// How long before its creation a certificate becomes valid, so that a machine whose clock is late accepts it. A

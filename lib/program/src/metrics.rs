@@ -17,7 +17,7 @@ pub use jangbu_transport::MeteredAllocator;
 use jangbu_transport::{Handler, Http2Settings, RequestBody, TcpTransport, Transport as _, serve_http};
 use prometheus_client::{encoding::text::encode, registry::Registry};
 
-use crate::failure::{During as _, Failure};
+use crate::failure::{Failure, IoContext as _};
 
 const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

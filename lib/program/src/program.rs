@@ -11,7 +11,7 @@ use tracing_subscriber::{
 };
 
 use crate::{
-    failure::{During as _, EXIT_CODES, Failure, Kind},
+    failure::{EXIT_CODES, Failure, IoContext as _, Kind},
     interruption,
     output::{Output, Stdout},
     text::printable,

@@ -17,7 +17,7 @@ use jangbu_proto::{
     },
     reason,
 };
-use jangbu_raft_store::{Incoming, LogStore, Offered, Raft, ReceiveError, SnapshotReceiver, Vote};
+use jangbu_raft_store::{Incoming, LogStore, OfferResponse, Raft, ReceiveError, SnapshotReceiver, Vote};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::{Mutex, mpsc},
@@ -60,8 +60,8 @@ impl SnapshotReception {
         let _turn = timeout(self.limit, self.one_at_a_time.lock()).await.map_err(|_| stuck())?;
         self.envelope_check.check_replica(from)?;
         let mut incoming = match self.receiver.begin(offer.manifest).await.map_err(receive_error)? {
-            Offered::Wanted(incoming) => incoming,
-            Offered::Here => {
+            OfferResponse::Wanted(incoming) => incoming,
+            OfferResponse::Here => {
                 // A leader that missed the response to an earlier transfer offers a snapshot that is installed already.
                 tracing::info!(from, "the offered snapshot is installed already");
                 let vote = self.raft.metrics().borrow_watched().vote;

@@ -388,7 +388,7 @@ fn line(csv: &mut String, line: std::fmt::Arguments<'_>) {
 #[cfg(test)]
 mod tests {
     use jangbu_formats::import::{
-        csv::Reading,
+        csv::CsvOptions,
         extract::{Extract, Origin},
     };
 
@@ -434,7 +434,7 @@ mod tests {
         let (rows, disagreements) = in_order(parsed(&MONTH.replace("1490.00", "1490.10")).unwrap());
         let unbalanced = |csv: String| -> Vec<String> {
             let extract =
-                Extract::read(csv.as_bytes(), None::<&[u8]>, &Reading::default(), Origin::File, true).unwrap();
+                Extract::read(csv.as_bytes(), None::<&[u8]>, &CsvOptions::default(), Origin::File, true).unwrap();
             assert_eq!(extract.problems, []);
             extract.unbalanced.into_iter().map(|problem| problem.key).collect()
         };

@@ -7,7 +7,7 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand, builder::Styles};
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_migrate::{import, migrate, reconcile};
 use jangbu_program::{
     failure::{EXIT_CODES, Failure},
@@ -48,7 +48,7 @@ const GROUPS: &[(&str, &[&str])] = &[
 {EXIT_CODES}"))]
 pub struct Cli {
     #[command(flatten)]
-    pub global: Global,
+    pub global: GlobalOptions,
     #[command(subcommand)]
     pub command: Command,
 }

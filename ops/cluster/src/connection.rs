@@ -18,7 +18,7 @@ use crate::local_cluster::{self, LocalCluster};
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
-pub struct Global {
+pub struct GlobalOptions {
     /// Client addresses of the nodes, host:port, separated by commas. Default: the cluster in ./jangbu-dev, with its
     /// credentials.
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_GRPC_ENDPOINTS")]
@@ -36,7 +36,7 @@ pub struct Global {
     pub credentials: Credentials,
 }
 
-impl Global {
+impl GlobalOptions {
     /// Returns the nodes that were named, or those of the cluster in ./jangbu-dev.
     pub fn endpoints(&self) -> Result<Vec<String>, Failure> {
         let named = self.endpoints.iter().map(|address| address.trim().to_string());
@@ -92,9 +92,9 @@ impl Global {
     }
 
     /// Returns options for the same cluster that authenticate with this token only.
-    pub fn with_token(&self, token: Secret) -> Result<Global, Failure> {
+    pub fn with_token(&self, token: Secret) -> Result<GlobalOptions, Failure> {
         let credentials = Credentials { ca: self.credentials()?.ca, token: Some(token), ..Credentials::default() };
-        Ok(Global { endpoints: self.endpoints()?, credentials, ..self.clone() })
+        Ok(GlobalOptions { endpoints: self.endpoints()?, credentials, ..self.clone() })
     }
 
     /// Fails if `--cluster-id` names another cluster than the one with the id `found`, to which `subject` belongs.

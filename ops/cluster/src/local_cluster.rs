@@ -28,7 +28,7 @@ use std::{
 use jangbu_program::{
     atomic_file,
     credentials::{self, Credentials, SharedTransport},
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     issuer::{self, Files},
     operator::Operator,
 };

@@ -21,7 +21,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::connection::Global;
+use crate::connection::GlobalOptions;
 
 /// The advice for an error that occurs because too few voters are ready.
 pub const NO_QUORUM: &str = "start nodes until more than half of the voters are ready; if too many are lost for good, \
@@ -45,14 +45,14 @@ pub fn no_answer<'a>(endpoints: impl Iterator<Item = &'a str>) -> Failure {
 
 /// Returns the first named node that has a quorum, or else a member that responds. Use it for calls that any member can
 /// serve.
-pub async fn any(global: &Global) -> Result<(Operator, StatusReply), Failure> {
+pub async fn any(global: &GlobalOptions) -> Result<(Operator, StatusReply), Failure> {
     let (operator, status) = choose(global).await?;
     Ok((operator, status?))
 }
 
 /// Returns the node that [`any`] would return, or else a node that denies the caller its status. If the next call is
 /// denied too, its error names that call and the roles that it needs.
-pub async fn reachable(global: &Global) -> Result<Operator, Failure> {
+pub async fn reachable(global: &GlobalOptions) -> Result<Operator, Failure> {
     let (operator, _status) = choose(global).await?;
     Ok(operator)
 }
@@ -60,7 +60,7 @@ pub async fn reachable(global: &Global) -> Result<Operator, Failure> {
 /// Returns the best of the named nodes, with its status or its denial. The first choice is a node with a quorum. The
 /// second is a member that is cut off, whose leader and state may be stale. The third is a node that denies the caller
 /// its status.
-async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failure>), Failure> {
+async fn choose(global: &GlobalOptions) -> Result<(Operator, Result<StatusReply, Failure>), Failure> {
     // The note about a stale node is printed only once, because some commands call this in a loop.
     static NOTED: Once = Once::new();
     let endpoints = global.endpoints()?;
@@ -96,7 +96,7 @@ pub fn in_no_cluster(address: &str) -> Failure {
 
 /// Fails if another named node belongs to a different cluster than the chosen node. Otherwise the order of the
 /// endpoints would decide which cluster a command changes.
-async fn check_same_cluster(global: &Global, chosen: &str, status: &StatusReply) -> Result<(), Failure> {
+async fn check_same_cluster(global: &GlobalOptions, chosen: &str, status: &StatusReply) -> Result<(), Failure> {
     let others = global.endpoints()?.into_iter().filter(|endpoint| endpoint != chosen).map(|endpoint| async move {
         let operator = global.operator(&endpoint).ok()?;
         let answer = timeout(OPTIONAL_STATUS_TIMEOUT, operator.status()).await.ok()?;
@@ -136,14 +136,14 @@ pub fn has_quorum(status: &StatusReply) -> bool {
 }
 
 /// Returns a client of the leader, and its status. Only the leader changes membership and leadership.
-pub async fn leader(global: &Global) -> Result<(Operator, StatusReply), Failure> {
+pub async fn leader(global: &GlobalOptions) -> Result<(Operator, StatusReply), Failure> {
     let (operator, status) = any(global).await?;
     leader_of(global, operator, status).await
 }
 
 /// Returns the leader that a node's status names.
 pub async fn leader_of(
-    global: &Global,
+    global: &GlobalOptions,
     operator: Operator,
     status: StatusReply,
 ) -> Result<(Operator, StatusReply), Failure> {
@@ -376,7 +376,7 @@ impl From<StatusReply> for NodeStatus {
 }
 
 /// Asks the named nodes and every member that they know, except read replicas, concurrently.
-pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
+pub async fn ask_all(global: &GlobalOptions) -> Result<Vec<Node>, Failure> {
     let mut answers = collect_statuses(global).await?;
     let members: BTreeMap<String, Member> = answers
         .values()
@@ -414,7 +414,7 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
 
 /// Returns the status or the error of each node, by client address. The first round asks the named nodes, and each
 /// further round asks the members that the replies have revealed.
-async fn collect_statuses(global: &Global) -> Result<BTreeMap<String, Result<StatusReply, Failure>>, Failure> {
+async fn collect_statuses(global: &GlobalOptions) -> Result<BTreeMap<String, Result<StatusReply, Failure>>, Failure> {
     let mut answers: BTreeMap<String, Result<StatusReply, Failure>> = BTreeMap::new();
     let mut to_ask: BTreeSet<String> = global.endpoints()?.into_iter().collect();
     let mut cluster_id = None;

@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use jangbu_program::failure::{During as _, Failure, Kind};
+use jangbu_program::failure::{Failure, IoContext as _, Kind};
 
 /// Creates a directory that only this user can enter, or accepts an existing one that passes [`check`]. Its parent must
 /// exist.

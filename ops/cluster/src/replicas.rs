@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{
-    connection::Global,
+    connection::GlobalOptions,
     nodes::{self, Node},
 };
 
@@ -57,7 +57,7 @@ const ATTEMPTS_MAX: u32 = 8;
 
 /// Asks all nodes to recount at one log index, and returns their results. If none of `ATTEMPTS_MAX` attempts finds an
 /// index that suits the nodes, returns the incomplete results of the last attempt.
-pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
+pub async fn ask(global: &GlobalOptions) -> Result<Replicas, Failure> {
     // The number of entries by which the requested index is ahead of the highest applied index.
     let mut lead = 0;
     let mut last = None;
@@ -98,7 +98,7 @@ struct Attempt {
 }
 
 /// Asks the nodes that returned a status to recount at `index`, concurrently. At least one must have a status.
-async fn recount_at(global: &Global, nodes: &[Node], index: u64) -> Result<Attempt, Failure> {
+async fn recount_at(global: &GlobalOptions, nodes: &[Node], index: u64) -> Result<Attempt, Failure> {
     let voters = &nodes::newest_status(nodes).expect("some node has answered").voters;
     let mut asking = JoinSet::new();
     for node in nodes {

@@ -8,7 +8,7 @@ use jangbu_program::failure::Failure;
 use tokio::task::JoinSet;
 
 use crate::{
-    connection::Global,
+    connection::GlobalOptions,
     http,
     nodes::{self, Node, NodeStatus},
 };
@@ -21,7 +21,7 @@ pub struct Sample {
 
 impl Sample {
     /// Queries all nodes concurrently.
-    pub async fn take(global: &Global) -> Result<Sample, Failure> {
+    pub async fn take(global: &GlobalOptions) -> Result<Sample, Failure> {
         let nodes = nodes::ask_all(global).await?;
         let at = Instant::now();
         let mut asking = JoinSet::new();

@@ -13,7 +13,7 @@ use std::{
 };
 
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     sample::{Metrics, NodeSample, Sample},
     view::{Replicas, View},
 };
@@ -121,9 +121,9 @@ pub struct Overview<'a> {
 
 impl Watch {
     /// Returns the status and the chart's points. Takes a new sample first, unless the last one is recent.
-    pub async fn look(&mut self, global: &Global) -> Result<Overview<'_>, Failure> {
+    pub async fn look(&mut self, global: &GlobalOptions) -> Result<Overview<'_>, Failure> {
         if self.last.as_ref().is_none_or(|last| last.at.elapsed() >= INTERVAL_MIN) {
-            let now = Sample::take(&Global { timeout: ANSWER_MAX, ..global.clone() }).await?;
+            let now = Sample::take(&GlobalOptions { timeout: ANSWER_MAX, ..global.clone() }).await?;
             // A sample that is older than the chart is dropped: rates since then wouldn't describe the present.
             let last = self.last.take().filter(|last| now.at - last.at < HISTORY);
             let status = Status::between(last.as_ref().unwrap_or(&now), &now);

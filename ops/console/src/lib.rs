@@ -40,11 +40,11 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{
     clock,
     credentials::{self, SharedTransport},
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     interruption, output,
 };
 use jangbu_transport::{
@@ -110,7 +110,7 @@ struct Serving {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let names = self.names.as_deref().map(Names::read).transpose()?.unwrap_or_default();
         let (address, viewers) = match &self.listen {
             None => (self.own_address(global)?.to_string(), Viewers::with_own_credentials(global)?),
@@ -135,7 +135,7 @@ impl Arguments {
     }
 
     /// Returns the address of a console that shows everyone what the command's own credentials allow.
-    fn own_address(&self, global: &Global) -> Result<SocketAddr, Failure> {
+    fn own_address(&self, global: &GlobalOptions) -> Result<SocketAddr, Failure> {
         let ip = self.bind.unwrap_or(Ipv4Addr::LOCALHOST.into());
         if !ip.is_loopback() && !global.credentials()?.are_none() {
             return Err(Failure::usage(format!("--bind {ip} would lend your credentials to other machines"))
@@ -146,7 +146,7 @@ impl Arguments {
 
     /// Returns the transport for browsers: TLS if a certificate is given, otherwise plain text. Plain text is allowed
     /// only on loopback, because elsewhere others could read the tokens.
-    fn transport(&self, global: &Global) -> Result<SharedTransport, Failure> {
+    fn transport(&self, global: &GlobalOptions) -> Result<SharedTransport, Failure> {
         let (Some(certificate), Some(key)) = (self.listen_cert.clone(), self.listen_key.clone()) else {
             return match &self.listen {
                 Some(address) if !is_loopback(address) => Err(Failure::usage(format!(

@@ -30,7 +30,7 @@ use http::{
     },
 };
 use jangbu_client::{Client, ClientError, reason};
-use jangbu_cluster::{connection::Global, nodes, replicas};
+use jangbu_cluster::{connection::GlobalOptions, nodes, replicas};
 use jangbu_ledger::{AccountId, Name, TIMESTAMP_MAX, TransferId};
 use jangbu_transport::{Handler, RequestBody};
 use serde::Serialize;
@@ -342,7 +342,7 @@ impl Console {
             took_ms: u64,
         }
         let began = std::time::Instant::now();
-        let replicas = replicas::ask(&Global { timeout: VERIFY_TIMEOUT, ..viewer.global.clone() }).await?;
+        let replicas = replicas::ask(&GlobalOptions { timeout: VERIFY_TIMEOUT, ..viewer.global.clone() }).await?;
         // Refusals of all nodes must not be shown as books that differ.
         if replicas.replicas.is_empty() {
             return Err(Problem::new(StatusCode::BAD_GATEWAY, "error", replicas.absent.join("; ")));
@@ -426,7 +426,7 @@ mod tests {
     use super::*;
 
     fn console() -> Console {
-        let global = Global {
+        let global = GlobalOptions {
             endpoints: vec!["127.0.0.1:1".into()],
             cluster_id: None,
             output: Default::default(),

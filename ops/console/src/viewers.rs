@@ -17,7 +17,7 @@ use std::{
 };
 
 use jangbu_client::{Client, ClientError, Consistency, reason};
-use jangbu_cluster::connection::{self, Global};
+use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::AccountId;
 use jangbu_program::failure::{Failure, Kind};
 use jangbu_proto::{Secret, token::BearerToken};
@@ -40,12 +40,12 @@ const CUT_OFF_FOR: Duration = Duration::from_secs(5);
 
 pub enum Viewers {
     Own(Arc<Viewer>),
-    Tokens { global: Box<Global>, known: Mutex<HashMap<String, Arc<Viewer>>>, checks: Semaphore },
+    Tokens { global: Box<GlobalOptions>, known: Mutex<HashMap<String, Arc<Viewer>>>, checks: Semaphore },
 }
 
 /// The clients of one credential, and the samples that were taken with it.
 pub struct Viewer {
-    pub global: Global,
+    pub global: GlobalOptions,
     pub watch: tokio::sync::Mutex<Watch>,
     client: Client,
     /// The client of the newest replica, for reads without a quorum, and the time until which it is used.
@@ -61,11 +61,11 @@ pub fn no_ca() -> Failure {
 }
 
 impl Viewers {
-    pub fn with_own_credentials(global: &Global) -> Result<Viewers, Failure> {
+    pub fn with_own_credentials(global: &GlobalOptions) -> Result<Viewers, Failure> {
         Ok(Viewers::Own(Arc::new(Viewer::new(global)?)))
     }
 
-    pub fn with_tokens(global: &Global) -> Result<Viewers, Failure> {
+    pub fn with_tokens(global: &GlobalOptions) -> Result<Viewers, Failure> {
         global.credentials()?.ca.ok_or_else(no_ca)?;
         Ok(Viewers::Tokens {
             global: Box::new(global.clone()),
@@ -102,8 +102,8 @@ impl Viewers {
 }
 
 impl Viewer {
-    fn new(global: &Global) -> Result<Viewer, Failure> {
-        let global = Global { timeout: global.timeout.min(TIMEOUT_MAX), ..global.clone() };
+    fn new(global: &GlobalOptions) -> Result<Viewer, Failure> {
+        let global = GlobalOptions { timeout: global.timeout.min(TIMEOUT_MAX), ..global.clone() };
         Ok(Viewer {
             client: global.client()?,
             global,
@@ -191,7 +191,7 @@ fn well_formed(token: &str) -> Option<Secret> {
 
 /// Returns whether the credential may read a node's status. The first node that allows or denies the read decides. If
 /// no node does, returns true.
-pub(crate) async fn may_see_cluster(global: &Global) -> Result<bool, Failure> {
+pub(crate) async fn may_see_cluster(global: &GlobalOptions) -> Result<bool, Failure> {
     let mut asking = JoinSet::new();
     for endpoint in global.endpoints()? {
         let operator = global.operator(&endpoint)?;

@@ -24,7 +24,7 @@ use std::{
 };
 
 use http::Method;
-use jangbu_program::{Failure, atomic_file, failure::During as _, issuer::NewKey, small_file};
+use jangbu_program::{Failure, atomic_file, failure::IoContext as _, issuer::NewKey, small_file};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::{process::Command, time::sleep};

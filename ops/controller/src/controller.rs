@@ -19,7 +19,7 @@ use std::{
 use jangbu_program::{
     Failure, clock,
     credentials::{SharedTransport, plain_text},
-    failure::During as _,
+    failure::IoContext as _,
     interruption,
     operator::Operator,
     text,

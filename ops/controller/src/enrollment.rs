@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, header::AUTHORIZATION};
 use jangbu_jwt::KeySet;
-use jangbu_program::{Failure, clock, failure::During as _};
+use jangbu_program::{Failure, clock, failure::IoContext as _};
 use jangbu_transport::{Handler, Http2Settings, RequestBody, TlsTransport, Transport as _, serve_http};
 use prometheus_client::metrics::counter::Counter;
 use serde::{Deserialize, Serialize};

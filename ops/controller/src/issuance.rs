@@ -11,7 +11,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use jangbu_program::{
     Failure, atomic_file, clock,
     credentials::plain_text,
-    failure::During as _,
+    failure::IoContext as _,
     issuer::{self, Ca, Files, NewKey, PemPair, Subject},
 };
 use jangbu_proto::identity::{Grant, Identity, Ledgers, Role, Roles};

@@ -13,7 +13,7 @@ use clap::{
     Parser,
     error::{ContextKind, ErrorKind},
 };
-use jangbu_formats::import::{amount::Scale, csv::Reading, extract::Extract};
+use jangbu_formats::import::{amount::Scale, csv::CsvOptions, extract::Extract};
 use jangbu_program::{failure::Failure, progress};
 use serde::Deserialize;
 
@@ -83,7 +83,7 @@ pub struct Migration {
 
 pub enum Source {
     Postgres(Box<Postgres>),
-    Files { accounts: PathBuf, transfers: PathBuf, reading: Box<Reading> },
+    Files { accounts: PathBuf, transfers: PathBuf, reading: Box<CsvOptions> },
 }
 
 impl Migration {

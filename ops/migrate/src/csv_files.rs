@@ -72,7 +72,7 @@ pub struct ReadingOptions {
 
 impl ReadingOptions {
     /// Converts the options into the parser's settings. Fails if they name a field twice.
-    pub fn reading(&self) -> Result<csv::Reading, Failure> {
+    pub fn reading(&self) -> Result<csv::CsvOptions, Failure> {
         let mut fields = BTreeSet::new();
         for (field, _) in self.map.iter().chain(&self.set) {
             if !fields.insert(field) {
@@ -82,7 +82,7 @@ impl ReadingOptions {
         }
 
         let options = self.clone();
-        Ok(csv::Reading {
+        Ok(csv::CsvOptions {
             map: options.map.into_iter().collect(),
             set: options.set.into_iter().collect(),
             id_from: options.id_from,
@@ -120,7 +120,7 @@ fn field(text: &str) -> Result<(String, String), String> {
 pub fn read_files(
     transfers: &Path,
     accounts: Option<&Path>,
-    reading: &csv::Reading,
+    reading: &csv::CsvOptions,
     is_whole_history: bool,
 ) -> Result<Extract, Failure> {
     let open = |path: &Path| File::open(path).map_err(|error| Failure::unreadable(path, &error));

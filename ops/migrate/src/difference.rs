@@ -10,7 +10,7 @@ use std::{
 use jangbu_formats::import::extract::{NOT_NFC, Problem};
 use jangbu_program::{
     atomic_file,
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     text,
 };
 use serde::Serialize;

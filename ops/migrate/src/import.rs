@@ -3,7 +3,7 @@
 //! ```text
 //!     archive/src/import   CSV to an extract: the rows, and what is wrong with them
 //!     plan                 which rows are new, and in which order the ledger accepts them
-//!     rehearsal            tries rows with the ledger's rules, on a copy of their accounts
+//!     dry_run              tries rows with the ledger's rules, on a copy of their accounts
 //!     controls             whether the credential may create the control transfers among the rows
 //!     run                  creates what is planned, through failovers
 //!     report               the result
@@ -16,8 +16,8 @@
 //! * An import can be interrupted and repeated: ids come from the file, so nothing is created twice.
 
 pub mod controls;
+pub mod dry_run;
 pub mod plan;
-pub mod rehearsal;
 pub mod report;
 pub mod run;
 
@@ -25,7 +25,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use jangbu_client::Client;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{failure::Failure, output, progress, text};
 
 use self::{plan::Plan, report::Report};
@@ -119,19 +119,19 @@ impl Arguments {
         }
     }
 
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let report = self.report_of(global).await?;
         output::show(global.output, &report, Report::text)?;
         report.check()
     }
 
-    fn client(&self, global: &Global) -> Result<Client, Failure> {
+    fn client(&self, global: &GlobalOptions) -> Result<Client, Failure> {
         Ok(global.client()?.with_retry_timeout(self.retry_timeout))
     }
 
     /// Plans the import of CSV files. Unless this is a dry run or the plan has problems, creates the rows and compares
     /// the balances.
-    pub async fn report_of(&self, global: &Global) -> Result<Report, Failure> {
+    pub async fn report_of(&self, global: &GlobalOptions) -> Result<Report, Failure> {
         let extract = read_files(&self.file, self.accounts.as_deref(), &self.reading.reading()?, false)?;
         let mut report = Report::of(&extract, self.file.display().to_string(), self.dry_run);
         // A dry run continues despite invalid rows, so that it reports all problems at once.

@@ -21,7 +21,7 @@ pub mod follow;
 use std::time::Duration;
 
 use clap::Subcommand;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{
     failure::{Failure, Kind},
     output,
@@ -56,7 +56,7 @@ pub enum Command {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
             Command::Assess(arguments) => arguments.run(global).await,
             Command::Run(arguments) => arguments.run(global).await,

@@ -19,12 +19,12 @@ use std::{
 
 use futures_util::TryStreamExt as _;
 use jangbu_formats::import::{
-    csv::Reading,
+    csv::CsvOptions,
     extract::{Extract, Origin},
 };
 pub use jangbu_program::postgres::failure;
 use jangbu_program::{
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     postgres::{Role, Servers},
 };
 use tokio_postgres::{
@@ -48,16 +48,16 @@ pub struct Postgres {
     pub accounts: String,
     /// The query of transfers, as a subquery with the alias `source`.
     pub transfers: String,
-    pub reading: Reading,
+    pub reading: CsvOptions,
 }
 
 impl Postgres {
-    pub fn new(url: &str, accounts: &str, transfers: &str, reading: Reading) -> Result<Postgres, String> {
+    pub fn new(url: &str, accounts: &str, transfers: &str, reading: CsvOptions) -> Result<Postgres, String> {
         let servers = Servers::parse(url)?;
         // The line feeds end a comment at the end of a query.
         let subquery = |query: &str| format!("(\n{}\n) AS source", query.trim().trim_end_matches(';'));
         // A NUMERIC has as many zeros at its end as its type says.
-        let reading = Reading { notation: Some("1234.56".parse()?), ..reading };
+        let reading = CsvOptions { notation: Some("1234.56".parse()?), ..reading };
         Ok(Postgres { servers, accounts: subquery(accounts), transfers: subquery(transfers), reading })
     }
 

@@ -10,7 +10,7 @@ pub mod statement;
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{
     failure::{Failure, Kind},
     output, text,
@@ -65,7 +65,7 @@ struct Report<S> {
 
 impl Arguments {
     /// Compares the ledger with a statement if `--account` is given, and otherwise with a migration's source.
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let accepted = Accepted::read(self.accept.as_deref())?;
         if self.statement.account.is_some() {
             let compared =
@@ -89,7 +89,7 @@ impl Arguments {
     /// Writes and prints the differences that aren't accepted. Fails if there is one that isn't in transit.
     fn finish(
         &self,
-        global: &Global,
+        global: &GlobalOptions,
         mut pairs: Vec<(&str, String)>,
         summary: impl Serialize,
         mut differences: Vec<Difference>,

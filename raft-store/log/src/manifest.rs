@@ -47,7 +47,7 @@ pub struct Manifest {
 
 /// The part that manifests of all versions have, later ones included.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Outline {
+pub struct ManifestHeader {
     pub format: u32,
     pub cluster_id: String,
     pub group: u32,
@@ -92,7 +92,7 @@ impl Manifest {
     /// Parses a manifest. Fails if its checksum is wrong, its version is unknown, or its contents are invalid.
     pub fn parse(bytes: &[u8]) -> Result<Manifest, Malformed> {
         let json = verified(bytes)?;
-        let format = Manifest::outline(bytes)?.format;
+        let format = Manifest::header(bytes)?.format;
         if !(VERSION_MIN..=VERSION_MAX).contains(&format) {
             let reason = format!("unknown version {format}; this binary supports {VERSION_MIN} to {VERSION_MAX}");
             return Err(Malformed::new("manifest.format", reason));
@@ -103,7 +103,7 @@ impl Manifest {
     }
 
     /// Verifies a manifest's checksum, and parses only its version, cluster and group.
-    pub fn outline(bytes: &[u8]) -> Result<Outline, Malformed> {
+    pub fn header(bytes: &[u8]) -> Result<ManifestHeader, Malformed> {
         serde_json::from_str(verified(bytes)?).map_err(malformed)
     }
 
@@ -241,8 +241,8 @@ mod tests {
         let later = Manifest { format: VERSION_MAX + 1, ..manifest(&["000001.sst"]) };
         let refused = Manifest::parse(&later.encode()).unwrap_err().to_string();
         assert!(refused.contains("manifest.format"), "{refused}");
-        let outline = Manifest::outline(&later.encode()).unwrap();
-        assert_eq!((outline.format, outline.cluster_id), (VERSION_MAX + 1, later.cluster_id));
+        let header = Manifest::header(&later.encode()).unwrap();
+        assert_eq!((header.format, header.cluster_id), (VERSION_MAX + 1, later.cluster_id));
     }
 
     #[test]

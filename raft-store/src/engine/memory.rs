@@ -319,13 +319,13 @@ fn decode_image(bytes: &[u8]) -> Option<Image> {
         return None;
     }
     let mut rows = Image::new();
-    let mut take = crate::codec::Take::new(covered);
-    while !take.is_empty() {
-        let family = Family::from_u8(take.u8()?)?;
-        let key_bytes = take.u32()? as usize;
-        let value_bytes = take.u32()? as usize;
-        let key = take.bytes(key_bytes)?.to_vec();
-        rows.insert((family, key), Bytes::copy_from_slice(take.bytes(value_bytes)?));
+    let mut decoder = crate::codec::Decoder::new(covered);
+    while !decoder.is_empty() {
+        let family = Family::from_u8(decoder.u8()?)?;
+        let key_bytes = decoder.u32()? as usize;
+        let value_bytes = decoder.u32()? as usize;
+        let key = decoder.bytes(key_bytes)?.to_vec();
+        rows.insert((family, key), Bytes::copy_from_slice(decoder.bytes(value_bytes)?));
     }
     Some(rows)
 }

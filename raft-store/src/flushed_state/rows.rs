@@ -18,7 +18,7 @@ use jangbu_raft_log::error::StoreError;
 
 use super::FlushedState;
 use crate::{
-    codec::{self, Put, Take},
+    codec::{self, Decoder, Put},
     engine::WriteBatch,
     schema::{self, Family, TEXTS_PER_ROW},
 };
@@ -106,7 +106,7 @@ impl FlushedState {
         let to = schema::limit_row(Slot(slots.end));
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
             let row =
-                schema::parse_slot_row(key).zip(Take::new(codec::verify_checksum(Family::Rows, key, value)?).u128());
+                schema::parse_slot_row(key).zip(Decoder::new(codec::verify_checksum(Family::Rows, key, value)?).u128());
             let (slot, limit) = row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a limit"))?;
             visit(slot, Amount(limit));
             Ok(())
@@ -138,7 +138,7 @@ impl FlushedState {
         let (from, to) = schema::closed_rows();
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
             let damaged = || codec::corrupt(Family::Rows, key, "is not the row of a closed period");
-            let mut payload = Take::new(codec::verify_checksum(Family::Rows, key, value)?);
+            let mut payload = Decoder::new(codec::verify_checksum(Family::Rows, key, value)?);
             let ledger = schema::parse_closed_row(key).ok_or_else(damaged)?;
             visit(ledger, payload.u64().ok_or_else(damaged)?);
             Ok(())
@@ -153,7 +153,7 @@ impl FlushedState {
         let mut rows = self.engine.rows(Family::Rows, &from, &to, 0);
         while let Some((key, value)) = rows.next()? {
             let damaged = || codec::corrupt(Family::Rows, key, "is not the row of a leg's refunded sum");
-            let mut payload = Take::new(codec::verify_checksum(Family::Rows, key, value)?);
+            let mut payload = Decoder::new(codec::verify_checksum(Family::Rows, key, value)?);
             let leg = schema::parse_leg_sum_row(key).ok_or_else(damaged)?;
             let newest_refund = EventNumber(payload.u64().ok_or_else(damaged)?);
             let is_of_later_flush = newest_refund >= self.header.head.next_event;
@@ -183,7 +183,7 @@ impl FlushedState {
         while refunds.len() < limit
             && let Some((key, value)) = rows.next()?
         {
-            let sum = Take::new(codec::verify_checksum(Family::Rows, key, value)?).u128().map(Amount);
+            let sum = Decoder::new(codec::verify_checksum(Family::Rows, key, value)?).u128().map(Amount);
             let row = schema::parse_refund_row(key).zip(sum);
             refunds.push(row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a refund"))?);
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Run, RunInfo, RunKind, pair};
-use crate::codec::{Put, Take};
+use crate::codec::{Decoder, Put};
 
 /// The bit that marks the id of a merged run.
 const MERGED: u64 = 1 << 63;
@@ -76,24 +76,24 @@ impl Catalogue {
 
     /// Decodes a catalogue, whose filters have no memory budget yet. Returns `None` if the payload is malformed.
     pub fn decode(payload: &[u8]) -> Option<Catalogue> {
-        let mut take = Take::new(payload);
-        let mut catalogue = Catalogue { next_run: take.u64()?, runs: Default::default() };
+        let mut decoder = Decoder::new(payload);
+        let mut catalogue = Catalogue { next_run: decoder.u64()?, runs: Default::default() };
         for _ in 0..take.u32()? {
-            let info = take_run(&mut take)?;
+            let info = take_run(&mut decoder)?;
             catalogue.of_mut(info.kind).push(Run::new(info));
         }
-        take.is_empty().then_some(catalogue)
+        decoder.is_empty().then_some(catalogue)
     }
 }
 
-fn take_run(take: &mut Take<'_>) -> Option<RunInfo> {
+fn take_run(decoder: &mut Decoder<'_>) -> Option<RunInfo> {
     Some(RunInfo {
-        id: take.u64()?,
-        kind: RunKind::from_u8(take.u8()?)?,
-        level: take.u8()?,
-        pairs: take.u64()?,
-        first: pair(take.u64()?, take.u64()?),
-        last: pair(take.u64()?, take.u64()?),
-        ids: (take.u128()?, take.u128()?),
+        id: decoder.u64()?,
+        kind: RunKind::from_u8(decoder.u8()?)?,
+        level: decoder.u8()?,
+        pairs: decoder.u64()?,
+        first: pair(decoder.u64()?, decoder.u64()?),
+        last: pair(decoder.u64()?, decoder.u64()?),
+        ids: (decoder.u128()?, decoder.u128()?),
     })
 }

@@ -9,7 +9,7 @@ use jangbu_raft_log::error::StoreError;
 
 use super::{Pair, missing_page, pair};
 use crate::{
-    codec::{self, Put, Take},
+    codec::{self, Decoder, Put},
     engine::RowRef,
     schema::{self, Family, RunPart},
 };
@@ -53,21 +53,21 @@ pub(super) fn encode_page(first_key: u64, pairs: &[Pair]) -> Vec<u8> {
 /// Decodes a page into `pairs`, replacing its contents.
 fn decode_page(first_key: u64, payload: &[u8], pairs: &mut Vec<Pair>) -> Option<()> {
     pairs.clear();
-    let mut take = Take::new(payload);
-    let count = take.varint_u32()? as usize;
-    let base = take.varint_u64()?;
+    let mut decoder = Decoder::new(payload);
+    let count = decoder.varint_u32()? as usize;
+    let base = decoder.varint_u64()?;
     if count > payload.len() {
         return None;
     }
     pairs.reserve(count);
     let mut before = pair(first_key, base);
     for _ in 0..count {
-        let key = before.key.checked_add(take.varint_u64()?)?;
+        let key = before.key.checked_add(decoder.varint_u64()?)?;
         let from = if key == before.key { before.value } else { base };
-        before = pair(key, from.checked_add(take.varint_u64()?)?);
+        before = pair(key, from.checked_add(decoder.varint_u64()?)?);
         pairs.push(before);
     }
-    take.is_empty().then_some(())
+    decoder.is_empty().then_some(())
 }
 
 /// Decodes a row that must be a page into `pairs`, and returns the pair in its key. A missing page is damage, not the

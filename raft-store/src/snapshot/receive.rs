@@ -52,7 +52,7 @@ pub enum ReceiveError {
 
 /// The response to an offer.
 #[allow(clippy::large_enum_variant, reason = "one for each snapshot that is offered")]
-pub enum Offered {
+pub enum OfferResponse {
     /// This replica durably has everything that the snapshot holds.
     Here,
     Wanted(Box<Incoming>),
@@ -82,17 +82,17 @@ impl SnapshotReceiver {
 
     /// Handles the offer of a snapshot: validates its manifest, and begins or resumes receiving it, unless this replica
     /// has applied its entries already. Blocks on the disk.
-    pub async fn begin(&self, offered: Bytes) -> Result<Offered, ReceiveError> {
-        let outline = Manifest::outline(&offered)?;
-        if let Some(reason) = self.snapshots.foreign(outline.group, &outline.cluster_id) {
+    pub async fn begin(&self, offered: Bytes) -> Result<OfferResponse, ReceiveError> {
+        let header = Manifest::header(&offered)?;
+        if let Some(reason) = self.snapshots.foreign(header.group, &header.cluster_id) {
             return Err(Malformed::new("manifest", reason).into());
         }
-        self.check_version(outline.format)?;
+        self.check_version(header.format)?;
 
         let manifest = Manifest::parse(&offered)?;
         if manifest.last_index() <= self.shared.read().applied.map_or(0, |id| id.index) {
             return if manifest.last_index() <= self.durable_index() {
-                Ok(Offered::Here)
+                Ok(OfferResponse::Here)
             } else {
                 Err(ReceiveError::TooSoon)
             };
@@ -103,7 +103,11 @@ impl SnapshotReceiver {
             Reception::begin(&snapshots, manifest, &offered)
         });
         let (reception, wants) = begun.await?;
-        Ok(Offered::Wanted(Box::new(Incoming { reception: Some(reception), wants, snapshots: self.snapshots.clone() })))
+        Ok(OfferResponse::Wanted(Box::new(Incoming {
+            reception: Some(reception),
+            wants,
+            snapshots: self.snapshots.clone(),
+        })))
     }
 }
 

@@ -7,7 +7,7 @@ use jangbu_ledger::{CreateTransferStatus, TransferId};
 use jangbu_proto::batch::{Replies, TIME_MAX};
 use jangbu_raft_store::{
     Command, Entry, StateConfig, Store, StoreConfig, StoreEnv, TypeConfig, log_id,
-    skip::{Examination, examine},
+    skip::{ReplayReport, examine},
     testing::leave_without_destructors,
 };
 use openraft::{
@@ -60,7 +60,7 @@ fn poisoned_log() -> Vec<Payload> {
     ]
 }
 
-fn code(examined: &Examination, node_id: u64) -> String {
+fn code(examined: &ReplayReport, node_id: u64) -> String {
     examined.code(node_id).expect("there is a faulty entry")
 }
 

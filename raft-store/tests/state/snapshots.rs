@@ -12,7 +12,7 @@ use jangbu_proto::{
     cluster::v1::{AdminCommand, Note, RaiseVersion, admin_command},
 };
 use jangbu_raft_store::{
-    Incoming, Offered, ReceiveError, StateConfig, Store, StoreEnv, StoreError,
+    Incoming, OfferResponse, ReceiveError, StateConfig, Store, StoreEnv, StoreError,
     control::{NOTE_BACKUP, NOTE_DONE, VERSION_MAX},
     engine::memory::MemoryEngines,
     log_id,
@@ -69,8 +69,8 @@ fn send(from: &Snapshot, incoming: &mut Incoming, chunks_max: usize) -> Result<b
 /// Offers a snapshot to a replica that needs it.
 fn begin(to: &mut Store, manifest: Bytes) -> Result<Incoming, ReceiveError> {
     match now(to.incoming.begin(manifest))? {
-        Offered::Wanted(incoming) => Ok(*incoming),
-        Offered::Here => panic!("the replica has it already"),
+        OfferResponse::Wanted(incoming) => Ok(*incoming),
+        OfferResponse::Here => panic!("the replica has it already"),
     }
 }
 
@@ -309,7 +309,7 @@ fn a_snapshot_of_what_is_applied_need_not_be_sent_once_that_is_durable() {
     join(&mut replica, 5);
     work(&mut replica, 1, 5);
     let older = replica.snapshot().snapshot.manifest();
-    assert!(matches!(now(replica.store().incoming.begin(older.clone())), Ok(Offered::Here)));
+    assert!(matches!(now(replica.store().incoming.begin(older.clone())), Ok(OfferResponse::Here)));
     let mut other = Replica::new(Kind::Memory, tiny());
     join(&mut other, 5);
     work(&mut other, 1, 5);

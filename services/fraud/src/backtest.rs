@@ -9,7 +9,7 @@ use std::{
 
 use clap::Args;
 use jangbu_client::AccountId;
-use jangbu_program::{Failure, atomic_file, failure::During as _, output::Stdout};
+use jangbu_program::{Failure, atomic_file, failure::IoContext as _, output::Stdout};
 use serde_json::{Value, json};
 
 use crate::{

@@ -9,7 +9,7 @@ use std::{
 };
 
 use jangbu_client::Cursor;
-use jangbu_program::{Failure, atomic_file, failure::During as _};
+use jangbu_program::{Failure, atomic_file, failure::IoContext as _};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

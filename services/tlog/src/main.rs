@@ -35,7 +35,7 @@ use jangbu_program::{
     atomic_file::create_line,
     backoff::Backoff,
     connection::{self, Cluster},
-    failure::{During as _, Kind},
+    failure::{IoContext as _, Kind},
     interruption,
     metrics::{MeteredAllocator, MetricsListener},
     program::{self, print},

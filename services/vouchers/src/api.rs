@@ -61,10 +61,10 @@ use crate::{
     bank::http::HttpBank,
     chart::Kind,
     json,
-    ledger::{Aged, Ledger as _},
+    ledger::{Ledger as _, StaleRead},
     metrics::Metrics,
     problem::Problem,
-    service::{Failure, Made, Payment, PaymentKey, PaymentState, Purchase, Receipt, Vouchers},
+    service::{Execution, Failure, Payment, PaymentKey, PaymentState, Purchase, Receipt, Vouchers},
     statement::{History, Movement, Voucher},
     status::{Function, Outcome, Probes, Status},
     terms::{Day, Form},
@@ -353,7 +353,7 @@ async fn purchase(
     let _wallet_permit = wallets.admit(actor, body.wallet.0)?;
     let (made, purchase) =
         api.run(Function::Purchase, api.vouchers.purchase(actor, id, body.wallet.0, body.amount.0)).await?;
-    Ok(made_response(made, purchase_json(id, purchase, api.valid_until(Form::Digital, purchase.day))))
+    Ok(execution_response(made, purchase_json(id, purchase, api.valid_until(Form::Digital, purchase.day))))
 }
 
 async fn refund(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
@@ -383,7 +383,7 @@ async fn pay(State(Listener { api, .. }): State<Listener>, Path(id): Path<String
         is_by_card: body.method == Method::Card,
     };
     let (made, state) = api.run(Function::Payment, api.vouchers.pay(actor, &payment)).await?;
-    Ok(made_response(made, payment_json(id, state)))
+    Ok(execution_response(made, payment_json(id, state)))
 }
 
 async fn receipt(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
@@ -475,7 +475,7 @@ async fn history(State(Listener { api, .. }): State<Listener>, Path(wallet): Pat
     Ok(history_response(&api, found))
 }
 
-fn history_response(api: &Api, found: Aged<History>) -> Response {
+fn history_response(api: &Api, found: StaleRead<History>) -> Response {
     let transactions: Vec<Value> = found.value.movements.iter().map(|movement| movement_json(api, movement)).collect();
     let body = json!({
         "transactions": transactions,
@@ -517,8 +517,8 @@ async fn timed(request: Request, next: Next) -> impl IntoResponse {
 }
 
 /// Responds with 201 if this call has carried the operation out, and with 200 if it was a repetition.
-fn made_response(made: Made, body: Value) -> Response {
-    json_response(if made == Made::Now { StatusCode::CREATED } else { StatusCode::OK }, body)
+fn execution_response(made: Execution, body: Value) -> Response {
+    json_response(if made == Execution::Now { StatusCode::CREATED } else { StatusCode::OK }, body)
 }
 
 fn json_response(status: StatusCode, body: Value) -> Response {

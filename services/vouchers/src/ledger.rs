@@ -21,14 +21,14 @@ pub enum Freshness {
 }
 
 /// The result of a stale read, with an upper bound of its age.
-pub struct Aged<T> {
+pub struct StaleRead<T> {
     pub age_ms: u64,
     pub value: T,
 }
 
-impl<T> Aged<T> {
-    pub(crate) fn of(at: &ReadAt, value: T) -> Aged<T> {
-        Aged { age_ms: at.staleness_ns.div_ceil(1_000_000), value }
+impl<T> StaleRead<T> {
+    pub(crate) fn of(at: &ReadAt, value: T) -> StaleRead<T> {
+        StaleRead { age_ms: at.staleness_ns.div_ceil(1_000_000), value }
     }
 }
 

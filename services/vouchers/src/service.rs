@@ -152,7 +152,7 @@ impl Failure {
 
 /// Whether this call carried an operation out, or an earlier call with the same id did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Made {
+pub enum Execution {
     Now,
     Before,
 }

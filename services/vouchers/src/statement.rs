@@ -18,7 +18,7 @@ use crate::{
     actor::Actor,
     bank::Bank,
     chart::{Kind, code, is_foreign},
-    ledger::{Aged, Ledger},
+    ledger::{Ledger, StaleRead},
     rules::{Lot, Refusal, refund_chain},
     service::{CREDITS_PAGE, Failure, Purchase, Vouchers, authorize, authorize_merchant},
 };
@@ -98,7 +98,7 @@ impl History {
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Returns a wallet's balance, or `None` if there is no such wallet.
-    pub async fn balance(&self, actor: Actor, wallet: u128) -> Result<Aged<Option<Balance>>, Failure> {
+    pub async fn balance(&self, actor: Actor, wallet: u128) -> Result<StaleRead<Option<Balance>>, Failure> {
         authorize_reader(actor, wallet)?;
         let read = self.ledger.balances(&[self.chart.wallet(wallet)]).await?;
         let account = read.value.first().map(|found| self.checked_wallet(found.clone())).transpose()?;
@@ -107,12 +107,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             held: account.debits_pending.0,
             arriving: account.credits_pending.0,
         });
-        Ok(Aged::of(&read.at, balance))
+        Ok(StaleRead::of(&read.at, balance))
     }
 
     /// Returns the lots in a wallet, newest first.
-    pub async fn vouchers(&self, actor: Actor, wallet: u128) -> Result<Aged<Vec<Voucher>>, Failure> {
-        let Aged { age_ms, value } = self.balance(actor, wallet).await?;
+    pub async fn vouchers(&self, actor: Actor, wallet: u128) -> Result<StaleRead<Vec<Voucher>>, Failure> {
+        let StaleRead { age_ms, value } = self.balance(actor, wallet).await?;
         value.ok_or(Failure::NotFound)?;
         // Larger pages of credits are tried until one explains the balance.
         for limit in [CREDITS_PAGE, 16 * CREDITS_PAGE, EVENTS_MAX as u32] {
@@ -123,7 +123,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             };
             let value =
                 past.lots.iter().map(|lot| Voucher { lot: lot.clone(), refund: lot.purchase.map(refund) }).collect();
-            return Ok(Aged { age_ms, value });
+            return Ok(StaleRead { age_ms, value });
         }
         Err(Failure::Contended)
     }
@@ -135,7 +135,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         wallet: u128,
         limit: u32,
         before: Option<u64>,
-    ) -> Result<Aged<History>, Failure> {
+    ) -> Result<StaleRead<History>, Failure> {
         authorize_reader(actor, wallet)?;
         let history = self.history_of(self.chart.wallet(wallet), limit, before).await?;
         self.with_parties(history).await
@@ -149,7 +149,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         number: u128,
         limit: u32,
         before: Option<u64>,
-    ) -> Result<Aged<History>, Failure> {
+    ) -> Result<StaleRead<History>, Failure> {
         authorize_merchant(actor, number)?;
         let mut age_ms = 0;
         let mut complete_to = None;
@@ -169,11 +169,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
 
         movements.sort_by_key(|movement| Reverse(movement.at));
-        self.with_parties(Aged { age_ms, value: History::page(movements, complete_to, limit) }).await
+        self.with_parties(StaleRead { age_ms, value: History::page(movements, complete_to, limit) }).await
     }
 
     /// Looks up the number and the name of each movement's party. A party whose account isn't found is left out.
-    async fn with_parties(&self, mut history: Aged<History>) -> Result<Aged<History>, Failure> {
+    async fn with_parties(&self, mut history: StaleRead<History>) -> Result<StaleRead<History>, Failure> {
         let movements = &mut history.value.movements;
         let ids: BTreeSet<AccountId> =
             movements.iter().filter_map(|movement| Some(movement.party.as_ref()?.account)).collect();
@@ -199,7 +199,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         account_id: AccountId,
         limit: u32,
         before: Option<u64>,
-    ) -> Result<Aged<History>, Failure> {
+    ) -> Result<StaleRead<History>, Failure> {
         if !(1..=HISTORY_LIMIT_MAX).contains(&limit) {
             return Err(Failure::Invalid { field: "limit", reason: "must be 1 to 1,000" });
         }
@@ -234,7 +234,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 _ if read.value.scanned_to > 0 => Some(read.value.scanned_to),
                 _ => None,
             };
-            return Ok(Aged::of(&read.at, History::page(movements, complete_to, limit)));
+            return Ok(StaleRead::of(&read.at, History::page(movements, complete_to, limit)));
         }
     }
 

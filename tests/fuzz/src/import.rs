@@ -2,7 +2,7 @@
 
 use jangbu_formats::import::{
     amount::Scale,
-    csv::Reading,
+    csv::CsvOptions,
     date,
     extract::{Extract, Origin},
 };
@@ -13,7 +13,7 @@ pub fn import_csv(bytes: &[u8]) {
     let mut tables = bytes.splitn(2, |byte| *byte == 0);
     let transfers = tables.next().unwrap_or_default();
     let accounts = tables.next();
-    let reading = Reading {
+    let reading = CsvOptions {
         notation: (options >= 128).then(|| "1.234,56".parse().expect("it is one")),
         scale: Scale::All(u32::from(options % 19)),
         text_ids: options & 64 != 0,
@@ -21,7 +21,7 @@ pub fn import_csv(bytes: &[u8]) {
         date_order: date::Order::Dmy,
         time_zone: Some("America/Santiago".parse().expect("it is one")),
         currency: Some("$".into()),
-        ..Reading::default()
+        ..CsvOptions::default()
     };
     let extract = match Extract::read(transfers, accounts, &reading, Origin::File, true) {
         Ok(extract) => extract,

@@ -10,7 +10,7 @@ use std::{
 
 use jangbu_ledger::{AccountId, TransferId};
 use jangbu_migrate::import;
-use jangbu_program::failure::{During as _, Failure};
+use jangbu_program::failure::{Failure, IoContext as _};
 
 /// The ledger of the voucher service.
 pub const LEDGER: u32 = 410;

@@ -22,7 +22,7 @@ use jangbu_cli::{
 };
 use jangbu_client::id;
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     http,
     local_cluster::{ClusterSpec, LocalCluster, Node, free_ports},
     process::{self, Lifetime, ProcessHandle},
@@ -30,7 +30,7 @@ use jangbu_cluster::{
 use jangbu_migrate::import;
 use jangbu_program::{
     credentials::Credentials,
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     text,
 };
 use jangbu_proto::identity::{Grant, Ledgers, Role};
@@ -99,7 +99,7 @@ pub struct Stage<'a> {
     writer: Credentials,
     reader: Credentials,
     /// The cluster, for an operator's commands and checks.
-    pub global: Global,
+    pub global: GlobalOptions,
 }
 
 struct Service {
@@ -134,7 +134,8 @@ impl<'a> Stage<'a> {
         let writer = issue("vouchers", &[Role::Writer], Ledgers::Only(vec![LEDGER]))?;
         let reader = issue("vouchers-audit", &[Role::Reader], Ledgers::Only(vec![LEDGER]))?;
         let credentials = issue("operator", &[Role::Operator, Role::Auditor], Ledgers::All)?;
-        let global = Global { endpoints, cluster_id: None, credentials, timeout: TIMEOUT, output: Default::default() };
+        let global =
+            GlobalOptions { endpoints, cluster_id: None, credentials, timeout: TIMEOUT, output: Default::default() };
         let address = |port| format!("127.0.0.1:{port}");
         let ports = free_ports(2 + SERVICES_COUNT).during(|| "looking for free ports".into())?;
         let service = |port: &u16| Service { address: address(*port), process: Cell::new(None) };
@@ -324,7 +325,7 @@ impl Stage<'_> {
 impl Stage<'_> {
     /// Imports wallets: first a file with errors, of which nothing may be loaded. Returns what is to be said about it.
     pub async fn import(&self, name: &str, wallets: &[Wallet], has_errors: bool) -> Result<String, Failure> {
-        let importer = Global { credentials: self.writer.clone(), ..self.global.clone() };
+        let importer = GlobalOptions { credentials: self.writer.clone(), ..self.global.clone() };
         let mut named = String::new();
         if has_errors {
             let (arguments, planted) =

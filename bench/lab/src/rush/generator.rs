@@ -18,7 +18,7 @@
 use std::{io, process::Stdio, time::Duration};
 
 use jangbu_client::Transactions;
-use jangbu_program::failure::{During as _, Failure};
+use jangbu_program::failure::{Failure, IoContext as _};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, BufWriter},
     process::{Child, ChildStdin},

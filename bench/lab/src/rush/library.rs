@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-use jangbu_program::failure::{During as _, Failure};
+use jangbu_program::failure::{Failure, IoContext as _};
 use serde::Serialize;
 use tokio::process::Command;
 

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     health::{Health, health_text},
     nodes::{self, Node, NodeStatus, newest_status},
 };
@@ -33,7 +33,7 @@ pub enum Command {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
             Command::Init { peers } => {
                 if global.cluster_id.is_some() {

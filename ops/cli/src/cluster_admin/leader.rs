@@ -3,7 +3,7 @@
 mod balance;
 
 use clap::Subcommand;
-use jangbu_cluster::{connection::Global, nodes};
+use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{failure::Failure, output};
 use serde::Serialize;
 
@@ -46,7 +46,7 @@ struct Leader {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let leader = match self {
             Command::Show => {
                 let (operator, status) = nodes::any(global).await?;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use futures_util::future::join_all;
-use jangbu_cluster::{connection::Global, nodes};
+use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{
     failure::{Failure, Kind},
     operator::Operator,
@@ -74,7 +74,7 @@ Example:
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let reply = match self {
             Command::List => list(global).await?,
             Command::Add { peers, promote } => add(global, peers, promote).await?,
@@ -100,7 +100,7 @@ impl Command {
 
 /// Returns the members as the leader knows them, or without a leader, as any member does. Only a leader knows who
 /// answers.
-async fn list(global: &Global) -> Result<MembershipReply, Failure> {
+async fn list(global: &GlobalOptions) -> Result<MembershipReply, Failure> {
     let (operator, mut status) = nodes::any(global).await?;
     let leader = timeout(nodes::OPTIONAL_STATUS_TIMEOUT, nodes::leader_of(global, operator, status.clone())).await;
     if let Ok(Ok((_, of_leader))) = leader {
@@ -110,7 +110,7 @@ async fn list(global: &Global) -> Result<MembershipReply, Failure> {
 }
 
 /// Adds nodes as learners. With `promote`, waits until they have caught up, and promotes them all in one change.
-pub async fn add(global: &Global, peers: Vec<String>, promote: bool) -> Result<MembershipReply, Failure> {
+pub async fn add(global: &GlobalOptions, peers: Vec<String>, promote: bool) -> Result<MembershipReply, Failure> {
     let (leader, _) = nodes::leader(global).await?;
     let reply = leader.add_members(peers).await?;
     let nodes = reply.node_ids.clone();
@@ -124,7 +124,7 @@ pub async fn add(global: &Global, peers: Vec<String>, promote: bool) -> Result<M
 }
 
 /// Records new addresses of members.
-async fn update(global: &Global, peers: &[String]) -> Result<MembershipReply, Failure> {
+async fn update(global: &GlobalOptions, peers: &[String]) -> Result<MembershipReply, Failure> {
     // Fails if no named node answers, or if they are of two clusters.
     let (node, status) = nodes::any(global).await?;
     let leader = match nodes::leader_of(global, node, status).await {
@@ -143,7 +143,7 @@ async fn update(global: &Global, peers: &[String]) -> Result<MembershipReply, Fa
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tells all named nodes that answer where the members are now, and waits until they have a leader.
-async fn elect_at_new_addresses(global: &Global, peers: &[String]) -> Result<Operator, Failure> {
+async fn elect_at_new_addresses(global: &GlobalOptions, peers: &[String]) -> Result<Operator, Failure> {
     let endpoints = global.endpoints()?;
     let named: Vec<Operator> = endpoints.iter().map(|endpoint| global.operator(endpoint)).collect::<Result<_, _>>()?;
     let statuses = join_all(named.iter().map(Operator::status)).await;
@@ -180,7 +180,7 @@ const LAG_ENTRIES_MAX: u64 = 100;
 /// Waits until all these nodes have nearly the whole log. Calls `show` with the number of entries that one of them
 /// lacks.
 pub async fn wait_caught_up(
-    global: &Global,
+    global: &GlobalOptions,
     nodes: &[u64],
     deadline: Instant,
     mut show: impl FnMut(u64),

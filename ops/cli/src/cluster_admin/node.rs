@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     nodes::{self, Node, NodeStatus},
 };
 use jangbu_program::{
@@ -82,7 +82,7 @@ Examples:
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let nodes = nodes::ask_all(global).await?;
         nodes::check_any_answer(&nodes)?;
         let (Command::Drain { node, .. }
@@ -222,7 +222,7 @@ impl Plan {
     }
 
     /// Prints the plan: as the command's result in a dry run, and otherwise as a note.
-    fn announce(&self, global: &Global, dry_run: bool) -> Result<(), Failure> {
+    fn announce(&self, global: &GlobalOptions, dry_run: bool) -> Result<(), Failure> {
         if dry_run {
             return output::show(global.output, self, Plan::text);
         }
@@ -287,7 +287,7 @@ impl Plan {
     }
 
     /// Drains the node, or ends its drain if `drain` is false, and prints the result.
-    async fn drain(&self, global: &Global, drain: bool) -> Result<(), Failure> {
+    async fn drain(&self, global: &GlobalOptions, drain: bool) -> Result<(), Failure> {
         let Some(endpoint) = &self.endpoint else {
             return Err(Failure::new(Kind::Unavailable, format!("node {} doesn't answer", self.node))
                 .advise("a node that is down needs no drain; see its state: jangbu cluster status"));
@@ -301,7 +301,7 @@ impl Plan {
         output::show(global.output, &Drained { node: self.node, draining: drain, leader_id: reply.leader_id }, |_| text)
     }
 
-    async fn remove_after_drain(&self, global: &Global, force: bool) -> Result<(), Failure> {
+    async fn remove_after_drain(&self, global: &GlobalOptions, force: bool) -> Result<(), Failure> {
         if self.endpoint.is_some() {
             self.drain(global, true).await?;
         }
@@ -323,7 +323,7 @@ fn check_resumed(voters: &[u64], id: u64, replaced: u64) -> Result<(), Failure> 
 }
 
 /// Returns whether the node was removed before. Fails if it never was a member.
-async fn was_removed(global: &Global, node: u64) -> Result<bool, Failure> {
+async fn was_removed(global: &GlobalOptions, node: u64) -> Result<bool, Failure> {
     let (leader, status) = nodes::leader(global).await?;
     if NodeStatus::from(status).is_member(node) {
         return Ok(false);
@@ -333,7 +333,7 @@ async fn was_removed(global: &Global, node: u64) -> Result<bool, Failure> {
     Ok(true)
 }
 
-async fn remove(global: &Global, node: u64, force: bool) -> Result<(), Failure> {
+async fn remove(global: &GlobalOptions, node: u64, force: bool) -> Result<(), Failure> {
     let (leader, _) = nodes::leader(global).await?;
     let reply = leader.remove_member(node, force).await?;
     member::show(global.output, &reply)
@@ -348,7 +348,7 @@ struct Drained {
 }
 
 /// Adds the node at this address, and promotes it when it has caught up. Fails if it doesn't replace `replaced`.
-async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -> Result<(), Failure> {
+async fn add_voter(global: &GlobalOptions, peer: &str, replaced: u64, wait: Duration) -> Result<(), Failure> {
     let (leader, _) = nodes::leader(global).await?;
     // If the node is a member already, this succeeds and changes nothing.
     let reply = leader.add_members(vec![peer.to_owned()]).await?;

@@ -4,7 +4,7 @@
 //! (`node/src/group/quotas.rs`).
 
 use clap::{Args, Subcommand};
-use jangbu_cluster::{connection::Global, nodes};
+use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{failure::Failure, output, text};
 use jangbu_proto::cluster::v1::{Quota, QuotaUsage, Resource};
 use jangbu_raft_store::control::EACH_LEDGER;
@@ -109,7 +109,7 @@ impl Row {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let operator = nodes::reachable(global).await?;
         match self {
             Command::Show { ledger } => {

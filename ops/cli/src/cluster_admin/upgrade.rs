@@ -4,7 +4,7 @@
 //! the old format, and the old binary can be used again.
 
 use clap::Subcommand;
-use jangbu_cluster::{connection::Global, nodes};
+use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{failure::Failure, output};
 use jangbu_proto::cluster::v1::FinalizeUpgradeReply;
 use serde::Serialize;
@@ -76,7 +76,7 @@ impl Upgrade {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let dry_run = match self {
             Command::Status => true,
             Command::Finalize { dry_run } => dry_run,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use jangbu_client::{Client, Consistency, Pages, Timestamped};
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, EVENTS_MAX, QueryFilter, QueryFilterFlags, Text, TransferId,
 };
@@ -43,7 +43,7 @@ fn consistency(text: &str) -> Result<Consistency, String> {
 }
 
 impl ReadConsistency {
-    pub fn client(&self, global: &Global) -> Result<Client, Failure> {
+    pub fn client(&self, global: &GlobalOptions) -> Result<Client, Failure> {
         Ok(global.client()?.with_consistency(self.read))
     }
 }

@@ -16,7 +16,7 @@ use std::{
 
 use clap::Args;
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     local_cluster::{LocalCluster, Node},
 };
 use jangbu_migrate::import;
@@ -66,7 +66,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         self.check()?;
         dev::clear(&self.dir, global.timeout).await?;
         let outcome = dev::undone_if_interrupted(&self.dir, global.timeout, self.run_scenario(global)).await?;
@@ -102,14 +102,14 @@ impl Arguments {
     }
 
     /// Starts the cluster, imports, pays and verifies. If a check fails, prints all checks and returns an error.
-    async fn run_scenario(&self, global: &Global) -> Result<Verdict, Failure> {
+    async fn run_scenario(&self, global: &GlobalOptions) -> Result<Verdict, Failure> {
         let started = dev::start(&self.cluster(), global.timeout).await?;
         output::note(format!("three nodes are ready, {} ms after they were started:", started.ready_after_ms));
         for node in &started.nodes {
             output::note(format!("  node {} in {:<8} {}", node.id, node.data_center, node.client));
         }
         let cluster = LocalCluster::existing(&self.dir)?;
-        let global = Global {
+        let global = GlobalOptions {
             endpoints: started.endpoints,
             cluster_id: None,
             credentials: cluster.credentials(),
@@ -130,7 +130,12 @@ impl Arguments {
     }
 
     /// Sends payments through all nodes; the leader is killed in the middle, and restarted.
-    async fn pay(&self, cluster: &LocalCluster, global: &Global, checks: &mut Vec<Check>) -> Result<(), Failure> {
+    async fn pay(
+        &self,
+        cluster: &LocalCluster,
+        global: &GlobalOptions,
+        checks: &mut Vec<Check>,
+    ) -> Result<(), Failure> {
         let load = self.load_arguments();
         let (run, workers) = load.begin(&global.endpoints, global.timeout, &cluster.transport()?).await?;
         output::note(format!("{} clients pay through all three nodes", self.clients));
@@ -206,7 +211,12 @@ impl Arguments {
     }
 
     /// Runs `jangbu verify` with the ack log, and adds its findings to `checks`.
-    async fn prove(&self, cluster: &LocalCluster, global: &Global, checks: &mut Vec<Check>) -> Result<(), Failure> {
+    async fn prove(
+        &self,
+        cluster: &LocalCluster,
+        global: &GlobalOptions,
+        checks: &mut Vec<Check>,
+    ) -> Result<(), Failure> {
         output::note("verifying: every replica recomputes its digest, and every event is checked");
         let arguments =
             verify::Arguments { acknowledged: Some(self.ack_log()), audit: true, deep: false, allow_absent: false };
@@ -323,7 +333,7 @@ fn payment_checks(run: &Arc<Run>, report: &load::report::Report, failover: &Fail
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Imports the CSV files of a directory, and checks that each row became a transfer.
-async fn import(directory: &Path, global: &Global) -> Result<Check, Failure> {
+async fn import(directory: &Path, global: &GlobalOptions) -> Result<Check, Failure> {
     let arguments = || import::Arguments::csv(directory.join("transfers.csv"), directory.join("accounts.csv"));
     let predicted = import::Arguments { dry_run: true, ..arguments() }.report_of(global).await?;
     let report = arguments().report_of(global).await?;

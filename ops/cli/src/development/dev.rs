@@ -18,7 +18,7 @@ use jangbu_cluster::{
 };
 use jangbu_program::{
     credentials::Credentials,
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     interruption,
     operator::Operator,
     output::{self, Output},

@@ -39,7 +39,7 @@ use std::{
 use clap::{Args, ValueEnum, builder::ArgPredicate};
 use futures_util::FutureExt as _;
 use jangbu_client::{Client, ClusterId};
-use jangbu_cluster::connection::{self, Global};
+use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::{
     Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EVENTS_MAX, STEPS_MAX, StepResult, StepStatus,
     Transfer,
@@ -338,7 +338,7 @@ impl Run {
 }
 
 impl Arguments {
-    pub async fn run(mut self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(mut self, global: &GlobalOptions) -> Result<(), Failure> {
         self.check()?;
         let cluster_id = global.cluster_id;
         self.cluster_id = cluster_id;

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use jangbu_client::Client;
-use jangbu_cluster::connection::{self, Global};
+use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus,
     EVENTS_MAX, SharedFields, Transfer, TransferFlags, TransferId,
@@ -215,7 +215,7 @@ impl From<&(Transfer, Balances)> for StatementLine {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
             Command::Create(args) => create(args, global).await,
             Command::Show { ids, at: Some(at), consistency } => show_at(&ids, at, &consistency, global).await,
@@ -239,7 +239,7 @@ impl Command {
     }
 }
 
-async fn show(ids: &[AccountId], client: &Client, global: &Global) -> Result<(), Failure> {
+async fn show(ids: &[AccountId], client: &Client, global: &GlobalOptions) -> Result<(), Failure> {
     let accounts = client.lookup_accounts(ids).await.map_err(connection::failure)?.value;
     let mut views = Vec::new();
     for account in &accounts {
@@ -274,7 +274,12 @@ async fn last_freeze(client: &Client, account_id: AccountId) -> Result<Option<Tr
 }
 
 /// Prints the posted balances as of `at`. Then fails if one of the accounts didn't exist at that time.
-async fn show_at(ids: &[AccountId], at: u64, consistency: &ReadConsistency, global: &Global) -> Result<(), Failure> {
+async fn show_at(
+    ids: &[AccountId],
+    at: u64,
+    consistency: &ReadConsistency,
+    global: &GlobalOptions,
+) -> Result<(), Failure> {
     let client = consistency.client(global)?;
     let mut views = Vec::new();
     let mut missing = None;
@@ -309,7 +314,7 @@ fn check_all_found(ids: &[AccountId], accounts: &[Account]) -> Result<(), Failur
     }
 }
 
-async fn create(args: CreateArgs, global: &Global) -> Result<(), Failure> {
+async fn create(args: CreateArgs, global: &GlobalOptions) -> Result<(), Failure> {
     let client = global.client()?;
     let account = Account {
         id: args.id.unwrap_or_else(|| AccountId(client.next_id())),
@@ -347,7 +352,7 @@ async fn create_control(
     args: ControlArgs,
     flags: TransferFlags,
     limit: Option<Amount>,
-    global: &Global,
+    global: &GlobalOptions,
 ) -> Result<(), Failure> {
     let text = args.text.checked()?;
     let client = global.client()?;
@@ -396,14 +401,14 @@ fn account_filter(args: &HistoryArgs) -> AccountFilter {
     }
 }
 
-async fn transfers(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
+async fn transfers(args: HistoryArgs, global: &GlobalOptions) -> Result<(), Failure> {
     let client = args.consistency.client(global)?;
     let transfers = args.window.collect(client.account_transfer_pages(account_filter(&args))).await?;
     transfers.show(global.output, transfers_text)?;
     if transfers.items.is_empty() { check_exists(&client, args.id).await } else { Ok(()) }
 }
 
-async fn balances(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
+async fn balances(args: HistoryArgs, global: &GlobalOptions) -> Result<(), Failure> {
     let client = args.consistency.client(global)?;
     let statement = args.window.collect(client.account_statement_pages(account_filter(&args))).await?;
     statement.show(global.output, |lines: &[StatementLine]| {

@@ -12,7 +12,7 @@ use std::io::{self, Write};
 use clap::{Args, ValueEnum};
 use jangbu_cluster::{
     balances::{BalancesAsOf, LedgerChoice, PostedAccount, TimeBasis},
-    connection::Global,
+    connection::GlobalOptions,
     trial_balance::{Totals, TrialBalance},
 };
 use jangbu_program::{
@@ -66,7 +66,7 @@ enum Grouping {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         if self.csv && global.output == Output::Json {
             return Err(Failure::usage("--csv and --output json exclude each other"));
         }
@@ -100,7 +100,7 @@ impl Arguments {
         if self.effective { TimeBasis::Effective } else { TimeBasis::Booking }
     }
 
-    async fn read(&self, global: &Global) -> Result<BalancesAsOf, Failure> {
+    async fn read(&self, global: &GlobalOptions) -> Result<BalancesAsOf, Failure> {
         let client = global.client()?.with_retry_timeout(global.timeout);
         let ledgers = self.ledger.map_or(LedgerChoice::All, LedgerChoice::Only);
         let spinner = progress::spinner("reading accounts");

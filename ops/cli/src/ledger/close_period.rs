@@ -1,7 +1,7 @@
 //! `jangbu close-period`: closes a ledger's books up to a past time, with a control transfer.
 
 use clap::Args;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_ledger::{AccountId, EFFECTIVE_TIME_MIN, Transfer, TransferId};
 use jangbu_program::{failure::Failure, text};
 
@@ -40,7 +40,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let text = self.text.checked()?;
         let client = global.client()?;
         let id = self.id.unwrap_or_else(|| TransferId(client.next_id()));

@@ -5,7 +5,7 @@
 
 use clap::Args;
 use jangbu_client::{ChangeEvent, Client};
-use jangbu_cluster::connection::{self, Global};
+use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, EventsStart, TransferFlags, TransferId};
 use jangbu_program::{
     failure::Failure,
@@ -57,7 +57,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         if self.latest_cursor {
             let cursor = self.consistency.client(global)?.latest_cursor().await.map_err(connection::failure)?;
             return output::show(global.output, &cursor.to_string(), String::clone);

@@ -27,7 +27,7 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_cluster::{connection::Global, private_directory};
+use jangbu_cluster::{connection::GlobalOptions, private_directory};
 use jangbu_formats::export::{
     columns::{Expiry, Row as _, TransferRow},
     manifest::{self, Manifest, Sums, Tally},
@@ -37,7 +37,7 @@ use jangbu_formats::export::{
 use jangbu_ledger::{Account, Digest, EventNumber};
 use jangbu_program::{
     clock,
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     interruption, output, progress,
     temporary_directory::TemporaryDirectory,
     text,
@@ -101,7 +101,7 @@ struct Report {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let began = Instant::now();
         let work = Work::beside(&self.out)?;
         let copy = work.directory.path().join(COPY);
@@ -133,7 +133,7 @@ impl Arguments {
         output::show(global.output, &report, text_of)
     }
 
-    async fn copy_state(&self, global: &Global, work: &Path) -> Result<StateCopy, Failure> {
+    async fn copy_state(&self, global: &GlobalOptions, work: &Path) -> Result<StateCopy, Failure> {
         let Some(location) = &self.from else { return state_copy::of_cluster(global, work, self.rate).await };
         let location = LocationArguments { location: location.clone(), key_file: self.key_file.clone() };
         state_copy::of_backup(&location.existing(global).await?, Moment::of(self.index, self.time), work).await

@@ -11,7 +11,7 @@ mod arguments;
 use arguments::{CaptureArgs, HoldArgs, PayArgs, RefundArgs, StepArgs, TransactionArgs};
 use clap::Subcommand;
 use jangbu_client::{Client, StepError};
-use jangbu_cluster::connection::{self, Global};
+use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::{Name, Step, StepResult, Transaction, TransactionLookup, Transfer, item_amounts};
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -76,7 +76,7 @@ Exits with 1 if there is no such transaction, and then names the latest refusal 
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let step = match self {
             Command::Pay(args) => args.step().await?,
             Command::Hold(args) => args.step().await?,
@@ -93,7 +93,7 @@ impl Command {
 }
 
 /// Books a step and prints its result. Then fails unless the step stands as it was asked for.
-async fn book(client: &Client, step: &Step, global: &Global) -> Result<(), Failure> {
+async fn book(client: &Client, step: &Step, global: &GlobalOptions) -> Result<(), Failure> {
     let subject = format!("the step `{}` of transaction {}", step.kind().name(), step.transaction_id);
     interruption::advise(RETRY_ADVICE);
     let call = async { client.create_steps(std::slice::from_ref(step)).await.map_err(connection::failure) };
@@ -132,7 +132,7 @@ fn failure_of(step: &Step, error: StepError) -> Failure {
 }
 
 /// Prints a transaction with all its steps. If there is none, fails with the latest refusal of its payment or hold.
-async fn show(client: &Client, ledger: u32, id: &Name, global: &Global) -> Result<(), Failure> {
+async fn show(client: &Client, ledger: u32, id: &Name, global: &GlobalOptions) -> Result<(), Failure> {
     if let Some(transaction) = client.transactions(ledger).get(id.as_str()).await? {
         let view = TransactionView::new(ledger, id, &transaction);
         return output::show(global.output, &view, |_| transaction_text(id, &transaction));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use jangbu_client::{Client, PendingOutcome, TransferDetails};
-use jangbu_cluster::connection::{self, Global};
+use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::{
     AccountFlags, AccountId, Amount, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
 };
@@ -186,7 +186,7 @@ struct ShowView<'a> {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
             Command::Create(args) => {
                 let client = global.client()?;
@@ -250,7 +250,7 @@ fn resolving(client: &Client, args: ResolveArgs, amount: Amount, flags: Transfer
 }
 
 /// Prints transfers with their outcomes and refunds. Then fails if one of the ids wasn't found.
-async fn show(ids: &[TransferId], client: &Client, global: &Global) -> Result<(), Failure> {
+async fn show(ids: &[TransferId], client: &Client, global: &GlobalOptions) -> Result<(), Failure> {
     let mut found: Vec<TransferDetails> = Vec::new();
     for id in ids {
         found.extend(client.get_transfer(*id).await.map_err(connection::failure)?.value);
@@ -329,7 +329,7 @@ fn refunds_text(details: &TransferDetails) -> String {
 }
 
 /// Creates a transfer and prints its result. Fails if the ledger's rules refuse the transfer.
-pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn create(client: &Client, transfer: Transfer, global: &GlobalOptions) -> Result<(), Failure> {
     let retry_advice = format!("repeat the command with --id {}: it takes effect only once", transfer.id);
     let result = send(client, &transfer, &retry_advice).await?;
     let is_recorded = matches!(result.status, CreateTransferStatus::Created | CreateTransferStatus::Exists);

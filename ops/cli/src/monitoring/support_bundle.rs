@@ -22,7 +22,7 @@ use std::{
 
 use clap::Args;
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     health::Health,
     http,
     local_cluster::{self, LocalCluster},
@@ -30,7 +30,7 @@ use jangbu_cluster::{
 };
 use jangbu_program::{
     atomic_file, clock,
-    failure::{During as _, Failure},
+    failure::{Failure, IoContext as _},
     output,
 };
 use regex::{Captures, Regex};
@@ -77,7 +77,7 @@ struct Made {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let mut bundle = Bundle::default();
         self.ask_cluster(global, &mut bundle).await;
         for Source { name, config, log } in self.sources(&mut bundle) {
@@ -96,7 +96,7 @@ impl Arguments {
     }
 
     /// Adds the cluster's status and health, and each node's metrics and readiness, to the bundle.
-    async fn ask_cluster(&self, global: &Global, bundle: &mut Bundle) {
+    async fn ask_cluster(&self, global: &GlobalOptions, bundle: &mut Bundle) {
         let nodes = match nodes::ask_all(global).await {
             Ok(nodes) => nodes,
             Err(failure) => return bundle.missing("the status of the nodes", &failure.message),

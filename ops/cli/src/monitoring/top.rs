@@ -14,7 +14,7 @@ use std::{io::IsTerminal as _, time::Duration};
 
 use clap::Args;
 use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
-use jangbu_cluster::{connection::Global, nodes, sample::Sample, view::View};
+use jangbu_cluster::{connection::GlobalOptions, nodes, sample::Sample, view::View};
 use jangbu_program::{
     failure::{Failure, Kind},
     interruption::until_signal,
@@ -51,13 +51,13 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         if self.interval < Duration::from_millis(100) {
             return Err(Failure::usage("--interval is too short").advise("use 100ms or longer"));
         }
         // A node that doesn't answer within the interval is shown as unreachable.
         let timeout_max = self.interval.max(Duration::from_secs(1));
-        let global = Global { timeout: global.timeout.min(timeout_max), ..global.clone() };
+        let global = GlobalOptions { timeout: global.timeout.min(timeout_max), ..global.clone() };
         match (self.once, global.output) {
             (true, output) => self.once(&global, output).await,
             (false, Output::Json) => until_signal(self.lines(&global)).await,
@@ -68,7 +68,7 @@ impl Arguments {
         }
     }
 
-    async fn once(&self, global: &Global, output: Output) -> Result<(), Failure> {
+    async fn once(&self, global: &GlobalOptions, output: Output) -> Result<(), Failure> {
         let before = Sample::take(global).await?;
         tokio::time::sleep(self.interval).await;
         let now = Sample::take(global).await?;
@@ -83,7 +83,7 @@ impl Arguments {
     }
 
     /// Prints a line of JSON for each sample, until the reader closes the pipe.
-    async fn lines(&self, global: &Global) -> Result<(), Failure> {
+    async fn lines(&self, global: &GlobalOptions) -> Result<(), Failure> {
         let mut before = Sample::take(global).await?;
         let mut ticks = ticks(self.interval).await;
         loop {
@@ -95,7 +95,7 @@ impl Arguments {
     }
 
     /// Draws the full screen anew after each sample, until the user quits.
-    async fn live(&self, global: &Global) -> Result<(), Failure> {
+    async fn live(&self, global: &GlobalOptions) -> Result<(), Failure> {
         let mut before = Sample::take(global).await?;
         // Also restores the terminal after a panic.
         let mut terminal = ratatui::try_init()?;

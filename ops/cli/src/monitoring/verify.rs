@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use clap::Args;
 use jangbu_client::Client;
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     replicas::{self, Replicas},
 };
 use jangbu_ledger::Transfer;
@@ -99,7 +99,7 @@ pub struct AuditReport {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let report = self.report_of(global).await?;
         output::show(global.output, &report, Report::text)?;
         match report.problems.len() {
@@ -112,7 +112,7 @@ impl Arguments {
     }
 
     /// Compares the replicas, runs the further checks that the arguments ask for, and collects all problems.
-    pub async fn report_of(&self, global: &Global) -> Result<Report, Failure> {
+    pub async fn report_of(&self, global: &GlobalOptions) -> Result<Report, Failure> {
         let replicas = replicas::ask(global).await?;
         let audit = if self.audit || self.acknowledged.is_some() {
             let acknowledged = match &self.acknowledged {

@@ -29,7 +29,7 @@ pub mod verify;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::backup::repository::{Location, Repository};
 use jangbu_program::{failure::Failure, output, text};
 use serde::Serialize;
@@ -103,7 +103,7 @@ impl LocationArguments {
     }
 
     /// Opens the repository. Fails if it doesn't exist, or is of another cluster than `--cluster-id` names.
-    pub async fn existing(&self, global: &Global) -> Result<Repository, Failure> {
+    pub async fn existing(&self, global: &GlobalOptions) -> Result<Repository, Failure> {
         if !self.location.contains("://") && !std::path::Path::new(&self.location).is_dir() {
             return Err(Failure::usage(format!("{}: there is no such directory", self.location))
                 .advise("name the same location as for `jangbu backup run`"));
@@ -115,7 +115,7 @@ impl LocationArguments {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
             Command::Run(arguments) => arguments.run(global).await,
             Command::List(arguments) => list(&arguments, global).await,
@@ -151,7 +151,7 @@ struct Backup {
 }
 
 /// Prints the full backups of a repository, and how far the log continues each of them.
-async fn list(arguments: &LocationArguments, global: &Global) -> Result<(), Failure> {
+async fn list(arguments: &LocationArguments, global: &GlobalOptions) -> Result<(), Failure> {
     let repository = arguments.existing(global).await?;
     let catalog = Catalog::read(&repository).await?;
     let backup = |full: &catalog::FullBackup| Backup {

@@ -13,7 +13,7 @@
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use clap::Args;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{
     clock,
     failure::{Failure, Kind},
@@ -90,7 +90,7 @@ struct Report {
 impl Arguments {
     /// Shows what the survivor has, and recovers if `--accept-data-loss-after` names its last entry. Without that
     /// option, it changes nothing, and fails with the command that confirms.
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         inspect::check_owner(&self.dir)?;
         let survivor = Survivor::read(self.dir.clone())?;
         global.check_cluster_id(self.dir.display(), &survivor.cluster_id)?;

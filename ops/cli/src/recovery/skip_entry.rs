@@ -15,7 +15,7 @@
 use std::{collections::BTreeMap, str::FromStr};
 
 use clap::Args;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_ledger::Step;
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -25,7 +25,7 @@ use jangbu_proto::json::TransferView;
 use jangbu_raft_store::{
     StoreError,
     restore::RestoreError,
-    skip::{self, Examination},
+    skip::{self, ReplayReport},
 };
 use serde::Serialize;
 
@@ -126,7 +126,7 @@ impl From<&Step> for SkippedStep {
 impl Arguments {
     /// Shows the faulty entry and this node's code, and marks the entry if `--codes` passes the checks. Without
     /// `--codes`, it changes nothing, and fails with advice on the next step.
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         inspect::check_owner(&self.directory.dir)?;
         // The directory is opened only for the error, which says what to do if it is in use or belongs to no node.
         drop(inspect::open(&self.directory)?);
@@ -158,7 +158,7 @@ impl Arguments {
 
     /// Fails unless the codes prove that each member that isn't lost either holds the same entry and state as this
     /// node, or lacks the entry. It also fails if another member runs, or if no majority holds the entry.
-    async fn check(&self, examined: &Examination) -> Result<(), Failure> {
+    async fn check(&self, examined: &ReplayReport) -> Result<(), Failure> {
         let membership = &examined.membership;
         let mut codes = BTreeMap::new();
         for MemberCode { node_id, code } in &self.codes {
@@ -212,7 +212,7 @@ impl Arguments {
     }
 
     /// Fails if this node has a faulty entry, and the `holders` of that entry are not a majority of the voters.
-    fn check_majority(&self, examined: &Examination, holders: &[u64]) -> Result<(), Failure> {
+    fn check_majority(&self, examined: &ReplayReport, holders: &[u64]) -> Result<(), Failure> {
         let voters: Vec<u64> = examined.membership.voter_ids().collect();
         let holding = voters.iter().filter(|id| holders.contains(id)).count();
         if examined.faulty.is_some() && holding <= voters.len() / 2 {
@@ -242,12 +242,12 @@ fn refuse(why: String, advice: &str) -> Result<(), Failure> {
     Err(Failure::new(Kind::Conflict, why).advise(advice))
 }
 
-fn code_of(examined: &Examination, node_id: u64) -> String {
+fn code_of(examined: &ReplayReport, node_id: u64) -> String {
     examined.code(node_id).unwrap_or_else(|| format!("{ENDS}{}", examined.last.index))
 }
 
 /// Returns whether a member's log ends before the entry: it will receive the marked one.
-fn lacks_entry(code: &str, examined: &Examination) -> bool {
+fn lacks_entry(code: &str, examined: &ReplayReport) -> bool {
     let end = code.strip_prefix(ENDS).and_then(|index| index.parse::<u64>().ok());
     end.zip(examined.faulty.as_ref()).is_some_and(|(end, faulty)| end < faulty.log_id.index)
 }
@@ -260,8 +260,8 @@ fn failure(error: RestoreError) -> Failure {
 }
 
 impl Report {
-    fn of(examined: &Examination, marked: bool) -> Report {
-        let Examination { identity, membership, last, faulty, .. } = examined;
+    fn of(examined: &ReplayReport, marked: bool) -> Report {
+        let ReplayReport { identity, membership, last, faulty, .. } = examined;
         let faulty = faulty.as_ref();
         Report {
             node_id: identity.node_id,

@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 
 use clap::Subcommand;
-use jangbu_cluster::{connection::Global, nodes};
+use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{
     failure::{Failure, Kind},
     operator::Operator,
@@ -125,7 +125,7 @@ struct VerifiedNode {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
             Command::List { from, last } => list(global, from, last).await,
             Command::Verify => verify(global).await,
@@ -134,7 +134,7 @@ impl Command {
 }
 
 /// Prints the records from number `from` on. Without `from`, it prints the newest `last` records.
-async fn list(global: &Global, from: Option<u64>, last: u64) -> Result<(), Failure> {
+async fn list(global: &GlobalOptions, from: Option<u64>, last: u64) -> Result<(), Failure> {
     let operator = nodes::reachable(global).await?;
     let is_part = from.is_none();
     let from = match from {
@@ -179,7 +179,7 @@ fn show(output: Output, records: &[Record]) -> Result<(), Failure> {
 
 /// Verifies every node's trail, compares the trails, and prints the result. Fails if a trail is damaged or differs, or
 /// if a node is absent.
-async fn verify(global: &Global) -> Result<(), Failure> {
+async fn verify(global: &GlobalOptions) -> Result<(), Failure> {
     let answers = nodes::ask_all(global).await?;
     nodes::check_any_answer(&answers)?;
     let mut nodes = Vec::new();

@@ -15,11 +15,11 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_jwt::{KeySet, KeySetError};
 use jangbu_program::{
     atomic_file,
-    failure::{During as _, Failure},
+    failure::{Failure, IoContext as _},
     interruption,
     oidc_provider::{Provider, Url},
     output::{self, Output},
@@ -94,7 +94,7 @@ impl Refreshed {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let Command::Keys(args) = self;
         if args.interval.is_zero() {
             return Err(Failure::usage("--interval must be more than 0"));

@@ -11,11 +11,11 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_cluster::{connection::Global, nodes};
+use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{
     atomic_file,
     clock::now_ns,
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     interruption, output, text,
 };
 use jangbu_proto::{
@@ -198,7 +198,7 @@ impl CreatedToken {
 }
 
 impl Command {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
             Command::Create(options) => create(global, options).await,
             Command::List => list(global).await,
@@ -209,7 +209,7 @@ impl Command {
 
 /// Revokes tokens in order. It uses one connection, because the node may be under attack. It makes no call afterwards,
 /// because the last token may be the caller's own.
-async fn revoke(global: &Global, names: &[String]) -> Result<(), Failure> {
+async fn revoke(global: &GlobalOptions, names: &[String]) -> Result<(), Failure> {
     let operator = nodes::reachable(global).await?;
     for name in names {
         operator.revoke_token(name.clone()).await?;
@@ -222,7 +222,7 @@ async fn revoke(global: &Global, names: &[String]) -> Result<(), Failure> {
 
 /// Generates a secret, registers its hash in the cluster, and shows the secret or saves it in a file. If the call
 /// fails, the file is removed, unless the outcome is unknown.
-async fn create(global: &Global, options: Create) -> Result<(), Failure> {
+async fn create(global: &GlobalOptions, options: Create) -> Result<(), Failure> {
     let operator = nodes::reachable(global).await?;
     let bearer =
         BearerToken::new(&options.name, rand::random()).map_err(|malformed| Failure::usage(malformed.to_string()))?;
@@ -286,7 +286,7 @@ fn write_new(path: &Path, token: &str) -> Result<(), Failure> {
     atomic_file::create(path, format!("{token}\n").as_bytes(), 0o600).during(|| path.display().to_string())
 }
 
-async fn list(global: &Global) -> Result<(), Failure> {
+async fn list(global: &GlobalOptions) -> Result<(), Failure> {
     let operator = nodes::reachable(global).await?;
     let now = now_ns();
     let tokens: Vec<Token> =

@@ -18,7 +18,7 @@ use super::{
     table::{Format, Written},
 };
 use crate::{
-    failure::{During as _, Failure},
+    failure::{Failure, IoContext as _},
     text,
 };
 

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use super::columns::Row;
 use crate::{
-    failure::{During as _, Failure},
+    failure::{Failure, IoContext as _},
     text,
 };
 

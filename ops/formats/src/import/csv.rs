@@ -11,7 +11,7 @@
 //! The separator is a comma, a semicolon, a tab or `|`: whichever splits the header into the required columns. It is
 //! never guessed from a row, whose text a payer may have chosen.
 //!
-//! [`Reading`] finds transfers in files with other columns, too. A bank's statement of one account has amounts in both
+//! [`CsvOptions`] finds transfers in files with other columns, too. A bank's statement of one account has amounts in both
 //! directions. A *reverse* row moves money from its credit account to its debit account, and is marked in one of these
 //! ways:
 //! * Its amount is in a second column, `reverse_amount`.
@@ -51,7 +51,7 @@ use crate::failure::Failure;
 /// A table of accounts has a header with its fields' names, so only `notation`, `scale`, `multiline`, `text_ids` and
 /// `currency` apply to it.
 #[derive(Clone, Debug, Default)]
-pub struct Reading {
+pub struct CsvOptions {
     /// The name of the column that holds a field, by the field's name.
     pub map: BTreeMap<String, String>,
     /// The value that a field has in every row, by the field's name.
@@ -85,7 +85,7 @@ pub struct Reading {
     pub newest_first: bool,
 }
 
-impl Reading {
+impl CsvOptions {
     /// Fails if options contradict each other, or if an option lacks another that it needs.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let directions = self.reverse_if.iter().chain(&self.forward_if);
@@ -106,13 +106,13 @@ impl Reading {
     }
 
     /// Returns only the options that apply to the table of accounts.
-    pub(super) fn for_accounts(&self) -> Reading {
-        let Reading { notation, scale, multiline, text_ids, currency, .. } = self.clone();
-        Reading { notation, scale, multiline, text_ids, currency, ..Reading::default() }
+    pub(super) fn for_accounts(&self) -> CsvOptions {
+        let CsvOptions { notation, scale, multiline, text_ids, currency, .. } = self.clone();
+        CsvOptions { notation, scale, multiline, text_ids, currency, ..CsvOptions::default() }
     }
 
     /// Returns the options for the table of transfers, with `id_from` in a canonical order.
-    pub(super) fn for_transfers(&self) -> Reading {
+    pub(super) fn for_transfers(&self) -> CsvOptions {
         // Ids must not depend on the order or the case in which columns are named, nor on how often.
         let mut transfers = self.clone();
         transfers.id_from.sort_by_key(|name| name.trim().to_lowercase());
@@ -209,7 +209,7 @@ impl Field {
 pub(super) struct Table<'a> {
     pub(super) record: Record,
     pub(super) origin: Origin,
-    pub(super) reading: &'a Reading,
+    pub(super) reading: &'a CsvOptions,
 }
 
 /// What a table has besides its valid rows.

@@ -27,7 +27,7 @@ use self::journals::Journals;
 use super::{
     amount::Scale,
     csv::{
-        Reading, Table,
+        CsvOptions, Table,
         row::{BalancesAfter, ParsedAccount, ParsedTransfer, Row, repeated_id},
     },
     problem::NO_LINE,
@@ -40,7 +40,7 @@ pub use super::{
     problem::{Problem, ProblemKind, Record},
 };
 use crate::{
-    failure::{During, Failure},
+    failure::{Failure, IoContext},
     text,
 };
 
@@ -178,7 +178,7 @@ impl Extract {
     pub fn read(
         transfers: impl io::Read,
         accounts: Option<impl io::Read>,
-        reading: &Reading,
+        reading: &CsvOptions,
         origin: Origin,
         is_whole_history: bool,
     ) -> Result<Extract, Failure> {

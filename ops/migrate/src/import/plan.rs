@@ -4,7 +4,7 @@
 //!     look up    the accounts and transfers that exist already are compared, and left out
 //!     order      as in the source; by date if the dates are far from that order, unless sorting refuses more rows
 //!                or could change a result
-//!     rehearse   a row that lacks money or its pending transfer is held back, and tried again when that comes
+//!     dry run    a row that lacks money or its pending transfer is held back, and tried again when that comes
 //!     date       each record gets its date, or the next free nanosecond
 //! ```
 //!
@@ -33,7 +33,7 @@ use jangbu_program::{
 
 use super::{
     controls::Controls,
-    rehearsal::{Original, Rehearsal},
+    dry_run::{DryRun, Original},
 };
 use crate::{
     compare::{self, Field, Sums},
@@ -75,7 +75,7 @@ pub struct Plan {
     longest_chain: usize,
     /// The timestamp before the first record, if dates are kept. Otherwise the cluster assigns the timestamps.
     pub dated_after: Option<u64>,
-    rehearsal: Rehearsal,
+    dry_run: DryRun,
     /// What the refused rows would have posted.
     refused: HashMap<AccountId, Sums>,
     /// The accounts that refuse all their rows, and that a problem names already.
@@ -126,7 +126,7 @@ impl Plan {
     ) -> Result<(Plan, Order), Failure> {
         let mut plan = Plan::default();
         if let Some(target) = target {
-            plan.rehearsal.accounts = target.accounts(extract.account_keys.keys().copied()).await?;
+            plan.dry_run.accounts = target.accounts(extract.account_keys.keys().copied()).await?;
         }
         plan.add_accounts(extract);
         plan.note_bad_accounts(extract);
@@ -152,12 +152,12 @@ impl Plan {
 
     /// Returns whether this id is that of a pending transfer that a row names, and that has a timeout.
     pub fn may_expire(&self, id: TransferId) -> bool {
-        self.rehearsal.originals.get(&id).is_some_and(|original| original.transfer.timeout != 0)
+        self.dry_run.originals.get(&id).is_some_and(|original| original.transfer.timeout != 0)
     }
 
     /// Returns the balance that an account would have if all new rows were created, including the refused ones.
     pub fn balance(&self, id: AccountId) -> Option<i128> {
-        let booked = self.rehearsal.accounts.get(&id).map(Sums::of).unwrap_or_default();
+        let booked = self.dry_run.accounts.get(&id).map(Sums::of).unwrap_or_default();
         booked.plus(self.refused.get(&id).copied().unwrap_or_default()).balance()
     }
 
@@ -169,7 +169,7 @@ impl Plan {
             self.longest_chain = self.longest_chain.max(rows.len());
             let mut absent = Vec::new();
             for row in rows {
-                match self.rehearsal.accounts.get(&row.account.id) {
+                match self.dry_run.accounts.get(&row.account.id) {
                     Some(found) if found.ledger != row.account.ledger => {
                         self.problems.push(row.problem(ProblemKind::Taken, TAKEN));
                     }
@@ -186,7 +186,7 @@ impl Plan {
                 continue;
             }
             let chain: Vec<Account> = rows.iter().map(|row| row.account.clone()).collect();
-            match self.rehearsal.create_accounts(&chain) {
+            match self.dry_run.create_accounts(&chain) {
                 Ok(()) => self.accounts.extend(end - rows.len()..end),
                 Err((index, status)) => self.problems.push(rows[index].problem(ProblemKind::Refused, status.name())),
             }
@@ -252,13 +252,13 @@ impl Plan {
         Ok(chains)
     }
 
-    /// Copies the transfers with these ids from the cluster into the rehearsal, if they exist.
+    /// Copies the transfers with these ids from the cluster into the dry run, if they exist.
     async fn load_originals(&mut self, originals: Vec<TransferId>, target: Target<'_>) -> Result<(), Failure> {
         for id in originals {
             if let Some(found) = target.client.get_transfer(id).await?.value {
                 let state = found.outcome.map(|outcome| outcome.state);
                 let original = Original { transfer: found.transfer, state, refunded: found.refunded };
-                self.rehearsal.originals.insert(id, original);
+                self.dry_run.originals.insert(id, original);
             }
         }
         Ok(())
@@ -289,7 +289,7 @@ impl Plan {
         }
     }
 
-    /// Rehearses the chains in order. A chain that lacks money or its original is held back, and is tried again when
+    /// Dry-runs the chains in order. A chain that lacks money or its original is held back, and is tried again when
     /// another chain may have supplied that need.
     fn add_transfers(&mut self, extract: &Extract, chains: Vec<Chain>) -> io::Result<()> {
         let mut held: HashMap<Need, VecDeque<Chain>> = HashMap::new();
@@ -340,7 +340,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Rehearses a chain, and adds it to the plan or to the problems. If the chain is held back instead, returns what
+    /// Dry-runs a chain, and adds it to the plan or to the problems. If the chain is held back instead, returns what
     /// it needs. Adds to `supplied` the needs of other chains that this chain may have met.
     fn attempt(
         &mut self,
@@ -352,7 +352,7 @@ impl Plan {
         let rows = read_rows(extract, chain.clone())?;
         let transfers: Vec<Transfer> = rows.iter().map(|row| row.transfer.clone()).collect();
         self.substitute_missing_accounts(extract, &rows);
-        let Err((index, status)) = self.rehearsal.create_transfers(&transfers, &extract.originals) else {
+        let Err((index, status)) = self.dry_run.create_transfers(&transfers, &extract.originals) else {
             self.transfers.extend(chain.clone());
             for transfer in &transfers {
                 supplied.push(Need::Balance(transfer.debit_account_id));
@@ -394,7 +394,7 @@ impl Plan {
         Ok(None)
     }
 
-    /// Reports each missing account of these rows, and rehearses with an account without limits in its place. Otherwise
+    /// Reports each missing account of these rows, and continues with an account without limits in its place. Otherwise
     /// all its rows would be refused, and then the rows that need their money.
     fn substitute_missing_accounts(&mut self, extract: &Extract, rows: &[TransferRow]) {
         for row in rows {
@@ -402,7 +402,7 @@ impl Plan {
             let sides =
                 [(debit_account_id, Status::DebitAccountNotFound), (credit_account_id, Status::CreditAccountNotFound)];
             for (id, status) in sides {
-                if let Entry::Vacant(place) = self.rehearsal.accounts.entry(id) {
+                if let Entry::Vacant(place) = self.dry_run.accounts.entry(id) {
                     place.insert(Account { id, ledger, code, ..Account::default() });
                     self.report_once(extract, id, row, status);
                 }
@@ -413,7 +413,7 @@ impl Plan {
     /// Returns the account that has caused a refusal, if it would refuse any such transfer: it is closed, or in another
     /// ledger.
     fn unusable_account(&self, refused: &Transfer, status: Status) -> Option<AccountId> {
-        let is_elsewhere = |id: &AccountId| self.rehearsal.accounts[id].ledger != refused.ledger;
+        let is_elsewhere = |id: &AccountId| self.dry_run.accounts[id].ledger != refused.ledger;
         match status {
             Status::DebitAccountAlreadyClosed => Some(refused.debit_account_id),
             Status::CreditAccountAlreadyClosed => Some(refused.credit_account_id),
@@ -439,7 +439,7 @@ impl Plan {
     /// Adds the balance of each funded account to `supplied`, so that the chains which wait for it are tried again.
     fn fund_despite_refusal(&mut self, transfer: &Transfer, supplied: &mut Vec<Need>) {
         for (id, sums) in Sums::postings(transfer, posted(transfer)) {
-            let account = self.rehearsal.accounts.get_mut(&id).expect("a missing account has a substitute");
+            let account = self.dry_run.accounts.get_mut(&id).expect("a missing account has a substitute");
 
             // A posting funds an account if it makes room under the account's limit: a credit allows more debits, and
             // a debit allows more credits.
@@ -662,7 +662,7 @@ pub fn chain_too_long() -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_formats::import::csv::Reading;
+    use jangbu_formats::import::csv::CsvOptions;
 
     use super::*;
 
@@ -680,7 +680,7 @@ mod tests {
             transfers += &format!("1,1,{fields},{ids},2020-01-01T00:{time}Z\n");
         }
         let extract =
-            Extract::read(transfers.as_bytes(), Some(accounts.as_bytes()), &Reading::default(), Origin::File, true);
+            Extract::read(transfers.as_bytes(), Some(accounts.as_bytes()), &CsvOptions::default(), Origin::File, true);
         let extract = extract.unwrap();
         assert_eq!(extract.problems, []);
         let mut plan = Plan::of(&extract, None).await.unwrap();

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::import::extract::{Extract, Problem, ProblemKind, Record};
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -38,7 +38,7 @@ pub struct Arguments {
 
 impl Arguments {
     /// Plans the source's import and prints the report. Fails if a row has a problem or a balance differs.
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let (extract, _) = migration.read_all().await?;
         let spinner = progress::spinner("trying the rows");

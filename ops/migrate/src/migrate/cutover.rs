@@ -16,7 +16,7 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::import::extract::Extract;
 use jangbu_ledger::Cursor;
 use jangbu_program::{
@@ -94,7 +94,7 @@ struct Reconciled {
 
 impl Arguments {
     /// Reconciles both sides and creates the write block, unless it exists already. Prints the result.
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let mut poller = SourcePoller::connect(&migration).await?;
         let creation = Creation::of(&poller.source, &migration, self.pause_max).await?;

@@ -18,7 +18,7 @@ use std::{
 
 use clap::Args;
 use jangbu_client::{ChangeEvent, ChangeEvents, EventStream};
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::import::extract::{Extract, posted};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, ChangeEventsFilter, EventKind, Transfer, TransferFlags, TransferId,
@@ -96,7 +96,7 @@ struct Applied {
 
 impl Arguments {
     /// Applies the ledger's changes until the write block is gone. With `--finish`, catches up and drops the block.
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let postgres = migration.postgres()?;
         if self.dry_run {
@@ -150,7 +150,7 @@ impl Arguments {
     async fn reconcile_and_unblock(
         failback: &Failback<'_>,
         migration: &Migration,
-        global: &Global,
+        global: &GlobalOptions,
     ) -> Result<(), Failure> {
         let (compared, mut differences) =
             source_comparison::compare(migration, failback.target, Duration::ZERO).await?;

@@ -25,12 +25,12 @@ use std::{
 
 use clap::Args;
 use jangbu_client::ClientError;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::import::extract::{Extract, Problem, ProblemKind};
 use jangbu_ledger::{ChangeEventsFilter, EVENTS_MAX};
 use jangbu_program::{
     atomic_file, connection,
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     interruption,
     output::{self, Output},
     progress, text,
@@ -105,7 +105,7 @@ struct Status {
 
 impl Arguments {
     /// Copies files once. Follows a database until the cut-over, or for one pass with `--once`.
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
         let mut loader = Loader {

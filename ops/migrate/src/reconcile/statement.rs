@@ -127,7 +127,7 @@ impl Summary {
 pub async fn compare(
     options: &Options,
     file: &Path,
-    mut csv_options: csv::Reading,
+    mut csv_options: csv::CsvOptions,
     client: &Client,
 ) -> Result<Compared, Failure> {
     let account = AccountId(options.account.ok_or_else(|| Failure::usage("a statement needs --account"))?);
@@ -189,7 +189,7 @@ enum MatchBy {
 }
 
 impl MatchBy {
-    fn of(csv_options: &csv::Reading) -> MatchBy {
+    fn of(csv_options: &csv::CsvOptions) -> MatchBy {
         if csv_options.map.contains_key("id") || !csv_options.id_from.is_empty() {
             MatchBy::Id
         } else if csv_options.map.contains_key("reference") {
@@ -344,7 +344,7 @@ fn matches_with_negated_rows(mut items: Vec<Item>, period: &Period, scale: u32) 
 
 /// Sets the fields that the importer requires and a statement lacks. A positive amount credits the account, unless the
 /// options make it the debit account.
-fn add_defaults(csv_options: &mut csv::Reading, account: AccountId, match_by: MatchBy) {
+fn add_defaults(csv_options: &mut csv::CsvOptions, account: AccountId, match_by: MatchBy) {
     // `--account` reads `012` and `text:12` as 12, but the parser of rows doesn't. Such a value still counts as the
     // account here, so that its rows are refused instead of being read with their sides swapped.
     let names_account = |id: &String| text_id(id.trim()) == account.0 || parse_id(id.trim()) == Ok(account.0);
@@ -368,7 +368,7 @@ fn add_defaults(csv_options: &mut csv::Reading, account: AccountId, match_by: Ma
 }
 
 /// Reads the statement's file. Fails if any row is invalid. Blocks on the disk.
-async fn read_statement(path: &Path, csv_options: csv::Reading) -> Result<Extract, Failure> {
+async fn read_statement(path: &Path, csv_options: csv::CsvOptions) -> Result<Extract, Failure> {
     let file = File::open(path).map_err(|error| Failure::unreadable(path, &error))?;
     let reader =
         tokio::task::spawn_blocking(move || Extract::read(file, None::<File>, &csv_options, Origin::File, false));
@@ -444,7 +444,7 @@ struct Period {
 }
 
 impl Period {
-    fn of(options: &Options, csv_options: &csv::Reading) -> Result<Period, Failure> {
+    fn of(options: &Options, csv_options: &csv::CsvOptions) -> Result<Period, Failure> {
         let days = options.day.or(options.since).zip(options.day.or(options.until));
         let (first, last) = days
             .filter(|(first, last)| first <= last)

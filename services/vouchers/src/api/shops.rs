@@ -15,13 +15,13 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::{
-    Call, HISTORY_LIMIT_DEFAULT, Handled, HistoryQuery, Listener, Number, history_response, json_response,
-    made_response, number, operation_id, purchase_json,
+    Call, HISTORY_LIMIT_DEFAULT, Handled, HistoryQuery, Listener, Number, execution_response, history_response,
+    json_response, number, operation_id, purchase_json,
 };
 use crate::{
     actor::Actor,
     chart::Kind,
-    ledger::Aged,
+    ledger::StaleRead,
     note::{Code, Serial},
     problem::Problem,
     service::{MerchantBalance, NoteState},
@@ -57,13 +57,13 @@ pub(super) async fn sell(State(Listener { api, .. }): State<Listener>, Path(id):
     };
     let serials: Vec<Serial> = body.serials.iter().enumerate().map(serial).collect::<Result<_, _>>()?;
     let (made, sale) = api.run(Function::Purchase, api.vouchers.sell_notes(actor, id, body.wallet.0, &serials)).await?;
-    Ok(made_response(made, purchase_json(id, sale, api.valid_until(Form::Paper, sale.day))))
+    Ok(execution_response(made, purchase_json(id, sale, api.valid_until(Form::Paper, sale.day))))
 }
 
 /// Responds with a note's state. For a redeemed note it tells when, and whether by the caller, but names no other shop.
 pub(super) async fn check(State(Listener { api, .. }): State<Listener>, call: Call) -> Handled {
     let (actor, body) = call.with_body::<CheckBody>()?;
-    let Aged { age_ms, value: note } =
+    let StaleRead { age_ms, value: note } =
         api.run_within(&api.checks, Function::Inquiry, api.vouchers.check_note(actor, &code(&body.code)?)).await?;
 
     let redemption = if note.state == NoteState::Redeemed { note.end } else { None };
@@ -101,7 +101,7 @@ pub(super) async fn redeem(
         "amount": note.serial.amount().to_string(),
         "at": note.end.map(|redemption| redemption.timestamp.to_string()),
     });
-    Ok(made_response(made, body))
+    Ok(execution_response(made, body))
 }
 
 pub(super) async fn name(

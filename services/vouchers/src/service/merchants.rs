@@ -19,7 +19,7 @@ use crate::{
     actor::Actor,
     bank::Bank,
     chart::Kind,
-    ledger::{Aged, Freshness, Ledger},
+    ledger::{Freshness, Ledger, StaleRead},
     terms::Day,
 };
 
@@ -117,7 +117,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Reads a merchant's accounts, and forecasts its next payout. Needs no quorum.
-    pub async fn merchant_balance(&self, actor: Actor, number: u128) -> Result<Aged<MerchantBalance>, Failure> {
+    pub async fn merchant_balance(&self, actor: Actor, number: u128) -> Result<StaleRead<MerchantBalance>, Failure> {
         authorize_merchant(actor, number)?;
         let id = self.chart.merchant(number);
         let read = self.ledger.balances(&Kind::OF_MERCHANT.map(|kind| kind.beside(id))).await?;
@@ -128,7 +128,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let log_time = read.at.timestamp;
         let next_payout = self.next_payout(&merchant, today, log_time).await?;
         let paper_cap_left = self.paper_cap_left(&merchant, today, log_time, Freshness::Stale).await?;
-        Ok(Aged::of(&read.at, MerchantBalance { merchant, paper_cap_left, next_payout }))
+        Ok(StaleRead::of(&read.at, MerchantBalance { merchant, paper_cap_left, next_payout }))
     }
 
     /// Returns the first day from today on which some of the sales so far are paid out, and that payout's amount.

@@ -28,14 +28,14 @@ use jangbu_client::{
 };
 
 use super::{
-    AT_ONCE, ATTEMPTS_MAX, Failure, GUARD, Made, NO_MERCHANT, PAGE, Purchase, Vouchers, authorize, is_taken,
+    AT_ONCE, ATTEMPTS_MAX, Execution, Failure, GUARD, NO_MERCHANT, PAGE, Purchase, Vouchers, authorize, is_taken,
     purchases::NOTE_UNAVAILABLE,
 };
 use crate::{
     actor::Actor,
     bank::Bank,
     chart::{Kind, chain, code, is_foreign},
-    ledger::{Aged, Ledger},
+    ledger::{Ledger, StaleRead},
     note::{Code, Serial},
     rules::{PURCHASE_LIMIT, Refusal, Wallet, refusal},
     terms::{Day, Form},
@@ -107,7 +107,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         id: u128,
         wallet: u128,
         serials: &[Serial],
-    ) -> Result<(Made, Purchase), Failure> {
+    ) -> Result<(Execution, Purchase), Failure> {
         authorize(actor == Actor::Operator, "only the operator's counters sell paper")?;
         let asked = self.paper_sale(id, wallet, serials)?;
         self.check_clock().await?;
@@ -171,16 +171,22 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Reads a note, also without a quorum. It reserves nothing.
-    pub async fn check_note(&self, actor: Actor, code: &Code) -> Result<Aged<Note>, Failure> {
+    pub async fn check_note(&self, actor: Actor, code: &Code) -> Result<StaleRead<Note>, Failure> {
         authorize(!matches!(actor, Actor::Person(_)), "only a merchant or the operator checks a note")?;
         let serial = self.verify(actor, code)?;
         let read = self.ledger.stale_transfers(&self.note_ids(serial)).await?;
-        Ok(Aged::of(&read.at, self.note(serial, &read)?))
+        Ok(StaleRead::of(&read.at, self.note(serial, &read)?))
     }
 
     /// Pays a valid note to a merchant, whole. A repetition with the same id returns the same; any other use is
     /// refused.
-    pub async fn redeem(&self, actor: Actor, id: u128, merchant: u128, code: &Code) -> Result<(Made, Note), Failure> {
+    pub async fn redeem(
+        &self,
+        actor: Actor,
+        id: u128,
+        merchant: u128,
+        code: &Code,
+    ) -> Result<(Execution, Note), Failure> {
         authorize(actor == Actor::Merchant(merchant), "only a merchant redeems a note, for itself")?;
         let serial = self.verify(actor, code)?;
         self.check_clock().await?;
@@ -241,9 +247,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 let end = self.chart.note_end(serial, self.chart.subsidy, code::NOTE_EXPIRED);
                 self.end_note(serial, NoteState::Expired, &end).await
             });
-            let results: Vec<(Made, Note)> = ends.buffered(AT_ONCE).try_collect().await?;
+            let results: Vec<(Execution, Note)> = ends.buffered(AT_ONCE).try_collect().await?;
             for (made, note) in results {
-                if made == Made::Now {
+                if made == Execution::Now {
                     ended_count += 1;
                     ended_sum += note.serial.amount();
                 }
@@ -258,16 +264,16 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Creates `end`, if the note is in this state and hasn't ended. Returns the note as it is afterwards, with
-    /// `Made::Now` only if this call has ended it.
-    async fn end_note(&self, serial: Serial, state: NoteState, end: &Transfer) -> Result<(Made, Note), Failure> {
+    /// `Execution::Now` only if this call has ended it.
+    async fn end_note(&self, serial: Serial, state: NoteState, end: &Transfer) -> Result<(Execution, Note), Failure> {
         let note = self.read_note(serial).await?;
         if note.state != state || note.end.is_some() {
-            return Ok((Made::Before, note));
+            return Ok((Execution::Before, note));
         }
 
         let made = match self.create_guarded(end).await? {
-            Status::Created => Made::Now,
-            status if is_taken(status) => Made::Before,
+            Status::Created => Execution::Now,
+            status if is_taken(status) => Execution::Before,
             Status::CreditAccountNotFound => return Err(NO_MERCHANT.into()),
             // The frozen account is the service's own.
             status @ Status::DebitAccountFrozen => return Err(Failure::unexpected(end, status)),

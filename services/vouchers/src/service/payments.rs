@@ -19,7 +19,7 @@
 
 use jangbu_client::{AccountFlags, CreateTransferStatus as Status, Transfer, TransferFlags};
 
-use super::{Burnt, FROZEN, Failure, Made, NO_MERCHANT, Vouchers, authorize, check_amount, is_taken};
+use super::{Burnt, Execution, FROZEN, Failure, NO_MERCHANT, Vouchers, authorize, check_amount, is_taken};
 use crate::{
     actor::Actor,
     bank::Bank,
@@ -98,7 +98,7 @@ impl PaymentState {
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Pays a merchant, or holds the money for a card payment. A repetition returns the present state.
-    pub async fn pay(&self, actor: Actor, payment: &Payment) -> Result<(Made, PaymentState), Failure> {
+    pub async fn pay(&self, actor: Actor, payment: &Payment) -> Result<(Execution, PaymentState), Failure> {
         authorize(actor == Actor::Person(payment.wallet), "only the holder of a wallet pays from it")?;
         check_amount(payment.amount)?;
 
@@ -115,10 +115,10 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
 
         match self.create_chain(&chain([claim.clone(), money.clone()])).await? {
-            Ok(()) if payment.is_by_card => Ok((Made::Now, PaymentState::Held)),
-            Ok(()) => Ok((Made::Now, PaymentState::Paid)),
+            Ok(()) if payment.is_by_card => Ok((Execution::Now, PaymentState::Held)),
+            Ok(()) => Ok((Execution::Now, PaymentState::Paid)),
             // A cancel has come first, and has burnt the claim.
-            Err((CLAIM, Status::IdAlreadyFailed)) => Ok((Made::Before, PaymentState::Cancelled)),
+            Err((CLAIM, Status::IdAlreadyFailed)) => Ok((Execution::Before, PaymentState::Cancelled)),
             Err((CLAIM, Status::Exists)) => self.repeat_payment(payment, &money).await,
             Err((CLAIM, status)) => Err(Failure::unexpected(&claim, status)),
             Err((_, Status::ExceedsCredits)) => Err(NO_MONEY.into()),
@@ -130,14 +130,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Returns the state of a payment that exists. Fails with a conflict if it has another amount or method.
-    async fn repeat_payment(&self, payment: &Payment, money: &Transfer) -> Result<(Made, PaymentState), Failure> {
+    async fn repeat_payment(&self, payment: &Payment, money: &Transfer) -> Result<(Execution, PaymentState), Failure> {
         // The payment exists, perhaps by this call: no error may say that nothing was done.
         let found = self.find_payment(payment.key()).await.map_err(Failure::partly_done)?;
         let (found, state) = found.ok_or_else(|| Failure::unexpected(money, Status::Exists))?;
         if found.amount != money.amount || found.flags != money.flags {
             return Err(Failure::Conflict("exists_with_different_fields"));
         }
-        Ok((Made::Before, state))
+        Ok((Execution::Before, state))
     }
 
     /// Reads a payment, with a quorum.

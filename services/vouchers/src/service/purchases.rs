@@ -15,8 +15,8 @@
 use jangbu_client::{CreateTransferStatus as Status, Transfer};
 
 use super::{
-    ATTEMPTS_MAX, BUDGET_USED_UP, Burnt, CREDITS_PAGE, Failure, Made, Vouchers, authorize, check_amount, is_closed,
-    is_taken,
+    ATTEMPTS_MAX, BUDGET_USED_UP, Burnt, CREDITS_PAGE, Execution, Failure, Vouchers, authorize, check_amount,
+    is_closed, is_taken,
 };
 use crate::{
     actor::Actor,
@@ -75,7 +75,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         id: u128,
         wallet: u128,
         amount: u128,
-    ) -> Result<(Made, Purchase), Failure> {
+    ) -> Result<(Execution, Purchase), Failure> {
         authorize(actor == Actor::Person(wallet), "only the holder of a wallet buys for it")?;
         check_amount(amount)?;
         // An amount that no terms ever allowed can't be the retry of a purchase, so its id needn't be burnt.
@@ -115,14 +115,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         wallet: u128,
         notes: &[Serial],
         transfers: &[Transfer],
-    ) -> Result<Option<(Made, Purchase)>, Failure> {
+    ) -> Result<Option<(Execution, Purchase)>, Failure> {
         use purchase_chain::{DISCOUNT, MARK, PURCHASE};
 
         let bought = match self.create_chain(transfers).await? {
             Ok(()) => {
                 let reserved = &transfers[PURCHASE];
                 self.finish_purchase(reserved, wallet, notes).await.map_err(Failure::partly_done)?;
-                (Made::Now, Purchase::of(reserved, false))
+                (Execution::Now, Purchase::of(reserved, false))
             }
             Err((DISCOUNT, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {
                 self.refuse_purchase(asked, wallet, notes, BUDGET_USED_UP).await?
@@ -145,7 +145,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         wallet: u128,
         notes: &[Serial],
         refusal: Refusal,
-    ) -> Result<(Made, Purchase), Failure> {
+    ) -> Result<(Execution, Purchase), Failure> {
         match self.burn(asked.id).await? {
             Burnt::Now => Err(refusal.into()),
             Burnt::Before => Err(Failure::Conflict(Status::IdAlreadyFailed.name())),
@@ -159,7 +159,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         asked: &Transfer,
         wallet: u128,
         notes: &[Serial],
-    ) -> Result<(Made, Purchase), Failure> {
+    ) -> Result<(Execution, Purchase), Failure> {
         let post = self.chart.post(asked);
         let refund = self.chart.refund(asked.credit_account_id, asked.user_data_128, 0);
         let expected = [asked.clone(), post, refund];
@@ -177,7 +177,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             self.finish_purchase(&purchase, wallet, notes).await.map_err(Failure::partly_done)?;
         }
         let is_refunded = found.get(&refund)?.is_some();
-        Ok((Made::Before, Purchase::of(&purchase, is_refunded)))
+        Ok((Execution::Before, Purchase::of(&purchase, is_refunded)))
     }
 
     /// Asks the bank for the price of a reserved purchase, and posts the purchase. Gives it up if either is refused.

@@ -33,7 +33,7 @@ use jangbu_client::{
 };
 
 use super::{
-    AT_ONCE, Failure, GUARD, Made, PAGE, Vouchers, is_closed, is_taken,
+    AT_ONCE, Execution, Failure, GUARD, PAGE, Vouchers, is_closed, is_taken,
     merchants::{Merchant, Split},
 };
 use crate::{
@@ -182,22 +182,22 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             ..chart.transfer(chart.batch_id(number), chart.batches, chart.settling, 0, code::BATCH)
         };
         match self.create_batch(&mark, payouts).await? {
-            Made::Now => Ok(Progress { merchants: merchants.len(), withheld }),
-            Made::Before => Ok(Progress::default()),
+            Execution::Now => Ok(Progress { merchants: merchants.len(), withheld }),
+            Execution::Before => Ok(Progress::default()),
         }
     }
 
-    /// Creates a batch's chain, without the merchants that turn out to be frozen or closed. Returns `Made::Before` if
+    /// Creates a batch's chain, without the merchants that turn out to be frozen or closed. Returns `Execution::Before` if
     /// another run has taken the batch's number.
-    async fn create_batch(&self, mark: &Transfer, mut payouts: Vec<Transfer>) -> Result<Made, Failure> {
+    async fn create_batch(&self, mark: &Transfer, mut payouts: Vec<Transfer>) -> Result<Execution, Failure> {
         const MARK: usize = 1;
         const FIRST_PAYOUT: usize = 2;
 
         loop {
             let transfers = chain([&[self.guard(mark), mark.clone()], &payouts[..]].concat());
             match self.create_chain(&transfers).await? {
-                Ok(()) | Err((GUARD, Status::Exists)) => return Ok(Made::Now),
-                Err((MARK, status)) if is_taken(status) => return Ok(Made::Before),
+                Ok(()) | Err((GUARD, Status::Exists)) => return Ok(Execution::Now),
+                Err((MARK, status)) if is_taken(status) => return Ok(Execution::Before),
                 // The merchant was frozen since it was read, which has burnt the id of this day's payout.
                 Err((index @ FIRST_PAYOUT.., status))
                     if is_closed(status) || matches!(status, Status::DebitAccountFrozen | Status::IdAlreadyFailed) =>

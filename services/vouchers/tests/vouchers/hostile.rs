@@ -9,7 +9,7 @@ use jangbu_vouchers::{
     chart::{Chart, Kind, code},
     ledger::Ledger,
     secret::Secret,
-    service::{Failure, Made, Payment, PaymentState},
+    service::{Execution, Failure, Payment, PaymentState},
 };
 
 use crate::world::{Faults, Service, World};
@@ -121,9 +121,9 @@ async fn no_actor_occupies_burns_or_probes_the_id_of_another() {
         assert!(matches!(service.capture(OTHER_SHOP, to_other_shop.key()).await, Err(Failure::NotFound)));
     };
     interfere().await;
-    assert_eq!(service.pay(ANN, &PAYMENT).await.ok(), Some((Made::Now, PaymentState::Paid)));
+    assert_eq!(service.pay(ANN, &PAYMENT).await.ok(), Some((Execution::Now, PaymentState::Paid)));
     interfere().await;
-    assert_eq!(service.pay(ANN, &PAYMENT).await.ok(), Some((Made::Before, PaymentState::Paid)));
+    assert_eq!(service.pay(ANN, &PAYMENT).await.ok(), Some((Execution::Before, PaymentState::Paid)));
     assert!(matches!(service.pay(ANN, &Payment { merchant: 3, ..PAYMENT }).await, Err(Failure::Conflict(_))));
     assert_eq!((available(&service, 7).await, available(&service, 8).await), (47_000, 7_000));
     assert_eq!(world.audit(&service, true).breaches, [""; 0]);

@@ -14,7 +14,7 @@ use jangbu_vouchers::{
     note::Serial,
     opening::{HEADER, Import},
     recovery::ABANDONED_AFTER,
-    service::{Failure, Made, Payment, PaymentKey, Sales},
+    service::{Execution, Failure, Payment, PaymentKey, Sales},
     statement::History,
     terms::{Extension, Form},
 };
@@ -335,8 +335,8 @@ fn show_history(history: &History) -> String {
 }
 
 /// Returns the prefix that marks the output of an operation that an earlier request had already done.
-fn repeat_prefix(made: Made) -> &'static str {
-    if made == Made::Before { "again: " } else { "" }
+fn repeat_prefix(made: Execution) -> &'static str {
+    if made == Execution::Before { "again: " } else { "" }
 }
 
 /// Returns the id whose bytes are the letters of a name.

@@ -12,7 +12,7 @@
 //! Not here: the transfer itself (`node/src/group/membership.rs`).
 
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     nodes::{self, Node, NodeStatus},
 };
 use jangbu_program::{
@@ -26,7 +26,7 @@ use serde::Serialize;
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// Shows the plan, and transfers leadership if that is needed and nothing prevents it. A dry run transfers nothing.
-pub(super) async fn run(global: &Global, prefer: &[String], dry_run: bool) -> Result<(), Failure> {
+pub(super) async fn run(global: &GlobalOptions, prefer: &[String], dry_run: bool) -> Result<(), Failure> {
     let nodes = nodes::ask_all(global).await?;
     // Only the leader knows the lag of each voter.
     let (leader, status) = nodes::leader(global).await?;

@@ -14,7 +14,7 @@ use std::{
 };
 
 use jangbu_ledger::{Text, Transfer};
-use jangbu_program::failure::{During as _, Failure};
+use jangbu_program::failure::{Failure, IoContext as _};
 
 const TRANSFERS_MAGIC: &[u8; 16] = b"jangbu-ack-log-1";
 const STEPS_MAGIC: &[u8; 16] = b"jangbu-ack-steps";

@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use indicatif::ProgressBar;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::backup::repository::Repository;
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -35,7 +35,7 @@ pub struct StateCopy {
 }
 
 /// Copies the state of a running cluster.
-pub async fn of_cluster(global: &Global, work: &Path, rate: u32) -> Result<StateCopy, Failure> {
+pub async fn of_cluster(global: &GlobalOptions, work: &Path, rate: u32) -> Result<StateCopy, Failure> {
     let source = SnapshotSource::choose(global, None).await?;
     let line = progress::spinner(format!("waiting for a snapshot of node {}", source.status.node_id));
     source.snapshot().await?;

@@ -2,7 +2,7 @@
 //!
 //! One node after the other, so that the load and the risk of finding damage never concern two nodes at once.
 
-use jangbu_cluster::{connection::Global, replicas::Replicas};
+use jangbu_cluster::{connection::GlobalOptions, replicas::Replicas};
 use jangbu_program::{failure::Failure, output, progress, text};
 use serde::Serialize;
 
@@ -17,7 +17,7 @@ pub struct StoredData {
 }
 
 /// Makes each replica in turn check its stored data. A node that fails is reported, and the others are still asked.
-pub async fn read_all(global: &Global, replicas: &Replicas) -> Result<Vec<StoredData>, Failure> {
+pub async fn read_all(global: &GlobalOptions, replicas: &Replicas) -> Result<Vec<StoredData>, Failure> {
     let bar = progress::spinner("reading all stored data");
     let mut read = Vec::new();
     for replica in &replicas.replicas {

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::backup::{repository::Repository, segment::Span};
 use jangbu_program::{
     clock::now_ns,
@@ -62,7 +62,7 @@ struct Report {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let repository = self.location.existing(global).await?;
         let plan = self.plan(&repository).await?;
         if !self.dry_run {

@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use jangbu_cluster::{connection::Global, nodes};
+use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_formats::backup::repository::Repository;
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -33,7 +33,7 @@ pub struct RecordedEnd(Option<u64>);
 
 impl RecordedEnd {
     /// Asks the cluster, if there is one. Fails if it has no quorum, or has no record of these backups.
-    pub async fn ask(global: &Global, repository: &Repository) -> Result<RecordedEnd, Failure> {
+    pub async fn ask(global: &GlobalOptions, repository: &Repository) -> Result<RecordedEnd, Failure> {
         if !global.has_cluster()? {
             return Ok(RecordedEnd(None));
         }
@@ -67,7 +67,7 @@ impl fmt::Display for RecordedEnd {
 
 /// Returns the index in the audit trail's newest record of a backup in this repository. Fails if there is no such
 /// record, or if the cluster was recovered since.
-async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64, Failure> {
+async fn recorded_index(global: &GlobalOptions, repository: &Repository) -> Result<u64, Failure> {
     let (operator, status) = nodes::any(global).await?;
     // Without a quorum, the node's audit trail may lack the newest records.
     if !nodes::has_quorum(&status) {

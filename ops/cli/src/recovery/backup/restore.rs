@@ -22,7 +22,7 @@ use std::{
 use bytes::Bytes;
 use clap::Args;
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     private_directory::{self, is_taken},
 };
 use jangbu_formats::backup::{
@@ -32,7 +32,7 @@ use jangbu_formats::backup::{
 use jangbu_program::{
     atomic_file,
     clock::now_ns,
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     interruption, output, progress, text,
 };
 use jangbu_proto::entry::NodeInfo;
@@ -144,7 +144,7 @@ fn address(text: &str) -> Result<String, &'static str> {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let moment = Moment::of(self.index, self.time);
         let node = NodeInfo {
             peer_address: self.peer_address,

@@ -25,7 +25,7 @@ use std::{
 
 use clap::Args;
 use indicatif::ProgressBar;
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::backup::{
     repository::{Location, Repository},
     segment::{Builder, LogId, StateMark},
@@ -119,7 +119,7 @@ struct Archived {
 impl Arguments {
     /// Makes a full backup, and archives the log to its end. With `--follow`, it archives until a signal arrives, and
     /// retries after temporary failures.
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let mut token_wait = TokenWait::new(global, self.follow);
         loop {
             // `back_up` itself waits only while it follows the log. A start or a full backup begins again.
@@ -135,7 +135,7 @@ impl Arguments {
         }
     }
 
-    async fn back_up(&self, global: &Global, token_wait: &mut TokenWait) -> Result<(), Failure> {
+    async fn back_up(&self, global: &GlobalOptions, token_wait: &mut TokenWait) -> Result<(), Failure> {
         let location = self.location.location()?;
         let mut source = SnapshotSource::choose(global, previous_source_node(&location).await?).await?;
         let repository = location.claim(&source.status.cluster_id).await?;
@@ -282,7 +282,7 @@ struct TokenWait {
 }
 
 impl TokenWait {
-    fn new(global: &Global, follow: bool) -> TokenWait {
+    fn new(global: &GlobalOptions, follow: bool) -> TokenWait {
         let file = if follow { global.credentials.renewable_token_file() } else { None };
         TokenWait { file, reported_at: None }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     nodes::{self, NodeStatus},
 };
 use jangbu_program::{
@@ -46,7 +46,7 @@ pub struct SnapshotSource {
 impl SnapshotSource {
     /// Chooses a ready node that has applied all that was acknowledged before this call. It prefers a follower; then
     /// the node `before`, whose files an earlier backup has stored; then the node that has applied the most entries.
-    pub async fn choose(global: &Global, before: Option<u64>) -> Result<SnapshotSource, Failure> {
+    pub async fn choose(global: &GlobalOptions, before: Option<u64>) -> Result<SnapshotSource, Failure> {
         let nodes = nodes::ask_all(global).await?;
         if nodes.iter().any(|node| node.refusal.is_some()) {
             // If no node accepts the caller, the credentials are at fault, and not the cluster's health.

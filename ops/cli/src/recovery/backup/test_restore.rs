@@ -10,14 +10,14 @@ use std::{
 
 use clap::Args;
 use jangbu_cluster::{
-    connection::Global,
+    connection::GlobalOptions,
     local_cluster::free_ports,
     private_directory,
     process::{self, Lifetime},
 };
 use jangbu_program::{
     credentials::Credentials,
-    failure::{During as _, Failure, Kind},
+    failure::{Failure, IoContext as _, Kind},
     issuer::{self, Files},
     operator::Operator,
     output,
@@ -72,7 +72,7 @@ struct Report {
 impl Arguments {
     /// Restores the whole backup into a temporary directory, starts a node with it, and has that node verify its data.
     /// After the report, it checks that the backup reaches as far as the cluster has recorded.
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let repository = self.location.existing(global).await?;
         // The cluster is asked first, so that all that it has recorded is stored when the restore begins.
         let recorded = RecordedEnd::ask(global, &repository).await;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jangbu_cluster::connection::Global;
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::backup::{
     repository::Repository,
     segment::{LogId, Segment, Span},
@@ -59,7 +59,7 @@ pub async fn piece(repository: &Repository, xxh3_128: &str, bytes: u64, number: 
 
 /// Verifies a repository and prints the report. Fails if there is a fault or no full backup, or if the cluster doesn't
 /// confirm the repository's end.
-pub async fn run(arguments: &LocationArguments, global: &Global) -> Result<(), Failure> {
+pub async fn run(arguments: &LocationArguments, global: &GlobalOptions) -> Result<(), Failure> {
     let repository = arguments.existing(global).await?;
     // The cluster is asked first, so that all that it has recorded is stored when the repository is listed.
     let recorded = RecordedEnd::ask(global, &repository).await;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ACCOUNT_FIELDS, AMOUNTS, FIELDS, Origin, Reading, TRANSFER_FIELDS, Table};
+use super::{ACCOUNT_FIELDS, AMOUNTS, CsvOptions, FIELDS, Origin, TRANSFER_FIELDS, Table};
 use crate::{
     export::columns::{Row as _, TransferRow},
     import::problem::Record,
@@ -52,7 +52,7 @@ pub(super) struct IdPart {
 pub(super) struct Columns {
     /// The place of each field, in the order of `FIELDS`.
     pub(super) places: Vec<Place>,
-    /// The values that ids are derived from, in the order of `Reading::id_from`.
+    /// The values that ids are derived from, in the order of `CsvOptions::id_from`.
     pub(super) id_from: Vec<IdPart>,
     /// The column that says in which direction a row moves money.
     pub(super) direction: Option<usize>,
@@ -87,7 +87,7 @@ struct Search<'a> {
     header: &'a [String],
     /// The column of each field, by the field's name.
     fields: BTreeMap<&'static str, usize>,
-    /// The column of each name in `Reading::id_from`, or `None` where `--set` gives the value.
+    /// The column of each name in `CsvOptions::id_from`, or `None` where `--set` gives the value.
     id_from: Vec<Option<usize>>,
     direction: Option<usize>,
     /// The names of the needed columns that the header lacks.
@@ -264,7 +264,7 @@ impl Search<'_> {
 }
 
 /// Returns where the value called `name` is: in its column if it has one, and otherwise in `--set`.
-fn place(reading: &Reading, name: &str, column: Option<usize>) -> Place {
+fn place(reading: &CsvOptions, name: &str, column: Option<usize>) -> Place {
     match (column, reading.set.get(name)) {
         (Some(column), _) => Place::Column(column),
         (None, Some(value)) => Place::Value(value.clone()),

@@ -2,7 +2,7 @@ use jangbu_ledger::Amount;
 
 use super::*;
 
-fn from_files(transfers: &str, accounts: Option<&str>, reading: &Reading) -> Extract {
+fn from_files(transfers: &str, accounts: Option<&str>, reading: &CsvOptions) -> Extract {
     Extract::read(transfers.as_bytes(), accounts.map(str::as_bytes), reading, Origin::File, false).unwrap()
 }
 
@@ -32,7 +32,7 @@ fn a_map_finds_fields_under_other_names_and_ignores_the_rest() {
     let extract = from_files(
         "nr,debit_account_id,credit_account_id,betrag,ledger,code,note\n1,10,20,5,1,1,hello\n",
         None,
-        &Reading { map, ..Reading::default() },
+        &CsvOptions { map, ..CsvOptions::default() },
     );
     assert_eq!(reasons(&extract), []);
     assert_eq!(extract.row(0).unwrap().transfer.amount, Amount(5));
@@ -42,7 +42,7 @@ fn a_map_finds_fields_under_other_names_and_ignores_the_rest() {
 fn a_foreign_column_of_flags_is_refused_unless_it_is_mapped_or_set() {
     let read = |column: &str, map: &[(&str, &str)], set: &[(&str, &str)]| {
         let file = format!("{},{column}\n1,10,20,5,1,1,2\n", HEADER.trim_end());
-        from_files(&file, None, &Reading { map: of(map), set: of(set), ..Reading::default() })
+        from_files(&file, None, &CsvOptions { map: of(map), set: of(set), ..CsvOptions::default() })
     };
     for field in ["flags", "timeout", "pending_id", "original_id"] {
         let refused = read(field, &[("id", "id")], &[]);
@@ -65,17 +65,17 @@ fn each_row_that_cannot_be_loaded_is_named_with_its_reason() {
         ("1,10,20,5,0,1", "ledger: must not be zero"),
         ("1,10,20,5,1,65536", "code: 65536 is out of range"),
     ] {
-        let extract = from_files(&format!("{HEADER}{row}\n"), None, &Reading::default());
+        let extract = from_files(&format!("{HEADER}{row}\n"), None, &CsvOptions::default());
         assert_eq!(reasons(&extract), [(2, reason)]);
     }
 }
 
 #[test]
 fn a_missing_or_a_misspelt_column_is_refused() {
-    let missing = from_files("id,amount\n1,2\n", None, &Reading::default());
+    let missing = from_files("id,amount\n1,2\n", None, &CsvOptions::default());
     assert!(missing.problems[0].reason.contains("no column `debit_account_id`"));
     let misspelt =
-        from_files("id,debit_account_id,credit_account_id,amount,ledger,code,flag\n", None, &Reading::default());
+        from_files("id,debit_account_id,credit_account_id,amount,ledger,code,flag\n", None, &CsvOptions::default());
     assert!(misspelt.problems[0].reason.contains("column `flag` is unknown"));
 }
 
@@ -90,22 +90,22 @@ fn of(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 const STATEMENT: &str = "거래일자;적요;출금액;입금액;잔액\n\
         2026-12-02;coffee;\"4,500\";0;\"8,000\"\n2026-12-01;salary;;\"12,500\";\"12,500\"\n;;;;\n";
 
-fn statement_reading() -> Reading {
-    Reading {
+fn statement_reading() -> CsvOptions {
+    CsvOptions {
         map: of(&[("amount", "출금액"), ("reverse_amount", "입금액")]),
         set: of(&[("debit_account_id", "41"), ("credit_account_id", "9000"), ("ledger", "410"), ("code", "1")]),
         id_from: ["debit_account_id", "거래일자", "잔액"].map(String::from).to_vec(),
         notation: Some("1,234.56".parse().unwrap()),
-        ..Reading::default()
+        ..CsvOptions::default()
     }
 }
 
 #[test]
 fn text_is_read_by_name_but_from_a_statement_only_by_a_map() {
-    let text = |file: &str, reading: Reading| from_files(file, None, &reading).row(0).unwrap().transfer.text;
+    let text = |file: &str, reading: CsvOptions| from_files(file, None, &reading).row(0).unwrap().transfer.text;
     let file = HEADER.replace("code", "code,reference,memo") + "1,2,3,4,1,1,A-17,\"a, b\"\n";
-    assert_eq!(text(&file, Reading::default()), Text::new("A-17", "a, b").unwrap());
-    let long = from_files(&file.replace("A-17", &"r".repeat(65)), None, &Reading::default());
+    assert_eq!(text(&file, CsvOptions::default()), Text::new("A-17", "a, b").unwrap());
+    let long = from_files(&file.replace("A-17", &"r".repeat(65)), None, &CsvOptions::default());
     assert_eq!(reasons(&long), [(2, "reference: must not be longer than 64 bytes of UTF-8, and has 65")]);
     let statement = STATEMENT.replace("적요", "Memo");
     let mut reading = statement_reading();
@@ -117,7 +117,7 @@ fn text_is_read_by_name_but_from_a_statement_only_by_a_map() {
 #[test]
 fn a_freeze_or_a_limit_that_would_be_lost_is_refused() {
     let refused =
-        |transfers: &str, accounts| from_files(transfers, accounts, &Reading::default()).problems.remove(0).reason;
+        |transfers: &str, accounts| from_files(transfers, accounts, &CsvOptions::default()).problems.remove(0).reason;
     assert!(refused(HEADER, Some("id,ledger,code,flags\n1,1,1,frozen\n")).contains("`freezing`"));
     assert!(refused(HEADER, Some("id,ledger,code,limit\n1,1,1,5\n")).contains("`limit` is unknown"));
     let unset = HEADER.replace("code", "code,flags") + "1,2,3,0,1,1,setting_limit\n";
@@ -129,7 +129,7 @@ fn a_freeze_or_a_limit_that_would_be_lost_is_refused() {
 #[test]
 fn a_limit_has_the_scale_of_amounts_and_is_zero_in_other_rows() {
     let file = HEADER.replace("code", "code,flags,limit") + "1,2,3,0,1,1,setting_limit,2.50\n2,2,3,1,1,1,,0\n";
-    let extract = from_files(&file, None, &Reading { scale: Scale::All(2), ..Reading::default() });
+    let extract = from_files(&file, None, &CsvOptions { scale: Scale::All(2), ..CsvOptions::default() });
     assert_eq!(Vec::from_iter(transfers(&extract).iter().map(Transfer::limit)), [Some(Amount(250)), None]);
 }
 
@@ -138,7 +138,7 @@ fn a_closing_names_a_time_before_its_own_date() {
     let read = |closed_until: &str| {
         let header = HEADER.replace("code", "code,flags,timestamp,closed_until");
         let row = format!("1,2,3,0,1,1,closing_period,2020-02-01T00:00:00Z,{closed_until}\n");
-        from_files(&(header + &row), None, &Reading::default())
+        from_files(&(header + &row), None, &CsvOptions::default())
     };
     assert_eq!(transfers(&read("2020-01-01T00:00:00Z"))[0].closed_until(), Some(1_577_836_800_000_000_000));
     assert!(read("2020-02-01T00:00:00Z").problems[0].reason.ends_with("before the row's timestamp"));
@@ -150,7 +150,7 @@ fn derived_ids_ignore_the_order_case_and_repetition_of_names() {
     let id = |names: &[&str]| {
         let id_from = names.iter().map(|name| name.to_string()).collect();
         let statement = STATEMENT.replace("거래일자", "Date").replace("잔액", "Rest");
-        from_files(&statement, None, &Reading { id_from, ..statement_reading() }).row(0).unwrap().transfer.id
+        from_files(&statement, None, &CsvOptions { id_from, ..statement_reading() }).row(0).unwrap().transfer.id
     };
     let expected = id(&["debit_account_id", "Date", "Rest"]);
     assert_eq!(id(&["Rest", "Date", "debit_account_id"]), expected);
@@ -162,7 +162,8 @@ fn a_stray_quote_hides_no_rows() {
     let read = |texts: [&str; 3], end: &str, multiline| {
         let rows = texts.iter().zip(1..).map(|(text, id)| format!("{id},10,20,5,1,{text}{end}"));
         let file: String = [HEADER.replace("code\n", "text") + end].into_iter().chain(rows).collect();
-        let extract = from_files(&file, None, &Reading { set: of(&[("code", "1")]), multiline, ..Reading::default() });
+        let extract =
+            from_files(&file, None, &CsvOptions { set: of(&[("code", "1")]), multiline, ..CsvOptions::default() });
         (extract.len(), extract.problems.first().map(|row| (row.line, row.reason.clone())).unwrap_or_default())
     };
     for end in ["\n", "\r\n", "\r"] {
@@ -178,17 +179,17 @@ fn a_stray_quote_hides_no_rows() {
         assert_eq!(read(["\"two\nlines\"", "12\" pizza", "\"a \"\"b\"\"\""], end, true), (3, Default::default()));
     }
     let header = format!("{},\"text\n1,10,20,5,1,1,a\"\n2,10,20,5,1,1,b\n", HEADER.trim_end());
-    let refused = from_files(&header, None, &Reading { set: of(&[("timeout", "0")]), ..Reading::default() });
+    let refused = from_files(&header, None, &CsvOptions { set: of(&[("timeout", "0")]), ..CsvOptions::default() });
     assert!(refused.problems[0].reason.contains("spans lines 1 to 2"), "{:?}", refused.problems);
 }
 
 #[test]
 fn a_signed_amount_moves_in_both_directions() {
-    let reading = Reading {
+    let reading = CsvOptions {
         map: of(&[("signed_amount", "Amount")]),
         set: of(&[("debit_account_id", "9000"), ("credit_account_id", "41"), ("ledger", "1"), ("code", "1")]),
         scale: Scale::All(2),
-        ..Reading::default()
+        ..CsvOptions::default()
     };
     let extract = from_files("ID\tAmount\n1\t10.00\n2\t-2.50\n", None, &reading);
     assert_eq!(reasons(&extract), []);
@@ -197,13 +198,13 @@ fn a_signed_amount_moves_in_both_directions() {
 
 #[test]
 fn ambiguous_columns_are_refused() {
-    let reading = |map, set| Reading { map, set, ..Reading::default() };
+    let reading = |map, set| CsvOptions { map, set, ..CsvOptions::default() };
     let twice = "id,debit_account_id,credit_account_id,금액,금액 ,ledger,code\n1,2,3,4,5,1,1\n";
     let refused = from_files(twice, None, &reading(of(&[("amount", "금액")]), of(&[])));
     assert_eq!(reasons(&refused), [(1, "columns 4 and 5 are both called `금액`: rename one")]);
-    let capitals = from_files(&HEADER.replace("code", "code,Amount"), None, &Reading::default());
+    let capitals = from_files(&HEADER.replace("code", "code,Amount"), None, &CsvOptions::default());
     assert!(capitals.problems[0].reason.contains("columns 4 and 7 are both called `amount`"));
-    let derived = from_files(HEADER, None, &Reading { id_from: vec!["amount".into()], ..Reading::default() });
+    let derived = from_files(HEADER, None, &CsvOptions { id_from: vec!["amount".into()], ..CsvOptions::default() });
     assert!(derived.problems[0].reason.contains("id is a column of the file"));
 }
 
@@ -212,10 +213,11 @@ fn an_account_has_one_row_and_one_key() {
     let accounts = |ids: [&str; 2]| format!("id,ledger,code\n{},1,1\n{},1,1\n", ids[0], ids[1]);
     let uuid = "00000000-0000-0000-0000-00000000000f";
     for ids in [["7", "7"], ["15", uuid]] {
-        let refused = from_files(HEADER, Some(&accounts(ids)), &Reading::default());
+        let refused = from_files(HEADER, Some(&accounts(ids)), &CsvOptions::default());
         assert_eq!((refused.problems.len(), refused.problems[0].line), (1, 3), "{ids:?}");
     }
-    let across = from_files(&format!("{HEADER}1,{uuid},2,5,1,1\n"), Some(&accounts(["15", "2"])), &Reading::default());
+    let across =
+        from_files(&format!("{HEADER}1,{uuid},2,5,1,1\n"), Some(&accounts(["15", "2"])), &CsvOptions::default());
     assert!(reasons(&across)[0].1.contains("and `15` are the same number"));
 }
 
@@ -225,7 +227,7 @@ fn a_key_that_is_accepted_without_text_ids_has_the_same_id_with_it() {
     let mut accepted = Vec::new();
     for key in ["7", uuid, "007", "+7", "1_23", "0x1f", "0", &uuid.to_uppercase(), &uuid.replace('-', "")] {
         let [without, with] = [false, true].map(|text_ids| {
-            let reading = Reading { text_ids, ..Reading::default() };
+            let reading = CsvOptions { text_ids, ..CsvOptions::default() };
             transfers(&from_files(&format!("{HEADER}{key},{key},2,5,1,1\n"), None, &reading))
         });
         assert!(with.len() == 1 && (without.is_empty() || without == with), "{key}");
@@ -233,13 +235,13 @@ fn a_key_that_is_accepted_without_text_ids_has_the_same_id_with_it() {
     }
     assert_eq!(accepted, [1, 1, 0, 0, 0, 0, 0, 0, 0]);
     let without_original = HEADER.replace("code", "code,pending_id") + "1,2,3,4,1,1,0\n";
-    let extract = from_files(&without_original, None, &Reading { text_ids: true, ..Reading::default() });
+    let extract = from_files(&without_original, None, &CsvOptions { text_ids: true, ..CsvOptions::default() });
     assert_eq!(transfers(&extract)[0].pending_id, TransferId::ZERO);
 }
 
 #[test]
 fn an_incomplete_file_or_header_is_reported() {
-    let refused = |transfers: &str| from_files(transfers, None, &Reading::default()).problems.remove(0).reason;
+    let refused = |transfers: &str| from_files(transfers, None, &CsvOptions::default()).problems.remove(0).reason;
     assert_eq!(refused(""), "the file is empty");
     assert_eq!(refused(HEADER), "no row follows the header");
     assert_eq!(refused(&format!("{HEADER},,,,,\n,,\n")), "no row follows the header");
@@ -256,7 +258,7 @@ fn an_incomplete_file_or_header_is_reported() {
 fn the_separator_is_the_one_that_gives_the_columns() {
     for separator in [",", ";", "\t", "|"] {
         let file = format!("\u{feff}{HEADER}1,10,20,5,1,1\n").replace(',', separator);
-        let extract = from_files(&file, None, &Reading::default());
+        let extract = from_files(&file, None, &CsvOptions::default());
         assert_eq!((reasons(&extract), extract.len()), (vec![], 1), "{separator}");
     }
 }
@@ -267,7 +269,7 @@ fn transfers_and_accounts_are_read_by_the_names_of_their_columns() {
         "code,ledger,amount,credit_account_id,debit_account_id,id,flags,pending_id,user_data_128,user_data_64,user_data_32,\
          timeout,timestamp,position\n9,1,2.50,20,10,31,pending,3,4,5,6,7,1970-01-01 00:00:08Z,x\n",
         Some("id,ledger,code,flags,balance\n10,1,3,history,-2.50\n20,1,3,,\n"),
-        &Reading { scale: Scale::All(2), ..Reading::default() },
+        &CsvOptions { scale: Scale::All(2), ..CsvOptions::default() },
     );
     assert_eq!(reasons(&extract), []);
     let accounts: Vec<_> = extract.accounts.iter().map(|row| (row.account.flags, row.balance)).collect();
@@ -296,7 +298,7 @@ fn transfers_and_accounts_are_read_by_the_names_of_their_columns() {
 #[test]
 fn control_totals_neither_wrap_nor_saturate() {
     let rows = [1, 2, 3].map(|id| format!("{id},10,20,{},7,1\n", i128::MAX)).concat();
-    let totals = from_files(&format!("{HEADER}{rows}4,10,20,5,8,1\n"), None, &Reading::default()).control_totals();
+    let totals = from_files(&format!("{HEADER}{rows}4,10,20,5,8,1\n"), None, &CsvOptions::default()).control_totals();
     let ledgers: Vec<_> =
         totals.ledgers.into_iter().map(|total| (total.ledger, total.transfers, total.amount)).collect();
     assert_eq!(ledgers, [(7, 3, format!("1 x 2^128 + {}", i128::MAX - 2)), (8, 1, "5".to_string())]);
@@ -306,7 +308,8 @@ fn control_totals_neither_wrap_nor_saturate() {
 #[test]
 fn of_two_rows_with_one_id_the_later_is_invalid_and_left_out() {
     let rows = "9,10,20,1,1,1\n3,10,20,2,1,1\n9,10,20,3,1,1\n0,10,20,4,1,1\n5,10,20,5,1,1\n";
-    let extract = from_files(&format!("{HEADER}{rows}"), Some("id,ledger,code\n7,1,1\n7,1,1\n"), &Reading::default());
+    let extract =
+        from_files(&format!("{HEADER}{rows}"), Some("id,ledger,code\n7,1,1\n7,1,1\n"), &CsvOptions::default());
     assert_eq!(
         texts(&extract.problems),
         [
@@ -340,19 +343,19 @@ fn a_bank_statement_is_loaded_from_the_view_of_its_account() {
 }
 
 /// A statement of account 41, the credit account of a positive amount, with ids from its first column.
-fn reading_of(map: &[(&str, &str)]) -> Reading {
-    Reading {
+fn reading_of(map: &[(&str, &str)]) -> CsvOptions {
+    CsvOptions {
         map: of(map),
         set: of(&[("debit_account_id", "9000"), ("credit_account_id", "41"), ("ledger", "1"), ("code", "1")]),
         id_from: vec![map[0].1.to_string()],
         time_zone: Some("UTC".parse().unwrap()),
-        ..Reading::default()
+        ..CsvOptions::default()
     }
 }
 
 #[test]
 fn equal_rows_are_all_loaded_and_keep_their_ids_in_a_longer_statement() {
-    let reading = Reading { newest_first: true, ..reading_of(&[("signed_amount", "Fare")]) };
+    let reading = CsvOptions { newest_first: true, ..reading_of(&[("signed_amount", "Fare")]) };
     let read = |rows: &str| from_files(&format!("Text,Fare\n{rows}"), None, &reading);
     let one = read("a,-3\n");
     let two = read("b,-3\na,-3\n");
@@ -368,11 +371,11 @@ fn equal_rows_are_all_loaded_and_keep_their_ids_in_a_longer_statement() {
 
 #[test]
 fn a_wrong_balance_is_named_and_the_check_continues_from_it() {
-    let reading = Reading {
+    let reading = CsvOptions {
         scale: Scale::All(2),
         ..reading_of(&[("credit_balance_after", "Rest"), ("signed_amount", "Amount")])
     };
-    let reading = Reading { id_from: vec!["Amount".into()], ..reading };
+    let reading = CsvOptions { id_from: vec!["Amount".into()], ..reading };
     let read = |rows: &str, is_whole_history| {
         let file = format!("Amount,Rest\n{rows}");
         Extract::read(file.as_bytes(), None::<&[u8]>, &reading, Origin::File, is_whole_history).unwrap()
@@ -391,7 +394,8 @@ fn a_wrong_balance_is_named_and_the_check_continues_from_it() {
 #[test]
 fn a_direction_column_has_only_the_named_values() {
     let value = |value: &str| vec![("Side".to_string(), value.to_string())];
-    let reading = Reading { reverse_if: value("S"), forward_if: value("H"), ..reading_of(&[("signed_amount", "Sum")]) };
+    let reading =
+        CsvOptions { reverse_if: value("S"), forward_if: value("H"), ..reading_of(&[("signed_amount", "Sum")]) };
     let file = "Sum;Side\n5;S\n6;H\n7;\n-8;S\n";
     let extract = from_files(file, None, &reading);
     assert_eq!(debits(&extract), [(41, 5), (9000, 6)]);
@@ -402,13 +406,13 @@ fn a_direction_column_has_only_the_named_values() {
             (5, "amount: it has a direction of its own: leave --reverse-if and --forward-if out")
         ]
     );
-    let half = Reading { forward_if: Vec::new(), ..reading };
+    let half = CsvOptions { forward_if: Vec::new(), ..reading };
     assert!(Extract::read(file.as_bytes(), None::<&[u8]>, &half, Origin::File, false).is_err());
 }
 
 #[test]
 fn a_statement_with_a_title_and_currency_signs_and_no_header_is_read() {
-    let reading = Reading {
+    let reading = CsvOptions {
         no_header: true,
         separator: Some(b';'),
         skip_lines: 2,
@@ -427,7 +431,7 @@ fn a_statement_with_a_title_and_currency_signs_and_no_header_is_read() {
 
 #[test]
 fn a_memo_does_not_choose_the_separator() {
-    let mut reading = Reading { no_header: true, ..reading_of(&[("amount", "2")]) };
+    let mut reading = CsvOptions { no_header: true, ..reading_of(&[("amount", "2")]) };
     assert!(reading.check().is_err());
     reading.separator = Some(b',');
     assert_eq!(debits(&from_files("TX1,5,\"x;1000000;y\"\n", None, &reading)), [(9000, 5)]);
@@ -444,7 +448,7 @@ fn a_banks_column_with_the_name_of_a_field_is_unused() {
 fn lines_are_counted_with_each_line_ending() {
     let file = HEADER.replace("code", "text") + "1,2,3,4,1,\"a\nb\"\n\n0,2,3,4,1,c\n5,2,3,4,1,d";
     for end in ["\n", "\r\n", "\r"] {
-        let reading = Reading { set: of(&[("code", "1")]), multiline: true, ..Reading::default() };
+        let reading = CsvOptions { set: of(&[("code", "1")]), multiline: true, ..CsvOptions::default() };
         let extract = from_files(&file.replace('\n', end), None, &reading);
         let lines: Vec<u64> = extract.rows().map(|row| row.unwrap().line).collect();
         assert_eq!((lines, extract.problems[0].line), (vec![2, 6], 5), "{end:?}");
@@ -455,7 +459,7 @@ fn lines_are_counted_with_each_line_ending() {
 fn an_unclosed_quote_ends_the_reading_of_an_endless_source() {
     let start = format!("{HEADER}1,2,3,4,1,1\n2,\"");
     let source = io::Read::chain(start.as_bytes(), io::repeat(b'\n'));
-    let extract = Extract::read(source, None::<&[u8]>, &Reading::default(), Origin::File, false).unwrap();
+    let extract = Extract::read(source, None::<&[u8]>, &CsvOptions::default(), Origin::File, false).unwrap();
     assert_eq!((extract.len(), extract.problems.len(), extract.problems[0].line), (1, 1, 3));
     assert!(extract.problems[0].reason.contains("longer than 1 MiB"));
 }
@@ -463,7 +467,7 @@ fn an_unclosed_quote_ends_the_reading_of_an_endless_source() {
 #[test]
 fn another_encoding_is_refused_with_its_line() {
     let failure =
-        |file: &[u8]| Extract::read(file, None::<&[u8]>, &Reading::default(), Origin::File, false).err().unwrap();
+        |file: &[u8]| Extract::read(file, None::<&[u8]>, &CsvOptions::default(), Origin::File, false).err().unwrap();
     let korean = failure(&[HEADER.as_bytes(), b"1,2,3,4,1,1\n\xb0\xa1\n".as_slice()].concat());
     assert_eq!(korean.message, "the transfers can't be read: line 3 isn't UTF-8");
     assert!(failure(b"\xff\xfei\0d\0").advice.unwrap().contains("iconv -f utf-16"));
@@ -473,10 +477,10 @@ fn another_encoding_is_refused_with_its_line() {
 fn ids_that_differ_as_text_are_refused_or_stay_different() {
     let keys = ["1_23", "12_3", "+5", "007", "0", "123", "00000000-0000-0000-0000-00000000000f"];
     let accounts = format!("id,ledger,code\n{}", keys.map(|key| format!("{key},1,1\n")).concat());
-    let numbers = from_files(HEADER, Some(&accounts), &Reading::default());
+    let numbers = from_files(HEADER, Some(&accounts), &CsvOptions::default());
     assert!(numbers.problems[..3].iter().all(|problem| problem.reason.contains("--text-ids")));
 
-    let reading = Reading { text_ids: true, ..Reading::default() };
+    let reading = CsvOptions { text_ids: true, ..CsvOptions::default() };
     let extract = from_files(&format!("{HEADER}pay-1,1_23,12_3,5,1,1\n"), Some(&accounts), &reading);
     assert_eq!(reasons(&extract), []);
     let ids: Vec<u128> = extract.accounts.iter().map(|row| row.account.id.0).collect();
@@ -488,7 +492,7 @@ fn ids_that_differ_as_text_are_refused_or_stay_different() {
 
 #[test]
 fn the_rows_of_a_query_are_named_by_their_keys() {
-    let reading = Reading { scale: Scale::All(3), ..Reading::default() };
+    let reading = CsvOptions { scale: Scale::All(3), ..CsvOptions::default() };
     let read = |csv: &str| Extract::read(csv.as_bytes(), None::<&[u8]>, &reading, Origin::Query, true).unwrap();
     assert_eq!(reasons(&read(HEADER)), []);
     assert_eq!(texts(&read(&format!("{HEADER},2,3,1,1,1\n")).problems), ["transfers: id: is NULL"]);

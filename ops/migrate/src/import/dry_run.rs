@@ -14,10 +14,10 @@ use jangbu_ledger::{
 use jangbu_program::clock;
 
 /// The state that the rules read, as it will be after the chains that have passed.
-pub struct Rehearsal {
+pub struct DryRun {
     pub accounts: HashMap<AccountId, Account>,
     pub originals: HashMap<TransferId, Original>,
-    /// The time up to which the rehearsed rows have closed each ledger. The cluster's own closings are not known.
+    /// The time up to which the dry run's rows have closed each ledger. The cluster's own closings are not known.
     closed_until: HashMap<u32, u64>,
     key: HashKey,
     time: u64,
@@ -31,15 +31,15 @@ pub struct Original {
     pub refunded: Amount,
 }
 
-impl Default for Rehearsal {
-    fn default() -> Rehearsal {
+impl Default for DryRun {
+    fn default() -> DryRun {
         let key = HashKey::new(rand::random());
         let time = clock::now_ns();
-        Rehearsal { accounts: HashMap::new(), originals: HashMap::new(), closed_until: HashMap::new(), key, time }
+        DryRun { accounts: HashMap::new(), originals: HashMap::new(), closed_until: HashMap::new(), key, time }
     }
 }
 
-impl Rehearsal {
+impl DryRun {
     /// Adds a chain of new accounts, or returns the index and the status of the one that is refused.
     pub fn create_accounts(&mut self, chain: &[Account]) -> Result<(), (usize, CreateAccountStatus)> {
         use CreateAccountStatus::{Created, LinkedEventFailed};
