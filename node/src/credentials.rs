@@ -95,7 +95,7 @@ impl Credentials {
         let grant = match verify(certificate, &self.cluster, &*self.clock) {
             Ok(Identity::Client { grant, .. }) => grant.clone(),
             Ok(Identity::Node { id, .. } | Identity::Replica { id, .. }) => {
-                let message = format!("the client port takes no calls with the certificate of a node (node {id})");
+                let message = format!("the client port does not accept node certificates (node {id})");
                 return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
             }
             Err(error) => {

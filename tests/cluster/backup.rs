@@ -776,7 +776,7 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     }
     copy_all(&Path::new(&old).join("log"), &Path::new(&new).join("log"));
     let (mixed, _) = exits_standalone(UNHEALTHY, &["backup", "verify", &new]);
-    assert!(mixed.contains("of another history"), "{mixed}");
+    assert!(mixed.contains("history diverges"), "{mixed}");
     // It has the same cluster id, and reaches further than what is recorded.
     std::fs::remove_dir_all(&new).and_then(|()| std::fs::rename(&old, &new)).expect("it is replaced");
     exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &new]);
@@ -864,7 +864,10 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
         fs::create_dir(&work).expect("a directory");
         fs::set_permissions(&work, fs::Permissions::from_mode(0o777)).expect("it is there");
         let (_, refused) = exits_standalone(USAGE, &command);
-        assert!(refused.contains("other users can write to it") && refused.contains("remove it"), "{refused}");
+        assert!(
+            refused.contains("other users can write to it") && refused.contains("remove the directory"),
+            "{refused}"
+        );
 
         fs::set_permissions(&work, fs::Permissions::from_mode(0o755)).expect("it is there");
         fs::rename(&work, &elsewhere).expect("it is there");

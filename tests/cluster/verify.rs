@@ -50,7 +50,7 @@ async fn serve(connection: TcpStream, status: StatusReply, applied: Arc<AtomicU6
             let log_index = VerifyRequest::decode(&message[5..]).expect("it is whole").log_index;
             let refusal = match log_index {
                 LAST_INDEX => return answered(&mut respond, framed(&VerifyReply { log_index, ..Default::default() })),
-                ..LAST_INDEX => Status::failed_precondition("its state is gone"),
+                ..LAST_INDEX => Status::failed_precondition("the state is no longer available"),
                 _ => Status::unavailable("it isn't applied yet"),
             };
             respond.send_response(refusal.into_http(), true).map(drop)

@@ -59,7 +59,8 @@ impl ClientError {
 
     /// Returns the error for events that a node didn't admit at a limit. `reason` is one of [`crate::reason`].
     pub fn at_limit(reason: &str) -> Self {
-        let message = format!("the cluster has reached a limit ({reason}); an operator must make room");
+        let message =
+            format!("the cluster has reached a limit ({reason}); an operator must raise the limit or add capacity");
         Self::NotAllowed { reason: reason.to_owned(), message }
     }
 

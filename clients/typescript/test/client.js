@@ -122,7 +122,7 @@ test("a time of another type or unit is refused with the advice to pass a Date",
 
 test("a refusal has its status and its advice once", () => {
   const message = (status, more = "") => refusal(status, `the rules of the ledger refuse it: ${status}${more}`).message;
-  assert.match(message("exceeds_refundable_amount", "; GET the original"), /\): [a-z ]+; less is left[^;]+$/);
+  assert.match(message("exceeds_refundable_amount", "; see `refunded`"), /\): [a-z ]+; less is left[^;]+$/);
   assert.match(message("exceeds_credits"), /\): [a-z ]+; .*a new limit/);
 });
 

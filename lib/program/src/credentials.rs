@@ -90,7 +90,7 @@ impl Credentials {
                 Some(CertificateFiles { certificate: certificate.clone(), key: key.clone() })
             }
             (None, None) => None,
-            _ => return Err(Failure::usage("--cert and --key go together")),
+            _ => return Err(Failure::usage("--cert and --key must be specified together")),
         };
         let token = self.token()?;
         let Some(ca) = self.ca.clone() else {

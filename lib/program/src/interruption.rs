@@ -97,7 +97,7 @@ impl Steps {
     }
 
     fn failure(&self, signal: Kind) -> Failure {
-        let advice = self.advice.as_deref().unwrap_or("run the command again: what is done is not done twice");
+        let advice = self.advice.as_deref().unwrap_or("run the command again: completed work is not repeated");
         Failure::new(signal, format!("{}; {}", name(signal), self.text())).advise(advice)
     }
 }

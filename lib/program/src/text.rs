@@ -98,7 +98,7 @@ pub fn share(text: &str) -> Result<u32, String> {
         None => decimal(text, 6),
     }?;
     if !(0..=1_000_000).contains(&millionths) {
-        return Err(format!("`{text}`: a share lies between 0 and 1 (or 0% and 100%)"));
+        return Err(format!("`{text}`: must be between 0 and 1 (or 0% and 100%)"));
     }
     Ok(millionths as u32)
 }

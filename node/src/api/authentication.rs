@@ -174,7 +174,7 @@ impl PeerAuthorizer {
             (IDENTIFY, _) => self.envelope_check.check_identify(peer, &envelope::of_header(&metadata())?)?,
             _ if FORWARDED_CALLS.contains(&path) => return self.forwarded(peer, &metadata()).map(Some),
             _ => {
-                let message = "the peer port serves only what nodes need of each other; use the client port";
+                let message = "the peer port serves only node-to-node calls; use the client port";
                 return Err(CallError::denied(reason::ROLE_MISSING, message));
             }
         }

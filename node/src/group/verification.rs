@@ -48,7 +48,8 @@ impl Verifier {
         let recount = while_valid(caller, timeout_at(deadline, self.recount(&slot, log_index)));
         let mut report = recount.await?.map_err(|_| {
             let message = format!(
-                "entry {log_index} isn't applied here yet, or the recount waits for others or takes longer than the deadline"
+                "verification did not finish before the deadline: entry {log_index} is not applied yet, or \
+                 the recount is queued or still running"
             );
             CallError::unavailable(reason::STALE, message)
         })??;
@@ -65,7 +66,8 @@ impl Verifier {
             slot.wait_to_recount(self.state.recount_records_count()).await;
         }
         self.state.verify(at_index).await?.ok_or_else(|| {
-            let message = format!("later entries than {log_index} are applied here, so its state is gone");
+            let message =
+                format!("the state at entry {log_index} is no longer available: this node has applied later entries");
             CallError::precondition(reason::GONE_BY, message)
         })
     }

@@ -204,8 +204,10 @@ impl EnvelopeCheck {
             return Err(CallError::denied(reason::WRONG_NODE, message));
         }
         if envelope.from_node == this {
-            let message =
-                format!("node {this} calls itself: another process uses its id, or a peer's address leads back to it");
+            let message = format!(
+                "node {this} received a call from its own id: the id is duplicated, or a peer \
+                 address points to this node"
+            );
             return Err(CallError::denied(reason::WRONG_NODE, message));
         }
         Ok(())

@@ -43,7 +43,7 @@ pub fn check(path: &Path) -> Result<(), Failure> {
         return Ok(());
     };
     Err(unusable(path, why)
-        .advise("remove it, or name another directory: another user may have chosen what is in this one"))
+        .advise("remove the directory or use a different one: another user may have tampered with its contents"))
 }
 
 /// Returns `TARGET.extension`, in which a command works before it renames that to `target`. Fails if `target` can't be

@@ -56,7 +56,7 @@ pub struct Viewer {
 }
 
 pub fn no_ca() -> Failure {
-    Failure::usage("--listen needs nodes with TLS, which know what a token allows")
+    Failure::usage("--listen requires a cluster with TLS, because the nodes must authorize tokens")
         .advise("name their certificate authority with --ca")
 }
 

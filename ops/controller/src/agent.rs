@@ -118,7 +118,9 @@ async fn request(pod: &PodOptions, volume: &Volume, renew_at: Instant) -> Result
         if let Contents::Node { id } = contents
             && id != node_id
         {
-            return Err(Failure::general(format!("this is node {id}, but the controller takes it for node {node_id}")));
+            return Err(Failure::general(format!(
+                "node id mismatch: this is node {id}, but the controller expects node {node_id}"
+            )));
         }
         volume.install(enrolled, &key.private)?;
         tracing::info!(node_id, "stored new certificates");

@@ -74,7 +74,7 @@ impl Bundle {
 impl CaCertificate {
     /// Parses what follows a certificate's first line in a PEM file.
     fn parse(rest: &str) -> Result<CaCertificate, String> {
-        let (body, _) = rest.split_once(END).ok_or("a certificate has no end")?;
+        let (body, _) = rest.split_once(END).ok_or("a PEM certificate has no END line")?;
         let pem = format!("{BEGIN}{body}{END}\n");
         let (_, block) = parse_x509_pem(pem.as_bytes()).map_err(|error| error.to_string())?;
         let parsed = block.parse_x509().map_err(|error| error.to_string())?;

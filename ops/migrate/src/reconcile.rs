@@ -108,8 +108,10 @@ impl Arguments {
         }
         pairs.push(("differences", text::grouped(count as u64)));
         output::show(global.output, &Report { summary, accepted, differences }, |report| {
-            let lines =
-                first_lines(report.differences.iter().map(Difference::to_string), "the file and -o json have all");
+            let lines = first_lines(
+                report.differences.iter().map(Difference::to_string),
+                "see the file or -o json for the full list",
+            );
             [output::pairs(pairs)].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
         })?;
 

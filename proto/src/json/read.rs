@@ -383,7 +383,7 @@ pub(super) fn read<'de, T>(
             return malformed;
         }
         // serde's message is cut off, because it repeats a misplaced string, however long that is.
-        Malformed::new("body", format!("is not the JSON that this call takes: {:.200}", error.to_string()))
+        Malformed::new("body", format!("does not match this endpoint's JSON schema: {:.200}", error.to_string()))
     })
 }
 

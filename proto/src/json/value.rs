@@ -61,7 +61,7 @@ impl<'de> Visitor<'de> for AnyValue {
     }
 
     fn visit_unit<E>(self) -> Result<Value<'de>, E> {
-        Ok(Value::Other("null; leave out what isn't set"))
+        Ok(Value::Other("null; omit unset fields"))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value<'de>, A::Error> {
@@ -73,7 +73,11 @@ impl<'de> Visitor<'de> for AnyValue {
                 _ => is_texts = false,
             }
         }
-        Ok(if is_texts { Value::Texts(texts) } else { Value::Other("a list of something else, or too long") })
+        Ok(if is_texts {
+            Value::Texts(texts)
+        } else {
+            Value::Other("a list that is too long or has elements of the wrong type")
+        })
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value<'de>, A::Error> {

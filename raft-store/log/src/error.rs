@@ -93,7 +93,7 @@ impl Fatal {
         self.0.send_if_modified(|cause| {
             let first = cause.is_none();
             if first {
-                tracing::error!(%error, "the store has failed, the process must end");
+                tracing::error!(%error, "fatal storage error; the process must exit");
                 *cause = Some(error);
             }
             first

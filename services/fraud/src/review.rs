@@ -58,7 +58,7 @@ impl Alerts {
         for case in &listed {
             show(case)?;
         }
-        eprintln!("{} alert(s); {} automatic freeze(s) stand", listed.len(), cases.open_freezes.len());
+        eprintln!("{} alert(s); {} active automatic freeze(s)", listed.len(), cases.open_freezes.len());
 
         match cases.all().filter(|case| is_overdue(case, config, system_clock()())).count() {
             0 => Ok(()),

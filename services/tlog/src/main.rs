@@ -492,5 +492,7 @@ fn meaning(record: &record::Record) -> &'static str {
 
 fn random_secret() -> Result<[u8; 32], Failure> {
     let random = aws_lc_rs::rand::generate(&aws_lc_rs::rand::SystemRandom::new());
-    random.map(aws_lc_rs::rand::Random::expose).map_err(|_| Failure::general("the system has no random numbers"))
+    random
+        .map(aws_lc_rs::rand::Random::expose)
+        .map_err(|_| Failure::general("the operating system's random number generator failed"))
 }

@@ -301,7 +301,7 @@ impl<'a> Audit<'a> {
             // A purchase that was given up ends with such a transfer too, of the amount 0.
             code::PAY_OUT => {
                 let due = self.payouts_due.remove(&transfer.id).unwrap_or(0);
-                rule(amount == due, "the bank has paid out what no refund owes")
+                rule(amount == due, "a bank payout has no matching refund")
             }
             _ if !is_wallet(from) || !is_posted => Ok(()),
             code::REFUND => {

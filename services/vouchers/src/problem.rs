@@ -102,7 +102,7 @@ impl From<Failure> for Problem {
         let detail = match &failure {
             // The client library's messages name nodes and credentials.
             Failure::Ledger(_) => "the ledger hasn't completed the call".into(),
-            Failure::PartlyDone(_) => "it has begun, and the next step failed".into(),
+            Failure::PartlyDone(_) => "the operation is partially complete; its next step failed".into(),
             other => other.to_string(),
         };
         if let Failure::Ledger(ClientError::NotAllowed { message, .. }) = &failure {

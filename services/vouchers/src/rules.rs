@@ -85,8 +85,11 @@ pub const IN_PROGRESS: Refusal =
     refusal("in_progress", "a purchase or a card payment of this wallet is in progress: try again when it is over");
 pub const OVERDRAFT_LIMIT: Refusal =
     refusal("overdraft_limit", "nothing is refunded while the wallet has an overdraft limit");
-pub const NOT_REFUNDABLE: Refusal =
-    refusal("not_refundable", "it is neither unused and new enough nor used far enough, or nothing of it is left");
+pub const NOT_REFUNDABLE: Refusal = refusal(
+    "not_refundable",
+    "the purchase must be unused and within the refund period, or meet the \
+     minimum usage and have a remaining balance",
+);
 
 /// Money that came into a wallet at once, and what is left of it.
 #[derive(Debug, Clone, PartialEq, Eq)]

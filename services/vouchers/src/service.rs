@@ -72,7 +72,7 @@ const AT_ONCE: usize = 64;
 /// The index of the guard in a chain that begins with one (`Vouchers::guard`).
 const GUARD: usize = 0;
 
-const BUDGET_USED_UP: Refusal = Refusal { reason: "budget_used_up", detail: "the public money for this is used up" };
+const BUDGET_USED_UP: Refusal = Refusal { reason: "budget_used_up", detail: "the subsidy budget is exhausted" };
 const NO_MERCHANT: Refusal = Refusal { reason: "no_such_merchant", detail: "there is no such merchant" };
 const CLOSED: Refusal = Refusal { reason: "account_closed", detail: "the wallet or the merchant's account is closed" };
 const FROZEN: Refusal =
@@ -113,7 +113,7 @@ pub enum Failure {
     #[error(transparent)]
     Bank(#[from] NoResponse),
     /// A part of the operation is done. A retry or recovery will finish it.
-    #[error("it has begun, and the next step failed: {0}")]
+    #[error("the operation is partially complete; its next step failed: {0}")]
     PartlyDone(String),
     /// The ledger's records are inexplicable. The cause is a bug, a wrong import, or another writer of this ledger.
     #[error("the ledger differs from what the service has written: {0}; run `jangbu-vouchers audit`")]

@@ -91,7 +91,9 @@ fn explanation(status: EventStatus) -> &'static str {
         Transfer(Status::OriginalNotFound) => "; `original_id` names no transfer",
         Transfer(Status::OriginalDiffers) => "; a refund has its original's ledger, and its accounts swapped",
         Transfer(Status::OriginalNotRefundable) => "; name a single-phase transfer, or the post of a pending one",
-        Transfer(Status::ExceedsRefundableAmount) => "; GET the original for what is `refunded` already",
+        Transfer(Status::ExceedsRefundableAmount) => {
+            "; see `refunded` on the original transfer for the amount already refunded"
+        }
         Transfer(Status::BelongsToTransaction) => "; capture, void or refund the transaction, and not one of its legs",
         Transfer(Status::DebitAccountFrozen) => "; after it is unfrozen, try with a new id",
         Account(CreateAccountStatus::ImportedEventTimestampMustNotRegress)

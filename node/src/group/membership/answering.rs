@@ -27,7 +27,7 @@ impl VoterChange {
         check_majority("before the change", &self.before, answering)?;
         check_majority("after the change", &self.after, answering)?;
         if self.after.intersection(answering).count() < 2 && !self.allows_single_voter {
-            let message = "a single voter would be left, which has no second copy (use force if you mean it)";
+            let message = "only one voter would remain, with no redundancy; use --force to override";
             return Err(CallError::precondition(reason::NO_QUORUM_LEFT, message));
         }
         Ok(())

@@ -318,7 +318,7 @@ fn check_resumed(voters: &[u64], id: u64, replaced: u64) -> Result<(), Failure> 
         return Ok(());
     }
     Err(Failure::new(Kind::Conflict, format!("node {id} is a voter already: nothing would replace node {replaced}")).advise(
-        "name the peer address of the new node; if that votes already, only the removal is left: jangbu node decommission",
+        "specify the new node's peer address; if it is already a voter, remove the old node: jangbu node decommission",
     ))
 }
 

@@ -127,7 +127,7 @@ impl Arguments {
         }
         if !survivor.voters.contains(&node_id) {
             return refuse(
-                format!("node {node_id} was not a voter: it may lack any entry"),
+                format!("node {node_id} was not a voter: it may be missing committed entries"),
                 "name the directory of a voter, or restore a backup (jangbu backup restore)",
             );
         }
@@ -162,7 +162,8 @@ impl Arguments {
                     match other.voters.contains(&other.node_id) {
                         true => "recover that one instead",
                         false => {
-                            "that one was not a voter, and can't be recovered: restore a backup that reaches as far, or give up those entries by leaving it out of --compare"
+                            "that node was not a voter and can't be recovered: restore a backup that \
+                             includes its entries, or omit it from --compare to discard them"
                         }
                     },
                 );

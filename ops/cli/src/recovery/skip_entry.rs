@@ -146,12 +146,11 @@ impl Arguments {
         }
         let advice = match (&report.index, &report.failure) {
             (None, _) => {
-                "start the node with this binary. If another member's log has a faulty entry behind this one's end, use the code there"
+                "start the node with this binary. If another member has a faulty entry after this node's \
+                 last entry, use the code on that member"
             }
             (_, None) => "the entry is marked on this node; mark it on all members before you start one",
-            _ => {
-                "type this on every member's machine, then on each again with --codes and what all of them have printed"
-            }
+            _ => "run this command on every member, then rerun it on each with --codes set to all the printed codes",
         };
         Err(Failure::new(Kind::Conflict, "nothing was changed").advise(advice))
     }
@@ -317,7 +316,10 @@ fn text_of(report: &Report) -> String {
         ),
         (
             "retries",
-            format!("{} more transfers were made before this entry, and stand", report.transfers_existing.len()),
+            format!(
+                "{} more transfers were created before this entry and remain valid",
+                report.transfers_existing.len()
+            ),
         ),
         ("code", report.code.clone()),
     ]);

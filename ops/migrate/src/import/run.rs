@@ -179,7 +179,9 @@ fn advice_for_transfer(status: CreateTransferStatus) -> &'static str {
         CreateTransferStatus::ImportedEventTimestampMustNotRegress => RESET_TIMESTAMPS_ADVICE,
         CreateTransferStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
         CreateTransferStatus::ClosedUntilMustAdvance => "that period is closed already: leave the row out",
-        CreateTransferStatus::PendingTransferExpired => "its hold has timed out meanwhile; what was created stays",
+        CreateTransferStatus::PendingTransferExpired => {
+            "the row's hold expired during the import; records already created are kept"
+        }
         CreateTransferStatus::IdAlreadyFailed => {
             "the row needs another id; only a credential for all ledgers can see such ids beforehand"
         }
@@ -248,7 +250,9 @@ fn record_progress(bar: &ProgressBar) {
     let what = bar.message();
     let there = text::grouped(bar.position());
     let all = text::grouped(bar.length().unwrap_or(0));
-    interruption::progress(format!("{there} of {all} {what} are in the ledger, and perhaps those of one more request"));
+    interruption::progress(format!(
+        "{there} of {all} {what} are in the ledger; one more request may have been committed"
+    ));
 }
 
 /// Groups events into requests of at most `batch` events, without splitting chains.

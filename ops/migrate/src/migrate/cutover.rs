@@ -205,7 +205,7 @@ impl Arguments {
         let committed = timeout(self.pause_max, interruption::track("the write block", writer.execute(&commit))).await;
         committed.unwrap_or_else(|_| Err(Failure::general("no response"))).map_err(|failure| {
             Failure::new(Kind::OutcomeUnknown, format!("the write block may or may not exist: {failure}"))
-                .advise("run the command again: it says whether the write block exists, or tries anew")
+                .advise("run the command again: it reports whether the write block exists, or retries the cutover")
         })?;
         Ok(Report { pause_ms: began.elapsed().as_millis() as u64, cursor: position.cursor.to_string(), ..report })
     }

@@ -48,7 +48,8 @@ use crate::{
 /// How many events a transaction applies, unless one chain has more. The transaction holds the locks of their rows.
 const PAGE: u32 = 500;
 
-const BOOK_BY_HAND: &str = "revoke the application's credential, and book in the source what `jangbu reconcile` names as extra, or a hold's expiry";
+const BOOK_BY_HAND: &str = "revoke the application's credential, then record in the source the extra \
+    transfers that `jangbu reconcile` lists, or the hold's expiry";
 
 const REPAIR: &str = "the write block exists: correct [failback], and the rows after `SET jangbu.back = on` as the role that ran `cutover`; or use --accept";
 

@@ -140,7 +140,7 @@ impl Arguments {
             // After a lost connection the lock may still be this command's own.
             let kind = if loader.first_load.is_some() { Kind::Conflict } else { Kind::Unavailable };
             return Err(Failure::new(kind, format!("another `jangbu migrate run` follows this database: {holder}"))
-                .advise("end it first; the session of one that was cut off ends within half a minute"));
+                .advise("stop the other process first; a disconnected process's session times out within 30 s"));
         }
 
         let mut began = Instant::now();

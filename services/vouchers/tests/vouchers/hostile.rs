@@ -241,7 +241,7 @@ async fn the_audit_finds_a_forged_refund_without_the_bank() {
     service.refund(EVE, 1).await.expect("it is owed");
     plant(&world, chart.transfer(chart.pay_out_id(forged), chart.payable, chart.trust, 1_000, code::PAY_OUT)).await;
     let breaches = world.audit(&service, false).breaches;
-    assert!(breaches.len() == 2 && breaches[1].contains("what no refund owes"), "{breaches:?}");
+    assert!(breaches.len() == 2 && breaches[1].contains("has no matching refund"), "{breaches:?}");
 }
 
 #[tokio::test(start_paused = true)]

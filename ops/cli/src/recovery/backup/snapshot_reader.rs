@@ -31,7 +31,8 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The words by which a failure says that a snapshot couldn't be read to its end with a new token.
-const REPLACED: &str = "the token has ended while a snapshot was read, and the node has a newer snapshot by now";
+const REPLACED: &str = "the token became invalid during the snapshot download, and the node has since \
+    replaced that snapshot";
 
 pub fn is_snapshot_replaced(failure: &Failure) -> bool {
     failure.message.contains(REPLACED)

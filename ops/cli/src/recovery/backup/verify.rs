@@ -108,7 +108,7 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
                 bytes_read += segment.entries.iter().map(|(_, entry)| entry.len() as u64).sum::<u64>();
                 let mut ends_within = ends.range(segment.after.index..=span.last);
                 if let Some((index, _)) = ends_within.find(|(_, end)| !segment.continues(**end)) {
-                    let why = format!("it is of another history than the object that ends at entry {index}");
+                    let why = format!("its history diverges from that of the object that ends at entry {index}");
                     report.faults.push(repository.damaged(&span.name(), &why).message);
                 }
                 ends.entry(span.last).or_insert(segment.last);

@@ -340,7 +340,7 @@ final class ClientTest {
 
     public void aRefusalHasItsStatusAndItsAdviceOnce() {
         String rules = "the rules of the ledger refuse it: ", status = "exceeds_refundable_amount";
-        String message = JangbuException.Refused.reported(status, rules + status + "; GET the original").getMessage();
+        String message = JangbuException.Refused.reported(status, rules + status + "; see `refunded`").getMessage();
         assert message.matches("[^:]+: [a-z ]+; less is left[^;]+") : message;
         message = JangbuException.Refused.reported("exceeds_credits", rules + "exceeds_credits").getMessage();
         assert message.matches("[^:]+: [a-z ]+; .*a new limit.*") : message;
