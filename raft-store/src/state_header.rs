@@ -111,7 +111,7 @@ impl StateHeader {
             head: take_head(&mut decoder)?,
             accounts_count: decoder.u32()?,
             authors_count: decoder.u32()?,
-            stripes: (0..take.u32()?).map(|_| decoder.u64().map(EventNumber)).collect::<Option<_>>()?,
+            stripes: (0..decoder.u32()?).map(|_| decoder.u64().map(EventNumber)).collect::<Option<_>>()?,
             version: if decoder.is_empty() { VERSION_MIN } else { decoder.u32()? },
         };
         decoder.is_empty().then_some(header)

@@ -78,7 +78,7 @@ impl Catalogue {
     pub fn decode(payload: &[u8]) -> Option<Catalogue> {
         let mut decoder = Decoder::new(payload);
         let mut catalogue = Catalogue { next_run: decoder.u64()?, runs: Default::default() };
-        for _ in 0..take.u32()? {
+        for _ in 0..decoder.u32()? {
             let info = take_run(&mut decoder)?;
             catalogue.of_mut(info.kind).push(Run::new(info));
         }

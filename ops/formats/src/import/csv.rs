@@ -11,7 +11,7 @@
 //! The separator is a comma, a semicolon, a tab or `|`: whichever splits the header into the required columns. It is
 //! never guessed from a row, whose text a payer may have chosen.
 //!
-//! [`CsvOptions`] finds transfers in files with other columns, too. A bank's statement of one account has amounts in both
+//! [`CsvOptions`] also finds transfers in other columns. A bank's statement of one account has amounts in both
 //! directions. A *reverse* row moves money from its credit account to its debit account, and is marked in one of these
 //! ways:
 //! * Its amount is in a second column, `reverse_amount`.

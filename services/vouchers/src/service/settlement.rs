@@ -187,7 +187,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
     }
 
-    /// Creates a batch's chain, without the merchants that turn out to be frozen or closed. Returns `Execution::Before` if
+    /// Creates a batch's chain, without merchants that turn out to be frozen or closed. Returns `Execution::Before` if
     /// another run has taken the batch's number.
     async fn create_batch(&self, mark: &Transfer, mut payouts: Vec<Transfer>) -> Result<Execution, Failure> {
         const MARK: usize = 1;
