@@ -153,7 +153,7 @@ class Platform(unittest.TestCase):
         samples = unlabelled_metrics()
         steps = {lag: 60, "jangbu_ready": 0, "jangbu_backup_newest_timestamp_seconds": 0}
         series = [{"series": name, "values": f"{samples[name]}+{step}x15"} for name, step in steps.items()]
-        firing = 'group(ALERTS{alertname="JangbuBackupOld", alertstate="firing"})'
+        firing = 'group(ALERTS{alertname="JangbuBackupStale", alertstate="firing"})'
         check = {"expr": firing, "eval_time": "14m", "exp_samples": [{"labels": "{}", "value": 1}]}
         test = {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
 

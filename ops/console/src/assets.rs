@@ -62,16 +62,16 @@ macro_rules! runbook {
 
 const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "README" "faulty-entry" "new-addresses"
-    "JangbuBackupOld" "JangbuBackupStopped" "JangbuOidcAuthorsFilling" "JangbuOidcKeysStale"
-    "JangbuCertificateExpires" "JangbuClockDrift" "JangbuClockWrong" "JangbuDiskAlmostFull"
-    "JangbuDiskFilling" "JangbuDiskHangs" "JangbuDiskSlow" "JangbuFilesShort" "JangbuInternalErrors"
-    "JangbuLeaderChanges" "JangbuLogLinesLost" "JangbuLogNotPurged" "JangbuLogTimeAhead" "JangbuNearCapacity"
-    "JangbuNoLeader" "JangbuNodeDown" "JangbuNodeNotReady" "JangbuPaymentsSlow" "JangbuPaymentsStalled"
-    "JangbuLimitReached" "JangbuMemoryShort" "JangbuQuorumMarginZero" "JangbuQuotaFilling"
-    "JangbuReplicaBehind" "JangbuReplicasDiffer" "JangbuRestarts" "JangbuSheddingOthers" "JangbuSheddingPayments"
-    "JangbuIdFiltersFilling" "JangbuPublisherBehind" "JangbuSnapshotRefused" "JangbuTlogBehind" "JangbuUnknownOutcomes"
-    "JangbuFraudBehind" "JangbuFraudBudgetUsedUp" "JangbuFraudFreezeOverdue"
-    "JangbuClusterLost" "JangbuControllerDown" "JangbuControllerProblem" "JangbuUpgradeStalled"
+    "JangbuBackupStale" "JangbuBackupStopped" "JangbuCertificateExpires" "JangbuClockDrift" "JangbuClockSkewExceeded"
+    "JangbuClusterLost" "JangbuControllerDown" "JangbuControllerProblem" "JangbuDiskAlmostFull" "JangbuDiskFilling"
+    "JangbuDiskSlow" "JangbuDiskStalled" "JangbuFileDescriptorsHigh" "JangbuFraudBehind" "JangbuFraudBudgetExhausted"
+    "JangbuFraudFreezeOverdue" "JangbuIdFiltersFilling" "JangbuInternalErrors" "JangbuLeaderChanges"
+    "JangbuLimitReached" "JangbuLogLinesLost" "JangbuLogNotPurged" "JangbuLogTimeAhead" "JangbuMemoryHigh"
+    "JangbuNearCapacity" "JangbuNoLeader" "JangbuNodeDown" "JangbuNodeNotReady" "JangbuOidcAuthorsFilling"
+    "JangbuOidcKeysStale" "JangbuPaymentsSlow" "JangbuPaymentsStalled" "JangbuPublisherBehind" "JangbuQuorumMarginZero"
+    "JangbuQuotaFilling" "JangbuReplicaBehind" "JangbuReplicasDiverged" "JangbuRestarts" "JangbuSheddingPayments"
+    "JangbuSheddingReadsOrImports" "JangbuSnapshotRefused" "JangbuTlogBehind" "JangbuUnknownOutcomes"
+    "JangbuUpgradeStalled"
 };
 
 static ASSETS: LazyLock<BTreeMap<&str, Asset>> = LazyLock::new(|| {

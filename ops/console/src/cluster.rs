@@ -31,24 +31,24 @@ pub const PAGES: &[(&str, &str)] = &[
     ("no_answer", "JangbuNodeDown"),
     ("no_leader", "JangbuNoLeader"),
     ("payments_stalled", "JangbuPaymentsStalled"),
-    ("replicas_differ", "JangbuReplicasDiffer"),
+    ("replicas_diverged", "JangbuReplicasDiverged"),
     ("turned_away", "JangbuSheddingPayments"),
     ("node_down", "JangbuNodeDown"),
     ("margin_zero", "JangbuQuorumMarginZero"),
     ("not_ready", "JangbuNodeNotReady"),
     ("near_capacity", "JangbuNearCapacity"),
-    ("disk_hangs", "JangbuDiskHangs"),
-    ("clock_wrong", "JangbuClockWrong"),
+    ("disk_hangs", "JangbuDiskStalled"),
+    ("clock_wrong", "JangbuClockSkewExceeded"),
     ("disk_filling", "JangbuDiskFilling"),
     ("log_time_ahead", "JangbuLogTimeAhead"),
     ("certificate_ends", "JangbuCertificateExpires"),
     ("read_replica_away", "JangbuReplicaBehind"),
-    ("backup_old", "JangbuBackupOld"),
-    ("backup_never", "JangbuBackupOld"),
+    ("backup_stale", "JangbuBackupStale"),
+    ("backup_never", "JangbuBackupStale"),
 ];
 
 /// The kinds of problems that need action at once.
-const CRITICAL: &[&str] = &["no_answer", "no_leader", "payments_stalled", "replicas_differ", "turned_away"];
+const CRITICAL: &[&str] = &["no_answer", "no_leader", "payments_stalled", "replicas_diverged", "turned_away"];
 
 // These thresholds are those of the alerts (ops/deploy/prometheus/alerts.yaml).
 const BACKUP_AGE_S_MAX: f64 = 26.0 * 3_600.0;
@@ -222,7 +222,7 @@ fn cluster_problems(view: &View, nodes: &[NodeSample]) -> Vec<Problem> {
         wrong.push(Problem::new("payments_stalled", "", &stalled.payments_fail_because));
     }
     if view.replicas == Replicas::Differ {
-        wrong.push(Problem::new("replicas_differ", "", ""));
+        wrong.push(Problem::new("replicas_diverged", "", ""));
     }
     if let Some(rate) = view.shed_per_second.filter(|rate| *rate > 0.0) {
         wrong.push(Problem::new("turned_away", "", rate.ceil()));
@@ -250,7 +250,7 @@ fn backup_problem(nodes: &[NodeSample]) -> Option<Problem> {
     let lag_s = backup_lag_s(nodes);
     if lag_s > BACKUP_AGE_S_MAX {
         let hours = (lag_s / 3_600.0).floor();
-        return Some(Problem::new("backup_old", "", hours));
+        return Some(Problem::new("backup_stale", "", hours));
     }
     None
 }
@@ -407,6 +407,6 @@ mod tests {
         let idle = three(|nodes| nodes[1].metrics = metrics("jangbu_backup_newest_timestamp_seconds 999900000\n"));
         assert!(idle.is_empty(), "{idle:?}");
         let old = three(|nodes| nodes[1].metrics = metrics("jangbu_backup_lag_seconds 100000\n"));
-        assert_eq!(old, [("backup_old", String::new())]);
+        assert_eq!(old, [("backup_stale", String::new())]);
     }
 }

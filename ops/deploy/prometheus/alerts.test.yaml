@@ -80,13 +80,13 @@ tests:
       - { series: 'jangbu_log_unsynced_seconds{job="jangbu",node="1"}', values: '0 6 21 36 51' }
       - { series: 'jangbu_log_unsynced_seconds{job="jangbu",node="2"}', values: '0 6 0 6 0' }
     alert_rule_test:
-      - alertname: JangbuDiskHangs
+      - alertname: JangbuDiskStalled
         eval_time: 1m
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
               summary: "the disk of node 1 of jangbu has synced nothing for 51s"
-              runbook_url: docs/operating/runbook/JangbuDiskHangs.md
+              runbook_url: docs/operating/runbook/JangbuDiskStalled.md
 
   - name: a cluster whose nodes are all gone has no leader either
     interval: 30s
@@ -185,21 +185,21 @@ tests:
               summary: "node 2 of jangbu restarts repeatedly"
               runbook_url: docs/operating/runbook/JangbuRestarts.md
 
-  - name: JangbuReplicasDiffer fires at the first one, and for an hour
+  - name: JangbuReplicasDiverged fires at the first one, and for an hour
     interval: 30s
     input_series:
       - { series: 'jangbu_digest_mismatches_total{job="jangbu",node="1"}', values: '0x200' }
       - { series: 'jangbu_digest_mismatches_total{job="jangbu",node="2"}', values: '0x3 1x200' }
     alert_rule_test:
-      - { alertname: JangbuReplicasDiffer, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuReplicasDiffer
+      - { alertname: JangbuReplicasDiverged, eval_time: 1m, exp_alerts: [] }
+      - alertname: JangbuReplicasDiverged
         eval_time: 2m
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "2" }
             exp_annotations:
               summary: "replicas of jangbu differ, reported by node 2"
-              runbook_url: docs/operating/runbook/JangbuReplicasDiffer.md
-      - { alertname: JangbuReplicasDiffer, eval_time: 70m, exp_alerts: [] }
+              runbook_url: docs/operating/runbook/JangbuReplicasDiverged.md
+      - { alertname: JangbuReplicasDiverged, eval_time: 70m, exp_alerts: [] }
 
   - name: JangbuSnapshotRefused fires at the first one, and for an hour
     interval: 30s
@@ -240,15 +240,15 @@ tests:
       - { series: 'jangbu_clock_wrong{job="jangbu",node="1"}', values: '0 1 0 1 1 1 0' }
       - { series: 'jangbu_clock_wrong{job="jangbu",node="2"}', values: '0x6' }
     alert_rule_test:
-      - { alertname: JangbuClockWrong, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuClockWrong
+      - { alertname: JangbuClockSkewExceeded, eval_time: 1m, exp_alerts: [] }
+      - alertname: JangbuClockSkewExceeded
         eval_time: 2m
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
               summary: "the clock of node 1 of jangbu is wrong; it doesn't lead"
-              runbook_url: docs/operating/runbook/JangbuClockWrong.md
-      - { alertname: JangbuClockWrong, eval_time: 3m, exp_alerts: [] }
+              runbook_url: docs/operating/runbook/JangbuClockSkewExceeded.md
+      - { alertname: JangbuClockSkewExceeded, eval_time: 3m, exp_alerts: [] }
 
   - name: a clock fires if two nodes see it drift; one alone sees latency
     interval: 30s
@@ -357,14 +357,14 @@ tests:
       - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-idle",node="2"}', values: '0x360' }
       - { series: 'jangbu_ready{job="jangbu-idle",node="2"}', values: '0x360' }
     alert_rule_test:
-      - { alertname: JangbuBackupOld, eval_time: 26h55m, exp_alerts: [] }
-      - alertname: JangbuBackupOld
+      - { alertname: JangbuBackupStale, eval_time: 26h55m, exp_alerts: [] }
+      - alertname: JangbuBackupStale
         eval_time: 27h15m
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
               summary: "jangbu has changes that are in no backup, the oldest from 1d 3h 15m 0s ago"
-              runbook_url: docs/operating/runbook/JangbuBackupOld.md
+              runbook_url: docs/operating/runbook/JangbuBackupStale.md
 
   - name: a cluster that never had a backup fires after an hour, unless it is empty
     interval: 5m
@@ -374,14 +374,14 @@ tests:
       - { series: 'jangbu_backup_lag_seconds{job="jangbu-empty",node="1"}', values: '0x24' }
       - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-empty",node="1"}', values: '0x24' }
     alert_rule_test:
-      - { alertname: JangbuBackupOld, eval_time: 55m, exp_alerts: [] }
-      - alertname: JangbuBackupOld
+      - { alertname: JangbuBackupStale, eval_time: 55m, exp_alerts: [] }
+      - alertname: JangbuBackupStale
         eval_time: 1h15m
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
               summary: "jangbu has changes that are in no backup, the oldest from 1h 15m 0s ago"
-              runbook_url: docs/operating/runbook/JangbuBackupOld.md
+              runbook_url: docs/operating/runbook/JangbuBackupStale.md
 
   - name: a continuous backup that stops fires, one that changes its node and a nightly one do not
     interval: 1m
@@ -452,14 +452,14 @@ tests:
       - { series: 'jangbu_shed_total{job="jangbu",node="1",class="start"}', values: '0+30x40' }
       - { series: 'jangbu_shed_total{job="jangbu-nightly",node="1",class="import"}', values: '0+30x40' }
     alert_rule_test:
-      - { alertname: JangbuSheddingOthers, eval_time: 6m, exp_alerts: [] }
-      - alertname: JangbuSheddingOthers
+      - { alertname: JangbuSheddingReadsOrImports, eval_time: 6m, exp_alerts: [] }
+      - alertname: JangbuSheddingReadsOrImports
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu-nightly, class: import }
             exp_annotations:
               summary: "jangbu-nightly rejects 1 requests of class import per second"
-              runbook_url: docs/operating/runbook/JangbuSheddingOthers.md
+              runbook_url: docs/operating/runbook/JangbuSheddingReadsOrImports.md
 
   - name: slow payments fire after five minutes, slow reads do not
     interval: 30s
@@ -615,13 +615,13 @@ tests:
       - { series: 'process_open_fds{job="jangbu",node="2"}', values: '100x20' }
       - { series: 'process_max_fds{job="jangbu",node="2"}', values: '1000x20' }
     alert_rule_test:
-      - alertname: JangbuFilesShort
+      - alertname: JangbuFileDescriptorsHigh
         eval_time: 6m
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu has used 90% of its open files"
-              runbook_url: docs/operating/runbook/JangbuFilesShort.md
+              runbook_url: docs/operating/runbook/JangbuFileDescriptorsHigh.md
 
   - name: lost log lines fire for a quarter of an hour
     interval: 30s
@@ -730,13 +730,13 @@ tests:
       - { series: 'jangbu_memory_limit_bytes{job="jangbu",node="2"}', values: '1000x6' }
       - { series: 'jangbu_memory_limit_bytes{job="jangbu",node="3"}', values: '0x6' }
     alert_rule_test:
-      - alertname: JangbuMemoryShort
+      - alertname: JangbuMemoryHigh
         eval_time: 2m
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu uses 90% of its memory"
-              runbook_url: docs/operating/runbook/JangbuMemoryShort.md
+              runbook_url: docs/operating/runbook/JangbuMemoryHigh.md
 
   - name: a publisher that stays behind or is down fires, and is not taken for a cluster
     interval: 30s
@@ -822,21 +822,21 @@ tests:
       - { series: 'jangbu_fraud_over_budget_total{job="fraud",instance="a"}', values: '0x14 3x20' }
       - { series: 'jangbu_fraud_over_budget_total{job="fraud-new",instance="b"}', values: '2x35' }
     alert_rule_test:
-      - alertname: JangbuFraudBudgetUsedUp
+      - alertname: JangbuFraudBudgetExhausted
         eval_time: 10m
         exp_alerts:
           - exp_labels: { severity: warning, job: fraud-new }
             exp_annotations:
               summary: "fraud-new has left accounts unfrozen, as the hour's budget of freezes was used up"
-              runbook_url: docs/operating/runbook/JangbuFraudBudgetUsedUp.md
-      - alertname: JangbuFraudBudgetUsedUp
+              runbook_url: docs/operating/runbook/JangbuFraudBudgetExhausted.md
+      - alertname: JangbuFraudBudgetExhausted
         eval_time: 80m
         exp_alerts:
           - exp_labels: { severity: warning, job: fraud }
             exp_annotations:
               summary: "fraud has left accounts unfrozen, as the hour's budget of freezes was used up"
-              runbook_url: docs/operating/runbook/JangbuFraudBudgetUsedUp.md
-      - { alertname: JangbuFraudBudgetUsedUp, eval_time: 150m, exp_alerts: [] }
+              runbook_url: docs/operating/runbook/JangbuFraudBudgetExhausted.md
+      - { alertname: JangbuFraudBudgetExhausted, eval_time: 150m, exp_alerts: [] }
 
   - name: an empty volume without a quorum is critical, and a voter that is down is a warning
     interval: 1m
@@ -928,5 +928,5 @@ tests:
       - { series: 'jangbu_clock_wrong{job="jangbu",node="4"}', values: '1x20' }
       - { series: 'jangbu_log_unsynced_seconds{job="jangbu",node="4"}', values: '60x20' }
     alert_rule_test:
-      - { alertname: JangbuClockWrong, eval_time: 20m, exp_alerts: [] }
-      - { alertname: JangbuDiskHangs, eval_time: 20m, exp_alerts: [] }
+      - { alertname: JangbuClockSkewExceeded, eval_time: 20m, exp_alerts: [] }
+      - { alertname: JangbuDiskStalled, eval_time: 20m, exp_alerts: [] }

@@ -237,7 +237,7 @@ class Chart(unittest.TestCase):
         rendered = self.objects["PrometheusRule", "books-monitoring"]["spec"]
         for group, rendered_group in zip(rules["groups"], rendered["groups"], strict=True):
             for rule, rendered_rule in zip(group["rules"], rendered_group["rules"], strict=True):
-                if rule.get("alert") == "JangbuBackupOld":
+                if rule.get("alert") == "JangbuBackupStale":
                     rule |= {"expr": rendered_rule["expr"], "for": rendered_rule["for"]}
         self.assertEqual(rendered, rules)
         dashboards = self.objects["ConfigMap", "books-dashboards"]["data"]
@@ -423,7 +423,7 @@ class Backup(unittest.TestCase):
         for job, lags in lags_by_job.items():
             metrics = {"backup_lag_seconds": lags, "backup_newest_timestamp_seconds": "1x30", "ready": "1x30"}
             series += [{"series": f'jangbu_{name}{{job="{job}"}}', "values": text} for name, text in metrics.items()]
-        firing = 'group by (job) (last_over_time(ALERTS{alertname="JangbuBackupOld", alertstate="firing"}[1h]))'
+        firing = 'group by (job) (last_over_time(ALERTS{alertname="JangbuBackupStale", alertstate="firing"}[1h]))'
         only_stopped = [{"labels": '{job="stopped"}', "value": 1}]
         # The fifteenth minute is left for the delay of a scrape.
         checks = [{"expr": firing, "eval_time": time, "exp_samples": only_stopped} for time in ("14m", "30m")]

@@ -75,12 +75,12 @@ groups:
 
   - name: jangbu-money
     rules:
-      - alert: JangbuReplicasDiffer
+      - alert: JangbuReplicasDiverged
         expr: increase(jangbu_digest_mismatches_total[1h]) > 0
         labels: { severity: critical }
         annotations:
           summary: "replicas of {{ $labels.job }} differ, reported by node {{ $labels.node }}"
-          runbook_url: docs/operating/runbook/JangbuReplicasDiffer.md
+          runbook_url: docs/operating/runbook/JangbuReplicasDiverged.md
 
       - alert: JangbuSnapshotRefused
         expr: |
@@ -100,7 +100,7 @@ groups:
           summary: "node {{ $labels.node }} of {{ $labels.job }} has internal errors of its storage or Raft core"
           runbook_url: docs/operating/runbook/JangbuInternalErrors.md
 
-      - alert: JangbuClockWrong
+      - alert: JangbuClockSkewExceeded
         expr: |
           jangbu_clock_wrong == 1
           unless on (job, node) jangbu_raft_is_read_replica == 1
@@ -108,7 +108,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the clock of node {{ $labels.node }} of {{ $labels.job }} is wrong; it doesn't lead"
-          runbook_url: docs/operating/runbook/JangbuClockWrong.md
+          runbook_url: docs/operating/runbook/JangbuClockSkewExceeded.md
 
       - alert: JangbuClockDrift
         # Seen by one node only, it is network latency; seen by two, it is that peer's clock.
@@ -152,7 +152,7 @@ groups:
           summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of the authors of the OIDC provider {{ $labels.provider }}"
           runbook_url: docs/operating/runbook/JangbuOidcAuthorsFilling.md
 
-      - alert: JangbuBackupOld
+      - alert: JangbuBackupStale
         # The first line allows for a nightly backup that takes two hours longer than the night before. With
         # `backup run --follow`, lower it to 10 * 60, and `for` to 3m, as the Helm chart does (templates/monitoring.yaml).
         # A node that isn't ready may have missed the newest report.
@@ -164,10 +164,10 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has changes that are in no backup, the oldest from {{ $value | humanizeDuration }} ago"
-          runbook_url: docs/operating/runbook/JangbuBackupOld.md
+          runbook_url: docs/operating/runbook/JangbuBackupStale.md
 
       - alert: JangbuBackupStopped
-        # The second line leaves out a cluster that has only nightly backups. After 28 hours, JangbuBackupOld fires.
+        # The second line leaves out a cluster that has only nightly backups. After 28 hours, JangbuBackupStale fires.
         expr: |
           max by (job) (jangbu_backups_following) == 0
             and max by (job) (max_over_time(jangbu_backups_following[28h])) > 0
@@ -212,7 +212,7 @@ groups:
           summary: "an automatic freeze of {{ $labels.job }} should have ended"
           runbook_url: docs/operating/runbook/JangbuFraudFreezeOverdue.md
 
-      - alert: JangbuFraudBudgetUsedUp
+      - alert: JangbuFraudBudgetExhausted
         # An instance that catches up can use up the budget before its first scrape, which `increase` misses.
         expr: >-
           count by (job) (increase(jangbu_fraud_over_budget_total[1h]) > 0
@@ -220,7 +220,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has left accounts unfrozen, as the hour's budget of freezes was used up"
-          runbook_url: docs/operating/runbook/JangbuFraudBudgetUsedUp.md
+          runbook_url: docs/operating/runbook/JangbuFraudBudgetExhausted.md
 
   - name: jangbu-load
     rules:
@@ -248,13 +248,13 @@ groups:
           summary: "{{ $labels.job }} rejects {{ $value | humanize }} payments per second"
           runbook_url: docs/operating/runbook/JangbuSheddingPayments.md
 
-      - alert: JangbuSheddingOthers
+      - alert: JangbuSheddingReadsOrImports
         expr: sum by (job, class) (rate(jangbu_shed_total{class=~"import|read"}[5m])) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} rejects {{ $value | humanize }} requests of class {{ $labels.class }} per second"
-          runbook_url: docs/operating/runbook/JangbuSheddingOthers.md
+          runbook_url: docs/operating/runbook/JangbuSheddingReadsOrImports.md
 
       - alert: JangbuPaymentsSlow
         expr: |
@@ -275,7 +275,7 @@ groups:
           summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} takes {{ $value | humanizeDuration }} for a sync"
           runbook_url: docs/operating/runbook/JangbuDiskSlow.md
 
-      - alert: JangbuDiskHangs
+      - alert: JangbuDiskStalled
         expr: |
           jangbu_log_unsynced_seconds > 5
           unless on (job, node) jangbu_raft_is_read_replica == 1
@@ -283,7 +283,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} has synced nothing for {{ $value | humanizeDuration }}"
-          runbook_url: docs/operating/runbook/JangbuDiskHangs.md
+          runbook_url: docs/operating/runbook/JangbuDiskStalled.md
 
       - alert: JangbuReplicaBehind
         expr: jangbu_raft_replication_lag_entries > 1000
@@ -332,7 +332,7 @@ groups:
           summary: "{{ $labels.job }} refuses new accounts or transfers: {{ $labels.reason }}"
           runbook_url: docs/operating/runbook/JangbuLimitReached.md
 
-      - alert: JangbuMemoryShort
+      - alert: JangbuMemoryHigh
         # 0: the limit isn't known.
         expr: |
           process_resident_memory_bytes{job=~"jangbu.*"} / (jangbu_memory_limit_bytes > 0) > 0.8
@@ -341,7 +341,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its memory"
-          runbook_url: docs/operating/runbook/JangbuMemoryShort.md
+          runbook_url: docs/operating/runbook/JangbuMemoryHigh.md
 
       - alert: JangbuIdFiltersFilling
         # Filters are loaded in chunks of 126 KiB, so a small limit can be exceeded while its memory stays unused.
@@ -363,13 +363,13 @@ groups:
           summary: "node {{ $labels.node }} of {{ $labels.job }} keeps {{ $value | humanize1024 }}B of log"
           runbook_url: docs/operating/runbook/JangbuLogNotPurged.md
 
-      - alert: JangbuFilesShort
+      - alert: JangbuFileDescriptorsHigh
         expr: process_open_fds{job=~"jangbu.*"} / process_max_fds > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of its open files"
-          runbook_url: docs/operating/runbook/JangbuFilesShort.md
+          runbook_url: docs/operating/runbook/JangbuFileDescriptorsHigh.md
 
       - alert: JangbuLogLinesLost
         expr: increase(jangbu_log_lines_lost_total[15m]) > 0

@@ -1,5 +1,5 @@
 {{/*
-Returns the alert rules, with JangbuBackupOld set for a backup that follows the log, as the chart's backup always does.
+Returns the alert rules, with JangbuBackupStale set for a backup that follows the log, as the chart's backup always does.
 
 Such a backup reports every five minutes, so a lag of ten minutes tolerates one lost report. With three minutes of
 `for`, two minutes remain for scraping and evaluation, and the alert fires within 15 minutes.
@@ -8,7 +8,7 @@ Such a backup reports every five minutes, so a lag of ten minutes tolerates one 
 {{- $alerts := .Files.Get "files/alerts.yaml" | fromYaml -}}
 {{- range $group := $alerts.groups }}
 {{- range $rule := $group.rules }}
-{{- if eq (get $rule "alert") "JangbuBackupOld" }}
+{{- if eq (get $rule "alert") "JangbuBackupStale" }}
 {{- $_ := set $rule "expr" (replace "26 * 3600" "10 * 60" $rule.expr) }}
 {{- $_ := set $rule "for" "3m" }}
 {{- end }}
