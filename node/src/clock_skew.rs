@@ -105,7 +105,7 @@ impl ClockSkew {
             let was_wrong = std::mem::replace(published, is_wrong);
             was_wrong != is_wrong
         });
-        self.metrics.clock_wrong.set(is_wrong.into());
+        self.metrics.clock_skew_exceeded.set(is_wrong.into());
         match majority_offset_ns {
             Some(offset_ns) if changed => tracing::error!(
                 behind_seconds = offset_ns as f64 / 1e9,

@@ -238,7 +238,7 @@ impl Health {
             log_bytes: self.group.log_stats.bytes_unpurged(),
             log_syncs: self.group.log_stats.sync_times(),
             log_unsynced: self.group.log_stats.unsynced_for(),
-            payments_pass: self.payments_fail_because().is_none(),
+            writes_available: self.payments_fail_because().is_none(),
             log_lines_lost: (self.process.environment.log_lines_lost)(),
             machine: ProcessStats::read(&self.process.config.data_dir),
             lags: peers.filter_map(|id| Some((id, lag_entries(&raft, id)?))).collect(),

@@ -64,7 +64,7 @@ pub struct Metrics {
     /// Comparisons of digests with the other replicas that found a difference. Must be 0.
     pub digest_mismatches: Counter,
     /// This gauge is 1 while a majority's clocks differ from this node's. It must be 0.
-    pub clock_wrong: Gauge,
+    pub clock_skew_exceeded: Gauge,
     /// Snapshots that other nodes sent and that couldn't be opened here. Must be 0.
     pub snapshots_refused: Counter,
     /// The number of continuous backups that follow this node's log.
@@ -169,7 +169,7 @@ struct ProviderLabels {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct CertificateLabels {
-    shown_to: &'static str,
+    listener: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -209,7 +209,7 @@ struct RaftGauges {
     log_bytes: Gauge,
     log_syncs: LogSyncs,
     log_unsynced: FloatGauge,
-    payments_pass: Gauge,
+    writes_available: Gauge,
     is_healthy_voter: Gauge,
     is_read_replica: Gauge,
     log_lines_lost: Counter,
@@ -270,7 +270,7 @@ pub struct Readings {
     /// How long the disk has synced nothing although a write waits.
     pub log_unsynced: Duration,
     /// Whether payments get through from here.
-    pub payments_pass: bool,
+    pub writes_available: bool,
     pub is_healthy_voter: bool,
     pub is_read_replica: bool,
     /// Lines that were dropped because the log's reader was too slow.
@@ -320,7 +320,7 @@ impl Metrics {
             entry_requests: Histogram::new(exponential_buckets(1.0, 4.0, 8)),
             clock_offset: Family::default(),
             digest_mismatches: Counter::default(),
-            clock_wrong: Gauge::default(),
+            clock_skew_exceeded: Gauge::default(),
             snapshots_refused: Counter::default(),
             backups_following: Gauge::default(),
             expiry_entries: Counter::default(),
@@ -348,8 +348,8 @@ impl Metrics {
         for outcome in OidcOutcome::ALL {
             drop(metrics.oidc_checks.get_or_create(&OutcomeLabels { outcome: outcome.name() }));
         }
-        for shown_to in [CLIENTS, PEERS] {
-            metrics.record_certificate(shown_to, 0, false);
+        for listener in [CLIENTS, PEERS] {
+            metrics.record_certificate(listener, 0, false);
         }
         Arc::new(Self { registry, process_registry, ..metrics })
     }
@@ -389,9 +389,9 @@ impl Metrics {
             self.digest_mismatches.clone(),
         );
         registry.register(
-            "clock_wrong",
+            "clock_skew_exceeded",
             "1 while a majority's clocks differ from this node's; must be 0",
-            self.clock_wrong.clone(),
+            self.clock_skew_exceeded.clone(),
         );
         registry.register(
             "snapshots_refused",
@@ -455,15 +455,15 @@ impl Metrics {
     }
 
     /// Records when a certificate expires, in seconds since the Unix epoch. 0 means that there is no certificate.
-    pub fn record_certificate(&self, shown_to: &'static str, expires_at_s: i64, is_renewal_overdue: bool) {
-        let labels = CertificateLabels { shown_to };
+    pub fn record_certificate(&self, listener: &'static str, expires_at_s: i64, is_renewal_overdue: bool) {
+        let labels = CertificateLabels { listener };
         self.certificate_expiry.get_or_create(&labels).set(expires_at_s);
         self.certificate_renewal_overdue.get_or_create(&labels).set(is_renewal_overdue.into());
     }
 
     /// Returns the expiry that [`Self::record_certificate`] has recorded, if the renewal is overdue.
-    pub fn overdue_certificate_expiry_s(&self, shown_to: &'static str) -> Option<i64> {
-        let labels = CertificateLabels { shown_to };
+    pub fn overdue_certificate_expiry_s(&self, listener: &'static str) -> Option<i64> {
+        let labels = CertificateLabels { listener };
         let is_overdue = self.certificate_renewal_overdue.get_or_create(&labels).get() == 1;
         is_overdue.then(|| self.certificate_expiry.get_or_create(&labels).get())
     }
@@ -520,7 +520,11 @@ impl RaftGauges {
             self.busy.clone(),
         );
         registry.register("ready", "1 if linearizable reads can be served here", self.ready.clone());
-        registry.register("payments_pass", "1 if writes through this node can commit", self.payments_pass.clone());
+        registry.register(
+            "writes_available",
+            "1 if writes through this node can commit",
+            self.writes_available.clone(),
+        );
         registry.register("raft_is_leader", "1 if this node is the leader", self.is_leader.clone());
         registry.register("raft_has_leader", "1 if this node knows a leader", self.has_leader.clone());
         registry.register("raft_term", "The current term", self.term.clone());
@@ -640,7 +644,7 @@ impl RaftGauges {
             busy.inner().store(seconds.to_bits(), Ordering::Relaxed);
         }
         self.ready.set(now.ready.into());
-        self.payments_pass.set(now.payments_pass.into());
+        self.writes_available.set(now.writes_available.into());
         self.is_leader.set(now.is_leader.into());
         self.has_leader.set(now.has_leader.into());
         self.term.set(now.term as i64);

@@ -88,24 +88,24 @@ impl TlsIdentity {
 
     /// Records in the metrics when each certificate expires, and whether its renewal is overdue.
     fn record_expiries(&self, metrics: &Metrics, now: Duration) {
-        for (shown_to, credentials) in self.ports() {
+        for (listener, credentials) in self.ports() {
             let Some(certificate) = credentials.own() else { continue };
             let is_overdue = credentials.is_renewal_overdue(now);
-            metrics.record_certificate(shown_to, certificate.expires_at_s, is_overdue);
+            metrics.record_certificate(listener, certificate.expires_at_s, is_overdue);
         }
     }
 
     /// Reloads changed files, and warns before certificates expire.
     pub async fn watch(self: Arc<Self>, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) {
         let now = || Duration::from_nanos(clock.wall_ns());
-        for (shown_to, credentials) in self.ports() {
-            report_faults(shown_to, credentials, now());
+        for (listener, credentials) in self.ports() {
+            report_faults(listener, credentials, now());
         }
 
         let mut warned_at: Option<Instant> = None;
         loop {
-            for (shown_to, credentials) in self.ports() {
-                refresh(shown_to, credentials, now());
+            for (listener, credentials) in self.ports() {
+                refresh(listener, credentials, now());
             }
 
             self.record_expiries(&metrics, now());
@@ -129,22 +129,22 @@ fn names_read_replica(peer: &TlsFiles) -> Result<bool, NodeError> {
 /// Returns a warning for each certificate in use whose renewal is overdue.
 pub fn expiry_warnings(metrics: &Metrics, clock: &dyn Clock) -> impl Iterator<Item = String> {
     let now_s = Duration::from_nanos(clock.wall_ns()).as_secs() as i64;
-    [CLIENTS, PEERS].into_iter().filter_map(move |shown_to| {
-        let left_s = metrics.overdue_certificate_expiry_s(shown_to)? - now_s;
+    [CLIENTS, PEERS].into_iter().filter_map(move |listener| {
+        let left_s = metrics.overdue_certificate_expiry_s(listener)? - now_s;
         if left_s < 0 {
-            return Some(format!("its certificate for {shown_to} has expired: replace its files"));
+            return Some(format!("its certificate for {listener} has expired: replace its files"));
         }
         let left_hours = left_s / 3_600 + 1;
-        Some(format!("its certificate for {shown_to} expires within {left_hours} h: replace its files"))
+        Some(format!("its certificate for {listener} expires within {left_hours} h: replace its files"))
     })
 }
 
 /// Logs why clients or nodes with this node's CAs would refuse the certificate in use. Clients may still accept
 /// the certificate, if it is of a CA that only they know.
-fn report_faults(shown_to: &'static str, credentials: &TlsCredentials, now: Duration) {
+fn report_faults(listener: &'static str, credentials: &TlsCredentials, now: Duration) {
     for fault in credentials.faults(now) {
         tracing::error!(
-            shown_to,
+            listener,
             %fault,
             "peers and clients with the same CAs refuse this certificate: replace its files; no restart is needed"
         );
@@ -152,16 +152,16 @@ fn report_faults(shown_to: &'static str, credentials: &TlsCredentials, now: Dura
 }
 
 /// Reloads the files of one port if they have changed, and logs the result.
-fn refresh(shown_to: &'static str, credentials: &TlsCredentials, now: Duration) {
+fn refresh(listener: &'static str, credentials: &TlsCredentials, now: Duration) {
     match credentials.refresh(now) {
         Ok(false) => {}
         Ok(true) => {
             let expires_at_s = credentials.own().map(|own| own.expires_at_s);
-            tracing::info!(shown_to, expires_at_s, "new certificate files are in use");
-            report_faults(shown_to, credentials, now);
+            tracing::info!(listener, expires_at_s, "new certificate files are in use");
+            report_faults(listener, credentials, now);
         }
         Err(error) => {
-            tracing::error!(shown_to, %error, "new certificate files can't be used; the old ones stay in use")
+            tracing::error!(listener, %error, "new certificate files can't be used; the old ones stay in use")
         }
     }
 }

@@ -58,7 +58,7 @@ async fn cluster() -> (Cluster, [WrongBy; 3]) {
 impl Cluster {
     async fn until_clock_is(&self, id: u64, wrong: u64) {
         let what = if wrong == 1 { "it knows that its clock is wrong" } else { "it trusts its clock" };
-        let line = format!("jangbu_clock_wrong{{node=\"{id}\"}} {wrong}\n");
+        let line = format!("jangbu_clock_skew_exceeded{{node=\"{id}\"}} {wrong}\n");
         self.until_metrics(id, what, |metrics| metrics.contains(&line)).await;
     }
 

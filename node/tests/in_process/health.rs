@@ -43,7 +43,7 @@ async fn a_node_that_serves_is_ready_and_shows_its_metrics() {
         "jangbu_events_total{node=\"1\"} 1",
         "jangbu_ready{node=\"1\"} 1",
         "jangbu_raft_is_healthy_voter{node=\"1\"} 1",
-        "jangbu_payments_pass{node=\"1\"} 1",
+        "jangbu_writes_available{node=\"1\"} 1",
         "jangbu_raft_leader_changes_total{node=\"1\"} 1",
         "jangbu_calls_total{node=\"1\",method=\"create_transfers\",code=\"Ok\"} 1",
         "jangbu_digest_mismatches_total{node=\"1\"} 0",

@@ -38,7 +38,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("not_ready", "JangbuNodeNotReady"),
     ("near_capacity", "JangbuNearCapacity"),
     ("disk_hangs", "JangbuDiskStalled"),
-    ("clock_wrong", "JangbuClockSkewExceeded"),
+    ("clock_skew_exceeded", "JangbuClockSkewExceeded"),
     ("disk_filling", "JangbuDiskFilling"),
     ("log_time_ahead", "JangbuLogTimeAhead"),
     ("certificate_ends", "JangbuCertificateExpires"),
@@ -283,8 +283,8 @@ fn node_problems(view: &View, sample: &NodeSample, now_s: f64) -> Vec<Problem> {
 fn measured_problems(id: u64, metrics: &Metrics, now_s: f64) -> Vec<Problem> {
     let value = |name: &str| metrics.value(name);
     let mut wrong = Vec::new();
-    if value("jangbu_clock_wrong") == Some(1.0) {
-        wrong.push(Problem::new("clock_wrong", id, ""));
+    if value("jangbu_clock_skew_exceeded") == Some(1.0) {
+        wrong.push(Problem::new("clock_skew_exceeded", id, ""));
     }
 
     if let Some(free) = value("jangbu_disk_free_bytes")
@@ -390,15 +390,15 @@ mod tests {
         let found = three(|nodes| {
             nodes[0].metrics = metrics(
                 "jangbu_backup_newest_timestamp_seconds 0\n\
-                 jangbu_certificate_expiry_timestamp_seconds{shown_to=\"clients\"} 1000172800\n\
-                 jangbu_certificate_expiry_timestamp_seconds{shown_to=\"peers\"} 0\n\
-                 jangbu_certificate_renewal_overdue{shown_to=\"clients\"} 1\n\
-                 jangbu_disk_free_bytes 10\njangbu_disk_size_bytes 100\njangbu_clock_wrong 1\n",
+                 jangbu_certificate_expiry_timestamp_seconds{listener=\"clients\"} 1000172800\n\
+                 jangbu_certificate_expiry_timestamp_seconds{listener=\"peers\"} 0\n\
+                 jangbu_certificate_renewal_overdue{listener=\"clients\"} 1\n\
+                 jangbu_disk_free_bytes 10\njangbu_disk_size_bytes 100\njangbu_clock_skew_exceeded 1\n",
             );
         });
         let one = || "1".to_owned();
         let expected = [
-            ("clock_wrong", one()),
+            ("clock_skew_exceeded", one()),
             ("disk_filling", one()),
             ("certificate_ends", one()),
             ("backup_never", String::new()),

@@ -62,8 +62,8 @@ tests:
     input_series:
       - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '1x5' }
       - { series: 'jangbu_ready{job="jangbu",node="2"}', values: '1x5' }
-      - { series: 'jangbu_payments_pass{job="jangbu",node="1"}', values: '1 0 1 0 0 0' }
-      - { series: 'jangbu_payments_pass{job="jangbu",node="2"}', values: '1 0 1 0 0 0' }
+      - { series: 'jangbu_writes_available{job="jangbu",node="1"}', values: '1 0 1 0 0 0' }
+      - { series: 'jangbu_writes_available{job="jangbu",node="2"}', values: '1 0 1 0 0 0' }
     alert_rule_test:
       - { alertname: JangbuPaymentsStalled, eval_time: 1m, exp_alerts: [] }
       - alertname: JangbuPaymentsStalled
@@ -237,8 +237,8 @@ tests:
   - name: a wrong clock fires once it lasts
     interval: 30s
     input_series:
-      - { series: 'jangbu_clock_wrong{job="jangbu",node="1"}', values: '0 1 0 1 1 1 0' }
-      - { series: 'jangbu_clock_wrong{job="jangbu",node="2"}', values: '0x6' }
+      - { series: 'jangbu_clock_skew_exceeded{job="jangbu",node="1"}', values: '0 1 0 1 1 1 0' }
+      - { series: 'jangbu_clock_skew_exceeded{job="jangbu",node="2"}', values: '0x6' }
     alert_rule_test:
       - { alertname: JangbuClockSkewExceeded, eval_time: 1m, exp_alerts: [] }
       - alertname: JangbuClockSkewExceeded
@@ -287,17 +287,17 @@ tests:
   - name: a certificate fires when its renewal is overdue, and a short-lived one does not before
     interval: 5m
     input_series:
-      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1",shown_to="peers"}', values: '691200x320' }
-      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1",shown_to="clients"}', values: '100000x320' }
-      - { series: 'jangbu_certificate_renewal_overdue{job="jangbu",node="1",shown_to="peers"}', values: '0x288 1x32' }
-      - { series: 'jangbu_certificate_renewal_overdue{job="jangbu",node="1",shown_to="clients"}', values: '0x320' }
-      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu-plain",node="1",shown_to="peers"}', values: '0x320' }
+      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1",listener="peers"}', values: '691200x320' }
+      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1",listener="clients"}', values: '100000x320' }
+      - { series: 'jangbu_certificate_renewal_overdue{job="jangbu",node="1",listener="peers"}', values: '0x288 1x32' }
+      - { series: 'jangbu_certificate_renewal_overdue{job="jangbu",node="1",listener="clients"}', values: '0x320' }
+      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu-plain",node="1",listener="peers"}', values: '0x320' }
     alert_rule_test:
       - { alertname: JangbuCertificateExpires, eval_time: 23h, exp_alerts: [] }
       - alertname: JangbuCertificateExpires
         eval_time: 26h
         exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "1", shown_to: peers }
+          - exp_labels: { severity: warning, job: jangbu, node: "1", listener: peers }
             exp_annotations:
               summary: "node 1 of jangbu uses a certificate for peers that expires in 6d 22h 0m 0s"
               runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
@@ -925,7 +925,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'jangbu_raft_is_read_replica{job="jangbu",node="4"}', values: '1x20' }
-      - { series: 'jangbu_clock_wrong{job="jangbu",node="4"}', values: '1x20' }
+      - { series: 'jangbu_clock_skew_exceeded{job="jangbu",node="4"}', values: '1x20' }
       - { series: 'jangbu_log_unsynced_seconds{job="jangbu",node="4"}', values: '60x20' }
     alert_rule_test:
       - { alertname: JangbuClockSkewExceeded, eval_time: 20m, exp_alerts: [] }

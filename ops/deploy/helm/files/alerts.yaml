@@ -35,7 +35,7 @@ groups:
 
       - alert: JangbuPaymentsStalled
         # The leader is heard, so JangbuNoLeader doesn't see it.
-        expr: max by (job) (jangbu_payments_pass) == 0 and max by (job) (jangbu_ready) == 1
+        expr: max by (job) (jangbu_writes_available) == 0 and max by (job) (jangbu_ready) == 1
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -102,7 +102,7 @@ groups:
 
       - alert: JangbuClockSkewExceeded
         expr: |
-          jangbu_clock_wrong == 1
+          jangbu_clock_skew_exceeded == 1
           unless on (job, node) jangbu_raft_is_read_replica == 1
         for: 30s
         labels: { severity: critical }
@@ -133,7 +133,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} uses a certificate for {{ $labels.shown_to }} that expires in {{ $value | humanizeDuration }}"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} uses a certificate for {{ $labels.listener }} that expires in {{ $value | humanizeDuration }}"
           runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
       - alert: JangbuOidcKeysStale
