@@ -35,7 +35,7 @@ pub async fn check_history(cluster: &mut Cluster, history: &History) {
     let expected = tally(&payments);
     for id in cluster.ids() {
         assert_nothing_lost(cluster, id, &payments).await;
-        assert_nothing_doubled(cluster, id, &expected, history.acknowledged_count()).await;
+        assert_nothing_duplicated(cluster, id, &expected, history.acknowledged_count()).await;
     }
     replicas_agree(cluster).await;
 }
@@ -128,7 +128,7 @@ fn assert_same_body(sent: &Transfer, stored: &Transfer, id: u64) {
 
 /// Asserts that node `id` has the expected balances and number of events. A transfer that was applied twice changes
 /// both.
-async fn assert_nothing_doubled(
+async fn assert_nothing_duplicated(
     cluster: &Cluster,
     id: u64,
     expected: &BTreeMap<AccountId, Tally>,

@@ -107,7 +107,7 @@ pub struct RealDay {
     pub pause: Option<Known>,
     pub traffic: Option<Known>,
     pub lost: Option<Known>,
-    pub doubled: Option<Known>,
+    pub duplicated: Option<Known>,
 }
 
 #[derive(Clone, Debug, Deserialize)]

@@ -75,7 +75,7 @@ def copy_under_faults(bank, kills, open_s=0):
 def plant_errors(bank):
     """Makes a complete copy differ in 100 transfers. Returns the lines that must be reported, as `named` does."""
     others = bank.wallets - 1
-    doubled, off_by_one, swapped, raised = (range(first, first + 20) for first in range(others + 1, others + 81, 20))
+    duplicated, off_by_one, swapped, raised = (range(first, first + 20) for first in range(others + 1, others + 81, 20))
     dropped, raised = range(2**90, 2**90 + 20), raised[:10]
     lowered = [id + others for id in raised]
 
@@ -83,7 +83,7 @@ def plant_errors(bank):
         return f"id IN ({', '.join(map(str, ids))})"
 
     bank.create(
-        bank.sql(f"SELECT id + {2**100}, payer, payee, (amount * 100)::int FROM payments WHERE {among(doubled)}")
+        bank.sql(f"SELECT id + {2**100}, payer, payee, (amount * 100)::int FROM payments WHERE {among(duplicated)}")
     )
     for id in dropped:
         bank.sql(f"SELECT apply_payment({id}, 2, 3, 1)")
@@ -91,7 +91,7 @@ def plant_errors(bank):
     bank.sql(f"UPDATE payments SET amount = amount - 0.01 WHERE {among(lowered)}")
     bank.sql(f"UPDATE payments SET payer = payee, payee = payer WHERE {among(swapped)}")
 
-    lines = [("missing", id, "") for id in dropped] + [("extra", id + 2**100, "") for id in doubled]
+    lines = [("missing", id, "") for id in dropped] + [("extra", id + 2**100, "") for id in duplicated]
     lines += [("different", id, "amount") for id in [*off_by_one, *raised, *lowered]]
     lines += [("different", id, field) for id in swapped for field in ("debit_account_id", "credit_account_id")]
     ledger = {row["id"]: str(balance(row)) for row in bank.export()("accounts")}

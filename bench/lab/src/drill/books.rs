@@ -27,7 +27,7 @@ pub struct Books {
     /// Of these, how many the ledger doesn't have.
     pub lost: u64,
     /// Payments that moved money twice, or that nobody asked for.
-    pub doubled: u64,
+    pub duplicated: u64,
     /// Payments with another wallet, merchant or amount than was asked for.
     pub altered: u64,
     /// Made, although the answer didn't reach the person in time. The next look at the balance shows them.
@@ -72,7 +72,7 @@ impl Comparison {
             return;
         }
         let Some((payment, times)) = self.payments.get_mut(&transfer.user_data_128) else {
-            self.books.doubled += 1;
+            self.books.duplicated += 1;
             return;
         };
         *times += 1;
@@ -86,7 +86,7 @@ impl Comparison {
             self.books.confirmed += u64::from(payment.is_confirmed);
             self.books.lost += u64::from(payment.is_confirmed && *times == 0);
             self.books.made_without_answer += u64::from(!payment.is_confirmed && *times > 0);
-            self.books.doubled += times.saturating_sub(1);
+            self.books.duplicated += times.saturating_sub(1);
         }
         self.books
     }
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payment_that_is_lost_doubled_or_altered_is_found() {
+    fn a_payment_that_is_lost_duplicated_or_altered_is_found() {
         let payment = |id| Payment { id, wallet: 7, merchant: 1, amount: 500, is_confirmed: true };
         let unanswered = Payment { is_confirmed: false, ..payment(4) };
         let never_made = Payment { is_confirmed: false, ..payment(5) };
@@ -127,7 +127,7 @@ mod tests {
         for made in [payment(2), payment(2), altered, unanswered, payment(99)] {
             comparison.event(&event(&made));
         }
-        let Books { confirmed, lost, doubled, altered, made_without_answer, .. } = comparison.finish();
-        assert_eq!((confirmed, lost, doubled, altered, made_without_answer), (3, 1, 2, 1, 1));
+        let Books { confirmed, lost, duplicated, altered, made_without_answer, .. } = comparison.finish();
+        assert_eq!((confirmed, lost, duplicated, altered, made_without_answer), (3, 1, 2, 1, 1));
     }
 }

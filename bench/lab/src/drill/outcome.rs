@@ -139,7 +139,7 @@ impl Outcome {
             };
             Check { what, found, good: wrong.is_empty() }
         };
-        let Notes { sold, copied, paid, refused, unanswered, doubled, wrong } = self.books.notes;
+        let Notes { sold, copied, paid, refused, unanswered, duplicated, wrong } = self.books.notes;
         let (outages, are_shown): (Vec<String>, Vec<bool>) = status_outages(self).into_iter().unzip();
         Verdict::of(vec![
             Check {
@@ -148,14 +148,14 @@ impl Outcome {
                 good: self.books.confirmed > 0,
             },
             count("of these lost", self.books.lost),
-            count("payments made twice, or not asked for", self.books.doubled),
+            count("payments made twice, or not asked for", self.books.duplicated),
             count("payments with another amount or receiver", self.books.altered),
             Check {
                 what: "paper notes paid to shops",
                 found: format!("{paid} of {sold}; {copied} were offered twice, and {refused} offers refused"),
                 good: paid > 0,
             },
-            count("notes paid twice, or not asked for", doubled),
+            count("notes paid twice, or not asked for", duplicated),
             count("results for notes that the ledger contradicts", wrong),
             count("redemptions without a result", unanswered),
             listed("rules of the vouchers", &self.breaches, "all are kept"),

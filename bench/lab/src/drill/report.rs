@@ -61,7 +61,7 @@ fn summary(outcome: &Outcome) -> String {
             spoken(pause)
         )
     };
-    let money = match (books.lost, books.doubled + books.altered) {
+    let money = match (books.lost, books.duplicated + books.altered) {
         (0, 0) => "No payment was lost, and none was made twice.".into(),
         (lost, wrong) => format!("{lost} payments were lost, and {wrong} were wrong."),
     };
@@ -83,9 +83,9 @@ fn result_tiles(outcome: &Outcome) -> String {
     let results = [
         (grouped(outcome.books.confirmed), "payments confirmed"),
         (grouped(outcome.books.lost), "of them lost"),
-        (grouped(outcome.books.doubled), "made twice"),
+        (grouped(outcome.books.duplicated), "made twice"),
         (grouped(outcome.books.notes.paid), "paper notes paid"),
-        (grouped(outcome.books.notes.doubled), "of them paid twice"),
+        (grouped(outcome.books.notes.duplicated), "of them paid twice"),
         (format!("{:.1} s", pause.as_secs_f64()), "longest time in which nobody could pay"),
         (format!("{:.0} %", 100.0 * share), "of the capacity: payments while most people came"),
     ];
@@ -347,7 +347,7 @@ fn beside(outcome: &Outcome, day: &RealDay) -> String {
         ("Longest time in which nobody could pay", &day.pause, spoken(pause)),
         ("Most people at once", &day.traffic, format!("{highest} times as many as the service can serve")),
         ("Payments lost", &day.lost, grouped(outcome.books.lost)),
-        ("Payments made twice", &day.doubled, grouped(outcome.books.doubled)),
+        ("Payments made twice", &day.duplicated, grouped(outcome.books.duplicated)),
     ];
     let rows = rows.map(|(what, known, here)| [what.into(), known.as_ref().map_or("Not known".into(), cited), here]);
     format!("<h2>The real day, and this drill</h2>\n{}", table(["", &escaped(&day.name), "This drill"], 3, rows))

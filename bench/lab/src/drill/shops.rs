@@ -113,7 +113,7 @@ pub struct Notes {
     pub refused: u64,
     pub unanswered: u64,
     /// Redemptions in the ledger beyond one for each note, or that no shop asked for.
-    pub doubled: u64,
+    pub duplicated: u64,
     /// Results that the ledger contradicts: "paid" without a transfer; "refused" with one, or of an unused note.
     pub wrong: u64,
 }
@@ -124,12 +124,12 @@ impl Notes {
         let mut notes = Notes::default();
         let found = made.iter().collect::<HashSet<_>>();
         let is_made = |offer: &Offer| found.contains(&offer.redemption);
-        notes.doubled = made.len() as u64;
+        notes.duplicated = made.len() as u64;
         for offers in offers.chunk_by(|one, other| one.note == other.note) {
             let is_used = offers.iter().any(is_made);
             notes.sold += 1;
             notes.copied += u64::from(offers.len() > 1);
-            notes.doubled -= u64::from(is_used);
+            notes.duplicated -= u64::from(is_used);
             for offer in offers {
                 let (count, is_wrong) = match offer.is_paid {
                     Some(true) => (&mut notes.paid, !is_made(offer)),
@@ -156,6 +156,6 @@ mod tests {
         let offers: Vec<Offer> =
             (0..).zip(told).map(|(id, (note, is_paid))| Offer { note, redemption: [id, 1, 10], is_paid }).collect();
         let notes = Notes::compare(&offers, &[0, 2, 3, 99].map(|id| [id, 1, 10]));
-        assert_eq!(notes, Notes { sold: 5, copied: 2, paid: 4, refused: 2, unanswered: 1, doubled: 2, wrong: 2 });
+        assert_eq!(notes, Notes { sold: 5, copied: 2, paid: 4, refused: 2, unanswered: 1, duplicated: 2, wrong: 2 });
     }
 }

@@ -229,11 +229,11 @@ impl Arguments {
         let comparison = if replicas.digests_are_equal() { "equal" } else { "DIFFERENT" };
         checks.extend([
             Check { what: "acknowledged payments lost", found: audit.lost.to_string(), good: audit.lost == 0 },
-            Check { what: "payments doubled", found: audit.doubled.to_string(), good: audit.doubled == 0 },
+            Check { what: "payments duplicated", found: audit.duplicated.to_string(), good: audit.duplicated == 0 },
             Check {
                 what: "payments or balances altered",
-                found: (audit.altered + audit.balances_unexplained).to_string(),
-                good: audit.altered + audit.balances_unexplained == 0,
+                found: (audit.altered + audit.balance_mismatches).to_string(),
+                good: audit.altered + audit.balance_mismatches == 0,
             },
             Check {
                 what: "digests of the three replicas",

@@ -79,20 +79,20 @@ pub struct AuditReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acknowledged_steps: Option<u64>,
     pub lost: u64,
-    pub doubled: u64,
+    pub duplicated: u64,
     pub altered: u64,
     /// The number of times that an account's balances didn't follow from its events.
-    pub balances_unexplained: u64,
+    pub balance_mismatches: u64,
     /// The number of events after which an account exceeded its limit.
     pub over_limit: u64,
     /// The number of events that debited a frozen account, or changed a freeze without a control transfer.
-    pub freeze_broken: u64,
+    pub freeze_violations: u64,
     /// The number of refunds of more than was left of their original.
     pub over_refunded: u64,
     /// The number of legs that lack the previous or the next leg of their step.
-    pub step_broken: u64,
+    pub step_violations: u64,
     /// The number of transfers that changed a closed period.
-    pub period_broken: u64,
+    pub period_violations: u64,
     pub out_of_order: u64,
     /// The ids of some transfers and accounts that have problems, lost transfers first.
     pub examples: Vec<String>,
@@ -153,9 +153,10 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
         }
     }
     bar.finish_and_clear();
-    let examples = audit.lost.iter().chain(&audit.doubled).chain(&audit.altered).chain(&audit.over_refunded);
-    let examples = examples.chain(&audit.step_broken).chain(&audit.period_broken).map(|id| format!("transfer {id}"));
-    let accounts = audit.unexplained.iter().chain(&audit.over_limit).chain(&audit.freeze_broken);
+    let examples = audit.lost.iter().chain(&audit.duplicated).chain(&audit.altered).chain(&audit.over_refunded);
+    let examples =
+        examples.chain(&audit.step_violations).chain(&audit.period_violations).map(|id| format!("transfer {id}"));
+    let accounts = audit.balance_mismatches.iter().chain(&audit.over_limit).chain(&audit.freeze_violations);
     let accounts = accounts.map(|id| format!("account {id}"));
     let steps_count = audit.acknowledged_steps_count();
     Ok(AuditReport {
@@ -163,14 +164,14 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
         acknowledged: acknowledged_count,
         acknowledged_steps: (steps_count > 0).then_some(steps_count),
         lost: audit.lost.len() as u64,
-        doubled: audit.doubled.len() as u64,
+        duplicated: audit.duplicated.len() as u64,
         altered: audit.altered.len() as u64,
-        balances_unexplained: audit.unexplained.len() as u64,
+        balance_mismatches: audit.balance_mismatches.len() as u64,
         over_limit: audit.over_limit.len() as u64,
-        freeze_broken: audit.freeze_broken.len() as u64,
+        freeze_violations: audit.freeze_violations.len() as u64,
         over_refunded: audit.over_refunded.len() as u64,
-        step_broken: audit.step_broken.len() as u64,
-        period_broken: audit.period_broken.len() as u64,
+        step_violations: audit.step_violations.len() as u64,
+        period_violations: audit.period_violations.len() as u64,
         out_of_order: audit.out_of_order_count,
         examples: examples.chain(accounts).take(EXAMPLES_MAX).collect(),
     })
@@ -182,14 +183,14 @@ impl AuditReport {
     fn problems(&self) -> Vec<String> {
         let found = [
             (self.lost, "acknowledged transfer(s) are lost"),
-            (self.doubled, "transfer(s) moved money twice"),
+            (self.duplicated, "transfer(s) moved money twice"),
             (self.altered, "transfer(s) differ from what was acknowledged"),
-            (self.balances_unexplained, "balance(s) don't follow from their events"),
+            (self.balance_mismatches, "balance(s) don't follow from their events"),
             (self.over_limit, "event(s) left an account over its limit"),
-            (self.freeze_broken, "event(s) broke a freeze"),
+            (self.freeze_violations, "event(s) broke a freeze"),
             (self.over_refunded, "refund(s) exceed their original"),
-            (self.step_broken, "leg(s) are of an incomplete step"),
-            (self.period_broken, "transfer(s) changed a closed period"),
+            (self.step_violations, "leg(s) are of an incomplete step"),
+            (self.period_violations, "transfer(s) changed a closed period"),
             (self.out_of_order, "event(s) out of order"),
         ];
         let mut problems: Vec<String> =
@@ -212,9 +213,9 @@ impl Report {
             pairs.extend([
                 ("acknowledged transfers", text::grouped(audit.acknowledged)),
                 ("lost", audit.lost.to_string()),
-                ("doubled", audit.doubled.to_string()),
+                ("duplicated", audit.duplicated.to_string()),
                 ("altered", audit.altered.to_string()),
-                ("balances unexplained", audit.balances_unexplained.to_string()),
+                ("balance mismatches", audit.balance_mismatches.to_string()),
             ]);
             lines.push(output::pairs(pairs));
         }

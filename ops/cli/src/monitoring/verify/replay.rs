@@ -58,21 +58,21 @@ pub struct Replay {
     /// Acknowledged transfers without an event.
     pub lost: Vec<TransferId>,
     /// Transfers with a second event, and the first leg of each repeated booking of an acknowledged step.
-    pub doubled: Vec<TransferId>,
+    pub duplicated: Vec<TransferId>,
     /// Transfers that differ from what was acknowledged.
     pub altered: Vec<TransferId>,
     /// Accounts whose balances don't follow from their events.
-    pub unexplained: Vec<AccountId>,
+    pub balance_mismatches: Vec<AccountId>,
     /// Accounts that exceeded their limit.
     pub over_limit: Vec<AccountId>,
     /// Accounts whose debits grew while they were frozen, or whose flag doesn't follow from their control transfers.
-    pub freeze_broken: Vec<AccountId>,
+    pub freeze_violations: Vec<AccountId>,
     /// Refunds of more than was left of their original.
     pub over_refunded: Vec<TransferId>,
     /// Legs that lack the previous or the next leg of their step.
-    pub step_broken: Vec<TransferId>,
+    pub step_violations: Vec<TransferId>,
     /// Transfers that are effective in a period that was closed before them, or that don't advance its end.
-    pub period_broken: Vec<TransferId>,
+    pub period_violations: Vec<TransferId>,
     pub out_of_order_count: u64,
 }
 
@@ -148,7 +148,7 @@ impl Replay {
         let lost: Vec<TransferId> = lost.copied().collect();
         self.lost.extend(lost);
         self.lost.sort_unstable();
-        self.step_broken.extend(self.unfinished_step.take().map(|event| event.transfer.id));
+        self.step_violations.extend(self.unfinished_step.take().map(|event| event.transfer.id));
         self.seen.clear();
         self.share += 1;
         self.share < self.shares
@@ -160,7 +160,7 @@ impl Replay {
 
     fn transfer(&mut self, transfer: &Transfer, kind: EventKind) {
         let Entry::Vacant(entry) = self.seen.entry(transfer.id) else {
-            self.doubled.push(transfer.id);
+            self.duplicated.push(transfer.id);
             return;
         };
         let is_original = matches!(kind, EventKind::SinglePhase | EventKind::Posted)
@@ -191,7 +191,7 @@ impl Replay {
             let is_frozen = self.frozen.contains(&account.id);
             let has_paid = is_frozen && debits(&sums(account)) > self.balances.get(&account.id).map_or(0, debits);
             if has_paid || is_frozen != account.flags.contains(AccountFlags::FROZEN) {
-                self.freeze_broken.push(account.id);
+                self.freeze_violations.push(account.id);
             }
         }
     }
@@ -219,8 +219,8 @@ impl Replay {
     fn steps(&mut self, event: &ChangeEvent) {
         let leg = event.transfer.text.leg();
         match self.unfinished_step.take() {
-            Some(previous) if !is_next_leg(&previous, event) => self.step_broken.push(previous.transfer.id),
-            None if leg.is_some_and(|leg| leg.index != 0) => self.step_broken.push(event.transfer.id),
+            Some(previous) if !is_next_leg(&previous, event) => self.step_violations.push(previous.transfer.id),
+            None if leg.is_some_and(|leg| leg.index != 0) => self.step_violations.push(event.transfer.id),
             _ => {}
         }
         if leg.is_some_and(|leg| !leg.is_last()) {
@@ -238,7 +238,7 @@ impl Replay {
         let Some(count) = self.step_bookings.get_mut(&key) else { return };
         *count += 1;
         if *count > 1 {
-            self.doubled.push(event.transfer.id);
+            self.duplicated.push(event.transfer.id);
         }
     }
 
@@ -251,7 +251,7 @@ impl Replay {
         let transfer = &event.transfer;
         let time = transfer.closed_until().unwrap_or(transfer.effective_at());
         if self.closed_until.get(&transfer.ledger).is_some_and(|closed_until| time <= *closed_until) {
-            self.period_broken.push(transfer.id);
+            self.period_violations.push(transfer.id);
         } else if let Some(closed_until) = transfer.closed_until() {
             self.closed_until.insert(transfer.ledger, closed_until);
         }
@@ -270,7 +270,7 @@ impl Replay {
                 None => continue,
             };
             if (0..4).any(|i| before[i].wrapping_add(change[i]) != after[i]) {
-                self.unexplained.push(account.id);
+                self.balance_mismatches.push(account.id);
             }
         }
     }
@@ -299,7 +299,7 @@ impl Replay {
         let held = self.holds.remove(&hold);
         if held.is_none() {
             if self.from_the_start {
-                self.unexplained.push(event.debit_account.id); // resolved twice, or never pending
+                self.balance_mismatches.push(event.debit_account.id); // resolved twice, or never pending
             }
             for account in [&event.debit_account, &event.credit_account] {
                 self.balances.insert(account.id, sums(account));
@@ -369,9 +369,12 @@ mod tests {
             }
             audit
         });
-        let findings = |audit: &Replay| (audit.lost.clone(), audit.doubled.clone(), audit.altered.clone());
+        let findings = |audit: &Replay| (audit.lost.clone(), audit.duplicated.clone(), audit.altered.clone());
         assert_eq!(findings(&at_once), findings(&in_shares), "several passes find the same");
-        assert_eq!((&at_once.unexplained, at_once.events_count), (&in_shares.unexplained, in_shares.events_count));
+        assert_eq!(
+            (&at_once.balance_mismatches, at_once.events_count),
+            (&in_shares.balance_mismatches, in_shares.events_count)
+        );
         assert_eq!(at_once.over_refunded, in_shares.over_refunded);
         at_once
     }
@@ -383,8 +386,8 @@ mod tests {
     #[test]
     fn acknowledged_transfers_applied_once_pass() {
         let audit = audited(&[transfer(10, 5)], &[payment()]);
-        assert_eq!((audit.lost.len(), audit.doubled.len()), (0, 0));
-        assert!(audit.altered.is_empty() && audit.unexplained.is_empty());
+        assert_eq!((audit.lost.len(), audit.duplicated.len()), (0, 0));
+        assert!(audit.altered.is_empty() && audit.balance_mismatches.is_empty());
     }
 
     #[test]
@@ -393,14 +396,14 @@ mod tests {
     }
 
     #[test]
-    fn one_id_with_two_events_is_doubled() {
+    fn one_id_with_two_events_is_duplicated() {
         let again = ChangeEvent {
             timestamp: 20,
             debit_account: account(1, [0, 10, 0, 0]),
             credit_account: account(2, [0, 0, 0, 10]),
             ..payment()
         };
-        assert_eq!(audited(&[], &[payment(), again]).doubled, [TransferId(10)]);
+        assert_eq!(audited(&[], &[payment(), again]).duplicated, [TransferId(10)]);
     }
 
     #[test]
@@ -411,7 +414,7 @@ mod tests {
     #[test]
     fn a_balance_that_moved_twice_for_one_event_is_unexplained() {
         let moved_twice = event(EventKind::SinglePhase, transfer(10, 5), [0, 10, 0, 0], [0, 0, 0, 5]);
-        assert_eq!(audited(&[], &[moved_twice]).unexplained, [AccountId(1)]);
+        assert_eq!(audited(&[], &[moved_twice]).balance_mismatches, [AccountId(1)]);
     }
 
     #[test]
@@ -426,7 +429,7 @@ mod tests {
             ChangeEvent { timestamp: 9, ..event(EventKind::Expired, transfer(5, 2), [0, 4, 0, 0], [0, 0, 0, 4]) },
         ];
         let audit = audited(&[], &events);
-        assert!(audit.unexplained.is_empty() && audit.doubled.is_empty(), "{:?}", audit.unexplained);
+        assert!(audit.balance_mismatches.is_empty() && audit.duplicated.is_empty(), "{:?}", audit.balance_mismatches);
         assert_eq!((audit.events_count, audit.out_of_order_count), (6, 0));
     }
 
@@ -440,7 +443,9 @@ mod tests {
                 event(EventKind::Voided, resolve, [0; 4], [0; 4]),
                 event(EventKind::Expired, transfer(1, amount), [0; 4], [0; 4]),
             ] {
-                assert!(audited(&[], &[ChangeEvent { timestamp: 1, ..held.clone() }, end]).unexplained.is_empty());
+                assert!(
+                    audited(&[], &[ChangeEvent { timestamp: 1, ..held.clone() }, end]).balance_mismatches.is_empty()
+                );
             }
         }
     }
@@ -453,7 +458,7 @@ mod tests {
             event(EventKind::Posted, resolve(2), [0, 9, 0, 0], [0, 0, 0, 9]),
             event(EventKind::Voided, resolve(3), [0, 9, 0, 0], [0, 0, 0, 9]),
         ];
-        assert_eq!(audited(&[], &events).unexplained, [AccountId(1)]);
+        assert_eq!(audited(&[], &events).balance_mismatches, [AccountId(1)]);
     }
 
     /// An event after which account 1 has these flags, and has paid this much to account 2.
@@ -478,9 +483,9 @@ mod tests {
         let control = |id, flags| Transfer { flags, ..transfer(id, 0) };
         let freeze = || paid(control(1, TransferFlags::FREEZING), AccountFlags::FROZEN, 0);
         let unfreeze = paid(control(2, TransferFlags::UNFREEZING), AccountFlags::NONE, 0);
-        assert!(audited(&[], &[freeze(), unfreeze, payment()]).freeze_broken.is_empty());
+        assert!(audited(&[], &[freeze(), unfreeze, payment()]).freeze_violations.is_empty());
         for after in [paid(transfer(3, 5), AccountFlags::FROZEN, 5), paid(transfer(3, 0), AccountFlags::NONE, 0)] {
-            assert_eq!(audited(&[], &[freeze(), after]).freeze_broken, [AccountId(1)]);
+            assert_eq!(audited(&[], &[freeze(), after]).freeze_violations, [AccountId(1)]);
         }
     }
 
@@ -516,16 +521,16 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_step_that_is_booked_again_with_new_leg_ids_is_doubled() {
+    fn an_acknowledged_step_that_is_booked_again_with_new_leg_ids_is_duplicated() {
         let acknowledged = [leg("a", 0).transfer, leg("a", 1).transfer];
         let mut events = vec![leg("a", 0), leg("a", 1)];
-        assert!(audited(&acknowledged, &events).doubled.is_empty());
+        assert!(audited(&acknowledged, &events).duplicated.is_empty());
         for index in 0..2 {
             let mut again = leg("a", index);
             again.transfer.id.0 += 10;
             events.push(again);
         }
-        assert_eq!(audited(&acknowledged, &events).doubled, [TransferId(30)]);
+        assert_eq!(audited(&acknowledged, &events).duplicated, [TransferId(30)]);
     }
 
     #[test]
@@ -544,10 +549,10 @@ mod tests {
 
     #[test]
     fn a_step_that_lacks_a_leg_is_reported() {
-        assert!(audited(&[], &[leg("a", 0), leg("a", 1), payment()]).step_broken.is_empty());
-        assert_eq!(audited(&[], &[leg("a", 0)]).step_broken, [TransferId(20)]);
-        assert_eq!(audited(&[], &[leg("a", 0), leg("b", 1)]).step_broken, [TransferId(20)]);
-        assert_eq!(audited(&[], &[leg("a", 0), payment(), leg("a", 1)]).step_broken, [20, 21].map(TransferId));
+        assert!(audited(&[], &[leg("a", 0), leg("a", 1), payment()]).step_violations.is_empty());
+        assert_eq!(audited(&[], &[leg("a", 0)]).step_violations, [TransferId(20)]);
+        assert_eq!(audited(&[], &[leg("a", 0), leg("b", 1)]).step_violations, [TransferId(20)]);
+        assert_eq!(audited(&[], &[leg("a", 0), payment(), leg("a", 1)]).step_violations, [20, 21].map(TransferId));
     }
 
     #[test]
@@ -556,14 +561,17 @@ mod tests {
             let transfer = Transfer::closing_period(TransferId(id), AccountId(1), AccountId(2), closed_until);
             ChangeEvent { transfer, ..payment() }
         };
-        assert!(audited(&[], &[closing(1, 4), leg("a", 0), closing(2, 5)]).period_broken.is_empty());
-        assert_eq!(audited(&[], &[closing(1, 5), closing(2, 4), leg("a", 0)]).period_broken, [2, 20].map(TransferId));
+        assert!(audited(&[], &[closing(1, 4), leg("a", 0), closing(2, 5)]).period_violations.is_empty());
+        assert_eq!(
+            audited(&[], &[closing(1, 5), closing(2, 4), leg("a", 0)]).period_violations,
+            [2, 20].map(TransferId)
+        );
     }
 
     #[test]
     fn a_replay_that_begins_later_accepts_the_first_balance() {
         let mut audit = Replay::new(Vec::new(), false, 1);
         audit.event(&event(EventKind::SinglePhase, transfer(10, 5), [0, 105, 0, 0], [0, 0, 0, 205]));
-        assert!(audit.unexplained.is_empty());
+        assert!(audit.balance_mismatches.is_empty());
     }
 }
