@@ -85,7 +85,7 @@ fn the_answers_given_in_a_drill_agree_with_the_ledger() {
     ] {
         let check =
             checks.iter().find(|check| check["what"] == what).unwrap_or_else(|| panic!("no `{what}`: {verdict}"));
-        assert_eq!(check["good"], true, "{check}\n{told}");
+        assert_eq!(check["passed"], true, "{check}\n{told}");
     }
     assert!(verdict["notes"]["refused"].as_u64() > Some(0), "no copy of a note was refused: {verdict}");
     let status = verdict["status"].as_array().expect("a timeline");

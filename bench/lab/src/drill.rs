@@ -146,7 +146,7 @@ impl Arguments {
         let confinement = Confinement::new(&setting.dir, &jangbud, self.cpu)?;
         let story = self.story(plan, setting, &confinement);
         let summary = dev::undone_if_interrupted(&self.dir, STOP_TIMEOUT, story).await?;
-        if summary.as_ref().is_ok_and(|summary| summary.verdict.good) {
+        if summary.as_ref().is_ok_and(|summary| summary.verdict.passed) {
             dev::clear(&self.dir, STOP_TIMEOUT).await?;
         } else {
             dev::stop_in(&self.dir, STOP_TIMEOUT).await?;
@@ -155,7 +155,7 @@ impl Arguments {
         let summary = summary?;
         output::show(output, &summary, |it| format!("\n{}{}", status::text(&it.status), it.verdict.text()))?;
         output::note(format!("\nreport: {}", self.report.display()));
-        match summary.verdict.good {
+        match summary.verdict.passed {
             true => Ok(()),
             false => Err(Failure::new(Kind::Unhealthy, "a check has failed")),
         }
@@ -218,7 +218,7 @@ impl Arguments {
         let html = report::html(&outcome);
         std::fs::write(path, html).during(|| path.display().to_string())?;
         let verdict = outcome.verdict();
-        if !verdict.good {
+        if !verdict.passed {
             output::note(report::timeline_table(&outcome));
         }
         let status = outcome::status_changes(&outcome);

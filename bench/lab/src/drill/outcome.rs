@@ -121,7 +121,7 @@ impl Outcome {
         Check {
             what: "notes checked while a data centre was silent",
             found: if found.is_empty() { "none was silent".into() } else { found.join("; ") },
-            good: checks.iter().all(|it| it.answered > 0 || it.offered == 0),
+            passed: checks.iter().all(|it| it.answered > 0 || it.offered == 0),
         }
     }
 
@@ -130,14 +130,14 @@ impl Outcome {
         let payments = self.summary(Ask::Payment, 0..self.seconds());
         let (_, paid_share) = self.peak();
         let failed: Vec<String> = self.happened.iter().filter_map(|happened| happened.result.clone().err()).collect();
-        let count = |what, count: u64| Check { what, found: text::grouped(count), good: count == 0 };
+        let count = |what, count: u64| Check { what, found: text::grouped(count), passed: count == 0 };
         let listed = |what, wrong: &[String], right: &str| {
             let found = match wrong {
                 [] => right.into(),
                 [first, _, _, rest @ ..] => format!("{first}; and {} more", rest.len() + 2),
                 few => few.join("; "),
             };
-            Check { what, found, good: wrong.is_empty() }
+            Check { what, found, passed: wrong.is_empty() }
         };
         let Notes { sold, copied, paid, refused, unanswered, duplicated, wrong } = self.books.notes;
         let (outages, are_shown): (Vec<String>, Vec<bool>) = status_outages(self).into_iter().unzip();
@@ -145,7 +145,7 @@ impl Outcome {
             Check {
                 what: "payments confirmed to people",
                 found: text::grouped(self.books.confirmed),
-                good: self.books.confirmed > 0,
+                passed: self.books.confirmed > 0,
             },
             count("of these lost", self.books.lost),
             count("payments made twice, or not asked for", self.books.duplicated),
@@ -153,7 +153,7 @@ impl Outcome {
             Check {
                 what: "paper notes paid to shops",
                 found: format!("{paid} of {sold}; {copied} were offered twice, and {refused} offers refused"),
-                good: paid > 0,
+                passed: paid > 0,
             },
             count("notes paid twice, or not asked for", duplicated),
             count("results for notes that the ledger contradicts", wrong),
@@ -162,29 +162,29 @@ impl Outcome {
             Check {
                 what: "payments at the highest load",
                 found: format!("{:.0} % of the capacity", 100.0 * paid_share),
-                good: paid_share >= PAID_SHARE_MIN,
+                passed: paid_share >= PAID_SHARE_MIN,
             },
             Check {
                 what: "longest time without a payment",
                 found: format!("{:.1} s", pause.as_secs_f64()),
-                good: pause <= PAUSE_MAX,
+                passed: pause <= PAUSE_MAX,
             },
             Check {
                 what: "p99 latency of payments",
                 found: format!("{:.0} ms", payments.p99_ms),
-                good: payments.answered > 0 && payments.p99_ms <= P99_MS_MAX,
+                passed: payments.answered > 0 && payments.p99_ms <= P99_MS_MAX,
             },
             count("seconds in which no balance was shown", self.seconds_unserved(Ask::Balance) as u64),
             self.checks_in_silence(),
             Check {
                 what: "outages that the status showed in time",
                 found: if outages.is_empty() { "callers saw none".into() } else { outages.join("; ") },
-                good: !are_shown.contains(&false),
+                passed: !are_shown.contains(&false),
             },
             Check {
                 what: "status after the load",
                 found: if self.has_status_recovered { "ok".into() } else { "not ok".into() },
-                good: self.has_status_recovered,
+                passed: self.has_status_recovered,
             },
             listed("what the plan did", &failed, "everything"),
             listed("replicas, balances and sums", &self.problems, "agree"),
@@ -298,13 +298,13 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
         assert_eq!(bad.payment_pause(), Duration::from_millis(5_010));
         assert_eq!(bad.felt(Ask::Payment, &bad.happened[0]), Duration::from_millis(5_010));
         let wrong: Vec<&str> =
-            bad.verdict().checks.iter().filter(|check| !check.good).map(|check| check.what).collect();
+            bad.verdict().checks.iter().filter(|check| !check.passed).map(|check| check.what).collect();
         let expected =
             ["payments at the highest load", "longest time without a payment", "seconds in which no balance was shown"];
         assert_eq!(wrong, expected);
 
         let lost = Outcome { books: Books { lost: 1, ..outcome(0..0).books }, ..outcome(0..0) };
-        assert!(!lost.verdict().good);
+        assert!(!lost.verdict().passed);
     }
 
     #[test]
@@ -315,6 +315,6 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
         let text = status::text(&status_changes(&drill));
         assert!(text.starts_with("status of payment: ok from 0 s, degraded from 4 s\n"), "{text}");
         drill.timeline.iter_mut().for_each(|sample| sample.status[0] = Some(State::Ok));
-        assert!(!drill.verdict().good);
+        assert!(!drill.verdict().passed);
     }
 }

@@ -21,8 +21,8 @@ const STYLE: &str = include_str!("report.css");
 pub fn html(outcome: &Outcome) -> String {
     let title = escaped(&outcome.plan.title);
     let defence = if outcome.has_overload_control { "" } else { " (without overload control)" };
-    let is_good = outcome.verdict().good;
-    let class = if is_good { "" } else { "bad " };
+    let has_passed = outcome.verdict().passed;
+    let class = if has_passed { "" } else { "bad " };
     let summary = escaped(&summary(outcome));
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" content=\"width=device-width\">\n\
@@ -65,7 +65,8 @@ fn summary(outcome: &Outcome) -> String {
         (0, 0) => "No payment was lost, and none was made twice.".into(),
         (lost, wrong) => format!("{lost} payments were lost, and {wrong} were wrong."),
     };
-    let rest = if outcome.verdict().good { "" } else { " Not every target was met: the table at the end says which." };
+    let rest =
+        if outcome.verdict().passed { "" } else { " Not every target was met: the table at the end says which." };
     format!("{paying} {money}{rest}")
 }
 
@@ -363,7 +364,7 @@ fn cited(known: &Known) -> String {
 fn details(outcome: &Outcome) -> String {
     let verdict = outcome.verdict();
     let check = |check: &Check| {
-        let result = if check.good { "ok" } else { "<b>WRONG</b>" };
+        let result = if check.passed { "ok" } else { "<b>WRONG</b>" };
         [sentence(check.what), escaped(&check.found), result.into()]
     };
     let checks = table(["Checked", "Found", ""], 3, verdict.checks.iter().map(check));

@@ -8,26 +8,26 @@ use serde::Serialize;
 pub struct Check {
     pub what: &'static str,
     pub found: String,
-    pub good: bool,
+    pub passed: bool,
 }
 
 #[derive(Debug, Serialize)]
 pub struct Verdict {
-    pub good: bool,
+    pub passed: bool,
     pub checks: Vec<Check>,
 }
 
 impl Verdict {
     pub fn of(checks: Vec<Check>) -> Verdict {
-        Verdict { good: checks.iter().all(|check| check.good), checks }
+        Verdict { passed: checks.iter().all(|check| check.passed), checks }
     }
 
     pub fn text(&self) -> String {
         let rows = self.checks.iter().map(|check| {
-            [check.what.to_string(), check.found.clone(), if check.good { "ok".into() } else { "WRONG".into() }]
+            [check.what.to_string(), check.found.clone(), if check.passed { "ok".into() } else { "WRONG".into() }]
         });
         let table = output::table(&["checked", "found", ""], rows);
-        let last = if self.good { "all checks passed" } else { "some checks failed" };
+        let last = if self.passed { "all checks passed" } else { "some checks failed" };
         format!("\n{table}\n\n{last}")
     }
 }

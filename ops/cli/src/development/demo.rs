@@ -122,7 +122,7 @@ impl Arguments {
         self.pay(&cluster, &global, &mut checks).await?;
         self.prove(&cluster, &global, &mut checks).await?;
         let verdict = Verdict::of(checks);
-        if !verdict.good {
+        if !verdict.passed {
             output::show(global.output, &verdict, Verdict::text)?;
             return Err(Failure::new(Kind::Unhealthy, "a check has failed"));
         }
@@ -228,27 +228,27 @@ impl Arguments {
         let digest_prefix: String = digest.chars().take(12).collect();
         let comparison = if replicas.digests_are_equal() { "equal" } else { "DIFFERENT" };
         checks.extend([
-            Check { what: "acknowledged payments lost", found: audit.lost.to_string(), good: audit.lost == 0 },
-            Check { what: "payments duplicated", found: audit.duplicated.to_string(), good: audit.duplicated == 0 },
+            Check { what: "acknowledged payments lost", found: audit.lost.to_string(), passed: audit.lost == 0 },
+            Check { what: "payments duplicated", found: audit.duplicated.to_string(), passed: audit.duplicated == 0 },
             Check {
                 what: "payments or balances altered",
                 found: (audit.altered + audit.balance_mismatches).to_string(),
-                good: audit.altered + audit.balance_mismatches == 0,
+                passed: audit.altered + audit.balance_mismatches == 0,
             },
             Check {
                 what: "digests of the three replicas",
                 found: format!("{comparison} at log index {} ({digest_prefix}…)", replicas.log_index),
-                good: all_answer && replicas.digests_are_equal(),
+                passed: all_answer && replicas.digests_are_equal(),
             },
             Check {
                 what: "debits equal credits, in each ledger",
                 found: if replicas.debits_equal_credits() { "yes".into() } else { "NO".into() },
-                good: all_answer && replicas.debits_equal_credits(),
+                passed: all_answer && replicas.debits_equal_credits(),
             },
             Check {
                 what: "other problems",
                 found: if report.problems.is_empty() { "none".into() } else { report.problems.join("; ") },
-                good: report.problems.is_empty(),
+                passed: report.problems.is_empty(),
             },
         ]);
         Ok(())
@@ -304,27 +304,27 @@ fn payment_checks(run: &Arc<Run>, report: &load::report::Report, failover: &Fail
         Check {
             what: "payments acknowledged",
             found: format!("{} ({:.0} a second)", text::grouped(steps.acknowledged), steps.per_second),
-            good: failover.payments_before > 0 && steps.acknowledged > 0,
+            passed: failover.payments_before > 0 && steps.acknowledged > 0,
         },
         Check {
             what: "of these without the killed node",
             found: text::grouped(failover.payments_while_down),
-            good: failover.payments_while_down > 0,
+            passed: failover.payments_while_down > 0,
         },
         Check {
             what: "longest pause without a payment",
             found: format!("{:.0} ms{}", report.longest_pause.ms, at_the_kill(run, report, failover.killed_at)),
-            good: report.longest_pause.ms < PAUSE_MAX.as_millis() as f64,
+            passed: report.longest_pause.ms < PAUSE_MAX.as_millis() as f64,
         },
         Check {
             what: "unknown outcomes, all resolved",
             found: report.unknown_resolved.to_string(),
-            good: report.unknown_left == 0,
+            passed: report.unknown_left == 0,
         },
         Check {
             what: "refused or failed payments",
             found: steps.refused.values().sum::<u64>().to_string(),
-            good: steps.refused.is_empty(),
+            passed: steps.refused.is_empty(),
         },
     ]
 }
@@ -352,7 +352,7 @@ async fn import(directory: &Path, global: &GlobalOptions) -> Result<Check, Failu
         what: "imported transfers; balances as the file sums",
         found: format!("{} of {}", text::grouped(loaded.transfers_created), text::grouped(totals.rows)),
         // A balance in the file may be wrong. The import may differ from the file only as the dry run predicted.
-        good: loaded.transfers_created == totals.rows && report.differing() == predicted.differing(),
+        passed: loaded.transfers_created == totals.rows && report.differing() == predicted.differing(),
     })
 }
 
