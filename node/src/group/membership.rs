@@ -382,7 +382,7 @@ impl Membership {
                 node: Some(convert::node_to_wire(*id, node)),
                 voter: voters.contains(id),
                 lag_entries: lag_entries(&metrics, *id),
-                last_answer_age_ms: last_answer_age(&metrics, *id).map(|age| age.as_millis() as u64),
+                last_contact_age_ms: last_contact_age(&metrics, *id).map(|age| age.as_millis() as u64),
                 has_lost_entries: self.peers.common.follower_logs.lost_entry(*id).is_some(),
             })
             .collect()
@@ -687,7 +687,7 @@ pub fn lag_entries(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<u64> {
 
 /// Returns how long ago this leader sent the last request that a member has answered. Returns `None` if this node
 /// doesn't lead, or if the member hasn't answered it yet.
-fn last_answer_age(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<Duration> {
+fn last_contact_age(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<Duration> {
     let heartbeats = metrics.heartbeat.as_ref()?;
     if id == metrics.id {
         return Some(Duration::ZERO);

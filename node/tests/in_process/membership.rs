@@ -102,7 +102,7 @@ async fn a_dead_learner_is_not_promoted_and_payments_go_on() {
     cluster.pay(leader, 1, 10).await;
     let members = cluster.status(leader).await.unwrap().members;
     assert!(!members[3].voter);
-    assert!(members[3].last_answer_age_ms > members[leader as usize - 1].last_answer_age_ms, "{members:?}");
+    assert!(members[3].last_contact_age_ms > members[leader as usize - 1].last_contact_age_ms, "{members:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

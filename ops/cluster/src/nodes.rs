@@ -258,7 +258,7 @@ pub struct NodeStatus {
 pub struct ReadReplica {
     pub node_id: u64,
     pub lag_entries: Option<u64>,
-    pub last_answer_age_ms: Option<u64>,
+    pub last_contact_age_ms: Option<u64>,
 }
 
 impl ReadReplica {
@@ -269,12 +269,12 @@ impl ReadReplica {
 
     fn of(member: &MemberStatus) -> Option<ReadReplica> {
         let node_id = member.node.as_ref().filter(|node| node.read_replica)?.node_id;
-        Some(ReadReplica { node_id, lag_entries: member.lag_entries, last_answer_age_ms: member.last_answer_age_ms })
+        Some(ReadReplica { node_id, lag_entries: member.lag_entries, last_contact_age_ms: member.last_contact_age_ms })
     }
 
     fn warning(&self) -> Option<String> {
         let id = self.node_id;
-        if self.last_answer_age_ms.is_none_or(|age_ms| age_ms > Self::SILENCE_MS_MAX) {
+        if self.last_contact_age_ms.is_none_or(|age_ms| age_ms > Self::SILENCE_MS_MAX) {
             return Some(format!("read replica {id} doesn't answer the leader"));
         }
         if self.lag_entries.is_none_or(|lag| lag > Self::LAG_ENTRIES_MAX) {

@@ -305,7 +305,7 @@ fn member(status: &MemberStatus, leader_id: u64) -> Option<Member> {
         id: node.node_id,
         peer_address: node.peer_address.clone(),
         role,
-        answers: is_leader || status.last_answer_age_ms.is_some_and(|age| Duration::from_millis(age) <= SILENCE_MAX),
+        answers: is_leader || status.last_contact_age_ms.is_some_and(|age| Duration::from_millis(age) <= SILENCE_MAX),
         has_caught_up: is_leader || status.lag_entries.is_some_and(|lag| lag <= LAG_ENTRIES_MAX),
     })
 }

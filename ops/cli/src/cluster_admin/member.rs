@@ -225,7 +225,7 @@ struct Member {
     lag_entries: Option<u64>,
     /// The time since the member last answered the present leader. It is `None` if the member never did, or if no
     /// leader was reached.
-    last_answer_age_ms: Option<u64>,
+    last_contact_age_ms: Option<u64>,
 }
 
 impl Member {
@@ -251,7 +251,7 @@ impl From<&MemberStatus> for Member {
             voter: status.voter,
             read_replica: node.read_replica,
             lag_entries: status.lag_entries,
-            last_answer_age_ms: status.last_answer_age_ms,
+            last_contact_age_ms: status.last_contact_age_ms,
         }
     }
 }
@@ -260,7 +260,7 @@ impl From<&MemberStatus> for Member {
 pub fn show(output: Output, reply: &MembershipReply) -> Result<(), Failure> {
     let members = Members { members: reply.members.iter().map(Member::from).collect() };
     // A leader reports at least itself.
-    let is_from_leader = members.members.iter().any(|member| member.last_answer_age_ms.is_some());
+    let is_from_leader = members.members.iter().any(|member| member.last_contact_age_ms.is_some());
     output::show(output, &members, |members| {
         let rows = members.members.iter().map(|member| {
             [
@@ -270,13 +270,13 @@ pub fn show(output: Output, reply: &MembershipReply) -> Result<(), Failure> {
                 member.peer_address.clone(),
                 member.role().into(),
                 member.lag_entries.map_or_else(|| "-".into(), |lag| lag.to_string()),
-                match member.last_answer_age_ms {
+                match member.last_contact_age_ms {
                     Some(age_ms) => format!("{:.1} s ago", age_ms as f64 / 1_000.0),
                     None if is_from_leader => "not to this leader".into(),
                     None => "-".into(),
                 },
             ]
         });
-        output::table(&["node", "data centre", "client", "peer", "role", "lag", "last answer"], rows)
+        output::table(&["node", "data centre", "client", "peer", "role", "lag", "last contact"], rows)
     })
 }
