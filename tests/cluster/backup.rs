@@ -418,21 +418,21 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
     assert!(said.contains("--keep"), "{said}");
     let nothing = json_standalone(&["backup", "prune", &location, "--keep", "3"]);
     assert_eq!(
-        (&nothing["fulls_removed"], &nothing["pieces_removed"]),
+        (&nothing["full_backups_removed"], &nothing["pieces_removed"]),
         (&Value::from(0), &Value::from(0)),
         "{nothing}"
     );
     json_standalone(&["backup", "prune", &location, "--keep-days", "1"]);
     let would = json_standalone(&["backup", "prune", &location, "--keep", "2", "--dry-run"]);
     assert_eq!(damage::files_under(&bank.location).len(), whole, "nothing has gone yet");
-    assert_eq!(would["fulls_removed"], 1, "{would}");
+    assert_eq!(would["full_backups_removed"], 1, "{would}");
     let gone = json_standalone(&["backup", "prune", &location, "--keep", "2"]);
     assert_eq!(
         (&gone["pieces_removed"], &gone["segments_removed"], &gone["bytes_removed"]),
         (&would["pieces_removed"], &would["segments_removed"], &would["bytes_removed"])
     );
     let count = |name: &str| gone[name].as_u64().expect("a number") as usize;
-    let removed = count("fulls_removed") + count("segments_removed") + count("pieces_removed");
+    let removed = count("full_backups_removed") + count("segments_removed") + count("pieces_removed");
     assert_eq!(
         (damage::files_under(&bank.location).len(), count("pieces_removed") > 0),
         (whole - removed, true),
@@ -517,7 +517,7 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     ]);
     storage.stop_hanging();
     let (pruned, _) = ask(SUCCESS, &[], &prune);
-    assert_eq!(pruned["fulls_removed"], 1, "{pruned}");
+    assert_eq!(pruned["full_backups_removed"], 1, "{pruned}");
     assert!(storage.objects_count() < before);
     let (verified, _) = ask(SUCCESS, &[], &["backup", "verify", location, "-o", "json"]);
     assert_eq!(verified["faults"], Value::Array(vec![]), "{verified}");
@@ -557,7 +557,7 @@ async fn an_encrypted_backup_round_trips_through_an_s3_server_that_checks_signat
     ask(SUCCESS, &[], &verb("run"));
     let before = damage::files_under(&buckets).len();
     let (pruned, _) = ask(SUCCESS, &[], &[&verb("prune")[..], &["--keep", "1"]].concat());
-    assert_eq!(pruned["fulls_removed"], 1, "{pruned}");
+    assert_eq!(pruned["full_backups_removed"], 1, "{pruned}");
     assert!(damage::files_under(&buckets).len() < before);
     let (verified, _) = ask(SUCCESS, &[], &verb("verify"));
     assert_eq!(verified["faults"], Value::Array(vec![]), "{verified}");
@@ -800,7 +800,7 @@ async fn prune_keeps_a_backup_with_a_damaged_record_that_may_be_within_the_reten
         let copy = fs::read(&records[record]).expect("it can be read");
         fs::write(&records[record], "damaged").expect("it can be written");
         assert_eq!(
-            json_standalone(&["backup", "prune", &location, option, count])["fulls_removed"],
+            json_standalone(&["backup", "prune", &location, option, count])["full_backups_removed"],
             0,
             "{option} {count}"
         );

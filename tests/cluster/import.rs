@@ -187,7 +187,7 @@ async fn a_killed_import_resumes_with_its_dates_and_without_duplicates() {
     let report = import(SUCCESS, &cluster, &accounts, &transfers, options);
     let (created, there) = loaded(&report);
     assert!(there >= 50 && created > 0 && created + there == ROWS, "{report}");
-    assert_eq!(report["end_balances_that_differ"], json!([]));
+    assert_eq!(report["end_balance_mismatches"], json!([]));
     for row in [1, there, there + 1, ROWS] {
         assert_eq!(read(&cluster, &format!("transfer show {row}"))[0]["timestamp"], date(row).to_string());
     }
@@ -203,7 +203,7 @@ async fn imports_into_active_accounts_report_only_true_differences() {
         // Requests of two would end between the linked accounts.
         let accounts = format!("id,ledger,code,flags,balance\n40,1,1,,\n41,1,1,linked,-{end}\n42,1,1,,{end}\n");
         let report = import(code, &cluster, &accounts, &format!("{HEADER},flags\n{rows}"), "--batch 2");
-        (loaded(&report).1, report["end_balances_that_differ"].as_array().expect("a list").len())
+        (loaded(&report).1, report["end_balance_mismatches"].as_array().expect("a list").len())
     };
     let november = "1,41,42,30,1,1,linked\n2,41,42,70,1,1,\n";
     let december = "3,41,42,50,1,1,\n";
@@ -244,7 +244,7 @@ async fn a_row_with_the_derived_id_of_an_earlier_file_shows_in_the_end_balance()
         json!([{"account_id": "1", "key": "1", "recorded": "80.00", "balance": "100.00", "difference": "-20.00"}]);
     for dry_run in ["--dry-run", ""] {
         let report = import(UNHEALTHY, &cluster, UNLIMITED, evening, &format!("{options} {dry_run}"));
-        assert_eq!(report["end_balances_that_differ"], differing, "{dry_run}");
+        assert_eq!(report["end_balance_mismatches"], differing, "{dry_run}");
         assert!(report["loaded"].is_null(), "nothing is created");
     }
 }
@@ -286,5 +286,5 @@ fn problems(report: &Value) -> Vec<(u64, &str)> {
 /// How many transfers were created, and how many were there already.
 fn loaded(report: &Value) -> (u64, u64) {
     let count = |name: &str| report["loaded"][name].as_u64().expect("a number");
-    (count("transfers_created"), count("transfers_already_there"))
+    (count("transfers_created"), count("transfers_existing"))
 }

@@ -177,7 +177,7 @@ async fn a_member_gets_only_the_forwarded_calls_and_the_audit_trail_names_it() {
     let listed = exits_at(SUCCESS, &cluster, &[leader], &["audit", "list", "--last", "3", "-o", "json"]);
     let records: Vec<serde_json::Value> = serde_json::from_slice(&listed.stdout).expect("JSON was asked for");
     let callers: Vec<_> =
-        records.iter().map(|record| (record["who"].as_str(), record["forwarded_by"].as_u64())).collect();
+        records.iter().map(|record| (record["actor"].as_str(), record["forwarded_by"].as_u64())).collect();
     let admin = Some("test-admin");
     assert_eq!(callers, [(Some("anna"), Some(follower)), (admin, Some(follower)), (admin, None)]);
     let listed = exits(SUCCESS, &cluster, &["audit", "list"]);

@@ -134,8 +134,8 @@ fn a_dry_run_needs_no_cluster_and_names_each_balance_that_does_not_agree() {
     let report: serde_json::Value = serde_json::from_str(&stdout(&output)).expect("it is JSON");
     assert_eq!(report["control_totals"]["transfers"], 2);
     assert_eq!(report["control_totals"]["ledgers"][0]["amount"], "10040");
-    assert_eq!(report["end_balances_that_differ"][0]["account_id"], "7");
-    assert_eq!(report["end_balances_that_differ"][0]["difference"], "0.10");
+    assert_eq!(report["end_balance_mismatches"][0]["account_id"], "7");
+    assert_eq!(report["end_balance_mismatches"][0]["difference"], "0.10");
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn balances_that_are_not_recorded_are_reported_as_not_compared() {
     let transfers = Sample::new("uncompared-transfers.csv", rows);
     let accounts = Sample::new("uncompared-accounts.csv", "id,ledger,code\n7,1,1\n10,1,1\n");
     let import = ["import", transfers.path(), "--format", "csv", "--accounts", accounts.path(), "--dry-run"];
-    for (format, said) in [("table", "not compared"), ("json", r#""end_balances_that_differ": null"#)] {
+    for (format, said) in [("table", "not compared"), ("json", r#""end_balance_mismatches": null"#)] {
         let output = jangbu(&[&import[..], &["-o", format]].concat());
         assert_eq!(exit_code(&output), 0, "{}{}", stdout(&output), stderr(&output));
         assert!(stdout(&output).contains(said), "{}", stdout(&output));
@@ -223,7 +223,7 @@ fn the_bank_statement_of_the_help_text_is_loaded_by_its_command() {
     assert_eq!(report["control_totals"]["transfers"], 2);
     assert_eq!(report["control_totals"]["ledgers"][0]["amount"], "250450");
     assert_eq!(report["unused_columns"], serde_json::json!(["Text"]));
-    assert_eq!(report["end_balances_that_differ"], serde_json::json!([]));
+    assert_eq!(report["end_balance_mismatches"], serde_json::json!([]));
     assert_eq!(report["dates"], "kept");
 }
 

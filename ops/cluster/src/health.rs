@@ -22,9 +22,9 @@ pub struct Health {
     /// The number of members, responding or not. Without a cluster, it is the number of nodes that respond.
     nodes_count: usize,
     /// The number of members at which writes are available.
-    nodes_paying: usize,
+    nodes_writable: usize,
     /// The number of members at which reads are available.
-    nodes_reading: usize,
+    nodes_readable: usize,
     pub voters: usize,
     pub voters_serving: usize,
     /// The number of voters that may still fail before writes stop. A negative number says how many are missing.
@@ -74,8 +74,8 @@ impl Health {
             uninitialized: statuses(nodes).all(|status| status.cluster_id.is_empty()),
             leader_id,
             nodes_count: if members_count == 0 { statuses(nodes).count() } else { members_count },
-            nodes_paying: member_statuses().filter(|status| status.pays()).count(),
-            nodes_reading: member_statuses().filter(|status| status.ready).count(),
+            nodes_writable: member_statuses().filter(|status| status.pays()).count(),
+            nodes_readable: member_statuses().filter(|status| status.ready).count(),
             voters: voters.len(),
             voters_serving,
             quorum_margin: Some(quorum_margin),
@@ -179,8 +179,8 @@ pub fn health_text(health: &Health) -> String {
     let mut lines = vec![match (health.healthy, health.quorum_margin) {
         (Some(healthy), Some(margin)) => output::pairs([
             ("healthy", if healthy { "yes".into() } else { "no".into() }),
-            ("writes available at", format!("{} of {} nodes", health.nodes_paying, health.nodes_count)),
-            ("reads available at", format!("{} of {} nodes", health.nodes_reading, health.nodes_count)),
+            ("writes available at", format!("{} of {} nodes", health.nodes_writable, health.nodes_count)),
+            ("reads available at", format!("{} of {} nodes", health.nodes_readable, health.nodes_count)),
             ("leader", health.leader_id.map_or_else(|| "none".into(), |id| format!("node {id}"))),
             ("voters serving", format!("{} of {}", health.voters_serving, health.voters)),
             ("quorum margin", if health.uninitialized { "-".into() } else { margin_text(margin) }),
@@ -234,7 +234,7 @@ mod tests {
         }
         nodes[0].status.as_mut().unwrap().warnings = vec!["its disk has stalled for 3 s".into()];
         let health = Health::of(&nodes);
-        assert_eq!((health.nodes_paying, health.nodes_reading, health.healthy), (0, 3, Some(false)));
+        assert_eq!((health.nodes_writable, health.nodes_readable, health.healthy), (0, 3, Some(false)));
         assert!(health.problems.contains(&"node 1: its disk has stalled for 3 s".into()), "{health:?}");
     }
 
@@ -261,7 +261,7 @@ mod tests {
     fn availability_counts_the_members_and_not_the_responses() {
         let counts = |third: Node| {
             let health = Health::of(&[third, node(1, "Follower", 7), node(2, "Leader", 7)]);
-            (health.nodes_paying, health.nodes_reading, health.nodes_count)
+            (health.nodes_writable, health.nodes_readable, health.nodes_count)
         };
         assert_eq!(counts(gone("127.0.0.1:3")), (2, 2, 3));
         assert_eq!(counts(node(4, "Follower", 7)), (2, 2, 3), "node 4 is not a member");

@@ -82,7 +82,7 @@ pub struct Status {
     #[serde(flatten)]
     view: View,
     /// The number of nodes at which writes are available.
-    nodes_paying: usize,
+    nodes_writable: usize,
     accounts_count: u64,
     /// The number of transfers and expiries since the ledger began.
     events_count: u64,
@@ -160,7 +160,7 @@ impl Status {
         Status {
             at_ms: at_ns / 1_000_000,
             has_rates: now.at > before.at,
-            nodes_paying: now.statuses().filter(|status| status.pays()).count(),
+            nodes_writable: now.statuses().filter(|status| status.pays()).count(),
             accounts_count: now.statuses().map(|status| status.accounts_count).max().unwrap_or(0),
             events_count: now.statuses().map(|status| status.events_count).max().unwrap_or(0),
             holds_open_count: now

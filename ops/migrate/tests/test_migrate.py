@@ -204,11 +204,11 @@ class Assess(Case):
     def test_each_wrong_row_and_balance_is_named_and_nothing_is_written(self):
         bank = self.bank()
         report = bank.assess()
-        self.assertEqual((report["problems"], report["end_balances_that_differ"], report["warnings"]), ([], [], []))
+        self.assertEqual((report["problems"], report["end_balance_mismatches"], report["warnings"]), ([], [], []))
         self.assertEqual((report["control_totals"]["accounts"], report["control_totals"]["transfers"]), (20, 100))
 
         bank.sql("UPDATE wallets SET balance = balance + 0.01 WHERE id = 9")
-        (wrong,) = bank.assess(code=3)["end_balances_that_differ"]
+        (wrong,) = bank.assess(code=3)["end_balance_mismatches"]
         self.assertEqual((wrong["key"], wrong["recorded"], wrong["balance"]), ("9", "100013.11", "100013.10"))
 
         bank.sql(
@@ -294,7 +294,7 @@ class Assess(Case):
             bank.configure(accounts=accounts)
             report = bank.assess(code=3)
             self.assertEqual(
-                (self.problems(report), report["end_balances_that_differ"]), ([("refused", "transfer", "1")], [])
+                (self.problems(report), report["end_balance_mismatches"]), ([("refused", "transfer", "1")], [])
             )
 
     def test_a_position_in_the_future_is_named_and_hides_no_later_row(self):
@@ -511,7 +511,7 @@ class Import(Case):
         (bank.directory / "accounts.csv").write_text(f"id,ledger,code\n1,{LEDGER},1\n2,{LEDGER},1\n")
         report = self.import_losing_a_response(bank, "rows.csv", "--format", "csv", "--accounts", "accounts.csv")
         self.assertEqual(report["loaded"]["transfers_created"], 100)
-        self.assertEqual(report["loaded"]["transfers_already_there"], 0)
+        self.assertEqual(report["loaded"]["transfers_existing"], 0)
 
 
 class Run(Case):

@@ -687,7 +687,7 @@ pub struct NodeStatus {
     pub term: u64,
     pub applied_index: u64,
     pub digest: String,
-    pub why_not_ready: String,
+    pub not_ready_reason: String,
 }
 
 impl ClusterStatus {
@@ -717,7 +717,7 @@ async fn status(cluster: &LocalCluster, timeout: Duration) -> ClusterStatus {
             term: 0,
             applied_index: 0,
             digest: String::new(),
-            why_not_ready: String::new(),
+            not_ready_reason: String::new(),
         };
         match answer {
             Ok(answer) => {
@@ -726,9 +726,9 @@ async fn status(cluster: &LocalCluster, timeout: Duration) -> ClusterStatus {
                 status.term = answer.term;
                 status.applied_index = answer.applied_index;
                 status.digest = text::hex(&answer.digest);
-                status.why_not_ready = answer.not_ready_because;
+                status.not_ready_reason = answer.not_ready_because;
             }
-            Err(why) => status.why_not_ready = why,
+            Err(why) => status.not_ready_reason = why,
         }
         nodes.push(status);
     }
@@ -749,7 +749,7 @@ fn status_text(status: &ClusterStatus) -> String {
             status.pid.map_or_else(|| "-".into(), |pid| pid.to_string()),
             status.role.clone(),
             status.applied_index.to_string(),
-            if status.ready { "yes".into() } else { format!("no: {}", status.why_not_ready) },
+            if status.ready { "yes".into() } else { format!("no: {}", status.not_ready_reason) },
         ]
     });
     output::table(&["node", "data centre", "endpoint (gRPC)", "HTTP API", "pid", "role", "applied", "ready"], rows)

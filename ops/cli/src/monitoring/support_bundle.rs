@@ -73,7 +73,7 @@ struct Source {
 struct Made {
     file: PathBuf,
     files: Vec<String>,
-    could_not_be_had: Vec<String>,
+    not_collected: Vec<String>,
 }
 
 impl Arguments {
@@ -90,7 +90,7 @@ impl Arguments {
         }
         let made = bundle.write(&self.file)?;
         output::show(global.output, &made, |made| {
-            let missing = made.could_not_be_had.iter().map(|what| format!("\n- missing: {what}"));
+            let missing = made.not_collected.iter().map(|what| format!("\n- missing: {what}"));
             format!("{}: {} files{}", made.file.display(), made.files.len(), missing.collect::<String>())
         })
     }
@@ -231,7 +231,7 @@ impl Bundle {
             Failure::usage(format!("{}: {error}", path.display())).advise("name another file with --file, or remove it")
         })?;
         let files = self.files.into_iter().map(|(name, _)| name).collect();
-        Ok(Made { file: path.to_path_buf(), files, could_not_be_had: self.missing })
+        Ok(Made { file: path.to_path_buf(), files, not_collected: self.missing })
     }
 }
 

@@ -47,7 +47,7 @@ struct Record {
     log_index: u64,
     /// The time of the record, in RFC 3339.
     time: String,
-    who: String,
+    actor: String,
     from: String,
     node_id: u64,
     /// The node that authenticated the caller, if that is another one.
@@ -68,7 +68,7 @@ impl From<AuditRecord> for Record {
             number: record.number,
             log_index: record.log_index,
             time: text::timestamp_text(record.timestamp),
-            who: command.actor,
+            actor: command.actor,
             from: command.address,
             node_id: command.node_id,
             forwarded_by: (command.forwarded_by > 0).then_some(command.forwarded_by),
@@ -162,7 +162,7 @@ fn show(output: Output, records: &[Record]) -> Result<(), Failure> {
             [
                 record.number.to_string(),
                 record.time.clone(),
-                record.who.clone(),
+                record.actor.clone(),
                 record.from.clone(),
                 match record.forwarded_by {
                     Some(peer) => format!("{} via {peer}", record.node_id),
@@ -173,7 +173,7 @@ fn show(output: Output, records: &[Record]) -> Result<(), Failure> {
                 record.outcome.clone(),
             ]
         });
-        output::table(&["number", "time", "who", "from", "node", "action", "on", "outcome"], rows)
+        output::table(&["number", "time", "actor", "from", "node", "action", "on", "outcome"], rows)
     })
 }
 

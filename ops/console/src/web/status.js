@@ -72,7 +72,7 @@ function view(status) {
 function verdict(status) {
   if (status.quorum_margin === null) return { style: "bad", key: "verdict.unknown" };
   if (!status.leader_id) return { style: "bad", key: "verdict.no_leader" };
-  if (status.nodes_paying === 0) return { style: "bad", key: "verdict.stalled" };
+  if (status.nodes_writable === 0) return { style: "bad", key: "verdict.stalled" };
   if (status.wrong.some((problem) => problem.critical)) return { style: "bad", key: "verdict.partly" };
   if (status.quorum_margin > 0) return { style: "well", key: "verdict.well" };
   return { style: "held", key: "verdict.at_risk" };

@@ -39,7 +39,7 @@ pub struct Report {
     #[serde(skip)]
     pub dates_failure: Option<Failure>,
     /// The balances that differ. It is `None` if the source records no balance, or the rows weren't tried.
-    pub end_balances_that_differ: Option<Vec<EndBalance>>,
+    pub end_balance_mismatches: Option<Vec<EndBalance>>,
     /// What the import has created. It is `None` after a dry run, or if a problem has prevented the import.
     pub loaded: Option<Loaded>,
 }
@@ -81,7 +81,7 @@ impl Report {
             dates: None,
             dates_moved: 0,
             dates_failure: None,
-            end_balances_that_differ: None,
+            end_balance_mismatches: None,
             loaded: None,
         }
     }
@@ -102,7 +102,7 @@ impl Report {
 
         let differing = recorded(extract).filter_map(|(id, recorded)| differs(extract, id, recorded, plan.balance(id)));
         if recorded(extract).next().is_some() {
-            self.end_balances_that_differ = Some(differing.collect());
+            self.end_balance_mismatches = Some(differing.collect());
         }
     }
 
@@ -122,13 +122,13 @@ impl Report {
             differing.extend(differs(extract, id, recorded, sums.balance()));
         }
         if recorded(extract).next().is_some() {
-            self.end_balances_that_differ = Some(differing);
+            self.end_balance_mismatches = Some(differing);
         }
         Ok(())
     }
 
     pub fn differing(&self) -> &[EndBalance] {
-        self.end_balances_that_differ.as_deref().unwrap_or_default()
+        self.end_balance_mismatches.as_deref().unwrap_or_default()
     }
 
     /// Fails if a row has a problem, the dates can't be kept, or an end balance differs.
@@ -162,7 +162,7 @@ impl Report {
             pairs.push(("dates", dates_text(dates, self.dates_moved)));
         }
         pairs.push(("rows with problems", text::grouped(self.problems.len() as u64)));
-        pairs.push(match &self.end_balances_that_differ {
+        pairs.push(match &self.end_balance_mismatches {
             Some(differing) => ("end balances that differ", text::grouped(differing.len() as u64)),
             None => ("end balances", "not compared".into()),
         });
@@ -171,8 +171,8 @@ impl Report {
             |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
         match &self.loaded {
             Some(loaded) => pairs.extend([
-                ("accounts created", counted(loaded.accounts_created, loaded.accounts_already_there)),
-                ("transfers created", counted(loaded.transfers_created, loaded.transfers_already_there)),
+                ("accounts created", counted(loaded.accounts_created, loaded.accounts_existing)),
+                ("transfers created", counted(loaded.transfers_created, loaded.transfers_existing)),
                 ("took", format!("{:.2} s", loaded.seconds)),
             ]),
             None if self.dry_run => pairs.push(("created", "nothing: this is a dry run".into())),

@@ -31,9 +31,9 @@ use crate::target::Target;
 pub struct Loaded {
     pub seconds: f64,
     pub accounts_created: u64,
-    pub accounts_already_there: u64,
+    pub accounts_existing: u64,
     pub transfers_created: u64,
-    pub transfers_already_there: u64,
+    pub transfers_existing: u64,
     /// The latest timestamp of the extract's transfers; 0 if there is none.
     #[serde(skip)]
     pub newest: u64,
@@ -47,8 +47,8 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
     );
     let began = Instant::now();
     let mut loaded = Loaded {
-        accounts_already_there: plan.accounts_there,
-        transfers_already_there: plan.transfers_there,
+        accounts_existing: plan.accounts_there,
+        transfers_existing: plan.transfers_there,
         newest: plan.newest_there,
         ..Loaded::default()
     };

@@ -99,8 +99,7 @@ struct Plan {
     target_id: u64,
     target_data_center: String,
     /// The reasons why leadership can't be transferred now, if there are any.
-    #[serde(rename = "in_the_way")]
-    obstacles: Vec<String>,
+    blockers: Vec<String>,
 }
 
 impl Plan {
@@ -135,7 +134,7 @@ impl Plan {
             leader_data_center: leader.data_center.clone(),
             target_id: target.id,
             target_data_center: target.data_center.clone(),
-            obstacles: if target.id == leader_id { Vec::new() } else { obstacles(voters, target) },
+            blockers: if target.id == leader_id { Vec::new() } else { blockers(voters, target) },
         })
     }
 
@@ -144,10 +143,10 @@ impl Plan {
     }
 
     fn check(&self) -> Result<(), Failure> {
-        if self.obstacles.is_empty() {
+        if self.blockers.is_empty() {
             return Ok(());
         }
-        Err(Failure::new(Kind::Conflict, format!("not now: {}", self.obstacles.join("; ")))
+        Err(Failure::new(Kind::Conflict, format!("not now: {}", self.blockers.join("; ")))
             .advise("fix that first (jangbu cluster health), then repeat the command"))
     }
 
@@ -158,12 +157,12 @@ impl Plan {
         };
         let mut rows =
             vec![("leader", format!("node {}, {}", self.leader_id, self.leader_data_center)), ("step", step)];
-        rows.extend(self.obstacles.iter().map(|what| ("prevented by", what.clone())));
+        rows.extend(self.blockers.iter().map(|what| ("prevented by", what.clone())));
         output::pairs(rows)
     }
 }
 
-fn obstacles(voters: &[Voter], target: &Voter) -> Vec<String> {
+fn blockers(voters: &[Voter], target: &Voter) -> Vec<String> {
     let missing = voters.iter().filter(|voter| voter.state == VoterState::Missing);
     let mut found: Vec<String> = missing.map(|voter| format!("node {} isn't ready", voter.id)).collect();
     match target.lag_entries {

@@ -50,12 +50,12 @@ pub struct Arguments {
 struct Report {
     location: String,
     dry_run: bool,
-    fulls_kept: usize,
+    full_backups_kept: usize,
     /// Everything from this entry on stays restorable.
     kept_from: u64,
     /// The log time of the entry `kept_from`.
     kept_from_time: String,
-    fulls_removed: usize,
+    full_backups_removed: usize,
     segments_removed: usize,
     pieces_removed: usize,
     bytes_removed: String,
@@ -106,7 +106,7 @@ impl Arguments {
         }
         Ok(Plan {
             oldest: kept[0].clone(),
-            fulls_kept: kept.len(),
+            full_backups_kept: kept.len(),
             fulls,
             segments: segments.into_iter().filter(|(name, _)| is_old(name)).collect(),
             pieces: pieces.into_iter().filter(|(name, _)| is_unneeded(name)).collect(),
@@ -164,7 +164,7 @@ async fn read_files(repository: &Repository, fulls: &[FullBackup]) -> Result<(),
 struct Plan {
     /// The oldest full backup that is kept.
     oldest: FullBackup,
-    fulls_kept: usize,
+    full_backups_kept: usize,
     fulls: Vec<String>,
     segments: BTreeMap<String, u64>,
     pieces: BTreeMap<String, u64>,
@@ -191,10 +191,10 @@ impl Plan {
         Report {
             location: repository.location().to_owned(),
             dry_run,
-            fulls_kept: self.fulls_kept,
+            full_backups_kept: self.full_backups_kept,
             kept_from: self.oldest.last.index,
             kept_from_time: text::timestamp_text(self.oldest.timestamp),
-            fulls_removed: self.fulls.len(),
+            full_backups_removed: self.fulls.len(),
             segments_removed: self.segments.len(),
             pieces_removed: self.pieces.len(),
             bytes_removed: self.segments.values().chain(self.pieces.values()).sum::<u64>().to_string(),
@@ -205,13 +205,13 @@ impl Plan {
 fn text_of(report: &Report) -> String {
     let kept = format!(
         "{} full backup(s), restorable from entry {} on, log time {}",
-        report.fulls_kept,
+        report.full_backups_kept,
         text::grouped(report.kept_from),
         report.kept_from_time
     );
     let removed = format!(
         "{} full backup(s), {} segment(s) of the log, {} piece(s) of files: {}",
-        report.fulls_removed,
+        report.full_backups_removed,
         report.segments_removed,
         report.pieces_removed,
         megabytes(report.bytes_removed.parse().unwrap_or(0))

@@ -28,7 +28,7 @@ use super::{
 struct Report {
     location: String,
     cluster_id: String,
-    fulls_count: usize,
+    full_backups_count: usize,
     segments_count: usize,
     bytes_read: String,
     /// The last entry that can be restored from the newest full backup, if there are no faults.
@@ -66,7 +66,7 @@ pub async fn run(arguments: &LocationArguments, global: &GlobalOptions) -> Resul
     let report = read_all(&repository, recorded.as_ref().ok().copied().unwrap_or_default()).await?;
     output::show(global.output, &report, text_of)?;
     match report.faults.len() {
-        0 if report.fulls_count == 0 => {
+        0 if report.full_backups_count == 0 => {
             Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", report.location))
                 .advise("make one: jangbu backup run LOCATION"))
         }
@@ -82,7 +82,7 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
     let mut report = Report {
         location: repository.location().to_owned(),
         cluster_id: repository.cluster_id().to_owned(),
-        fulls_count: catalog.fulls.len(),
+        full_backups_count: catalog.fulls.len(),
         segments_count: catalog.spans.len(),
         bytes_read: String::new(),
         restorable_to: catalog.newest().map_or(0, |full| catalog.restorable_to(full.last.index)),
@@ -151,7 +151,7 @@ fn text_of(report: &Report) -> String {
     let mut text = output::pairs([
         ("location", report.location.clone()),
         ("backup of cluster", report.cluster_id.clone()),
-        ("full backups", report.fulls_count.to_string()),
+        ("full backups", report.full_backups_count.to_string()),
         ("segments of the log", report.segments_count.to_string()),
         ("read", megabytes(report.bytes_read.parse().unwrap_or(0))),
         ("restorable to entry", format!("{}{unless}", text::grouped(report.restorable_to))),
