@@ -111,7 +111,7 @@ fn every_alert_has_its_page_in_the_runbook_and_every_page_its_alert() {
         assert!(contents.contains(&format!("({alert}.md)")), "the runbook's list lacks {alert}");
         let page =
             fs::read_to_string(repository().join(format!("docs/operating/runbook/{alert}.md"))).expect("it is there");
-        for part in ["## What it means", "## What clients see", "## First look", "## What to do", "## Over when"] {
+        for part in ["## What it means", "## What clients see", "## Diagnosis", "## What to do", "## Resolved when"] {
             assert!(page.contains(part), "{alert}.md lacks `{part}`");
         }
     }
