@@ -37,7 +37,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("margin_zero", "JangbuQuorumMarginZero"),
     ("not_ready", "JangbuNodeNotReady"),
     ("near_capacity", "JangbuNearCapacity"),
-    ("disk_hangs", "JangbuDiskStalled"),
+    ("disk_stalled", "JangbuDiskStalled"),
     ("clock_skew_exceeded", "JangbuClockSkewExceeded"),
     ("disk_filling", "JangbuDiskFilling"),
     ("log_time_ahead", "JangbuLogTimeAhead"),
@@ -269,7 +269,7 @@ fn node_problems(view: &View, sample: &NodeSample, now_s: f64) -> Vec<Problem> {
     }
     // All other warnings are about certificates, which `measured_problems` reports from the metrics.
     let of_disk = status.warnings.iter().filter(|warning| warning.contains("disk"));
-    wrong.extend(of_disk.map(|warning| Problem::new("disk_hangs", id, warning)));
+    wrong.extend(of_disk.map(|warning| Problem::new("disk_stalled", id, warning)));
     if status.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && status.role == "Leader" {
         wrong.push(Problem::new("log_time_ahead", id, status.log_time_ahead_ms / 1_000));
     }

@@ -1,5 +1,5 @@
 {{/*
-Returns the alert rules, with JangbuBackupStale set for a backup that follows the log, as the chart's backup always does.
+Returns the alert rules, with JangbuBackupStale set for a backup that follows the log, as the chart's always does.
 
 Such a backup reports every five minutes, so a lag of ten minutes tolerates one lost report. With three minutes of
 `for`, two minutes remain for scraping and evaluation, and the alert fires within 15 minutes.
