@@ -74,7 +74,7 @@ struct ImportOptions {
 pub struct Migration {
     pub path: PathBuf,
     pub source: Source,
-    /// The tables whose writes the cut-over blocks.
+    /// The tables whose writes the cutover blocks.
     pub write_block: Vec<String>,
     /// The other tables that the queries may read.
     pub writable: Vec<String>,

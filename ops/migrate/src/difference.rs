@@ -255,7 +255,7 @@ impl Accepted {
         let lines = first_lines(differences.iter().map(Difference::to_string), "`jangbu reconcile` names all");
         let message = format!("the source and the ledger differ:\n  {}", lines.collect::<Vec<_>>().join("\n  "));
         Err(Failure::new(Kind::Unhealthy, message).advise(
-            "only one side may be written to, and `jangbu migrate run` must follow until the cut-over, `jangbu migrate failback` after it; `jangbu reconcile` writes the file for --accept",
+            "only one side may be written to, and `jangbu migrate run` must follow until the cutover, `jangbu migrate failback` after it; `jangbu reconcile` writes the file for --accept",
         ))
     }
 }

@@ -13,7 +13,7 @@
 //!     config              migrate.toml, which names the source
 //!     csv_files           reads a source of CSV files
 //!     postgres            reads a source in PostgreSQL
-//!     write_block         the triggers that refuse writes to PostgreSQL after the cut-over
+//!     write_block         the triggers that refuse writes to PostgreSQL after the cutover
 //!     compare             compares one row with the ledger's record
 //!     source_comparison   compares all rows and balances of a source with the ledger
 //!     difference          a comparison's result, its CSV file, and the file of accepted differences

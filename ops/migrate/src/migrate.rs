@@ -47,7 +47,7 @@ The steps (docs/guides/migrate.md):
 pub enum Command {
     /// Name what is wrong in the source, row by row. Writes nothing.
     Assess(assess::Arguments),
-    /// Copy the source, then follow it until the cut-over.
+    /// Copy the source, then follow it until the cutover.
     Run(follow::Arguments),
     /// Block writes to the source, if the ledger has all its rows and balances.
     Cutover(cutover::Arguments),

@@ -39,7 +39,7 @@ const CREATION_LOCK: i64 = 0x6a61_6e67_6275_0003;
 pub async fn require_no_creation(source: &Connection<'_>) -> Result<(), Failure> {
     let lock = format!("SET LOCAL lock_timeout = '2s'; SELECT pg_advisory_xact_lock({CREATION_LOCK})");
     source.execute(&lock).await.map_err(|failure| {
-        Failure::new(Kind::OutcomeUnknown, format!("an earlier cut-over may still commit its write block: {failure}"))
+        Failure::new(Kind::OutcomeUnknown, format!("an earlier cutover may still commit its write block: {failure}"))
             .advise(
                 "its commit may be waiting for a synchronous standby: see pg_stat_activity, and run the command again",
             )
@@ -281,7 +281,7 @@ impl Creation {
         let role = literal(&source.value::<String>("SELECT session_user::text").await?);
         let mapping = source.source.mapping();
         let pause_ms = pause_max.as_millis();
-        // The lock timeout is below PostgreSQL's default deadlock_timeout, so that in a deadlock the cut-over gives up,
+        // The lock timeout is below PostgreSQL's default deadlock_timeout, so that in a deadlock the cutover gives up,
         // and not a payment.
         let lock_ms = (pause_ms / 4).min(800);
         let statement_ms = pause_ms / 2;

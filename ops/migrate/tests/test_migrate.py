@@ -1343,7 +1343,7 @@ class Failback(Case):
 
     def test_an_account_imported_with_an_earlier_date_comes_back(self):
         bank = self.write_blocked_bank()
-        (date,) = bank.sql("SELECT current_date - 7")  # after the history, and before the cut-over
+        (date,) = bank.sql("SELECT current_date - 7")  # after the history, and before the cutover
         (bank.directory / "a.csv").write_text(f"id,ledger,code,flags\n50,{LEDGER},1,debits_must_not_exceed_credits\n")
         (bank.directory / "t.csv").write_text(
             f"id,debit_account_id,credit_account_id,amount,ledger,code,timestamp\n101,2,50,100,{LEDGER},1,{date}T00:00:00Z\n"

@@ -113,10 +113,10 @@ fn warnings_of_columns(extract: &Extract) -> Vec<String> {
     }
     let unrecorded = extract.accounts.iter().filter(|row| row.balance.is_none()).count();
     if unrecorded > 0 {
-        warnings.push(format!("accounts: {unrecorded} have no `balance`, which the cut-over needs"));
+        warnings.push(format!("accounts: {unrecorded} have no `balance`, which the cutover needs"));
     }
     if extract.transfer_fields.contains("pending_id") && !extract.account_fields.contains("debits_pending") {
-        warnings.push("accounts: without `debits_pending`, the cut-over doesn't compare what holds reserve".into());
+        warnings.push("accounts: without `debits_pending`, the cutover doesn't compare what holds reserve".into());
     }
     if !extract.has_refunds && !extract.is_empty() {
         warnings.push(

@@ -125,7 +125,7 @@ impl Arguments {
             accepted.require_all(differences)?;
         }
 
-        // Another cut-over holds this lock while it runs.
+        // Another cutover holds this lock while it runs.
         poller.lock().await?;
         write_block::require_no_creation(&poller.source).await?;
         let report = match write_block::existing(&poller.source, &migration.write_block).await? {

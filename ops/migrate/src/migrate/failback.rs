@@ -62,7 +62,7 @@ const PARTIAL_CHAIN: &str = "nothing of the chain was applied, and the write blo
 #[derive(Debug, Args)]
 #[group(id = "failback")]
 #[command(after_help = "Examples:
-  # from the cut-over on
+  # from the cutover on
   jangbu migrate failback migrate.toml
   # to return: revoke the application's credential, then
   jangbu migrate failback migrate.toml --finish
@@ -130,7 +130,7 @@ impl Arguments {
         let Some(failback) = caught_up.await? else {
             output::note("there is no write block: the source takes writes");
             if !self.finish && !has_seen_write_block {
-                return Err(Failure::new(Kind::Conflict, "failback begins at the cut-over")
+                return Err(Failure::new(Kind::Conflict, "failback begins at the cutover")
                     .advise("run `jangbu migrate cutover` first"));
             }
             warn_of_sequences(

@@ -69,7 +69,7 @@ const QUIET_MAX: Duration = Duration::from_secs(5);
   # adds rows that `jangbu reconcile` names as missing
   jangbu migrate run migrate.toml --rescan --once
 
-It only reads the source, waits while the source or the cluster is unavailable, and ends after the cut-over.
+It only reads the source, waits while the source or the cluster is unavailable, and ends after the cutover.
 A row that is invalid or would be refused stops it before that row is sent. Its watermark is in
 migrate.toml.state; without that file it reads all rows again. Files are copied once.")]
 pub struct Arguments {
@@ -104,7 +104,7 @@ struct Status {
 }
 
 impl Arguments {
-    /// Copies files once. Follows a database until the cut-over, or for one pass with `--once`.
+    /// Copies files once. Follows a database until the cutover, or for one pass with `--once`.
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
@@ -383,7 +383,7 @@ impl<'a> SourcePoller<'a> {
     pub async fn lock(&self) -> Result<(), Failure> {
         let Some(holder) = self.try_lock(PASS_LOCK, Duration::from_secs(10)).await? else { return Ok(()) };
         Err(Failure::new(Kind::Unavailable, format!("the migration's lock is held by {holder}"))
-            .advise("wait for that copy or cut-over to end, or end its session with pg_terminate_backend"))
+            .advise("wait for that copy or cutover to end, or end its session with pg_terminate_backend"))
     }
 
     /// Takes an advisory lock and returns `None`. If the lock isn't free within `wait`, describes its holder instead.
