@@ -1,7 +1,7 @@
 //! `jangbu import`: creates accounts and transfers from CSV files, and compares the balances.
 //!
 //! ```text
-//!     archive/src/import   CSV to an extract: the rows, and what is wrong with them
+//!     formats/src/import   CSV to an extract: the rows, and what is wrong with them
 //!     plan                 which rows are new, and in which order the ledger accepts them
 //!     dry_run              tries rows with the ledger's rules, on a copy of their accounts
 //!     controls             whether the credential may create the control transfers among the rows

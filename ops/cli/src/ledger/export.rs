@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     state_copy           a snapshot of the cluster, or a backup  ──►  a copy of the state as of one entry
-//!     archive/src/export   tables and manifest                     ──►  sums, compared with the replicas' digest
+//!     formats/src/export   tables and manifest                     ──►  sums, compared with the replicas' digest
 //! ```
 //!
 //! Invariants

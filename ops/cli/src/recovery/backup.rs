@@ -7,7 +7,7 @@
 //!     snapshot_reader   reads the snapshot of a running node
 //!     catalog           full backups, and how far the archived log continues each of them
 //!     recorded_end      how far the cluster says that a repository reaches
-//!     archive/src/backup   the repository, encryption and log segments
+//!     formats/src/backup   the repository, encryption and log segments
 //! ```
 //!
 //! Invariants
