@@ -166,7 +166,7 @@ impl ClientPlan {
     }
 }
 
-/// A habit of a client.
+/// A kind of request that a client sends again and again.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "kebab-case")]
 pub enum Habit {
@@ -342,6 +342,7 @@ impl Plan {
         // These faults need five nodes. For example, a ring of three nodes would be fully connected.
         let nodes = if matches!(name, "bridge" | "ring" | "data-center-lost" | "leader-deposed") { 5 } else { 3 };
         let mut plan = Plan::quiet(seed, nodes, 12_000);
+        // The log is purged early and has small segments, so that a short run has snapshot transfers and new segments.
         plan.tuning.log_retention_entries = 0;
         plan.tuning.segment_bytes = 32 << 10;
         // With a small cache, a replica that was away is served from the leader's disk.
@@ -358,6 +359,7 @@ impl Plan {
         }
         fit_faults(&mut plan.faults, nodes, plan.duration_ms);
 
+        // Skipping an entry proves little unless a client sends its request again.
         if plan.faults[0].kind == Kind::EntrySkipped {
             plan = plan.requiring_mark(&marks::SKIPPED_RETRIED);
         }

@@ -280,6 +280,9 @@ impl Plan {
 
     /// Adds faults that replace a leader within its lease: one at the start, and one while the cluster grows.
     ///
+    /// The lease is the time after a heartbeat in which followers normally elect no other leader. A leader that is
+    /// replaced so early doesn't know of it yet, and would serve stale reads unless a quorum confirms each read.
+    ///
     /// A deposition needs a healthy cluster, so the first comes before most other faults, and the second after all.
     fn add_depositions(&mut self) {
         let mut rng = Rng::new(self.seed, "depositions");
@@ -341,6 +344,9 @@ fn draw_tuning(seed: u64, rng: &mut Rng) -> Tuning {
 }
 
 /// Draws the ordinary clients. The seed enables a subset of all habits, and each client gets a subset of these.
+///
+/// A habit is a kind of request that a client sends. With few habits each occurs often, so a run reaches states that
+/// an even mix of all habits would not (swarm testing).
 fn draw_clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
     let mut rare_rng = Rng::new(seed, "rare habits");
     let rare_habits = draw_subset(&RARE_HABITS, 50, &mut rare_rng);

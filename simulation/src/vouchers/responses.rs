@@ -108,6 +108,11 @@ fn is_cancel_refused_after_payout(exchange: &Exchange, paid_out_merchants: &BTre
 
 impl Effect {
     /// Returns the effect that an event of a wallet records, or `None` if the event completes no operation.
+    ///
+    /// The transfer's code tells the operation:
+    /// * A purchase is pending until the bank has paid, so only its posting counts.
+    /// * A refund pays vouchers back to the customer's bank account, and a compensation grants vouchers.
+    /// * A payment goes to a merchant, at once or in two phases. A return gives a completed payment back.
     fn of(event: &ChangeEvent) -> Option<Effect> {
         let ChangeEvent { transfer, debit_account, credit_account, .. } = event;
         // Transfers of 0 are the service's concurrency control. Only incomplete purchases expire, because no run lasts
