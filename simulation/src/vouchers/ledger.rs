@@ -22,8 +22,9 @@ const STALL_PERCENT: u64 = 25;
 /// The longest stall. It suffices for another instance to book an operation meanwhile.
 const STALL_MS_MAX: u64 = 40;
 
-/// The history numbers the instances' clients from here on, far above the plan's clients.
-const FIRST_CLIENT_NUMBER: u32 = 6_000;
+/// The history numbers the instances' clients from here on, above all other clients: a crowd may have thousands of
+/// instances.
+const FIRST_CLIENT_NUMBER: u32 = 10_000;
 
 /// Returns the client number that an instance's calls have in the history.
 pub(super) fn client_number(instance: u64) -> u32 {
