@@ -150,10 +150,47 @@ struct Call<F> {
     last_error: Option<ClientError>,
     /// The latest refusal for overload.
     refusal: Option<FailedAttempt>,
+    earlier_errors: EarlierErrors,
+}
+
+/// The errors of a call's attempts that may explain its failure better than the last attempt does.
+#[derive(Default)]
+struct EarlierErrors {
     /// The latest refusal by a node of another cluster.
     wrong_cluster: Option<ClientError>,
-    /// The error of the latest handshake that was refused.
+    /// The latest handshake that was refused.
     refused_handshake: Option<ClientError>,
+    /// The latest reply in which a node said why it is unavailable.
+    unavailable_node: Option<ClientError>,
+}
+
+impl EarlierErrors {
+    fn record(&mut self, error: ClientError) {
+        let latest = match &error {
+            ClientError::NotAllowed { reason, .. } if reason == reason::WRONG_CLUSTER => &mut self.wrong_cluster,
+            ClientError::Unavailable { reason, .. } => match reason.as_str() {
+                "" => return,
+                ClientError::HANDSHAKE_REFUSED => &mut self.refused_handshake,
+                _ => &mut self.unavailable_node,
+            },
+            _ => return,
+        };
+        *latest = Some(error);
+    }
+
+    /// Returns the error to report instead of a last "unavailable", if there is a better one.
+    fn explanation(&self, in_doubt: bool) -> Option<ClientError> {
+        // After a restore the client's own nodes are gone, and only the new ones can say what to do.
+        if self.wrong_cluster.is_some() {
+            return self.wrong_cluster.clone();
+        }
+        if self.refused_handshake.is_none() || in_doubt {
+            return None;
+        }
+        // A node that is down or silent must not hide that the client has the wrong CA. But a node that has replied
+        // proves that the CA is right.
+        self.unavailable_node.clone().or_else(|| self.refused_handshake.clone())
+    }
 }
 
 /// How a failed attempt relates to the other attempts of its call.
@@ -190,13 +227,8 @@ impl<F> Call<F> {
 
     /// Returns the failure with which the call ends. An earlier error replaces "unavailable" if it says more.
     fn failed(&self, error: ClientError) -> FailedCall {
-        let error = match (&error, &self.wrong_cluster) {
-            // After a restore the client's own nodes are gone, and only the new ones can say what to do.
-            (ClientError::Unavailable { .. }, Some(wrong_cluster)) => wrong_cluster.clone(),
-            // A node that is down or silent must not hide that the client has the wrong CA.
-            (ClientError::Unavailable { reason, .. }, None) if reason.is_empty() && !self.attempts.in_doubt => {
-                self.refused_handshake.clone().unwrap_or(error)
-            }
+        let error = match error {
+            ClientError::Unavailable { .. } => self.earlier_errors.explanation(self.attempts.in_doubt).unwrap_or(error),
             _ => error,
         };
         FailedCall { error, in_doubt: self.attempts.maybe_done() }
@@ -241,8 +273,7 @@ impl Retrier {
             retry_node: None,
             last_error: None,
             refusal: None,
-            wrong_cluster: None,
-            refused_handshake: None,
+            earlier_errors: EarlierErrors::default(),
         };
         self.budget.refill();
         loop {
@@ -339,12 +370,7 @@ impl Retrier {
         let address = self.address(attempt);
         let mut failure = classify(status);
         tracing::debug!(address, ?failure, "an attempt failed");
-        if matches!(&failure.error, ClientError::NotAllowed { reason, .. } if reason == reason::WRONG_CLUSTER) {
-            call.wrong_cluster = Some(failure.error.clone().at(address));
-        }
-        if HandshakeRefused::caused(status) {
-            call.refused_handshake = Some(failure.error.clone().at(address));
-        }
+        call.earlier_errors.record(failure.error.clone().at(address));
 
         let counted = call.count_failure(&failure);
         if Instant::now() >= call.deadline {
@@ -683,6 +709,19 @@ mod tests {
             }
         }
         assert!((9_990..=10_010).contains(&retries_count), "{retries_count}: the initial budget, and a tenth");
+    }
+
+    #[test]
+    fn a_refused_handshake_is_reported_only_if_no_node_has_replied() {
+        let unavailable = |reason: &str| ClientError::Unavailable { reason: reason.into(), message: String::new() };
+        let mut errors = EarlierErrors::default();
+        errors.record(unavailable(ClientError::HANDSHAKE_REFUSED));
+        errors.record(unavailable(""));
+        assert_eq!(errors.explanation(false), Some(unavailable(ClientError::HANDSHAKE_REFUSED)));
+
+        errors.record(unavailable(reason::NO_QUORUM));
+        errors.record(unavailable(ClientError::HANDSHAKE_REFUSED));
+        assert_eq!(errors.explanation(false), Some(unavailable(reason::NO_QUORUM)));
     }
 
     #[test]
