@@ -139,7 +139,8 @@ impl From<Failure> for Problem {
                     new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, Done::No).retry_after(retry_after)
                 }
                 ClientError::Unavailable { reason, .. } | ClientError::NotAllowed { reason, .. } => {
-                    unavailable(if reason.is_empty() { "UNAVAILABLE" } else { &reason })
+                    let is_from_node = !reason.is_empty() && reason != ClientError::HANDSHAKE_REFUSED;
+                    unavailable(if is_from_node { &reason } else { "UNAVAILABLE" })
                 }
                 ClientError::OutcomeUnknown { .. }
                 | ClientError::InvalidReply(_)

@@ -38,7 +38,8 @@ impl RecordedEnd {
             return Ok(RecordedEnd(None));
         }
         recorded_index(global, repository).await.map(|index| RecordedEnd(Some(index))).map_err(|failure| {
-            Failure::new(failure.kind, format!("the end of the backup wasn't compared with the cluster: {failure}"))
+            let message = format!("the end of the backup wasn't compared with the cluster: {failure}");
+            Failure { message, ..failure }
                 .advise("to check the backup by itself, repeat the command with --endpoints ''")
         })
     }
