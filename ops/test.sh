@@ -19,9 +19,9 @@
 #       compose    the commands of compose.yaml in the image, without a Docker engine; as root
 #   ops/test.sh all        what CI runs: the default, lint, docs, cluster, clients, events and sim
 #   ops/test.sh nightly    kubernetes, compose and long; hours, as root
-#   ops/test.sh long       ecosystems, migration, console, vouchers, budget, advisories, all faults, fuzzing, planted
-#                          bugs, and scenarios and random plans with fresh seeds and openraft's assertions;
-#                          hours, as root
+#   ops/test.sh long       ecosystems, migration, console, vouchers, budget, plain cargo test, advisories, all faults,
+#                          fuzzing, planted bugs, and scenarios and random plans with fresh seeds and openraft's
+#                          assertions; hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
 # One test: cargo test -p CRATE NAME, or pytest DIRECTORY -k NAME.
@@ -157,6 +157,7 @@ suite_long() {
     suite_console
     suite_vouchers
     suite_budget
+    stage "plain cargo test, in the dev profile" cargo test --locked --no-fail-fast
     stage "security advisories" deny advisories
     stage "all faults" bench/lab/run.sh faults
     stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600
