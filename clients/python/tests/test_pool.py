@@ -20,13 +20,13 @@ import jangbu
 
 class GatedNode(Node):
     """A node with TLS. Each new connection waits until the test puts `serve` or `close` into `verdicts`, and each
-    response waits while `gate` is clear.
+    response waits while `may_respond` is clear.
     """
 
     def __init__(self, tls, answers):
         self.verdicts = queue.SimpleQueue()
-        self.gate = threading.Event()
-        self.gate.set()
+        self.may_respond = threading.Event()
+        self.may_respond.set()
         self.requests = []
         super().__init__(0, answers, self.hold, tls)
 
@@ -35,7 +35,7 @@ class GatedNode(Node):
 
     def hold(self, request):
         self.requests.append(request.name)
-        self.gate.wait()
+        self.may_respond.wait()
 
 
 class Pool(unittest.IsolatedAsyncioTestCase):
@@ -48,7 +48,7 @@ class Pool(unittest.IsolatedAsyncioTestCase):
     def node(self):
         node = GatedNode(self.credentials.node, ["created"] * 20)
         self.addCleanup(node.close)
-        self.addCleanup(node.gate.set)
+        self.addCleanup(node.may_respond.set)
         return node
 
     def client(self, *nodes, kind=jangbu.AsyncClient):
@@ -101,13 +101,13 @@ class Pool(unittest.IsolatedAsyncioTestCase):
             first.verdicts.put(verdict)
         second.verdicts.put("serve")
         await client.create_transfer(payment(1))
-        first.gate.clear()
+        first.may_respond.clear()
         busy = asyncio.create_task(client.create_transfer(payment(2)))
         await until(lambda: len(first.requests) == 2)
         await client.with_timeout(3).create_transfer(payment(3))
         self.assertEqual(second.requests, ["PUT /v1/transfers/3"])
         self.assertEqual(client._dispatcher()._cluster.nodes[0].avoided_until, 0)
-        first.gate.set()
+        first.may_respond.set()
         await busy
 
     async def test_a_failed_handshake_marks_a_node_that_does_not_respond(self):
