@@ -78,6 +78,23 @@ class Drawing:
         return "\n".join([*self.elements, "</svg>\n"])
 
 
+def cluster() -> Drawing:
+    page = Drawing("Every data centre takes any request, and one leader orders the writes", 280)
+    for number, role in enumerate(("Follower", "Leader", "Follower")):
+        left = 20 + 255 * number
+        colour = GREEN if role == "Leader" else BLUE
+        page.panel((left, 52, 200, 185), f"Data centre {number + 1}")
+        page.box((left + 15, 86, 170, 36), PLAIN, "Your application")
+        page.arrow(f"M{left + 50} 122 V166")
+        page.text((left + 60, 148), "payments, reads")
+        page.box((left + 15, 166, 170, 56), colour, role, "a full copy of the books")
+    for left in (205, 460):
+        page.arrow(f"M{left} 194 H{left + 85}", both_ways=True)
+        page.label((left + 42, 185), "Raft")
+    page.label((375, 263), "A payment is acknowledged once two data centres have it on disk, so any one can fail.")
+    return page
+
+
 def deployment() -> Drawing:
     page = Drawing("A cluster's ports and certificate authorities", 490)
     page.panel((240, 55, 270, 315), "Node 1")
@@ -217,5 +234,5 @@ def storage() -> Drawing:
 
 
 if __name__ == "__main__":
-    for draw in (deployment, programs, transaction, migration, storage):
+    for draw in (cluster, deployment, programs, transaction, migration, storage):
         Path(__file__).with_name(f"{draw.__name__}.svg").write_text(draw().svg(), encoding="utf-8")
