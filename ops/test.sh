@@ -5,7 +5,7 @@
 #                          and ten simulated seeds. No root, no browser; 2 minutes
 #   ops/test.sh SUITE…     slower suites:
 #       lint       clippy, ruff, mypy, shellcheck, rustdoc and its examples, dependencies, alert rules, the Helm chart
-#       docs       the site and its links, the tutorial, the README's shell example, and the programs' help
+#       docs       the site and its links, the tutorial, the README's examples, and the programs' help
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       clients    the libraries for Python, TypeScript, Java and Go, the recipes, and the OpenAPI document
 #       ecosystems PHP and Ruby clients from the OpenAPI document; the TypeScript package under Jest, tsc and a bundler

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs each page of docs/guides/recipes, and the ride of the repository's README, on the real cluster.
+"""Runs each page of docs/guides/recipes on the real cluster.
 
 A page's `python` and `sh` blocks are a program of their own, which can import the index page's code as `common`. The
 rows of a page's tables of postings must be among the transfers that the page books, in the same order.
@@ -40,14 +40,11 @@ def main():
             check_postings(page, booked_after(client, newest.timestamp if newest else 0))
         print("ok", page.name)
 
-    run_ride(client)
-    print("ok the README's ride")
 
-
-def run(page, variables, languages="python|sh"):
+def run(page, variables):
     """Runs a page's blocks of code, with these global variables."""
     text = page.read_text("utf-8")
-    for block in re.finditer(rf"^```({languages})\n(.*?)^```", text, re.M | re.S):
+    for block in re.finditer(r"^```(python|sh)\n(.*?)^```", text, re.M | re.S):
         if block[1] == "sh":
             subprocess.run(["sh", "-ec", block[2]], check=True, stdout=subprocess.DEVNULL)
         else:
@@ -73,19 +70,6 @@ def check_postings(page, booked):
         posting = tuple(cell.strip() for cell in row.split("|")[2:5])
         assert posting in booked, f"{page.name} shows {posting}, but the transfers from there on are {booked}"
         booked = booked[booked.index(posting) + 1 :]
-
-
-def run_ride(client):
-    """Creates the accounts that the README's ride takes for granted, runs the ride, and checks their balances."""
-    expected = {"promo": 0, "wallet": 3850, "clearing": 0, "tax": 232, "fees": 271, "driver": 1147, "bank": -5500}
-    ids = {name: client.next_id() for name in expected}
-    client.create_accounts([jangbu.Account(id, ledger=978, code=1) for id in ids.values()])
-    for name, amount in (("promo", 500), ("wallet", 5000)):
-        client.create_transfer(jangbu.Transfer(client.next_id(), ids["bank"], ids[name], amount, ledger=978, code=1))
-
-    run(ROOT / "README.md", {**vars(jangbu), **ids, "client": client}, languages="python")
-    balances = {name: client.get_account(id).balance for name, id in ids.items()}
-    assert balances == expected, balances
 
 
 main()

@@ -26,7 +26,7 @@
 //!     cli                    the operator's command reports the truth, in its output and its exit code
 //!     verify                 replicas are compared while the log moves, without a false alarm
 //!     conventions            all programs have the same exit codes, errors and signals
-//!     quick_start            the commands of the README, as they are typed
+//!     quick_start            the first commands of a new user, as they are typed
 //!     interrupted_commands   an interrupted command ends at once, leaves nothing half-made, and can be repeated
 //!     interrupted_changes    … also while a change is under way whose outcome it doesn't know
 //!     backup                 a restored backup has the digest that it had, or is refused by name

@@ -1,4 +1,4 @@
-"""Runs the first commands that a reader types. clients/conformance/recipes.py runs the README's Python."""
+"""Runs the first commands that a reader types: those of the README and of the tutorial."""
 
 import re
 import shlex
@@ -8,18 +8,21 @@ from documents import commands, running
 from harness import ROOT
 
 
+def as_script(page, python_file):
+    """Returns a page's commands. In the place of the page's Python, a command saves that code as the reader would."""
+
+    def save(block):
+        return f"```sh\nprintf %s {shlex.quote(block[1])} >{python_file}\n```"
+
+    return commands(re.sub(r"^```python\n(.*?)^```", save, page, flags=re.M | re.S))
+
+
 class Examples(unittest.TestCase):
     def test_the_tutorial_prints_its_balances(self):
         page = (ROOT / "docs/start.md").read_text("utf-8")
-        # The reader saves the block of Python as pay.py.
-        with_file = re.sub(
-            r"^```python\n(.*?)^```",
-            lambda block: f"```sh\nprintf %s {shlex.quote(block[1])} >pay.py\n```",
-            page,
-            flags=re.M | re.S,
-        )
+        script = as_script(page, python_file="pay.py")
         stop = "cd jangbu-tutorial && jangbu dev stop --remove"
-        with running(commands(with_file), stop, PYTHONPATH=str(ROOT / "clients/python/src")) as shell:
+        with running(script, stop, PYTHONPATH=str(ROOT / "clients/python/src")) as shell:
             output = shell.finish()
 
         result = r"(\{.*\}) (wallet: .*)"
@@ -29,9 +32,15 @@ class Examples(unittest.TestCase):
         # The statuses of the first run vary, because the kill may cut off a response.
         self.assertEqual(printed[0][1], balances, output)
 
-    def test_the_readme_pays_once_across_a_failover(self):
-        script = commands((ROOT / "README.md").read_text("utf-8"))
+    def test_the_readme_pays_once_across_a_failover_and_books_the_ride(self):
+        page = (ROOT / "README.md").read_text("utf-8")
+        # The reader is in a clone, which has the Python library.
+        link_clients = shlex.join(["ln", "-s", str(ROOT / "clients"), "clients"])
+        script = link_clients + "\n" + as_script(page, python_file="ride.py")
         with running(script, "jangbu dev stop --remove") as shell:
             output = shell.finish()
-        payments = "\n".join(line for line in output.splitlines() if "order-1" in line)
+
+        payments = "\n".join(line for line in output.splitlines() if "top-up-1" in line)
         self.assertEqual(re.findall(r"\b(created|exists)\b", payments), ["created", "exists"], output)
+        promised_balances = re.search(r"ride\.py.*# (\[.+\])", page)[1]
+        self.assertIn(promised_balances, output.splitlines())
