@@ -17,7 +17,8 @@ use jangbu_cluster::{
 };
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountId, Action, Amount, CreateAccountStatus, CreateTransferStatus,
-    EVENTS_MAX, Item, ItemAmount, Name, Portion, Source, Split, Step, StepStatus, Transfer, TransferFlags, TransferId,
+    EVENTS_MAX, Item, ItemAmount, Name, Portion, Selection, Source, Split, Step, StepStatus, Transfer, TransferFlags,
+    TransferId,
 };
 use jangbu_proto::convert;
 
@@ -204,6 +205,23 @@ async fn create_accounts(client: &Client, accounts: &[Account]) -> Result<()> {
     }
 }
 
+/// Returns the item of a transaction that books the legs of an order or a ride.
+fn item([price, splits @ ..]: &[Payment; 3]) -> Item {
+    let split = |leg: &Payment| Split {
+        account_id: account_id(leg.credit),
+        code: CODE,
+        portion: Portion::Amount(Amount(leg.amount.into())),
+    };
+    Item {
+        name: Name::EMPTY,
+        amount: ItemAmount::Exactly(Amount(price.amount.into())),
+        code: Some(CODE),
+        to: Some(account_id(price.credit)),
+        sources: vec![Source::new(account_id(price.debit))],
+        splits: splits.iter().map(split).collect(),
+    }
+}
+
 struct JangbuCaller {
     client: Client,
     place: usize,
@@ -233,27 +251,29 @@ impl JangbuCaller {
         payments.iter().map(transfer).collect()
     }
 
-    /// Returns the payment of a new transaction that books the same legs as the order's chain.
-    fn order_step(&self, [price, splits @ ..]: &[Payment; 3]) -> Step {
-        let split = |leg: &Payment| Split {
-            account_id: account_id(leg.credit),
-            code: CODE,
-            portion: Portion::Amount(Amount(leg.amount.into())),
-        };
-        let item = Item {
-            name: Name::EMPTY,
-            amount: ItemAmount::Exactly(Amount(price.amount.into())),
-            code: Some(CODE),
-            to: Some(account_id(price.credit)),
-            sources: vec![Source::new(account_id(price.debit))],
-            splits: splits.iter().map(split).collect(),
-        };
-        let transaction_id = Name::new(&format!("{:032x}", self.next_id().0)).expect("hexadecimal digits are a name");
-        Step::new(LEDGER, transaction_id, Action::Pay { items: vec![item] })
+    fn next_transaction_id(&self) -> Name {
+        Name::new(&format!("{:032x}", self.next_id().0)).expect("hexadecimal digits are a name")
     }
 
     async fn pay_order(&self, legs: &[Payment; 3]) -> Result<()> {
-        let steps = [self.order_step(legs)];
+        let pay = Action::Pay { items: vec![item(legs)] };
+        self.book(self.next_transaction_id(), pay, legs.len()).await
+    }
+
+    async fn ride(&self, legs: &[Payment; 3]) -> Result<()> {
+        let transaction_id = self.next_transaction_id();
+        let held = Item { splits: Vec::new(), ..item(legs) };
+        let hold = Action::Hold { items: vec![held], timeout: 0 };
+        self.book(transaction_id.clone(), hold, 1).await?;
+
+        let captured = Item { code: None, to: None, sources: Vec::new(), ..item(legs) };
+        let capture = Action::Capture { items: Selection::Listed(vec![captured]) };
+        self.book(transaction_id, capture, legs.len()).await
+    }
+
+    /// Books one step, and checks that it has the expected number of legs.
+    async fn book(&self, transaction_id: Name, action: Action, legs_count: usize) -> Result<()> {
+        let steps = [Step::new(LEDGER, transaction_id, action)];
         let mut timer = RetryTimer::start(TIMEOUT).with_pause(RETRY_PAUSE);
         let result = loop {
             match self.client.create_steps(&steps).await {
@@ -261,9 +281,13 @@ impl JangbuCaller {
                 Err(error) => timer.wait_or_give_up(error).await.map_err(connection::failure)?,
             }
         };
-        let is_paid = matches!(result.status, StepStatus::Created | StepStatus::Exists);
-        ensure!(is_paid, "an order is refused: {}", result.status);
-        ensure!(result.legs.len() == legs.len(), "an order has booked {} legs", result.legs.len());
+        let is_booked = matches!(result.status, StepStatus::Created | StepStatus::Exists);
+        ensure!(is_booked, "a step is refused: {}", result.status);
+        ensure!(
+            result.legs.len() == legs_count,
+            "a step has booked {} legs instead of {legs_count}",
+            result.legs.len()
+        );
         Ok(())
     }
 
@@ -291,6 +315,7 @@ impl Caller for JangbuCaller {
                 Request::Pay(payments) => self.create(&self.transfers(payments, TransferFlags::NONE)).await,
                 Request::Order(legs) if self.is_chain => self.create(&self.transfers(legs, TransferFlags::NONE)).await,
                 Request::Order(legs) => self.pay_order(legs).await,
+                Request::Ride(legs) => self.ride(legs).await,
                 Request::Hold(payments) => {
                     self.held = self.transfers(payments, TransferFlags::PENDING);
                     self.create(&self.held).await

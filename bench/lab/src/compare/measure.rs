@@ -36,14 +36,14 @@ pub struct Times {
     pub measured: Duration,
 }
 
-/// The result of one workload on one system. Rates count transfers or reads, not requests.
+/// The result of one workload on one system. Rates count operations ([`Row::per_request`]), not requests.
 #[derive(Clone, Debug, Serialize)]
 pub struct Outcome {
     pub row: &'static str,
     pub system: &'static str,
     pub per_second: f64,
-    /// The CPU time of all replicas together for each call, in microseconds.
-    pub cpu_us_per_call: f64,
+    /// The CPU time of all replicas together for each request, in microseconds.
+    pub cpu_us_per_request: f64,
     /// Latency in the closed loop.
     pub closed: Quantiles,
     /// Latency in an open loop at 80 % of that rate. `None`, like the next: not measured.
@@ -52,8 +52,8 @@ pub struct Outcome {
     pub per_second_while_killed: Option<f64>,
     /// Reads by replica; empty if only one was used.
     pub places: Vec<Place>,
-    pub cpu_us_per_transfer_and_replica: f64,
-    pub bytes_written_per_transfer_and_replica: f64,
+    pub cpu_us_per_operation_and_replica: f64,
+    pub bytes_written_per_operation_and_replica: f64,
     pub memory_mib_largest_replica: f64,
 }
 
@@ -67,9 +67,10 @@ pub struct Place {
 
 impl Outcome {
     pub fn text(&self) -> String {
-        let Outcome { row, system, per_second, cpu_us_per_call, closed: Quantiles { p50_ms, p99_ms, .. }, .. } = self;
+        let Outcome { row, system, per_second, cpu_us_per_request, closed: Quantiles { p50_ms, p99_ms, .. }, .. } =
+            self;
         format!(
-            "{system:<11} {row:<47} {per_second:>10.0} a second, {cpu_us_per_call:.0} µs of CPU a call, \
+            "{system:<11} {row:<47} {per_second:>10.0} a second, {cpu_us_per_request:.0} µs of CPU a request, \
              p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms"
         )
     }
@@ -101,22 +102,22 @@ pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, tim
     let (before, after) = usage_during(system, &load).await;
     let memory_bytes = system.replicas().into_iter().map(memory_bytes).max().unwrap_or(0);
     let answers = load.finish().await?;
-    let transfers = answers.answers.len() as f64 * per_request;
+    let operations = answers.answers.len() as f64 * per_request;
     let used = sum_of_differences(&before, &after);
     let replicas_count = after.len().max(1) as f64;
-    let per_transfer = |amount: f64| if transfers > 0.0 { amount / transfers / replicas_count } else { 0.0 };
+    let per_operation = |amount: f64| if operations > 0.0 { amount / operations / replicas_count } else { 0.0 };
 
     Ok(Outcome {
         row: row.name,
         system: system.name(),
         per_second: answers.per_second() * per_request,
-        cpu_us_per_call: used.cpu_seconds * 1e6 / answers.answers.len().max(1) as f64,
+        cpu_us_per_request: used.cpu_seconds * 1e6 / answers.answers.len().max(1) as f64,
         closed: answers.quantiles(),
         open: None,
         per_second_while_killed: None,
         places: if row.is_read() { places(&answers) } else { Vec::new() },
-        cpu_us_per_transfer_and_replica: per_transfer(used.cpu_seconds * 1e6),
-        bytes_written_per_transfer_and_replica: per_transfer(used.bytes_written as f64),
+        cpu_us_per_operation_and_replica: per_operation(used.cpu_seconds * 1e6),
+        bytes_written_per_operation_and_replica: per_operation(used.bytes_written as f64),
         memory_mib_largest_replica: memory_bytes as f64 / f64::from(1 << 20),
     })
 }

@@ -311,6 +311,7 @@ impl Connection {
             Work::Pay { .. } => &["select pay_many($1, $2, $3, $4, hold => false)"],
             Work::TwoPhase { .. } => &["select pay_many($1, $2, $3, $4, hold => true)", "select post_many($1, $2)"],
             Work::Order => &["select pay_order($1, $2, $3, $4)"],
+            Work::Ride => &["select hold_ride($1, $2, $3, $4)", "select capture_ride($1, $2, $3, $4)"],
             Work::Lookup(_) => &["select * from accounts where id = $1"],
             Work::History => &["(select * from transfers where debit_id = $1 order by id desc limit 10) \
                 union all (select * from transfers where credit_id = $1 order by id desc limit 10) \
@@ -358,13 +359,23 @@ impl PostgresCaller {
         }
     }
 
-    async fn one(&mut self, payment: &Payment) -> Result<()> {
+    /// Books or holds one transfer, and returns its id.
+    async fn one(&mut self, payment: &Payment) -> Result<i64> {
         let id = self.ids(1)[0];
         let debit = payment.debit as i64;
         let credit = payment.credit as i64;
         let Connection { client, statements } = &*self.connection;
         let row = client.query_one(&statements[0], &[&id, &debit, &credit, &i64::from(payment.amount)]).await?;
-        all_done(i64::from(row.get::<_, bool>(0)), 1)
+        all_done(i64::from(row.get::<_, bool>(0)), 1)?;
+        Ok(id)
+    }
+
+    async fn ride(&mut self, legs: &[Payment; 3]) -> Result<()> {
+        let hold_id = self.one(&legs[0]).await?;
+        let Columns { ids, credits, amounts, .. } = self.columns(legs);
+        let Connection { client, statements } = &*self.connection;
+        let row = client.query_one(&statements[1], &[&hold_id, &ids, &credits, &amounts]).await?;
+        all_done(row.get(0), ids.len())
     }
 
     async fn many(&mut self, payments: &[Payment]) -> Result<Vec<i64>> {
@@ -406,9 +417,10 @@ impl Caller for PostgresCaller {
     fn ask<'a>(&'a mut self, request: &'a Request) -> BoxFuture<'a, Result<()>> {
         async move {
             match request {
-                Request::Pay(payments) if payments.len() == 1 => self.one(&payments[0]).await,
+                Request::Pay(payments) if payments.len() == 1 => self.one(&payments[0]).await.map(drop),
                 Request::Pay(payments) => self.many(payments).await.map(drop),
                 Request::Order(legs) => self.many(legs).await.map(drop),
+                Request::Ride(legs) => self.ride(legs).await,
                 Request::Hold(payments) => {
                     self.held = self.many(payments).await?;
                     Ok(())

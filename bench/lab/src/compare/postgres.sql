@@ -61,6 +61,49 @@ begin
     return created;
 end $$;
 
+-- Reserves a fare. A ride has the accounts of an order, and locks them in the same ascending order.
+create function hold_ride(hold bigint, rider bigint, driver bigint, fare bigint) returns boolean language plpgsql as $$
+begin
+    insert into transfers (id, debit_id, credit_id, amount, state) values (hold, rider, driver, fare, 1)
+        on conflict (id) do nothing;
+    if not found then
+        return false;
+    end if;
+    update accounts set debits_pending = debits_pending + fare where id = rider;
+    update accounts set credits_pending = credits_pending + fare where id = driver;
+    return true;
+end $$;
+
+-- Posts a held fare, of which the driver pays two splits. Each array has the fare first, and then the splits.
+create function capture_ride(hold bigint, ids bigint[], credits bigint[], amounts bigint[]) returns bigint
+language plpgsql as $$
+declare
+    held transfers;
+    created bigint;
+begin
+    update transfers set state = 2 where id = hold and state = 1 returning * into held;
+    if not found then
+        return 0;
+    end if;
+    insert into transfers (id, debit_id, credit_id, amount, pending_id) values
+        (ids[1], held.debit_id, held.credit_id, amounts[1], hold),
+        (ids[2], held.credit_id, credits[2], amounts[2], null),
+        (ids[3], held.credit_id, credits[3], amounts[3], null);
+    get diagnostics created = row_count;
+    update accounts set
+        debits_pending = debits_pending - held.amount,
+        debits_posted = debits_posted + amounts[1]
+        where id = held.debit_id;
+    update accounts set
+        credits_pending = credits_pending - held.amount,
+        credits_posted = credits_posted + amounts[1],
+        debits_posted = debits_posted + amounts[2] + amounts[3]
+        where id = held.credit_id;
+    update accounts set credits_posted = credits_posted + amounts[2] where id = credits[2];
+    update accounts set credits_posted = credits_posted + amounts[3] where id = credits[3];
+    return created;
+end $$;
+
 -- `hold`: the amounts are kept pending until post_many posts them.
 create function pay_many(ids bigint[], debits bigint[], credits bigint[], amounts bigint[], hold boolean) returns bigint
 language plpgsql as $$

@@ -106,7 +106,7 @@ impl Report {
         parts.extend(self.failed_rounds.iter().map(FailedRound::text));
         if !self.outcomes.is_empty() {
             parts.push(format!(
-                "Throughput, in transfers or reads per second; the servers' CPU time per call\n{}",
+                "Operations (orders, rides, transfers or reads) per second; the replicas' CPU time per request\n{}",
                 self.rates_text()
             ));
             if self.outcomes.iter().all(|outcome| outcome.open.is_some()) {
@@ -117,7 +117,7 @@ impl Report {
             }
             parts.push(format!("Reads at each replica: per second, p50 / p99 in ms\n{}", self.places_text()));
             parts.push(format!(
-                "Per transfer and replica: CPU in µs, bytes written; memory of the largest replica\n{}",
+                "Per operation and replica: CPU in µs, bytes written; memory of the largest replica\n{}",
                 self.cost_text()
             ));
         }
@@ -131,7 +131,7 @@ impl Report {
         self.table(
             &["to the best other"],
             |row, system| {
-                let cpu_us = self.spread(row, system, |outcome| outcome.cpu_us_per_call)?;
+                let cpu_us = self.spread(row, system, |outcome| outcome.cpu_us_per_request)?;
                 Some(format!("{}; {} µs", self.rate(row, system)?.text(), short(cpu_us.median)))
             },
             |row| vec![self.ratio(row).map_or("-".into(), |ratio| format!("{ratio:.2} x"))],
@@ -186,8 +186,8 @@ impl Report {
             let median = |metric: fn(&Outcome) -> f64| Some(short(self.spread(row, system, metric)?.median));
             Some(format!(
                 "{} µs, {} B, {} MiB",
-                median(|outcome| outcome.cpu_us_per_transfer_and_replica)?,
-                median(|outcome| outcome.bytes_written_per_transfer_and_replica)?,
+                median(|outcome| outcome.cpu_us_per_operation_and_replica)?,
+                median(|outcome| outcome.bytes_written_per_operation_and_replica)?,
                 median(|outcome| outcome.memory_mib_largest_replica)?
             ))
         };
@@ -250,13 +250,13 @@ mod tests {
                 row,
                 system,
                 per_second: *per_second,
-                cpu_us_per_call: 0.0,
+                cpu_us_per_request: 0.0,
                 closed: Quantiles::default(),
                 open: None,
                 per_second_while_killed: None,
                 places: Vec::new(),
-                cpu_us_per_transfer_and_replica: 0.0,
-                bytes_written_per_transfer_and_replica: 0.0,
+                cpu_us_per_operation_and_replica: 0.0,
+                bytes_written_per_operation_and_replica: 0.0,
                 memory_mib_largest_replica: 0.0,
             });
         }

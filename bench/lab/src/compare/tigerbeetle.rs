@@ -135,7 +135,7 @@ impl System for TigerBeetle {
 
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
         let caller = |_| {
-            Box::new(BeetleCaller { client: self.client.clone(), ids: row.ids, sent: Vec::new() }) as Box<dyn Caller>
+            Box::new(BeetleCaller { client: self.client.clone(), ids: row.ids, held: Vec::new() }) as Box<dyn Caller>
         };
         std::future::ready(Ok((0..row.callers_count).map(caller).collect())).boxed()
     }
@@ -190,33 +190,53 @@ fn transfers(payments: &[Payment], flags: TransferFlags, ids: Ids) -> Vec<Transf
 struct BeetleCaller {
     client: Arc<Client>,
     ids: Ids,
-    /// The transfers of the last request.
-    sent: Vec<Transfer>,
+    /// The pending transfers of the last `Hold`.
+    held: Vec<Transfer>,
 }
 
 impl BeetleCaller {
     async fn send(&mut self, request: &Request) -> Result<()> {
-        self.sent = match request {
-            Request::Pay(payments) => transfers(payments, TransferFlags::empty(), self.ids),
-            Request::Order(legs) => transfers(legs, TransferFlags::empty(), self.ids),
-            Request::Hold(payments) => transfers(payments, TransferFlags::Pending, self.ids),
+        match request {
+            Request::Pay(payments) => self.create(&transfers(payments, TransferFlags::empty(), self.ids)).await,
+            Request::Order(legs) => self.create(&transfers(legs, TransferFlags::empty(), self.ids)).await,
+            Request::Ride(legs) => self.ride(legs).await,
+            Request::Hold(payments) => {
+                self.held = transfers(payments, TransferFlags::Pending, self.ids);
+                self.create(&self.held).await
+            }
             Request::Post => {
                 let flags = TransferFlags::PostPendingTransfer;
                 let post =
                     |hold: &Transfer| Transfer { id: self.ids.generate(id), pending_id: hold.id, flags, ..*hold };
-                self.sent.iter().map(post).collect()
+                let posts: Vec<Transfer> = self.held.iter().map(post).collect();
+                self.create(&posts).await
             }
             Request::Lookup(number) => {
-                return one_found(self.client.lookup_accounts(&[account_id(*number).0]).await?.len(), *number);
+                one_found(self.client.lookup_accounts(&[account_id(*number).0]).await?.len(), *number)
             }
             Request::History(number) => {
                 let flags = AccountFilterFlags::Debits | AccountFilterFlags::Credits | AccountFilterFlags::Reversed;
                 let filter =
                     AccountFilter { account_id: account_id(*number).0, limit: 10, flags, ..Default::default() };
-                return Ok(self.client.get_account_transfers(filter).await.map(drop)?);
+                Ok(self.client.get_account_transfers(filter).await.map(drop)?)
             }
-        };
-        for result in self.client.create_transfers(&self.sent).await? {
+        }
+    }
+
+    /// Books a pending transfer, and then a linked chain of its post and the two splits.
+    async fn ride(&self, legs: &[Payment; 3]) -> Result<()> {
+        let fare = Payment { linked: false, ..legs[0] };
+        let hold = transfers(&[fare], TransferFlags::Pending, self.ids);
+        self.create(&hold).await?;
+
+        let mut capture = transfers(legs, TransferFlags::empty(), self.ids);
+        capture[0].pending_id = hold[0].id;
+        capture[0].flags = TransferFlags::PostPendingTransfer | TransferFlags::Linked;
+        self.create(&capture).await
+    }
+
+    async fn create(&self, transfers: &[Transfer]) -> Result<()> {
+        for result in self.client.create_transfers(transfers).await? {
             ensure!(result.status == CreateTransferStatus::Created, "a transfer is refused: {}", result.status);
         }
         Ok(())

@@ -47,6 +47,8 @@ pub enum Work {
     TwoPhase { per_request: u32 },
     /// One order per request, whose three legs are booked together or not at all.
     Order,
+    /// One ride per request, which takes two calls: a hold, and then its capture with two splits.
+    Ride,
     /// One account per request.
     Lookup(Freshness),
     /// The newest ten transfers of one account.
@@ -102,6 +104,7 @@ pub const ROWS: &[Row] = &[
     pay("100 callers, one client", 100, 1, Mix::Uniform).by(Access::OneClient).quick(),
     row("order, 100 callers", 100, Work::Order).quick(),
     Row { is_chain: true, ..row("order, 100 callers, as a chain", 100, Work::Order).quick() },
+    row("rides, 100 callers", 100, Work::Ride).quick(),
     pay("256 callers", 256, 1, Mix::Uniform),
     pay("1,000 callers", 1_000, 1, Mix::Uniform),
     pay("4,000 callers", 4_000, 1, Mix::Uniform),
@@ -154,6 +157,8 @@ pub enum Request {
     Post,
     /// A buyer pays a seller, who pays a courier, and a fee to the account that all orders share.
     Order([Payment; 3]),
+    /// A ride has the legs of an order. One call holds the first leg. A second call posts it, and books the others.
+    Ride([Payment; 3]),
     Lookup(u64),
     History(u64),
 }
@@ -180,6 +185,7 @@ impl Requests {
                 Request::Hold(self.payments(per_request, Mix::Uniform))
             }
             Work::Order => Request::Order(self.order()),
+            Work::Ride => Request::Ride(self.order()),
             Work::Lookup(_) => Request::Lookup(self.account(Mix::Uniform)),
             Work::History => Request::History(self.account(Mix::Uniform)),
         }
@@ -253,12 +259,11 @@ impl Row {
         matches!(self.work, Work::Lookup(_) | Work::History)
     }
 
-    /// Transfers or reads per request.
+    /// Returns the number of operations in a request. An operation is a transfer, an order, a ride or a read.
     pub fn per_request(&self) -> u32 {
         match self.work {
             Work::Pay { per_request, .. } | Work::TwoPhase { per_request } => per_request,
-            Work::Order => 3,
-            Work::Lookup(_) | Work::History => 1,
+            Work::Order | Work::Ride | Work::Lookup(_) | Work::History => 1,
         }
     }
 }
