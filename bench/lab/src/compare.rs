@@ -36,7 +36,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use jangbu_program::{
     failure::{Failure, IoContext as _},
@@ -50,15 +50,12 @@ use self::{
     name::Name,
     report::{FailedRound, Report},
     system::System,
-    workload::{ROWS, Row},
+    workload::{MAIN_ROWS, Row},
 };
 use crate::nodes;
 
 /// Long enough to connect, to fill queues, and for clients to batch their calls.
 const WARM_UP: Duration = Duration::from_millis(500);
-
-/// `--quick` begins no round that would end later at the pace so far: five minutes, less a margin for a slower round.
-const QUICK_TIME: Duration = Duration::from_secs(270);
 
 /// A phase hangs if it takes this long, beyond a multiple of the measured time. Above the systems' own timeouts, which
 /// say more.
@@ -66,29 +63,28 @@ const PHASE_PATIENCE: Duration = Duration::from_secs(180);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu-lab compare                                       every workload on every system, three rounds
-  jangbu-lab compare --quick                               the main workloads, within five minutes
-  jangbu-lab compare --systems jangbu --rounds 1           Jangbu alone
-  jangbu-lab compare --rows callers --seconds 2            workloads whose name contains a word
+  jangbu-lab compare                                the main workloads, three rounds of ten seconds
+  jangbu-lab compare --all                          every workload, with latency, a killed follower and recovery
+  jangbu-lab compare --systems jangbu --rounds 1    Jangbu alone
+  jangbu-lab compare --rows orders                  workloads whose name contains a word
 
 TigerBeetle must be 0.17.9 or later, and needs 10 GiB of memory.")]
 pub struct Arguments {
-    /// Only the main workloads, only their highest rate, for a second each, and only as many rounds as fit into five
-    /// minutes.
+    /// Measure every workload. Also measure latency in an open loop, the rate after a follower is killed, and recovery.
     #[arg(long)]
-    quick: bool,
+    all: bool,
     /// What to compare. By default TigerBeetle is included if `tigerbeetle` is on the PATH.
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = Name::usual())]
     systems: Vec<Name>,
-    /// Only workloads whose name contains this. May be repeated.
+    /// Only workloads whose name contains this, whether or not they are main workloads. May be repeated.
     #[arg(long, value_name = "WORD")]
     rows: Vec<String>,
     /// How often each system is started and measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=20))]
     rounds: u32,
-    /// Duration of each measurement; there are three per workload, after a warm-up of half a second.
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=600))]
-    #[arg(default_value_if("quick", "true", "1"))]
+    /// Duration of each measurement, after a warm-up of half a second. With --all, the default is 2.
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=600))]
+    #[arg(default_value_if("all", "true", "2"))]
     seconds: u32,
     /// A directory for the data of the systems; created, and removed at the end. Needs up to 20 GB.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
@@ -131,16 +127,16 @@ impl Arguments {
 
     async fn measure(&self, report: &mut Report) -> Result<()> {
         let rows = self.chosen();
-        let steps = u64::from(self.rounds) * self.systems.len() as u64 * (rows.len() as u64 + 1);
+        ensure!(!rows.is_empty(), "no workload has any of {:?} in its name", self.rows);
+        let steps = u64::from(self.rounds) * self.systems.len() as u64 * rows.len() as u64;
         let bar = progress::bar("measuring", steps);
         let announce = |text: String| bar.set_message(text);
-        let began = Instant::now();
         for round in 1..=self.rounds {
             let note = |outcome: &Outcome| {
                 bar.suspend(|| output::note(format!("round {round}: {}", outcome.text())));
                 bar.inc(1);
             };
-            for &name in self.systems.iter().filter(|_| !rows.is_empty()) {
+            for &name in &self.systems {
                 let directory = self.directory(name)?;
                 match self.measure_round(name, &directory, round, report, &announce, &note).await {
                     Ok(()) => {}
@@ -153,16 +149,12 @@ impl Arguments {
                 }
                 fs::remove_dir_all(&directory).during(|| directory.display().to_string())?;
             }
-            if self.quick && began.elapsed() / round * (round + 1) > QUICK_TIME {
-                report.rounds = round;
-                break;
-            }
         }
         bar.finish_and_clear();
         Ok(())
     }
 
-    /// Starts a system, measures all its workloads and its recovery, and stops it.
+    /// Starts a system, measures it, and stops it.
     async fn measure_round(
         &self,
         name: Name,
@@ -177,13 +169,14 @@ impl Arguments {
         let able: Vec<_> = self.chosen().into_iter().filter(|row| system.can(row)).collect();
         for rows in able.chunk_by(|one, next| one.accounts_count == next.accounts_count) {
             self.phase("opening accounts", &announce, system.open_accounts(rows[0].accounts_count)).await?;
-            // The other systems have one way to be reached, and are measured once for all of ours.
-            let alike: Vec<_> = rows.chunk_by(|one, next| name != Name::Jangbu && one.has_requests_of(next)).collect();
-            self.measure_rows(system.as_mut(), &alike, round, report, &announce, note).await?;
+            let groups = groups(name, rows);
+            self.measure_rows(system.as_mut(), &groups, round, report, &announce, note).await?;
         }
-        self.phase("opening accounts", &announce, system.open_accounts(workload::ACCOUNTS_COUNT)).await?;
-        let recovery = self.phase("recovery", &announce, measure::recovery(system.as_mut(), self.times())).await?;
-        report.recoveries.push(recovery);
+        if self.all {
+            self.phase("opening accounts", &announce, system.open_accounts(workload::ACCOUNTS_COUNT)).await?;
+            let recovery = self.phase("recovery", &announce, measure::recovery(system.as_mut(), self.times())).await?;
+            report.recoveries.push(recovery);
+        }
         Ok(())
     }
 
@@ -192,7 +185,7 @@ impl Arguments {
     async fn measure_rows(
         &self,
         system: &mut dyn System,
-        groups: &[&[&'static Row]],
+        groups: &[Vec<&'static Row>],
         round: u32,
         report: &mut Report,
         announce: &dyn Fn(&str),
@@ -203,16 +196,20 @@ impl Arguments {
         let times = self.times();
         for rows in groups {
             let row = rows[0];
-            let outcome = match self.quick {
-                true => self.phase(row.name, announce, measure::highest_rate(system, row, seed, times)).await?,
-                false => self.phase(row.name, announce, measure::rate_and_latency(system, row, seed, times)).await?,
+            let outcome = if self.all {
+                self.phase(row.name, announce, measure::rate_and_latency(system, row, seed, times)).await?
+            } else {
+                self.phase(row.name, announce, measure::highest_rate(system, row, seed, times)).await?
             };
             for outcome in rows.iter().map(|row| Outcome { row: row.name, ..outcome.clone() }) {
                 note(&outcome);
                 report.outcomes.push(outcome);
             }
         }
-        for rows in groups.iter().filter(|_| !self.quick) {
+        if !self.all {
+            return Ok(());
+        }
+        for rows in groups {
             let title = format!("{}, a follower is killed", rows[0].name);
             let per_second = self.phase(&title, announce, measure::while_killed(system, rows[0], seed, times)).await?;
             rows.iter().for_each(|row| report.add_while_killed(name, row.name, per_second));
@@ -233,8 +230,15 @@ impl Arguments {
     }
 
     fn chosen(&self) -> Vec<&'static Row> {
-        let is_chosen = |row: &&Row| self.rows.is_empty() || self.rows.iter().any(|word| row.name.contains(word));
-        ROWS.iter().filter(|row| row.is_quick || !self.quick).filter(is_chosen).collect()
+        workload::all_rows().filter(|row| self.is_chosen(row)).collect()
+    }
+
+    fn is_chosen(&self, row: &Row) -> bool {
+        if self.rows.is_empty() {
+            self.all || MAIN_ROWS.iter().any(|main| main.name == row.name)
+        } else {
+            self.rows.iter().any(|word| row.name.contains(word))
+        }
     }
 
     fn directory(&self, name: Name) -> Result<PathBuf> {
@@ -243,5 +247,42 @@ impl Arguments {
         // A system that runs as another user needs access to its directory.
         fs::set_permissions(&self.dir, Permissions::from_mode(0o755)).during(|| self.dir.display().to_string())?;
         Ok(directory)
+    }
+}
+
+/// Groups the rows that share one measurement of a system. Jangbu is measured for each row. Another system is measured
+/// once for all rows that differ only in how they use Jangbu.
+fn groups(name: Name, rows: &[&'static Row]) -> Vec<Vec<&'static Row>> {
+    let mut groups: Vec<Vec<&'static Row>> = Vec::new();
+    for &row in rows {
+        match groups.iter().position(|group| group[0].has_requests_of(row)) {
+            Some(index) if name != Name::Jangbu => groups[index].push(row),
+            _ => groups.push(vec![row]),
+        }
+    }
+    groups
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Command {
+        #[command(flatten)]
+        arguments: Arguments,
+    }
+
+    fn chosen(command: &str) -> Vec<&'static Row> {
+        Command::parse_from(command.split(' ')).arguments.chosen()
+    }
+
+    #[test]
+    fn only_jangbu_is_measured_for_each_variant_of_a_workload() {
+        let rows = chosen("compare --rows orders --rows rides");
+        assert_eq!(groups(Name::Jangbu, &rows).len(), 3);
+        assert_eq!(groups(Name::Postgres, &rows).len(), 2);
     }
 }

@@ -178,7 +178,7 @@ mod tests {
     use futures_util::future::BoxFuture;
 
     use super::*;
-    use crate::compare::workload::{ROWS, Request};
+    use crate::compare::workload::{Request, SIXTEEN_CALLERS};
 
     struct Quick;
 
@@ -192,7 +192,7 @@ mod tests {
     async fn an_open_loop_asks_for_each_slot_once_and_ends() {
         let pace = Pace { warm_up: Duration::ZERO, measured: Duration::from_millis(100), rate: Some(1_000.0) };
         let callers: Vec<Box<dyn Caller>> = vec![Box::new(Quick), Box::new(Quick)];
-        let load = Load::begin(callers, &ROWS[0], 1, pace);
+        let load = Load::begin(callers, &SIXTEEN_CALLERS, 1, pace);
         assert_eq!(load.finish_due().await.unwrap().answers.len(), 100);
     }
 }

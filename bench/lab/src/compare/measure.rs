@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::{
     driver::{Load, Pace},
     system::{PLACES, System},
-    workload::{ROWS, Row},
+    workload::{Row, SIXTEEN_CALLERS},
 };
 use crate::usage::{Usage, memory_bytes};
 
@@ -70,7 +70,7 @@ impl Outcome {
         let Outcome { row, system, per_second, cpu_us_per_request, closed: Quantiles { p50_ms, p99_ms, .. }, .. } =
             self;
         format!(
-            "{system:<11} {row:<47} {per_second:>10.0} a second, {cpu_us_per_request:.0} µs of CPU a request, \
+            "{system:<11} {row:<49} {per_second:>10.0} a second, {cpu_us_per_request:.0} µs of CPU a request, \
              p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms"
         )
     }
@@ -191,10 +191,9 @@ pub struct Recovery {
 }
 
 pub async fn recovery(system: &mut dyn System, times: Times) -> Result<Recovery> {
-    let sixteen = ROWS.iter().find(|row| row.name == "16 callers").expect("it exists");
     system.make_ready_for_a_kill().await?;
     let pace = Pace { measured: BEFORE_CRASH + DOWNTIME, ..times.closed_loop() };
-    let load = Load::begin(system.callers(sixteen).await?, sixteen, 77, pace);
+    let load = Load::begin(system.callers(&SIXTEEN_CALLERS).await?, &SIXTEEN_CALLERS, 77, pace);
     tokio::time::sleep_until((load.measured_from + BEFORE_CRASH).into()).await;
     let is_replaced = match system.kill_leader() {
         Some(kill) => kill.await.map(|()| true)?,

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::{
     measure::{Outcome, Place, Recovery},
     system::PLACES,
-    workload::ROWS,
+    workload::all_rows,
 };
 use crate::results::{Spread, machine, short};
 
@@ -71,7 +71,7 @@ impl Report {
 
     fn rows(&self) -> Vec<&'static str> {
         let is_there = |name: &&str| self.outcomes.iter().any(|outcome| outcome.row == *name);
-        ROWS.iter().map(|row| row.name).filter(is_there).collect()
+        all_rows().map(|row| row.name).filter(is_there).collect()
     }
 
     /// The outcome of each round.
@@ -243,6 +243,8 @@ impl Report {
 mod tests {
     use super::*;
 
+    const ONE_CALLER: &str = "transfers, 1 caller";
+
     fn report(rates: &[(&'static str, &'static str, f64)]) -> Report {
         let mut report = Report::new(1, 1);
         for (row, system, per_second) in rates {
@@ -266,19 +268,19 @@ mod tests {
     #[test]
     fn a_ratio_is_to_the_best_of_the_others() {
         let report = report(&[
-            ("1 caller", "jangbu", 3_000.0),
-            ("1 caller", "postgres", 1_000.0),
-            ("1 caller", "tigerbeetle", 1_500.0),
-            ("16 callers", "jangbu", 5.0),
+            (ONE_CALLER, "jangbu", 3_000.0),
+            (ONE_CALLER, "postgres", 1_000.0),
+            (ONE_CALLER, "tigerbeetle", 1_500.0),
+            ("transfers, 16 callers", "jangbu", 5.0),
         ]);
-        assert_eq!(report.ratio("1 caller"), Some(2.0));
-        assert_eq!(report.ratio("16 callers"), None, "no other system was measured");
+        assert_eq!(report.ratio(ONE_CALLER), Some(2.0));
+        assert_eq!(report.ratio("transfers, 16 callers"), None, "no other system was measured");
     }
 
     #[test]
     fn a_failed_round_is_reported_and_not_counted_as_zero() {
-        let mut report = report(&[("1 caller", "postgres", 5.0), ("1 caller", "postgres", 5.0)]);
-        report.add_while_killed("postgres", "1 caller", 4.0);
+        let mut report = report(&[(ONE_CALLER, "postgres", 5.0), (ONE_CALLER, "postgres", 5.0)]);
+        report.add_while_killed("postgres", ONE_CALLER, 4.0);
         report.failed_rounds.push(FailedRound { system: "postgres".into(), round: 1, cause: "no answer".into() });
         assert!(report.text().contains("Failed: postgres, round 1: no answer"));
         assert!(report.killed_text().contains("4.00 (4.00–4.00)"));

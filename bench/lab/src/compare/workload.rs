@@ -22,8 +22,6 @@ pub struct Row {
     pub ids: Ids,
     /// Whether Jangbu books an order as a linked chain of transfers, instead of a transaction.
     pub is_chain: bool,
-    /// Whether `--quick` measures it.
-    pub is_quick: bool,
 }
 
 /// How callers reach Jangbu. The other systems have one way each.
@@ -83,7 +81,6 @@ const fn row(name: &'static str, callers_count: u32, work: Work) -> Row {
         access: Access::ClientPerNode,
         ids: Ids::Time,
         is_chain: false,
-        is_quick: false,
     }
 }
 
@@ -94,50 +91,58 @@ const fn pay(name: &'static str, callers_count: u32, per_request: u32, mix: Mix)
 const LINEARIZABLE: Work = Work::Lookup(Freshness::Linearizable);
 const LOCAL: Work = Work::Lookup(Freshness::Local);
 
-/// Payments come first, so that accounts have a history. Random ids come late, as they remain in the indexes, and
-/// PostgreSQL orders a history by id. The large workload is last, as its accounts remain.
-pub const ROWS: &[Row] = &[
-    pay("1 caller", 1, 1, Mix::Uniform).quick(),
-    pay("16 callers", 16, 1, Mix::Uniform).quick(),
-    pay("16 callers, one client", 16, 1, Mix::Uniform).by(Access::OneClient).quick(),
-    pay("100 callers", 100, 1, Mix::Uniform).quick(),
-    pay("100 callers, one client", 100, 1, Mix::Uniform).by(Access::OneClient).quick(),
-    row("order, 100 callers", 100, Work::Order).quick(),
-    Row { is_chain: true, ..row("order, 100 callers, as a chain", 100, Work::Order).quick() },
-    row("rides, 100 callers", 100, Work::Ride).quick(),
-    pay("256 callers", 256, 1, Mix::Uniform),
-    pay("1,000 callers", 1_000, 1, Mix::Uniform),
-    pay("4,000 callers", 4_000, 1, Mix::Uniform),
-    pay("requests of 10", 16, 10, Mix::Uniform),
-    pay("requests of 100", 16, 100, Mix::Uniform),
-    pay("requests of 1,000", 8, 1_000, Mix::Uniform),
-    pay("largest requests", 4, LARGEST, Mix::Uniform).quick(),
-    row("two-phase, largest requests", 4, Work::TwoPhase { per_request: LARGEST }),
-    pay("10 % on one account, 16 callers", 16, 1, Mix::Hot),
-    pay("10 % on one account, requests of 1,000", 8, 1_000, Mix::Hot),
-    pay("Zipf, requests of 1,000", 8, 1_000, Mix::Zipf),
-    pay("10 % chains, requests of 1,000", 8, 1_000, Mix::Chains),
-    row("lookup, linearizable, 100 callers", 100, LINEARIZABLE).quick(),
-    row("lookup, linearizable, 100 callers, one client", 100, LINEARIZABLE).by(Access::OneClient).quick(),
-    row("lookup, linearizable, 100 callers, unbatched", 100, LINEARIZABLE).by(Access::Unbatched).quick(),
-    row("lookup, linearizable, 100 callers, HTTP", 100, LINEARIZABLE).by(Access::Http).quick(),
-    row("lookup, linearizable, 1,000 callers", 1_000, LINEARIZABLE).quick(),
-    row("lookup, linearizable, 1,000 callers, one client", 1_000, LINEARIZABLE).by(Access::OneClient).quick(),
-    row("lookup, linearizable, 1,000 callers, unbatched", 1_000, LINEARIZABLE).by(Access::Unbatched).quick(),
-    row("lookup, linearizable, 1,000 callers, HTTP", 1_000, LINEARIZABLE).by(Access::Http),
-    row("lookup, bounded staleness, 1,000 callers", 1_000, Work::Lookup(Freshness::BoundedStaleness)),
-    row("lookup, local, 1,000 callers", 1_000, LOCAL).quick(),
-    row("lookup, local, 1,000 callers, unbatched", 1_000, LOCAL).by(Access::Unbatched).quick(),
-    row("lookup, local, 1,000 callers, HTTP", 1_000, LOCAL).by(Access::Http),
-    row("history of an account, 16 callers", 16, Work::History).quick(),
-    row("history of an account, 16 callers, one client", 16, Work::History).by(Access::OneClient).quick(),
-    pay("random ids, 100 callers", 100, 1, Mix::Uniform).with_random_ids(),
-    pay("random ids, largest requests", 4, LARGEST, Mix::Uniform).with_random_ids().quick(),
-    Row {
-        accounts_count: ACCOUNTS_COUNT_LARGE,
-        ..pay("largest requests, 5 million accounts, Zipf", 4, LARGEST, Mix::Zipf).quick()
-    },
+/// The workloads that are measured by default.
+pub const MAIN_ROWS: &[Row] = &[
+    row("orders, 100 callers", 100, Work::Order),
+    row("rides, 100 callers", 100, Work::Ride),
+    Row { is_chain: true, ..row("orders, 100 callers, as a chain", 100, Work::Order) },
+    pay("transfers, 1 caller", 1, 1, Mix::Uniform),
+    pay("transfers, 100 callers", 100, 1, Mix::Uniform),
+    pay("transfers, largest requests", 4, LARGEST, Mix::Uniform),
+    row("lookups, linearizable, 1,000 callers", 1_000, LINEARIZABLE),
+    row("lookups, linearizable, 1,000 callers, unbatched", 1_000, LINEARIZABLE).by(Access::Unbatched),
+    row("histories, linearizable, 16 callers", 16, Work::History),
 ];
+
+/// The workloads that `--all` adds.
+const OTHER_ROWS: &[Row] = &[
+    SIXTEEN_CALLERS,
+    pay("transfers, 16 callers, one client", 16, 1, Mix::Uniform).by(Access::OneClient),
+    pay("transfers, 100 callers, one client", 100, 1, Mix::Uniform).by(Access::OneClient),
+    pay("transfers, 256 callers", 256, 1, Mix::Uniform),
+    pay("transfers, 1,000 callers", 1_000, 1, Mix::Uniform),
+    pay("transfers, 4,000 callers", 4_000, 1, Mix::Uniform),
+    pay("transfers, requests of 10", 16, 10, Mix::Uniform),
+    pay("transfers, requests of 100", 16, 100, Mix::Uniform),
+    pay("transfers, requests of 1,000", 8, 1_000, Mix::Uniform),
+    row("transfers, two-phase, largest requests", 4, Work::TwoPhase { per_request: LARGEST }),
+    pay("transfers, 10 % on one account, 16 callers", 16, 1, Mix::Hot),
+    pay("transfers, 10 % on one account, requests of 1,000", 8, 1_000, Mix::Hot),
+    pay("transfers, Zipf, requests of 1,000", 8, 1_000, Mix::Zipf),
+    pay("transfers, 10 % chains, requests of 1,000", 8, 1_000, Mix::Chains),
+    row("lookups, linearizable, 100 callers", 100, LINEARIZABLE),
+    row("lookups, linearizable, 100 callers, one client", 100, LINEARIZABLE).by(Access::OneClient),
+    row("lookups, linearizable, 100 callers, unbatched", 100, LINEARIZABLE).by(Access::Unbatched),
+    row("lookups, linearizable, 100 callers, HTTP", 100, LINEARIZABLE).by(Access::Http),
+    row("lookups, linearizable, 1,000 callers, one client", 1_000, LINEARIZABLE).by(Access::OneClient),
+    row("lookups, linearizable, 1,000 callers, HTTP", 1_000, LINEARIZABLE).by(Access::Http),
+    row("lookups, bounded staleness, 1,000 callers", 1_000, Work::Lookup(Freshness::BoundedStaleness)),
+    row("lookups, local, 1,000 callers", 1_000, LOCAL),
+    row("lookups, local, 1,000 callers, unbatched", 1_000, LOCAL).by(Access::Unbatched),
+    row("lookups, local, 1,000 callers, HTTP", 1_000, LOCAL).by(Access::Http),
+    row("histories, linearizable, 16 callers, one client", 16, Work::History).by(Access::OneClient),
+    pay("transfers, random ids, 100 callers", 100, 1, Mix::Uniform).with_random_ids(),
+    pay("transfers, random ids, largest requests", 4, LARGEST, Mix::Uniform).with_random_ids(),
+    Row { accounts_count: ACCOUNTS_COUNT_LARGE, ..pay("transfers, 5 million accounts, Zipf", 4, LARGEST, Mix::Zipf) },
+];
+
+/// The workload under which recovery is measured.
+pub const SIXTEEN_CALLERS: Row = pay("transfers, 16 callers", 16, 1, Mix::Uniform);
+
+/// Returns all workloads, in the order of the report.
+pub fn all_rows() -> impl Iterator<Item = &'static Row> {
+    MAIN_ROWS.iter().chain(OTHER_ROWS)
+}
 
 /// One transfer of a request; accounts by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -237,10 +242,6 @@ impl Requests {
 }
 
 impl Row {
-    const fn quick(self) -> Row {
-        Row { is_quick: true, ..self }
-    }
-
     const fn by(self, access: Access) -> Row {
         Row { access, ..self }
     }
@@ -285,7 +286,7 @@ mod tests {
 
     #[test]
     fn every_system_is_asked_for_the_same() {
-        for row in ROWS {
+        for row in all_rows() {
             let mut one = Requests::new(*row, 1);
             let mut other = Requests::new(*row, 1);
             assert!((0..4).all(|_| one.draw() == other.draw()), "{}", row.name);
@@ -294,7 +295,7 @@ mod tests {
 
     #[test]
     fn rows_with_other_ids_are_measured_separately() {
-        assert!(!ROWS[0].has_requests_of(&ROWS[0].with_random_ids()));
+        assert!(!SIXTEEN_CALLERS.has_requests_of(&SIXTEEN_CALLERS.with_random_ids()));
     }
 
     #[test]
@@ -320,7 +321,7 @@ mod tests {
 
     #[test]
     fn holds_and_posts_take_turns() {
-        let row = ROWS.iter().find(|row| matches!(row.work, Work::TwoPhase { .. })).unwrap();
+        let row = all_rows().find(|row| matches!(row.work, Work::TwoPhase { .. })).unwrap();
         let mut requests = Requests::new(*row, 1);
         assert!(matches!(requests.draw(), Request::Hold(_)));
         assert_eq!(requests.draw(), Request::Post);
