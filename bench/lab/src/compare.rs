@@ -13,6 +13,7 @@
 //! Compare ratios within one run, never results of different runs or machines.
 //!
 //! Invariants
+//! * The highest rate and the latency of reads are measured on the same data in every system.
 //! * An interrupted or failed run still reports what it has measured.
 //! * A system other than Jangbu that fails or hangs ends only its own round. The run then exits with an error.
 //!
@@ -50,7 +51,7 @@ use self::{
     name::Name,
     report::{FailedRound, Report},
     system::System,
-    workload::{MAIN_ROWS, Row},
+    workload::{ACCOUNTS_COUNT, MAIN_ROWS, PRELOAD, Row},
 };
 use crate::nodes;
 
@@ -166,14 +167,16 @@ impl Arguments {
     ) -> Result<()> {
         let announce = |phase: &str| announce(format!("{}, round {round}: {phase}", name.text()));
         let mut system = self.phase("starting", &announce, name.start(directory)).await?;
+        self.phase(PRELOAD.name, &announce, preload(system.as_ref())).await?;
         let able: Vec<_> = self.chosen().into_iter().filter(|row| system.can(row)).collect();
         for rows in able.chunk_by(|one, next| one.accounts_count == next.accounts_count) {
-            self.phase("opening accounts", &announce, system.open_accounts(rows[0].accounts_count)).await?;
+            if rows[0].accounts_count > ACCOUNTS_COUNT {
+                self.phase("opening accounts", &announce, system.open_accounts(rows[0].accounts_count)).await?;
+            }
             let groups = groups(name, rows);
             self.measure_rows(system.as_mut(), &groups, round, report, &announce, note).await?;
         }
         if self.all {
-            self.phase("opening accounts", &announce, system.open_accounts(workload::ACCOUNTS_COUNT)).await?;
             let recovery = self.phase("recovery", &announce, measure::recovery(system.as_mut(), self.times())).await?;
             report.recoveries.push(recovery);
         }
@@ -229,8 +232,12 @@ impl Arguments {
         Times { warm_up: WARM_UP, measured: Duration::from_secs(self.seconds.into()) }
     }
 
+    /// Returns the workloads in the order of their measurement. Reads come first, because a faster system holds more
+    /// data after a timed write.
     fn chosen(&self) -> Vec<&'static Row> {
-        workload::all_rows().filter(|row| self.is_chosen(row)).collect()
+        let mut rows: Vec<&'static Row> = workload::all_rows().filter(|row| self.is_chosen(row)).collect();
+        rows.sort_by_key(|row| !row.is_read());
+        rows
     }
 
     fn is_chosen(&self, row: &Row) -> bool {
@@ -248,6 +255,16 @@ impl Arguments {
         fs::set_permissions(&self.dir, Permissions::from_mode(0o755)).during(|| self.dir.display().to_string())?;
         Ok(directory)
     }
+}
+
+/// Gives a new system the accounts and transfers with which every system begins.
+async fn preload(system: &dyn System) -> Result<()> {
+    system.open_accounts(ACCOUNTS_COUNT).await?;
+    let mut caller = system.callers(&PRELOAD).await?.remove(0);
+    for request in workload::preload_requests() {
+        caller.ask(&request).await?;
+    }
+    system.finish_preload().await
 }
 
 /// Groups the rows that share one measurement of a system. Jangbu is measured for each row. Another system is measured
@@ -277,6 +294,14 @@ mod tests {
 
     fn chosen(command: &str) -> Vec<&'static Row> {
         Command::parse_from(command.split(' ')).arguments.chosen()
+    }
+
+    #[test]
+    fn reads_are_measured_before_all_writes() {
+        let rows = chosen("compare --all");
+        let first_write = rows.iter().position(|row| !row.is_read()).unwrap();
+        let last_read = rows.iter().rposition(|row| row.is_read()).unwrap();
+        assert!(last_read < first_write);
     }
 
     #[test]

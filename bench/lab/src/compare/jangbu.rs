@@ -23,8 +23,8 @@ use jangbu_ledger::{
 use jangbu_proto::convert;
 
 use super::{
-    system::{Caller, PLACES, System},
-    workload::{Access, Freshness, Payment, Request, Row, Work},
+    system::{Caller, PLACES, System, check_history},
+    workload::{Access, Freshness, HISTORY_TRANSFERS_COUNT, Payment, Request, Row, Work},
 };
 use crate::nodes::{self, Nodes};
 
@@ -110,7 +110,9 @@ impl System for Jangbu {
                 .map(|number| {
                     let client = self.client(leader + number)?;
                     Ok(match row.work {
-                        Work::Lookup(freshness) => client.with_consistency(consistency(freshness)),
+                        Work::Lookup(freshness) | Work::History(freshness) => {
+                            client.with_consistency(consistency(freshness))
+                        }
                         _ => client,
                     })
                 })
@@ -337,13 +339,14 @@ impl Caller for JangbuCaller {
                 Request::History(number) => {
                     let filter = AccountFilter {
                         account_id: account_id(*number),
-                        limit: 10,
+                        limit: HISTORY_TRANSFERS_COUNT,
                         flags: AccountFilterFlags::DEBITS
                             .with(AccountFilterFlags::CREDITS)
                             .with(AccountFilterFlags::REVERSED),
                         ..AccountFilter::default()
                     };
-                    Ok(self.client.get_account_transfers(&filter).await.map(drop).map_err(connection::failure)?)
+                    let history = self.client.get_account_transfers(&filter).await.map_err(connection::failure)?;
+                    check_history(history.value.items.len(), *number)
                 }
             }
         }

@@ -25,7 +25,7 @@ use tokio_postgres::{Client, NoTls, Statement, error::SqlState};
 use super::{
     jangbu::one_found,
     process::{self, User},
-    system::{Caller, System},
+    system::{Caller, System, check_history},
     workload::{Freshness, Mix, Payment, Request, Row, Work},
 };
 
@@ -227,7 +227,16 @@ impl System for Postgres {
             let open = "insert into accounts (id) select generate_series(0, $1::bigint) on conflict do nothing";
             client.execute(open, &[&last]).await?;
             client.batch_execute("vacuum analyze accounts").await?;
-            client.batch_execute("analyze transfers").await?;
+            Ok(())
+        }
+        .boxed()
+    }
+
+    /// Removes dead rows and gives the planner its statistics, so that autovacuum doesn't do so during the reads.
+    fn finish_preload(&self) -> BoxFuture<'_, Result<()>> {
+        async move {
+            let client = self.connect(0).await?;
+            client.batch_execute("vacuum analyze accounts, transfers").await?;
             Ok(())
         }
         .boxed()
@@ -313,7 +322,7 @@ impl Connection {
             Work::Order => &["select pay_order($1, $2, $3, $4)"],
             Work::Ride => &["select hold_ride($1, $2, $3, $4)", "select capture_ride($1, $2, $3, $4)"],
             Work::Lookup(_) => &["select * from accounts where id = $1"],
-            Work::History => &["(select * from transfers where debit_id = $1 order by id desc limit 10) \
+            Work::History(_) => &["(select * from transfers where debit_id = $1 order by id desc limit 10) \
                 union all (select * from transfers where credit_id = $1 order by id desc limit 10) \
                 order by id desc limit 10"],
         };
@@ -429,7 +438,8 @@ impl Caller for PostgresCaller {
                 Request::Lookup(number) => one_found(self.lookup(*number).await?, *number),
                 Request::History(number) => {
                     let Connection { client, statements } = &*self.connection;
-                    Ok(client.query(&statements[0], &[&(*number as i64)]).await.map(drop)?)
+                    let history = client.query(&statements[0], &[&(*number as i64)]).await?;
+                    check_history(history.len(), *number)
                 }
             }
         }

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
 
-use super::workload::{Request, Row};
+use super::workload::{HISTORY_TRANSFERS_COUNT, Request, Row};
 
 /// Three running replicas, which end on drop.
 pub trait System: Send + Sync {
@@ -22,6 +22,11 @@ pub trait System: Send + Sync {
 
     /// Creates the accounts from 0 to `count`, if they don't exist.
     fn open_accounts(&self, count: u64) -> BoxFuture<'_, Result<()>>;
+
+    /// Does the maintenance that an operator would do after a bulk load, outside of measured time.
+    fn finish_preload(&self) -> BoxFuture<'_, Result<()>> {
+        std::future::ready(Ok(())).boxed()
+    }
 
     /// The callers of a workload, each for its own task.
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>>;
@@ -51,6 +56,15 @@ pub trait Caller: Send {
     fn place(&self) -> usize {
         0
     }
+}
+
+/// Checks that a history has all the transfers that were asked for. A shorter history would be cheaper to read.
+pub fn check_history(transfers_count: usize, account: u64) -> Result<()> {
+    ensure!(
+        transfers_count == HISTORY_TRANSFERS_COUNT as usize,
+        "the history of account {account} has {transfers_count} transfers instead of {HISTORY_TRANSFERS_COUNT}"
+    );
+    Ok(())
 }
 
 /// The replicas by their role at the start of a workload.

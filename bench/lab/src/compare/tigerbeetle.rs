@@ -28,8 +28,8 @@ use tokio::{
 use super::{
     jangbu::{account_id, one_found},
     process,
-    system::{Caller, System},
-    workload::{ACCOUNTS_COUNT, Freshness, LARGEST, Payment, Request, Row, Work},
+    system::{Caller, System, check_history},
+    workload::{ACCOUNTS_COUNT, Freshness, HISTORY_TRANSFERS_COUNT, LARGEST, Payment, Request, Row, Work},
 };
 
 /// Its client retries for ever.
@@ -216,9 +216,14 @@ impl BeetleCaller {
             }
             Request::History(number) => {
                 let flags = AccountFilterFlags::Debits | AccountFilterFlags::Credits | AccountFilterFlags::Reversed;
-                let filter =
-                    AccountFilter { account_id: account_id(*number).0, limit: 10, flags, ..Default::default() };
-                Ok(self.client.get_account_transfers(filter).await.map(drop)?)
+                let filter = AccountFilter {
+                    account_id: account_id(*number).0,
+                    limit: HISTORY_TRANSFERS_COUNT,
+                    flags,
+                    ..Default::default()
+                };
+                let history = self.client.get_account_transfers(filter).await?;
+                check_history(history.len(), *number)
             }
         }
     }

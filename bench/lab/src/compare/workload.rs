@@ -11,6 +11,14 @@ pub const ACCOUNTS_COUNT_LARGE: u64 = 5_000_000;
 /// Transfers in the largest request.
 pub const LARGEST: u32 = 8_189;
 
+/// The number of transfers that a read of a history asks for, and must return.
+pub const HISTORY_TRANSFERS_COUNT: u32 = 10;
+
+/// The workload that loads the initial transfers. It has one caller, so that all systems book them in the same order.
+pub const PRELOAD: Row = pay("loading transfers", 1, 7_500, Mix::Uniform);
+/// So many requests load 300,000 transfers. Jangbu then has flushed most of them, as it flushes every 131,072.
+const PRELOAD_REQUESTS_COUNT: usize = 40;
+
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     pub name: &'static str,
@@ -49,8 +57,8 @@ pub enum Work {
     Ride,
     /// One account per request.
     Lookup(Freshness),
-    /// The newest ten transfers of one account.
-    History,
+    /// The newest transfers of one account. Only Jangbu uses the freshness: the other systems read at their leader.
+    History(Freshness),
 }
 
 /// Which accounts pay which.
@@ -101,10 +109,12 @@ pub const MAIN_ROWS: &[Row] = &[
     pay("transfers, largest requests", 4, LARGEST, Mix::Uniform),
     row("lookups, linearizable, 1,000 callers", 1_000, LINEARIZABLE),
     row("lookups, linearizable, 1,000 callers, unbatched", 1_000, LINEARIZABLE).by(Access::Unbatched),
-    row("histories, linearizable, 16 callers", 16, Work::History),
+    row("histories, linearizable, 16 callers", 16, Work::History(Freshness::Linearizable)),
+    row("histories, bounded staleness, 16 callers", 16, Work::History(Freshness::BoundedStaleness)),
 ];
 
-/// The workloads that `--all` adds.
+/// The workloads that `--all` adds. Random ids come late, because they remain in the indexes. The large workload is
+/// last, because its accounts remain.
 const OTHER_ROWS: &[Row] = &[
     SIXTEEN_CALLERS,
     pay("transfers, 16 callers, one client", 16, 1, Mix::Uniform).by(Access::OneClient),
@@ -130,7 +140,8 @@ const OTHER_ROWS: &[Row] = &[
     row("lookups, local, 1,000 callers", 1_000, LOCAL),
     row("lookups, local, 1,000 callers, unbatched", 1_000, LOCAL).by(Access::Unbatched),
     row("lookups, local, 1,000 callers, HTTP", 1_000, LOCAL).by(Access::Http),
-    row("histories, linearizable, 16 callers, one client", 16, Work::History).by(Access::OneClient),
+    row("histories, linearizable, 16 callers, one client", 16, Work::History(Freshness::Linearizable))
+        .by(Access::OneClient),
     pay("transfers, random ids, 100 callers", 100, 1, Mix::Uniform).with_random_ids(),
     pay("transfers, random ids, largest requests", 4, LARGEST, Mix::Uniform).with_random_ids(),
     Row { accounts_count: ACCOUNTS_COUNT_LARGE, ..pay("transfers, 5 million accounts, Zipf", 4, LARGEST, Mix::Zipf) },
@@ -142,6 +153,12 @@ pub const SIXTEEN_CALLERS: Row = pay("transfers, 16 callers", 16, 1, Mix::Unifor
 /// Returns all workloads, in the order of the report.
 pub fn all_rows() -> impl Iterator<Item = &'static Row> {
     MAIN_ROWS.iter().chain(OTHER_ROWS)
+}
+
+/// Returns the requests that every system books before it is measured.
+pub fn preload_requests() -> impl Iterator<Item = Request> {
+    let mut requests = Requests::new(PRELOAD, 0);
+    std::iter::repeat_with(move || requests.draw()).take(PRELOAD_REQUESTS_COUNT)
 }
 
 /// One transfer of a request; accounts by their numbers.
@@ -192,7 +209,7 @@ impl Requests {
             Work::Order => Request::Order(self.order()),
             Work::Ride => Request::Ride(self.order()),
             Work::Lookup(_) => Request::Lookup(self.account(Mix::Uniform)),
-            Work::History => Request::History(self.account(Mix::Uniform)),
+            Work::History(_) => Request::History(self.account(Mix::Uniform)),
         }
     }
 
@@ -250,21 +267,25 @@ impl Row {
         Row { ids: Ids::Random, ..self }
     }
 
-    /// Whether they differ at most in how Jangbu is reached, and in how it books an order.
+    /// Returns whether two rows differ at most in how Jangbu is reached, books an order, or reads a history.
     pub fn has_requests_of(&self, other: &Row) -> bool {
-        let requests = |row: &Row| (row.callers_count, row.work, row.accounts_count, row.ids);
-        requests(self) == requests(other)
+        let are_histories = matches!(self.work, Work::History(_)) && matches!(other.work, Work::History(_));
+        let is_same_work = self.work == other.work || are_histories;
+        is_same_work
+            && self.callers_count == other.callers_count
+            && self.accounts_count == other.accounts_count
+            && self.ids == other.ids
     }
 
     pub fn is_read(&self) -> bool {
-        matches!(self.work, Work::Lookup(_) | Work::History)
+        matches!(self.work, Work::Lookup(_) | Work::History(_))
     }
 
     /// Returns the number of operations in a request. An operation is a transfer, an order, a ride or a read.
     pub fn per_request(&self) -> u32 {
         match self.work {
             Work::Pay { per_request, .. } | Work::TwoPhase { per_request } => per_request,
-            Work::Order | Work::Ride | Work::Lookup(_) | Work::History => 1,
+            Work::Order | Work::Ride | Work::Lookup(_) | Work::History(_) => 1,
         }
     }
 }
@@ -291,6 +312,19 @@ mod tests {
             let mut other = Requests::new(*row, 1);
             assert!((0..4).all(|_| one.draw() == other.draw()), "{}", row.name);
         }
+    }
+
+    #[test]
+    fn the_preload_gives_every_account_a_full_history() {
+        let mut counts = vec![0; ACCOUNTS_COUNT as usize];
+        for request in preload_requests() {
+            let Request::Pay(payments) = request else { panic!("the preload has only transfers") };
+            for payment in payments {
+                counts[payment.debit as usize] += 1;
+                counts[payment.credit as usize] += 1;
+            }
+        }
+        assert!(counts.iter().all(|count: &u32| *count >= HISTORY_TRANSFERS_COUNT));
     }
 
     #[test]
