@@ -383,6 +383,19 @@ mod tests {
     }
 
     #[test]
+    fn files_with_the_same_name_get_directories_of_their_own() {
+        let arguments = Arguments {
+            file: PathBuf::new(),
+            config: vec!["a/node.toml".into(), "b/node.toml".into(), "c/node-2.toml".into()],
+            log: vec!["a/node.log".into(), "b/node.log".into()],
+            log_kib: 1,
+        };
+        let sources = arguments.sources(&mut Bundle::default());
+        let names: Vec<&str> = sources.iter().map(|source| source.name.as_str()).collect();
+        assert_eq!(names, ["here/1-node", "here/2-node", "here/3-node-2", "here/1-node", "here/2-node"]);
+    }
+
+    #[test]
     fn a_log_is_cut_at_the_beginning_of_a_line() {
         let path = std::env::temp_dir().join(format!("jangbu-tail-{}", std::process::id()));
         std::fs::write(&path, "first\nsecond\nthird\n").unwrap();
