@@ -7,6 +7,7 @@
 //!     node-1/config.toml            its configuration without secrets and comments
 //!     node-1/log.txt                the end of its output
 //!     node-1/inspect.json           of a stopped node: the newest log entries, vote, snapshots and state
+//!     here/1-NAME/                  the last three, for the first file of --config or --log
 //! ```
 //!
 //! Invariants
@@ -139,19 +140,21 @@ impl Arguments {
                 Err(failure) => bundle.missing(local_cluster::DEFAULT, &failure.message),
             }
         }
-        let named = |path: &Path| path.file_stem().map_or("file".into(), |stem| stem.to_string_lossy().into_owned());
-        sources.extend(self.config.iter().map(|path| Source {
-            name: format!("here/{}", named(path)),
-            config: Some(path.clone()),
-            log: None,
-        }));
-        sources.extend(self.log.iter().map(|path| Source {
-            name: format!("here/{}", named(path)),
-            config: None,
-            log: Some(path.clone()),
-        }));
+        for (index, path) in self.config.iter().enumerate() {
+            sources.push(Source { name: directory_of(index, path), config: Some(path.clone()), log: None });
+        }
+        for (index, path) in self.log.iter().enumerate() {
+            sources.push(Source { name: directory_of(index, path), config: None, log: Some(path.clone()) });
+        }
         sources
     }
+}
+
+/// Returns the bundle's directory for a file of --config or --log. The directories are numbered in the order of the
+/// options, because the files of several nodes usually have the same name.
+fn directory_of(index: usize, path: &Path) -> String {
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+    format!("here/{}-{stem}", index + 1)
 }
 
 #[derive(Default)]
