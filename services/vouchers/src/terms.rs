@@ -30,11 +30,19 @@ pub struct Scheme {
     /// A smaller payment is refused, in won. The minimum has no date, so that payments don't depend on a clock.
     #[serde(default)]
     pub payment_minimum: u64,
+    /// The number of days after a sale in which its merchant can cancel it. Later, only the operator can.
+    #[serde(default = "default_merchant_cancel_days")]
+    pub merchant_cancel_days: u16,
     pub budgets: Vec<Budget>,
     /// The sections of terms, oldest first.
     pub terms: Vec<Terms>,
     #[serde(default)]
     pub extensions: Vec<Extension>,
+}
+
+/// A week lets a terminal repeat its cancel after an outage that lasts over a long weekend.
+fn default_merchant_cancel_days() -> u16 {
+    7
 }
 
 /// Compensation by time: more days of validity for the vouchers that were bought in a period.

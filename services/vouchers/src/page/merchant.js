@@ -550,6 +550,7 @@ function outcomeMessage({ amount, payment, isCapture }, { status, reason }) {
       'It exceeds your digital sales that aren’t paid out yet, or you have a debt and its payout day has come.',
     ),
     account_frozen: t('가맹점 계좌가 동결되었습니다.', 'Your account is frozen.'),
+    cancel_period_over: t('취소 가능 기간이 지난 결제입니다.', 'The period for cancelling it is over.'),
   }[reason]
   return message(
     'bad',

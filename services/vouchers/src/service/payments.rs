@@ -43,6 +43,10 @@ const IN_DEBT: Refusal = Refusal {
 };
 const HAS_LIMIT: Refusal =
     Refusal { reason: "merchant_balance", detail: "a merchant with an overdraft limit can't cancel: ask the operator" };
+const CANCEL_PERIOD_OVER: Refusal = Refusal {
+    reason: "cancel_period_over",
+    detail: "the sale is too old for its merchant to cancel: ask the operator",
+};
 const NO_WALLET: Refusal = Refusal { reason: "no_such_wallet", detail: "there is no such wallet" };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +82,14 @@ pub struct Receipt {
     pub amount: u128,
     /// When the payer made it, in nanoseconds since the Unix epoch.
     pub at: u64,
+}
+
+/// The result of a payment's lookup.
+struct FoundPayment {
+    money: Transfer,
+    state: PaymentState,
+    /// The cluster's time as of the last write before the lookup, in nanoseconds since the Unix epoch.
+    log_time: u64,
 }
 
 impl Payment {
@@ -133,7 +145,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn repeat_payment(&self, payment: &Payment, money: &Transfer) -> Result<(Execution, PaymentState), Failure> {
         // The payment exists, perhaps by this call: no error may say that nothing was done.
         let found = self.find_payment(payment.key()).await.map_err(Failure::partly_done)?;
-        let (found, state) = found.ok_or_else(|| Failure::unexpected(money, Status::Exists))?;
+        let FoundPayment { money: found, state, .. } =
+            found.ok_or_else(|| Failure::unexpected(money, Status::Exists))?;
         if found.amount != money.amount || found.flags != money.flags {
             return Err(Failure::Conflict("exists_with_different_fields"));
         }
@@ -144,14 +157,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     pub async fn receipt(&self, actor: Actor, key: PaymentKey) -> Result<Receipt, Failure> {
         let readers = [Actor::Person(key.wallet), Actor::Merchant(key.merchant), Actor::Operator];
         authorize(readers.contains(&actor), "only its payer, its merchant or the operator reads a payment")?;
-        let (money, state) = self.find_payment(key).await?.ok_or(Failure::NotFound)?;
+        let FoundPayment { money, state, .. } = self.find_payment(key).await?.ok_or(Failure::NotFound)?;
         Ok(Receipt { state, amount: money.amount.0, at: money.timestamp })
     }
 
     /// Completes a card payment. Its state then is paid, or cancelled.
     pub async fn capture(&self, actor: Actor, key: PaymentKey) -> Result<Receipt, Failure> {
         authorize_payee(actor, key)?;
-        let (money, mut state) = self.find_payment(key).await?.ok_or(Failure::NotFound)?;
+        let FoundPayment { money, mut state, .. } = self.find_payment(key).await?.ok_or(Failure::NotFound)?;
         if state == PaymentState::Held {
             state = self.post_hold(key, &money).await?;
         }
@@ -167,22 +180,21 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             // Another call was faster, and a cancel may have followed it.
             Status::Exists => {
                 let found = self.find_payment(key).await.map_err(Failure::partly_done)?;
-                let (_, state) = found.ok_or(Failure::NotFound)?;
-                Ok(state)
+                Ok(found.ok_or(Failure::NotFound)?.state)
             }
             status => Err(Failure::of_status(&post, status)),
         }
     }
 
     /// Cancels a payment in any state. A payment that hasn't arrived is prevented, a hold is voided, and money that was
-    /// paid is returned.
+    /// paid is returned. After `merchant_cancel_days`, only the operator can have the money returned.
     pub async fn cancel_payment(&self, actor: Actor, key: PaymentKey) -> Result<(), Failure> {
         authorize_payee(actor, key)?;
         let [claim, _] = self.payment_transfers(key, 0);
         if let Burnt::Now | Burnt::Before = self.burn(claim.id).await? {
             return Ok(());
         }
-        let (money, state) =
+        let FoundPayment { money, state, log_time } =
             self.find_payment(key).await?.ok_or_else(|| Failure::unexpected(&claim, Status::Exists))?;
         if state == PaymentState::Cancelled {
             return Ok(());
@@ -196,7 +208,22 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 status => return Err(Failure::unexpected(&void, status)),
             }
         }
+        if actor != Actor::Operator {
+            // The burn above was a write, so log time is current, and an instance with a wrong clock can still cancel.
+            self.check_cancel_period(&money, Day::at(log_time)).await?;
+        }
         self.return_payment(actor, key.wallet, &money).await
+    }
+
+    /// Refuses a merchant's cancel of an old sale. Otherwise a person could leave money at a friendly shop for any
+    /// length of time, where it counts as used and lies outside the holding cap. May block on a quorum.
+    async fn check_cancel_period(&self, money: &Transfer, today: Day) -> Result<(), Failure> {
+        let sold = self.day_of_sale(money).await?;
+        let last_day = sold.plus_days(self.scheme.merchant_cancel_days);
+        if today > last_day {
+            return Err(CANCEL_PERIOD_OVER.into());
+        }
+        Ok(())
     }
 
     /// Returns a paid payment to its wallet, from the merchant's sales. If that is refused and the actor is the
@@ -258,7 +285,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Returns the money of a payment and its state, if the payment was made to this merchant.
-    async fn find_payment(&self, key: PaymentKey) -> Result<Option<(Transfer, PaymentState)>, Failure> {
+    async fn find_payment(&self, key: PaymentKey) -> Result<Option<FoundPayment>, Failure> {
         let [claim, money] = self.payment_transfers(key, 0);
         let post = self.chart.post(&money);
         let void = self.chart.void(&money);
@@ -281,7 +308,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         } else {
             PaymentState::Held
         };
-        Ok(Some((money, state)))
+        Ok(Some(FoundPayment { money, state, log_time: found.log_time }))
     }
 
     /// Returns the claim and the money of a payment.
