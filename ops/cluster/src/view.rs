@@ -352,6 +352,24 @@ mod tests {
     }
 
     #[test]
+    fn a_single_sample_has_no_load_and_no_rate_of_shed_calls() {
+        let only = sample(Instant::now(), 1_000, 500, 2);
+        let view = View::between(&only, &only);
+        assert_eq!(view.nodes[0].load, None);
+        assert_eq!(view.nodes[0].shed_per_second, None);
+    }
+
+    #[test]
+    fn percentiles_are_unknown_after_a_failed_fetch_of_metrics() {
+        let at = Instant::now();
+        let mut before = sample(at, 1_000, 500, 0);
+        before.nodes[0].metrics = None;
+        let view = View::between(&before, &sample(at + Duration::from_secs(1), 3_000, 598, 2));
+        assert_eq!(view.payment_p99_seconds, None);
+        assert_eq!(view.nodes[0].payment_p99_seconds, None);
+    }
+
+    #[test]
     fn replicas_at_one_index_agree_or_differ_and_at_others_cannot_be_compared() {
         let status = |id, digest, index| {
             let mut status = node(id, "Follower", digest).status.unwrap();
