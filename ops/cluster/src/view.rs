@@ -187,7 +187,7 @@ impl Row {
             log_sync_p99_seconds: percentile(0.99, metrics.histogram("jangbu_log_sync_duration_seconds", |_| true)),
             queue_requests: now("jangbu_queue_requests"),
             load: metrics.load(seconds),
-            shed_per_second: metrics.grown("jangbu_shed_total", |_| true).map(|count| count / seconds),
+            shed_per_second: metrics.rate("jangbu_shed_total", |_| true, seconds),
             memory_bytes: now("process_resident_memory_bytes"),
             disk_free_share: match (now("jangbu_disk_free_bytes"), now("jangbu_disk_size_bytes")) {
                 (Some(free), Some(size)) if size > 0.0 => Some(free / size),
@@ -241,19 +241,29 @@ impl<'a> Interval<'a> {
         Some(if now < before { now } else { now - before })
     }
 
-    /// Returns the share of the time in which the core threads or the client threads were busy, whichever is higher.
-    fn load(&self, seconds: f64) -> Option<f64> {
-        let busy = |threads: &str| self.grown("jangbu_busy_seconds_total", |labels| labels.contains(threads));
-        let core_seconds = busy("\"core\"")?;
-        let client_seconds = busy("\"clients\"")?;
-        Some(core_seconds.max(client_seconds) / seconds)
+    /// Returns a counter's increase per second, or `None` if a sample is missing or no time has passed.
+    fn rate(&self, name: &str, wanted: impl Fn(&str) -> bool, seconds: f64) -> Option<f64> {
+        if seconds <= 0.0 {
+            return None;
+        }
+        Some(self.grown(name, wanted)? / seconds)
     }
 
-    /// Returns a histogram's buckets, counting only the observations between the samples.
+    /// Returns the share of the time in which the core threads or the client threads were busy, whichever is higher.
+    fn load(&self, seconds: f64) -> Option<f64> {
+        let busy = |threads: &str| self.rate("jangbu_busy_seconds_total", |labels| labels.contains(threads), seconds);
+        let core_share = busy("\"core\"")?;
+        let client_share = busy("\"clients\"")?;
+        Some(core_share.max(client_share))
+    }
+
+    /// Returns a histogram's buckets, counting only the observations between the samples. Without both samples, it
+    /// returns no buckets.
     fn histogram(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Vec<Bucket> {
+        let Some(before) = self.before else { return Vec::new() };
         let Some(now) = self.now else { return Vec::new() };
         let now = now.buckets(name, &wanted);
-        let before = self.before.map(|before| before.buckets(name, &wanted)).unwrap_or_default();
+        let before = before.buckets(name, &wanted);
         // A count that fell was reset by a restart, so all current observations are new.
         let has_restarted = before.iter().zip(&now).any(|(before, now)| now.count < before.count);
         if before.len() != now.len() || has_restarted {
@@ -278,11 +288,8 @@ fn payments(nodes: &[Interval<'_>]) -> Vec<Bucket> {
 
 /// Returns a counter's increase per second, summed over the nodes, or `None` if no node has two samples.
 fn rate(nodes: &[Interval<'_>], name: &str, wanted: impl Fn(&str) -> bool, seconds: f64) -> Option<f64> {
-    let grown: Vec<f64> = nodes.iter().filter_map(|node| node.grown(name, &wanted)).collect();
-    if grown.is_empty() || seconds <= 0.0 {
-        return None;
-    }
-    Some(grown.iter().sum::<f64>() / seconds)
+    let rates = nodes.iter().filter_map(|node| node.rate(name, &wanted, seconds));
+    rates.reduce(|sum, rate| sum + rate)
 }
 
 /// Estimates a percentile from a histogram's buckets, or returns `None` if the histogram is empty.
