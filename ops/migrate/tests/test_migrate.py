@@ -403,6 +403,15 @@ class Assess(Case):
         (warning,) = self.bank(key="bigint").assess()["warnings"]
         self.assertIn("numeric(39)", warning)
 
+    def test_an_encoding_that_lacks_characters_is_warned_of(self):
+        (warning,) = self.bank(encoding="EUC_KR").assess()["warnings"]
+        self.assertIn("EUC_KR", warning)
+
+    def test_the_advice_says_with_which_of_several_rows_to_begin(self):
+        bank = self.bank()
+        bank.sql("INSERT INTO payments VALUES (901, 2, 3, 1e9), (902, 3, 4, 1e9)")
+        self.assertIn("the first refused row", bank.migrate("assess", code=3).stderr)
+
     def test_a_union_of_filtered_branches_needs_only_their_index(self):
         bank = self.bank(payments=2_000)
         bank.configure(transfers=f"{TRANSFERS} WHERE payer = 1 UNION ALL {TRANSFERS} WHERE payer <> 1")
