@@ -74,9 +74,20 @@ impl Arguments {
             (rows, balances) => {
                 let message =
                     format!("the source has {rows} row(s) with problems, and {balances} balance(s) that differ");
-                Err(Failure::new(Kind::Unhealthy, message).advise("correct them in the source, or in the queries"))
+                Err(Failure::new(Kind::Unhealthy, message).advise(advice(&report.problems)))
             }
         }
+    }
+}
+
+/// Returns what to do about a failed assessment. A bad row funds nothing, so one fault can have many rows refused.
+fn advice(problems: &[Problem]) -> &'static str {
+    let has_refused_row = problems.iter().any(|problem| problem.kind == ProblemKind::Refused);
+    if has_refused_row && problems.len() > 1 {
+        "correct the invalid rows and the first refused row, in the source or in the queries, and assess again: later \
+         rows may only lack the money of these rows"
+    } else {
+        "correct them in the source, or in the queries"
     }
 }
 
