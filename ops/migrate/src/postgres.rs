@@ -157,6 +157,15 @@ impl Connection<'_> {
         self.client.query_one(query, &[]).await.and_then(|row| row.try_get(0)).map_err(failure)
     }
 
+    /// Returns the name of the database's encoding, if that encoding can't hold all characters of Unicode.
+    pub async fn limited_encoding(&self) -> Result<Option<String>, Failure> {
+        let encoding: String = self.value("SELECT getdatabaseencoding()::text").await?;
+        match encoding.as_str() {
+            "UTF8" | "SQL_ASCII" => Ok(None),
+            _ => Ok(Some(encoding)),
+        }
+    }
+
     /// Returns the SQL that selects these columns from the query of transfers, followed by a clause.
     pub fn transfers(&self, columns: &str, clause: &str) -> String {
         format!("SELECT {columns} FROM {} {clause}", self.source.transfers)

@@ -51,6 +51,7 @@ impl Arguments {
             report.problems.extend(source.future_positions().await?.into_iter().map(in_future));
             report.warnings.extend(warning_of_order(&extract)?);
             report.warnings.extend(warnings_of_database(&source).await?);
+            report.warnings.extend(warning_of_encoding(&source).await?);
         }
 
         let client =
@@ -137,6 +138,15 @@ fn warnings_of_columns(extract: &Extract) -> Vec<String> {
         );
     }
     warnings
+}
+
+/// Warns if the ledger can hold text that the database can't take back.
+async fn warning_of_encoding(source: &Connection<'_>) -> Result<Option<String>, Failure> {
+    let Some(encoding) = source.limited_encoding().await? else { return Ok(None) };
+    Ok(Some(format!(
+        "the database's encoding {encoding} lacks characters such as emoji, at which a statement of `failback` fails \
+         if it reads the event's JSON: keep them out of the new application's text"
+    )))
 }
 
 /// Returns warnings about the database's indexes, types, privileges and sequences.

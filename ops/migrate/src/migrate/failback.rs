@@ -287,7 +287,7 @@ impl<'a> Failback<'a> {
             extract,
             has_account_uuids,
             has_transfer_uuids,
-            needs_escapes: reader.value("SELECT getdatabaseencoding() NOT IN ('UTF8', 'SQL_ASCII')").await?,
+            needs_escapes: reader.limited_encoding().await?.is_some(),
         }))
     }
 
