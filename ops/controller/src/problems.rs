@@ -101,7 +101,8 @@ impl fmt::Display for Problem {
             Reason::EmptyVolume => write!(
                 f,
                 "{subject} has an empty volume, and there is no quorum: it isn't enrolled, and no second cluster is \
-                 bootstrapped; bring the other volumes back, or recover by the runbook JangbuClusterLost"
+                 bootstrapped; bring the other volumes back, or recover by the runbook JangbuClusterLost; if the \
+                 installation is new and no client has used it, install again into a new namespace"
             ),
             Reason::UnknownVolume => write!(
                 f,
