@@ -278,6 +278,20 @@ async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
 }
 
 #[tokio::test]
+async fn an_error_in_the_settings_names_the_variables_and_flags_that_override_the_file() {
+    let cluster = Cluster::not_started(Settings::default());
+    let mut check = Command::new(jangbud());
+    check.arg("--config").arg(&cluster.node(1).config);
+    check.args(["--check", "--set", "network=metro"]);
+    check.env("JANGBU__LIMITS__READS_MAX", "0");
+    let refused = check.output().expect("it starts");
+    assert_eq!(refused.status.code(), Some(USAGE));
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(error.contains("JANGBU__LIMITS__READS_MAX"), "{error}");
+    assert!(error.contains("--set network"), "{error}");
+}
+
+#[tokio::test]
 async fn a_variable_that_is_not_utf_8_is_refused_only_if_it_is_a_setting() {
     let cluster = Cluster::not_started(Settings::default());
     for (name, expected) in [("OTHER", SUCCESS), ("JANGBU__DATA_CENTER", USAGE)] {
