@@ -97,7 +97,7 @@ fn main() -> ExitCode {
     let mut config = match read_config(&arguments) {
         Ok(config) => config,
         Err(message) => {
-            eprintln!("jangbud: {}: {message}", arguments.config.display());
+            eprintln!("jangbud: {message}");
             return ExitCode::from(2);
         }
     };
@@ -331,7 +331,8 @@ async fn serve(config: NodeConfig, environment: Environment) -> anyhow::Result<(
 }
 
 fn read_config(arguments: &Arguments) -> Result<NodeConfig, String> {
-    let toml = fs::read_to_string(&arguments.config).map_err(|error| error.to_string())?;
+    let file = arguments.config.display();
+    let toml = fs::read_to_string(&arguments.config).map_err(|error| format!("{file}: {error}"))?;
     let mut environment = Vec::new();
     for (name, value) in std::env::vars_os() {
         let name = name.to_string_lossy().into_owned();
@@ -340,7 +341,13 @@ fn read_config(arguments: &Arguments) -> Result<NodeConfig, String> {
             environment.push((name, value));
         }
     }
-    NodeConfig::read(&toml, environment, arguments.set.clone())
+
+    // The settings are checked together, so an error names all their sources.
+    let mut sources = vec![file.to_string()];
+    sources.extend(environment.iter().map(|(name, _)| name.clone()));
+    sources.extend(arguments.set.iter().map(|(key, _)| format!("--set {key}")));
+    let sources = sources.join(" or ");
+    NodeConfig::read(&toml, environment, arguments.set.clone()).map_err(|error| format!("{sources}: {error}"))
 }
 
 /// Installs the global logger. Returns the guard that flushes the log, and the counter of lost lines.
