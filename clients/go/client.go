@@ -146,7 +146,7 @@ func (c *Config) setDefaults() {
 func (c *Config) checkBounds() error {
 	switch {
 	case len(c.Nodes) == 0:
-		return invalid("Nodes", "is empty")
+		return invalid("Nodes", "is empty (ConfigFromEnv reads it from JANGBU_HTTP_ENDPOINTS)")
 	case c.ClusterID != "" && !clusterIDPattern.MatchString(c.ClusterID):
 		return invalid("ClusterID", "must be 32 lowercase hexadecimal digits")
 	case !consistencyPattern.MatchString(string(c.Read)):
