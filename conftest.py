@@ -40,7 +40,6 @@ class Needs:
 
 
 CLUSTER = ["jangbu", "jangbud"]
-SERVICES = ["jangbu-controller", "jangbu-fraud", "jangbu-publish", "jangbu-tlog", "jangbu-vouchers"]
 POSTGRESQL = ["postgres", "openssl", "setpriv"]
 NEEDS = {
     "clients/python/tests": Needs("clients", [], ["openssl"]),
@@ -50,7 +49,7 @@ NEEDS = {
     "services/publish/tests": Needs("events", [*CLUSTER, "jangbu-publish"], [*POSTGRESQL, "nats-server", "kcat", "ps"]),
     "services/tlog/tests": Needs("events", [*CLUSTER, "jangbu-tlog"], ["go"]),
     "services/vouchers/tests/acceptance": Needs("vouchers", [*CLUSTER, "jangbu-vouchers"], ["curl", "faketime"]),
-    "tests/docs": Needs("docs", [*CLUSTER, *SERVICES], []),
+    "tests/docs": Needs("docs", CLUSTER, []),
     "tests/network": Needs("cluster", CLUSTER, ["curl", "unshare"]),
 }
 

@@ -62,9 +62,9 @@ suite_lint() {
 }
 
 suite_docs() {
-    stage "the site and its links" docs/build.sh
     build_for "all programs" --bins
-    stage "tutorial, README and help" python_tests tests/docs
+    stage "the site, its help pages and its links" docs/build.sh
+    stage "tutorial and README" python_tests tests/docs
 }
 
 suite_cluster() {

@@ -10,21 +10,31 @@ concurrency: site
 jobs:
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 10
+    timeout-minutes: 90
+    container: rust:1.95.0-bookworm
     permissions:
       contents: read
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # ci.yml fills this cache.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          shared-key: release
+          save-if: false
+      - name: Build the programs, whose help is a part of the site
+        shell: bash
+        run: . ops/prepare.sh && prepare_build && build --bins
       # The scripts install the tools of environment.yml with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: docs/build.sh "$RUNNER_TEMP/site"
+      - run: docs/build.sh target/site
       - uses: actions/upload-pages-artifact@v3
         with:
-          path: ${{ runner.temp }}/site
+          path: target/site
 
   # The only job that may write. It runs no code of the repository.
   publish:

@@ -3,7 +3,7 @@
 //! A page marks each table with a line `<!-- generated: NAME … -->` above it, and a line `<!-- end -->` below it. The
 //! command in [`UPDATE`] rewrites what is between them. Each page has one test, because tests run in parallel.
 //!
-//! Not here: the help pages (`ops/cli/src/cli.rs`, `tests/docs/test_help.py`).
+//! Not here: the help pages (`docs/site/add_help.py`).
 
 mod limits;
 mod roles;

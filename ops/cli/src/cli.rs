@@ -1,7 +1,5 @@
 //! The command line of `jangbu`: the tree of subcommands, and their groups in `--help`.
 //!
-//! A test generates docs/reference/cli.md from these definitions.
-//!
 //! Not here: what a subcommand does (its own file), global options (`ops/cluster/src/connection.rs`).
 
 use std::process::ExitCode;
@@ -250,44 +248,6 @@ mod tests {
         let (own, global) = help.split_once("Global options:").expect("global options have a heading");
         assert!(own.contains("--ledger") && !own.contains("--endpoints") && !own.contains("--token-file"), "{help}");
         assert!(global.contains("--endpoints") && global.contains("--token-file"), "{help}");
-    }
-
-    #[test]
-    fn the_reference_matches_the_definitions() {
-        const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p jangbu-cli --lib the_reference";
-        let root = Cli::command();
-        let mut reference = format!(
-            "# The `jangbu` command\n\nGenerated from the help texts by `{UPDATE}`; don't edit. \
-             Every command accepts the global options.\n\n{}",
-            help_block(&root, "jangbu")
-        );
-        for name in GROUPS.iter().flat_map(|(_, names)| names.iter()) {
-            reference += &section(root.find_subcommand(name).expect("the command exists"), "jangbu", "##");
-        }
-        let path = "../../docs/reference/cli.md";
-        if std::env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1") {
-            std::fs::write(path, &reference).expect("the reference is writable");
-        }
-        assert!(std::fs::read_to_string(path).is_ok_and(|text| text == reference), "{path} is outdated: {UPDATE}");
-    }
-
-    /// Returns the reference of a command and its subcommands, in Markdown.
-    fn section(command: &clap::Command, parent: &str, level: &str) -> String {
-        let name = format!("{parent} {}", command.get_name());
-        let body = if command.has_subcommands() {
-            let subcommands: String = command.get_subcommands().map(|child| section(child, &name, "###")).collect();
-            format!("{}.\n{subcommands}", command.get_about().unwrap_or_default())
-        } else {
-            help_block(&command.clone().disable_help_flag(true), &name)
-        };
-        format!("\n{level} {name}\n\n{body}")
-    }
-
-    /// Renders a command's help, independent of terminal and environment. Apart from its parent, it has no global
-    /// options.
-    fn help_block(command: &clap::Command, name: &str) -> String {
-        let command = command.clone().mut_args(|argument| argument.hide_env_values(true));
-        format!("```text\n{}```\n", command.bin_name(name).term_width(140).render_help())
     }
 
     #[test]
