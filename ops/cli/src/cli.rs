@@ -96,7 +96,7 @@ pub enum Command {
     /// Create, read and control accounts: create, show, history, list, freeze, unfreeze, set-limit.
     #[command(subcommand)]
     Account(account::Command),
-    /// Book and read whole payments: pay, hold, capture, void, refund, get.
+    /// Book and read whole payments: pay, hold, capture, void, refund, show.
     #[command(subcommand)]
     Transaction(transaction::Command),
     /// Create and read transfers: create, show, post, void, refund, list.
