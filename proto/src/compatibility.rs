@@ -1,11 +1,15 @@
 //! Tests that `ledger.proto` changes only in ways that existing clients don't notice.
 //!
-//! `jangbu/v1/ledger.stable.txt` has one line for each RPC, message, field and enum value that was ever published.
-//! Every line must still describe the API, and every element of the API must have a line. `UPDATE_GOLDENFILES=1` adds
-//! the lines of new elements, and never removes a line.
+//! `jangbu/v1/ledger.stable.txt` has one line for each RPC, message, field, enum value, status and flag that was ever
+//! published. Every line must still describe the API, and every element of the API must have a line.
+//! `UPDATE_GOLDENFILES=1` adds the lines of new elements, and never removes a line.
 
 use std::{collections::BTreeSet, fs};
 
+use jangbu_ledger::{
+    AccountFilterFlags, AccountFlags, CreateAccountStatus, CreateTransferStatus, QueryFilterFlags, StepStatus,
+    TransferFlags,
+};
 use prost::Message as _;
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet,
@@ -17,7 +21,9 @@ const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p jangbu-proto --lib comp
 
 #[test]
 fn the_grpc_api_keeps_all_that_was_published() {
-    let current = lines_of(&ledger_proto());
+    let mut current = lines_of(&ledger_proto());
+    add_statuses(&mut current);
+    add_flags(&mut current);
     let listing = fs::read_to_string(LISTING).unwrap_or_default();
     let published: BTreeSet<String> = listing.lines().map(str::to_owned).collect();
 
@@ -126,5 +132,38 @@ fn add_enums(lines: &mut BTreeSet<String>, scope: &str, enums: &[EnumDescriptorP
         for value in &enumeration.value {
             lines.insert(format!("value {scope}{}.{} = {}", enumeration.name(), value.name(), value.number()));
         }
+    }
+}
+
+/// Adds the numbers of the statuses, which `ledger.proto` declares only as integers.
+fn add_statuses(lines: &mut BTreeSet<String>) {
+    for status in CreateAccountStatus::ALL {
+        lines.insert(format!("status Account.{status} = {}", status.code()));
+    }
+    for status in CreateTransferStatus::ALL {
+        lines.insert(format!("status Transfer.{status} = {}", status.code()));
+    }
+    for status in StepStatus::ALL {
+        lines.insert(format!("status Step.{status} = {}", status.code()));
+    }
+    // These two statuses have the same numbers for accounts, transfers and steps.
+    for status in [CreateTransferStatus::QuotaExceeded, CreateTransferStatus::LowDiskSpace] {
+        lines.insert(format!("status {status} = {}", status.code()));
+    }
+}
+
+/// Adds the values of the flags, which `ledger.proto` declares only as integers.
+fn add_flags(lines: &mut BTreeSet<String>) {
+    for (name, flag) in AccountFlags::NAMES {
+        lines.insert(format!("flag Account.{name} = {}", flag.0));
+    }
+    for (name, flag) in TransferFlags::NAMES {
+        lines.insert(format!("flag Transfer.{name} = {}", flag.0));
+    }
+    for (name, flag) in AccountFilterFlags::NAMES {
+        lines.insert(format!("flag AccountFilter.{name} = {}", flag.0));
+    }
+    for (name, flag) in QueryFilterFlags::NAMES {
+        lines.insert(format!("flag QueryFilter.{name} = {}", flag.0));
     }
 }
