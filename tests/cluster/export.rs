@@ -177,7 +177,7 @@ fn export(cluster: &Cluster, arguments: &[&str]) -> Value {
 }
 
 /// Reads a table of a CSV export. Each row maps the names of the columns to its cells, which are still escaped.
-pub(crate) fn read_table(directory: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
+fn read_table(directory: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
     let file = fs::read_to_string(directory.join(format!("{table}.csv"))).expect("it was written");
     let mut lines = file.lines().map(cells);
     let names = lines.next().expect("there is a header");

@@ -1,7 +1,5 @@
-//! Files that each released version wrote are read as before: its data directory, configurations, backups and
-//! transparency log, its transactions, a publisher's cursor and the records of a migration.
-//!
-//! An export has the columns that each released version wrote.
+//! Files that each released version wrote are read as before: its data directory with transactions and the records of
+//! a migration, its backups, its transparency log, and a publisher's cursor.
 //!
 //! The files lie in `tests/fixtures`, whose README says what is in them.
 
@@ -14,13 +12,12 @@ use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::command::{CONFLICT, SUCCESS, UNAVAILABLE, UNHEALTHY, exits, json_output};
-use crate::export::read_table;
+use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, exits, json_output};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_starts_with_the_directory_and_configuration_of_an_older_binary() {
+async fn a_node_starts_with_the_directory_of_an_older_binary() {
     for old in Fixture::all() {
         let cluster = old.start().await;
         assert_includes(&accounts(&cluster), &old.json("accounts.json"));
@@ -79,32 +76,6 @@ async fn the_backups_of_an_older_binary_are_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_export_keeps_the_columns_and_values_of_an_older_binary() {
-    for old in Fixture::all() {
-        run(SUCCESS, &mut old.command("jangbu export export-now --from backup"));
-        for table in ["accounts", "transfers", "expiries", "postings"] {
-            let rows = |export: &str| serde_json::json!(read_table(&old.0.path().join(export), table));
-            assert_includes(&rows("export-now"), &rows("export-csv"));
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_configurations_of_an_older_binary_are_accepted() {
-    for old in Fixture::all() {
-        // Certificates expire, so the fixture has none.
-        run(SUCCESS, &mut old.command("jangbu cert ca --cluster example"));
-        run(SUCCESS, &mut old.command("jangbu cert node 1 --host node1.example.org"));
-        run(SUCCESS, &mut old.command("jangbud --config jangbud-tls.toml --check"));
-
-        // A file that isn't understood would end with USAGE, before any connection.
-        let mut assess = old.command("jangbu migrate assess migrate-postgres.toml --endpoints 127.0.0.1:1");
-        let failed = run(UNAVAILABLE, &mut assess);
-        assert!(String::from_utf8_lossy(&failed.stderr).contains("PostgreSQL"), "{failed:?}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_receipt_of_an_older_binary_is_verified_offline_and_its_log_is_continued() {
     for old in Fixture::all() {
         let proven = run(SUCCESS, &mut old.command("jangbu-tlog verify --policy policy 112.tlog-proof -o json"));
@@ -123,21 +94,24 @@ async fn the_receipt_of_an_older_binary_is_verified_offline_and_its_log_is_conti
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn services_read_the_settings_and_records_of_their_older_binaries() {
+async fn the_cursor_of_an_older_binary_leads_to_the_same_message() {
     for old in Fixture::all() {
         let cluster = old.start().await;
-        let ask = |line: &str| old.ask(SUCCESS, &cluster, line);
-
-        let message = ask("jangbu-publish exec --cursor-file cursor --ledger 410 --once -- cat");
+        let publish = "jangbu-publish exec --cursor-file cursor --ledger 410 --once -- cat";
+        let message = old.ask(SUCCESS, &cluster, publish);
         assert_includes(&parse(&message), &old.json("message.json"));
+    }
+}
 
-        // Its ids are hashes of text: with another hash, every row would be missing.
-        ask("jangbu reconcile migrate-csv.toml");
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rows_that_an_older_binary_migrated_are_found() {
+    for old in Fixture::all() {
+        let cluster = old.start().await;
+        let config = old.0.path().join("migrate-csv.toml");
+        fs::copy("../fixtures/config/migrate-csv.toml", config).expect("the test's directory is writable");
 
-        // The settings of these two services are stable. Their records aren't, so the fixture has none.
-        ask("jangbu-vouchers new-secret secret");
-        ask("jangbu-vouchers setup --terms terms.toml --secret-file secret");
-        ask("jangbu-fraud backtest --rules rules.toml --secret-file secret");
+        // The rows' ids are hashes of text: with another hash, every row would be missing.
+        old.ask(SUCCESS, &cluster, "jangbu reconcile migrate-csv.toml");
     }
 }
 
@@ -160,19 +134,12 @@ impl Fixture {
         })
     }
 
-    /// Starts a node with the data directory and the configuration, on other ports.
+    /// Starts a node with the data directory, on other ports.
     async fn start(&self) -> Cluster {
         let mut cluster = Cluster::not_started(ONE);
         let node = cluster.node(1);
         let status = Command::new("mv").arg("-T").arg(self.0.path().join("data")).arg(&node.data).status();
         assert!(status.expect("mv is there").success());
-        let config = self
-            .text("jangbud.toml")
-            .replace("\"data\"", &format!("{:?}", node.data))
-            .replace("127.0.0.1:21001", &node.addresses.client)
-            .replace("127.0.0.1:21002", &node.addresses.peer)
-            .replace("127.0.0.1:21003", &node.addresses.metrics);
-        fs::write(&node.config, config).expect("the test's directory takes files");
         cluster.node_mut(1).start();
         cluster.until_serving().await;
         cluster

@@ -1,4 +1,4 @@
-//! Errors for people and scripts: a message, advice, and a stable exit code.
+//! Errors for people and scripts: a message, advice, and an exit code.
 //!
 //! Invariants
 //! * Exit codes are an interface: a new kind gets a new number.

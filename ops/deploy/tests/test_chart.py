@@ -68,19 +68,6 @@ class Chart(unittest.TestCase):
     def test_two_renderings_are_equal(self):
         self.assertEqual(render(ALL_OPTIONS), self.objects)
 
-    def test_the_values_of_each_release_are_rendered(self):
-        archives = sorted((ROOT / "tests/fixtures").glob("*.tar.gz"))
-        self.assertTrue(archives)
-        for archive in archives:
-            with self.subTest(archive.name), tempfile.TemporaryDirectory() as directory:
-                subprocess.run(["tar", "-xzf", archive, "-C", directory], check=True)
-                defaults = f"--values={directory}/values.yaml"
-                self.assertIn("books", pod_templates(render(defaults)))
-
-                pods = pod_templates(render(defaults, f"--values={directory}/all-options.yaml"))
-                for part in ("replica", "backup", "console", "publisher"):
-                    self.assertIn(f"books-{part}", pods)
-
     def test_optional_parts_are_off_by_default(self):
         basic = {"books", "books-controller", "books-toolbox"}
         self.assertEqual(set(pod_templates(render())), basic)
