@@ -376,6 +376,7 @@ mod tests {
             "jangbu://demo/replica/4",
             "jangbu://demo.eu-1/client/shop?roles=reader+writer&ledgers=700+710",
             "jangbu://demo/client/anna?roles=operator+auditor+admin&ledgers=all",
+            "jangbu://demo/client/fraud?roles=freezer&ledgers=700",
             "jangbu://demo/client/nobody?roles=&ledgers=",
         ] {
             assert_eq!(Identity::from_uri(uri).unwrap().to_uri(), uri);

@@ -1,5 +1,5 @@
 //! Files that each released version wrote are read as before: its data directory with transactions and the records of
-//! a migration, its backups, its transparency log, and a publisher's cursor.
+//! a migration, its backups, its transparency log, a publisher's cursor, and a token.
 //!
 //! The files lie in `tests/fixtures`, whose README says what is in them.
 
@@ -12,7 +12,7 @@ use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, exits, json_output};
+use crate::command::{CONFLICT, DENIED, SUCCESS, UNHEALTHY, exits, json_output};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
 
@@ -115,6 +115,25 @@ async fn the_rows_that_an_older_binary_migrated_are_found() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_token_of_an_older_binary_keeps_its_role_and_ledger() {
+    for old in Fixture::all() {
+        let cluster = old.start_with(Settings { tls: true, ..ONE }).await;
+        let certs = cluster.certs.as_ref().expect("the cluster has TLS");
+        let ca = certs.dir.join("client-authority.crt").display().to_string();
+        let token = old.0.path().join("reader.token").display().to_string();
+        let with_token = |expected: i32, line: &str| {
+            let mut arguments = vec!["--ca", ca.as_str(), "--token-file", token.as_str()];
+            arguments.extend(line.split(' '));
+            exits(expected, &cluster, &arguments);
+        };
+
+        with_token(SUCCESS, "account list --ledger 410");
+        with_token(DENIED, "account list --ledger 998");
+        with_token(DENIED, "account create --id 9000 --ledger 410 --code 1");
+    }
+}
+
 /// An unpacked archive.
 struct Fixture(TempDir);
 
@@ -134,9 +153,13 @@ impl Fixture {
         })
     }
 
-    /// Starts a node with the data directory, on other ports.
+    /// Starts a node with the data directory, on other ports and without TLS.
     async fn start(&self) -> Cluster {
-        let mut cluster = Cluster::not_started(ONE);
+        self.start_with(ONE).await
+    }
+
+    async fn start_with(&self, settings: Settings) -> Cluster {
+        let mut cluster = Cluster::not_started(settings);
         let node = cluster.node(1);
         let status = Command::new("mv").arg("-T").arg(self.0.path().join("data")).arg(&node.data).status();
         assert!(status.expect("mv is there").success());
