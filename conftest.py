@@ -50,6 +50,7 @@ NEEDS = {
     "services/tlog/tests": Needs("events", [*CLUSTER, "jangbu-tlog"], ["go"]),
     "services/vouchers/tests/acceptance": Needs("vouchers", [*CLUSTER, "jangbu-vouchers"], ["curl", "faketime"]),
     "tests/docs": Needs("docs", CLUSTER, []),
+    "tests/fixtures": Needs("clients", [], []),
     "tests/network": Needs("cluster", CLUSTER, ["curl", "unshare"]),
 }
 

@@ -81,6 +81,7 @@ suite_cluster() {
 suite_clients() {
     build_for "all programs" --bins
     stage "libraries" clients/test.sh
+    stage "the HTTP API of each release" python_tests tests/fixtures --reruns=0
 }
 
 suite_ecosystems() {
