@@ -13,6 +13,8 @@ permissions: {}
 env:
   # The host of the container registry that accepts this repository's token, from the repository's variables.
   REGISTRY: ${{ vars.REGISTRY }}
+  # The maintainer of the Debian package, as `Name <address>`.
+  PACKAGE_MAINTAINER: ${{ vars.PACKAGE_MAINTAINER }}
 
 defaults:
   run:
@@ -42,6 +44,8 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: The repository has the variable REGISTRY
         run: test -n "$REGISTRY"
+      - name: The repository has the variable PACKAGE_MAINTAINER
+        run: test -n "$PACKAGE_MAINTAINER"
       - name: The tag has the version of Cargo.toml
         run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       # The scripts install the tools of environment.yml with it.

@@ -5,6 +5,7 @@
 #   ops/release/build.sh --binaries DIR OUT   packages the programs in DIR, which must be built from these sources
 #
 # IMAGE_REPOSITORY, such as registry.example.org/team/jangbu, becomes the packaged chart's default image.
+# PACKAGE_MAINTAINER, as `Name <address>`, is the Debian package's maintainer. The default is the last commit's author.
 # docs/operating/install.md lists the artifacts; check.sh tests them.
 set -euo pipefail
 usage() { sed -n '2,/^set /s/^# \?//p' "$0"; exit "$1"; }
@@ -26,6 +27,7 @@ use_tools helm:kubernetes-helm
 
 programs=(jangbu jangbud jangbu-{publish,tlog,fraud,vouchers,controller})
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+maintainer=${PACKAGE_MAINTAINER:-$(git log -1 --format='%an <%ae>')}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # The layout of a prefix such as /usr/local. The archive, the Debian package and the image are all made from it.
@@ -89,7 +91,7 @@ write_deb() {
 Package: jangbu
 Version: $version
 Architecture: $(dpkg --print-architecture)
-Maintainer: $(git log -1 --format='%an <%ae>')
+Maintainer: $maintainer
 Installed-Size: $(du -sk "$package/usr" | cut -f1)
 Depends: ${depends#shlibs:Depends=}, passwd
 Recommends: ca-certificates
