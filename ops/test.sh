@@ -14,14 +14,15 @@
 #       console    the console, in a browser
 #       vouchers   the voucher pages, in a browser; paper vouchers and settlement
 #       budget     instructions, allocations and bytes written for each transfer
+#       upgrade    a rolling upgrade from an older build under load, and its rollback
 #       sim        every scenario of the simulation, two minutes of seeds, and the outside checker of histories
 #       kubernetes the Helm chart, its controller and auto scaling, on a real Kubernetes; as root
 #       compose    the commands of compose.yaml in the image, without a Docker engine; as root
 #   ops/test.sh all        what CI runs: the default, lint, docs, cluster, clients, events and sim
 #   ops/test.sh nightly    kubernetes, compose and long; hours, as root
-#   ops/test.sh long       ecosystems, migration, console, vouchers, budget, plain cargo test, advisories, all faults,
-#                          fuzzing, planted bugs, and scenarios and random plans with fresh seeds and openraft's
-#                          assertions; hours, as root
+#   ops/test.sh long       ecosystems, migration, console, vouchers, budget, upgrade, plain cargo test, advisories,
+#                          all faults, fuzzing, planted bugs, and scenarios and random plans with fresh seeds and
+#                          openraft's assertions; hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
 # One test: cargo test -p CRATE NAME, or pytest DIRECTORY -k NAME.
@@ -120,6 +121,11 @@ suite_budget() {
     stage "budgets" "$binaries/jangbu-budget"
 }
 
+suite_upgrade() {
+    build_for "all programs" --bins
+    stage "rolling upgrade and rollback" tests/upgrade/run.sh
+}
+
 suite_sim() {
     build_for "all programs" --bins
     stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
@@ -158,6 +164,7 @@ suite_long() {
     suite_console
     suite_vouchers
     suite_budget
+    suite_upgrade
     stage "plain cargo test, in the dev profile" cargo test --locked --no-fail-fast
     stage "security advisories" deny advisories
     stage "all faults" bench/lab/run.sh faults
