@@ -19,11 +19,17 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # sudo replaces the PATH, on which the lab must find Go and the other languages.
 as_root_with_path() { as_root env "PATH=$PATH" "$@"; }
 
+# PostgreSQL refuses to run as root, and no other user can reach the tools in root's home directory.
+use_postgres() {
+    [ "$(id -u)" -ne 0 ] || tools=/var/cache/jangbu/tools
+    use_tools postgres:postgresql
+}
+
 prepare_build
 launcher='exec'
 case " $* " in
     *" --help "* | *" -h "*) ;;
-    *" compare "*) need pg_lsclusters:postgresql ;; # the cluster that the package starts is not touched
+    *" compare "*) use_postgres ;;
     *" rush "*) need python3 node:nodejs npm javac:default-jdk-headless; use_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; launcher=as_root ;;
     *" drill "*) [ "$(id -u)" -ne 0 ] || need ip:iproute2 nft:nftables ;;

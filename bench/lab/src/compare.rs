@@ -24,7 +24,6 @@ mod jangbu;
 mod measure;
 mod name;
 mod postgres;
-mod process;
 mod report;
 mod system;
 mod tigerbeetle;

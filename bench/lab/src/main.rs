@@ -10,6 +10,7 @@
 //!     scalability       a reconnection storm; cost, restart, replacement and restore with a long history
 //!
 //!     nodes             a cluster that ends with the experiment;  confinement, network: its CPUs and its network
+//!     process           starts and ends the programs of other systems;  postgres: PostgreSQL's programs
 //!     http_pool         an HTTP/1.1 client that is cheap enough to overload a server from one CPU
 //!     usage             CPU time, memory and bytes written, from /proc
 //!     results           the machine, medians and recovery;  svg: elements of charts
@@ -31,6 +32,8 @@ mod http_pool;
 mod network;
 mod nodes;
 mod overload;
+mod postgres;
+mod process;
 mod results;
 mod rush;
 mod scalability;

@@ -43,7 +43,7 @@ pub fn new_directory(path: &Path) -> Result<TemporaryDirectory, Failure> {
     Ok(TemporaryDirectory::new(path.to_owned()))
 }
 
-/// The default of `--dir`: in the system's temporary directory, which the user `postgres` can reach.
+/// The default of `--dir`: in the system's temporary directory, which PostgreSQL's user can reach.
 pub fn default_directory() -> PathBuf {
     std::env::temp_dir().join(format!("jangbu-lab-{}", std::process::id()))
 }

@@ -1,13 +1,12 @@
 //! PostgreSQL: a primary and two standbys, of which one must have synced before a commit returns (`ANY 1`).
 //!
-//! The ledger's functions are in `postgres.sql`. PostgreSQL refuses to run as root; then it runs as its package's user.
+//! The ledger's functions are in `postgres.sql`.
 //!
 //! Not here: failover, as PostgreSQL has none of its own.
 
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::Stdio,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -15,19 +14,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_cli::development::{dev, load::Ids};
 use jangbu_cluster::{local_cluster::free_ports, process::ProcessHandle};
-use tokio::process::Command;
 use tokio_postgres::{Client, NoTls, Statement, error::SqlState};
 
 use super::{
     jangbu::one_found,
-    process::{self, User},
     system::{Caller, System, check_history},
     workload::{Freshness, Mix, Payment, Request, Row, Work},
 };
+use crate::{postgres::Programs, process};
 
 const SCHEMA: &str = include_str!("postgres.sql");
 const DATABASE: &str = "postgres";
@@ -53,8 +51,7 @@ logging_collector = off
 ";
 
 pub struct Postgres {
-    programs: PathBuf,
-    user: Option<User>,
+    programs: Programs,
     directory: PathBuf,
     ports: Vec<u16>,
     /// The primary first; `None` while killed.
@@ -66,20 +63,15 @@ pub struct Postgres {
 
 impl Postgres {
     pub async fn start(directory: &Path) -> Result<Postgres> {
-        let user = User::instead_of_root("postgres")?;
         let mut postgres = Postgres {
-            programs: programs()?,
+            programs: Programs::find(directory)?,
             directory: directory.to_path_buf(),
             ports: free_ports(3).context("looking for free ports")?,
             processes: (0..3).map(|_| None).collect(),
             killed: None,
             next_caller: AtomicI64::new(0),
-            user,
         };
-        process::own(directory, postgres.user)?;
-        postgres
-            .run("initdb", &["-D", &postgres.data(0), "-A", "trust", "-U", "postgres", "-E", "UTF8", "--locale=C"])
-            .await?;
+        postgres.programs.initialize(&postgres.data(0)).await?;
         postgres.configure(0, "synchronous_standby_names = 'ANY 1 (standby1, standby2)'\n")?;
         // The standbys don't exist yet, so the primary must not wait for them.
         postgres.spawn(0, &["-c", "synchronous_standby_names="])?;
@@ -100,20 +92,6 @@ impl Postgres {
         self.directory.join(format!("replica-{replica}")).display().to_string()
     }
 
-    /// Runs one of its programs to the end; it is killed if the caller is interrupted.
-    async fn run(&self, program: &str, arguments: &[&str]) -> Result<()> {
-        let mut command = Command::new(self.programs.join(program));
-        command.args(arguments).current_dir(&self.directory).stdin(Stdio::null()).kill_on_drop(true);
-        if let Some(user) = self.user {
-            command.uid(user.uid).gid(user.gid);
-        }
-        let output = command.output().await.context(program.to_string())?;
-        match output.status.success() {
-            true => Ok(()),
-            false => bail!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim()),
-        }
-    }
-
     fn configure(&self, replica: usize, more: &str) -> Result<()> {
         let path = Path::new(&self.data(replica)).join("postgresql.conf");
         let own = format!("port = {}\nunix_socket_directories = '{}'\n", self.ports[replica], self.directory.display());
@@ -124,7 +102,8 @@ impl Postgres {
     /// A standby is a copy of the primary that follows it.
     async fn copy(&self, standby: usize) -> Result<()> {
         let source = format!("host=127.0.0.1 port={} user=postgres application_name=standby{standby}", self.ports[0]);
-        self.run("pg_basebackup", &["-D", &self.data(standby), "-d", &source, "-R", "-X", "stream", "-c", "fast"])
+        self.programs
+            .run("pg_basebackup", &["-D", &self.data(standby), "-d", &source, "-R", "-X", "stream", "-c", "fast"])
             .await?;
         self.configure(standby, "")
     }
@@ -134,7 +113,7 @@ impl Postgres {
         let mut arguments = vec!["-D", &data];
         arguments.extend(more);
         let log = self.directory.join(format!("replica-{replica}.log"));
-        let process = process::start(&self.programs.join("postgres"), &arguments, &self.directory, &log, self.user)?;
+        let process = self.programs.start_server(&arguments, &log)?;
         self.processes[replica] = Some(process);
         Ok(())
     }
@@ -294,17 +273,6 @@ impl System for Postgres {
         }
         .boxed()
     }
-}
-
-/// Debian installs every version in its own directory.
-fn programs() -> Result<PathBuf> {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let mut directories: Vec<PathBuf> = versions.map(|version| version.path().join("bin")).collect();
-    directories.retain(|directory| directory.join("postgres").exists());
-    directories.sort();
-    directories.pop().ok_or_else(|| {
-        anyhow!("PostgreSQL is not installed: apt-get install postgresql, or leave it out with --systems")
-    })
 }
 
 /// A connection with the prepared statements of one workload.

@@ -27,10 +27,10 @@ use tokio::{
 
 use super::{
     jangbu::{account_id, one_found},
-    process,
     system::{Caller, System, check_history},
     workload::{ACCOUNTS_COUNT, Freshness, HISTORY_TRANSFERS_COUNT, LARGEST, Payment, Request, Row, Work},
 };
+use crate::process;
 
 /// Its client retries for ever.
 const TIMEOUT: Duration = Duration::from_secs(120);

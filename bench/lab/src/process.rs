@@ -1,8 +1,14 @@
 //! Starts and ends the programs of the other systems: as their own user, and with all their child processes.
 
-use std::{fs, os::unix::process::CommandExt as _, path::Path, process::Command, time::Duration};
+use std::{
+    fs,
+    os::unix::{fs::MetadataExt as _, process::CommandExt as _},
+    path::Path,
+    process::Command,
+    time::Duration,
+};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result};
 use jangbu_cli::development::dev;
 use jangbu_cluster::process::{self, Lifetime, ProcessHandle, Stat};
 
@@ -14,19 +20,22 @@ pub struct User {
 }
 
 impl User {
-    /// `None` if this process doesn't run as root: then the program runs as the same user.
-    pub fn instead_of_root(name: &str) -> Result<Option<User>> {
+    /// The user and group `nobody`.
+    const NOBODY: User = User { uid: 65_534, gid: 65_534 };
+
+    /// Returns the owner of an installation, which may be in a private home directory, or `nobody` if root owns it.
+    ///
+    /// Returns `None` if this process doesn't run as root: then the program runs as the same user.
+    pub fn instead_of_root(installation: &Path) -> Result<Option<User>> {
         // SAFETY: it only reads a number of this process.
         if unsafe { libc::geteuid() } != 0 {
             return Ok(None);
         }
-        let users = fs::read_to_string("/etc/passwd").context("/etc/passwd")?;
-        let user = users.lines().find_map(|line| {
-            let fields: Vec<&str> = line.split(':').collect();
-            let is_it = fields.first() == Some(&name);
-            is_it.then(|| Some(User { uid: fields.get(2)?.parse().ok()?, gid: fields.get(3)?.parse().ok()? }))?
-        });
-        user.map(Some).ok_or_else(|| anyhow!("there is no user `{name}` to run as"))
+        let metadata = fs::metadata(installation).with_context(|| installation.display().to_string())?;
+        match metadata.uid() {
+            0 => Ok(Some(User::NOBODY)),
+            uid => Ok(Some(User { uid, gid: metadata.gid() })),
+        }
     }
 }
 
