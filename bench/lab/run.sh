@@ -5,6 +5,7 @@
 #   bench/lab/run.sh overload            goodput at up to 20 times the capacity; two CPUs, and root
 #   bench/lab/run.sh rush                a rush of holds and captures through each client library; two CPUs, and root
 #   bench/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
+#   bench/lab/run.sh soak                an hour of rides under faults, with a backup and the SQL copy; needs root
 #   bench/lab/run.sh distance            latency, throughput and failover with 2 to 60 ms between the data centres
 #   bench/lab/run.sh drill PLAN          an outage scenario of bench/drills; as root with packet loss
 #   bench/lab/run.sh scalability         a reconnection storm; cost, restart, replacement and restore
@@ -16,7 +17,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck source=tests/prepare.sh
 . "$root/tests/prepare.sh"
 
-# sudo replaces the PATH, on which the lab must find Go and the other languages.
+# sudo replaces the PATH, on which the lab must find PostgreSQL, Go and the other languages.
 as_root_with_path() { as_root env "PATH=$PATH" "$@"; }
 
 # PostgreSQL refuses to run as root, and no other user can reach the tools in root's home directory.
@@ -32,6 +33,7 @@ case " $* " in
     *" compare "*) use_postgres ;;
     *" rush "*) need python3 node:nodejs npm javac:default-jdk-headless; use_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; launcher=as_root ;;
+    *" soak "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; use_postgres; launcher=as_root_with_path ;;
     *" drill "*) [ "$(id -u)" -ne 0 ] || need ip:iproute2 nft:nftables ;;
 esac
 # A load generator at the tests' level of optimization would take CPU time from the systems that it measures.

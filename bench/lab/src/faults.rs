@@ -23,8 +23,8 @@
 //! A few of the faults are part of the tests (`tests/cluster/partitions.rs`).
 
 mod clients;
-mod cluster;
-mod disk;
+pub(crate) mod cluster;
+pub(crate) mod disk;
 mod table;
 
 use std::time::{Duration, Instant};
@@ -62,7 +62,7 @@ const LIBRARY_CLIENTS: Payments = Payments {
 /// Transfers before each fault, from which the library learns how long answers take: ten requests of each client.
 const WARM_UP_COUNT: usize = 10 * NODES_COUNT * LIBRARY_CLIENTS.batch_count;
 
-const NODES_COUNT: usize = 3;
+pub(crate) const NODES_COUNT: usize = 3;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -86,10 +86,7 @@ impl Arguments {
         if let Some(word) = self.words.iter().find(|word| !FAULTS.iter().any(|fault| fault.name.contains(*word))) {
             return Err(Failure::usage(format!("no fault has `{word}` in its name")));
         }
-        if let Err(error) = network::leave_the_host() {
-            Failure::general(format!("no network namespace can be made: {error}")).advise("run it as root").report();
-            std::process::exit(CANNOT_RUN);
-        }
+        leave_the_host_or_exit();
         let table = self.measure().await;
         output::line(&table.text())?;
         if table.has_broken_bounds { Err(Failure::general("a wait is above its bound")) } else { Ok(()) }
@@ -122,6 +119,14 @@ impl Arguments {
             eprintln!("{distance:<9} {} transfers are acknowledged once, on every node", history.acknowledged_count());
         }
         table
+    }
+}
+
+/// Moves this program into its own namespaces, or exits with 77 if this user may not make them.
+pub(crate) fn leave_the_host_or_exit() {
+    if let Err(error) = network::leave_the_host() {
+        Failure::general(format!("no network namespace can be made: {error}")).advise("run it as root").report();
+        std::process::exit(CANNOT_RUN);
     }
 }
 

@@ -5,6 +5,7 @@
 //!     overload          goodput at many times the capacity
 //!     rush              a rush of holds and captures through each client library
 //!     faults            how long clients wait when a network, a disk or a process fails
+//!     soak              an hour of rides under faults, with a continuous backup and the SQL copy
 //!     distance          latency, throughput and failover with 2 to 60 ms between the data centres
 //!     drill             an outage scenario under load, through the voucher service
 //!     scalability       a reconnection storm; cost, restart, replacement and restore with a long history
@@ -12,7 +13,7 @@
 //!     nodes             a cluster that ends with the experiment;  confinement, network: its CPUs and its network
 //!     process           starts and ends the programs of other systems;  postgres: PostgreSQL's programs
 //!     http_pool         an HTTP/1.1 client that is cheap enough to overload a server from one CPU
-//!     usage             CPU time, memory and bytes written, from /proc
+//!     usage             CPU time, memory, open files, bytes written and disk space
 //!     results           the machine, medians and recovery;  svg: elements of charts
 //! ```
 //!
@@ -37,6 +38,7 @@ mod process;
 mod results;
 mod rush;
 mod scalability;
+mod soak;
 mod svg;
 mod usage;
 
@@ -66,6 +68,8 @@ enum Experiment {
     Rush(rush::Arguments),
     /// Measure how long clients wait when a network, a disk or a process fails.
     Faults(faults::Arguments),
+    /// Book rides for an hour under faults, plot what grows, and verify the cluster, its backup and its SQL copy.
+    Soak(soak::Arguments),
     /// Measure latency, throughput and failover with a delay between the data centres.
     Distance(distance::Arguments),
     /// Run an outage scenario under load and write a report.
@@ -87,6 +91,7 @@ impl Cli {
             Experiment::Overload(arguments) => arguments.run(output).await,
             Experiment::Rush(arguments) => arguments.run(output).await,
             Experiment::Faults(arguments) => arguments.run().await,
+            Experiment::Soak(arguments) => arguments.run(output).await,
             Experiment::Distance(arguments) => arguments.run(output).await,
             Experiment::Drill(arguments) => arguments.run(output).await,
             Experiment::Scalability(arguments) => arguments.run(output).await,

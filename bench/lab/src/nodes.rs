@@ -1,7 +1,6 @@
 //! A cluster of `jangbu dev` that ends with its experiment, and the directory for its data.
 //!
-//! Not here: the clusters of `faults` and `scalability`, which come from the test harness, as their histories are
-//! checked.
+//! Not here: the clusters of `faults`, `soak` and `scalability`, which come from the test harness.
 
 use std::{
     path::{Path, PathBuf},

@@ -1,8 +1,10 @@
-//! Reads CPU time, memory and bytes written of processes from /proc.
+//! Reads CPU time, memory, open files and bytes written of processes from /proc, and measures their directories.
 //!
 //! A replica is a process with its descendants: PostgreSQL has one process per connection.
 
-use std::fs;
+use std::{fs, path::Path, process::Command};
+
+use anyhow::{Context as _, Result};
 
 /// Clock ticks per second, on every common Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -51,6 +53,21 @@ pub fn tree(root: u32) -> Vec<u32> {
 /// measured.
 pub fn memory_bytes(root: u32) -> u64 {
     tree(root).iter().filter_map(|pid| field(&format!("/proc/{pid}/smaps_rollup"), "Pss:")).sum::<u64>() * 1_024
+}
+
+/// Returns the number of file descriptors of a process and its descendants, which includes their sockets.
+pub fn open_files_count(root: u32) -> usize {
+    let listings = tree(root).into_iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());
+    listings.flatten().count()
+}
+
+/// Returns the disk space of a directory. A file with several hard links, as in a node's snapshots, counts once.
+pub fn disk_bytes(directory: &Path) -> Result<u64> {
+    // The exit code is ignored: `du` fails if a file is removed meanwhile, and still prints the sum.
+    let output = Command::new("du").args(["--summarize", "--block-size=1"]).arg(directory).output().context("du")?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let sum = text.split_whitespace().next().unwrap_or_default();
+    sum.parse::<u64>().with_context(|| format!("du can't measure {}", directory.display()))
 }
 
 /// The most physical memory that a process has used.

@@ -14,8 +14,15 @@ use crate::network::{CLIENTS, Network, Packets, Path, address, around, between};
 #[derive(Clone, Copy)]
 pub(crate) struct Fault {
     pub(crate) name: &'static str,
-    kind: Kind,
+    pub(crate) kind: Kind,
     pub(crate) recovery: Recovery,
+}
+
+impl Fault {
+    /// Returns whether the fault kills a node because that node is the leader.
+    pub(crate) fn kills_leader(&self) -> bool {
+        matches!(self.kind, Kind::LeaderKilled | Kind::FollowerTakesNoConnections | Kind::FollowerCertificateExpired)
+    }
 }
 
 /// What a cluster has to do before it serves again.
@@ -46,7 +53,7 @@ impl Recovery {
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+pub(crate) enum Kind {
     LeaderKilled,
     LeaderStopped,
     LeaderIsolated,

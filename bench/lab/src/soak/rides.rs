@@ -1,0 +1,166 @@
+//! The load of a soak: `jangbu load --transactions --two-phase 100% --rate N --ack-log FILE`.
+//!
+//! The command's code runs in this process, so that the soak sees its progress, and the time of each response.
+
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, bail, ensure};
+use futures_util::{FutureExt as _, future::LocalBoxFuture};
+use jangbu_cli::development::load::{
+    self, Run,
+    driver::{self, Step},
+    open_loop::Load,
+    report::Report as LoadReport,
+    request::Class,
+    tally::{Answers, Tally},
+};
+use jangbu_program::{connection, failure::Failure, text::grouped};
+use jangbu_tests::{Cluster, until};
+
+use super::report::Window;
+
+/// How long a step is retried. It is longer than a fault and the recovery from it.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The default of `jangbu load`.
+const IN_FLIGHT_MAX: u32 = 50_000;
+
+/// The share of the due steps that must be booked. The load generator skips holds while a busy machine delays it.
+const BOOKED_PERCENT_MIN: u64 = 99;
+
+const STEPS_PER_RIDE: u32 = 2;
+
+/// A running load.
+pub struct Rides {
+    run: Arc<Run>,
+    began: Instant,
+    sending: LocalBoxFuture<'static, Result<Tally, Failure>>,
+}
+
+impl Rides {
+    /// Starts a load that runs until [`Rides::finish`]. Returns when its first timed step is acknowledged.
+    pub async fn start(nodes: &Cluster, rides_per_second: u32, ack_log: PathBuf) -> Result<Rides> {
+        let endpoints: Vec<String> = nodes.ids().iter().map(|id| nodes.node(*id).addresses.client.clone()).collect();
+        let transport = nodes.transport();
+        let run = arguments(ack_log).prepare(&endpoints, RETRY_TIMEOUT, &transport).await?;
+        let load = Load {
+            run: run.clone(),
+            steps: vec![Step { per_second: f64::from(rides_per_second * STEPS_PER_RIDE), lasts: Duration::MAX }],
+            in_flight_max: IN_FLIGHT_MAX,
+            endpoints: endpoints.clone(),
+            transport: transport.clone(),
+        };
+        let connect = move |number: usize| {
+            connection::client(&load::rotated(&endpoints, number), None, RETRY_TIMEOUT, &transport)
+        };
+        let thread = driver::on_thread(move || load.send(connect));
+        let mut sending = thread.map(|ended| ended.flatten()).boxed_local();
+        tokio::select! {
+            () = until_progress(&run) => {}
+            ended = &mut sending => {
+                ended?;
+                bail!("the load has ended before it booked a step");
+            }
+        }
+        Ok(Rides { run, began: Instant::now(), sending })
+    }
+
+    /// Returns the time since the load began, which is the time axis of the report.
+    pub fn elapsed(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    pub fn steps_count(&self) -> u64 {
+        self.run.steps_acknowledged()
+    }
+
+    /// Waits until another step is acknowledged.
+    pub async fn until_progress(&self) {
+        until_progress(&self.run).await;
+    }
+
+    /// Stops the load, waits for the steps in flight, and completes the ack log.
+    pub async fn finish(self) -> Result<Booked, Failure> {
+        self.run.stop();
+        let tally = self.sending.await?;
+        Ok(Booked {
+            answers: tally.answers(|_| true).between(self.began, Instant::now()),
+            summary: LoadReport::of(&self.run, &tally, Default::default()),
+        })
+    }
+}
+
+async fn until_progress(run: &Run) {
+    let before = run.steps_acknowledged();
+    until("a step is acknowledged", async || (run.steps_acknowledged() > before).then_some(())).await;
+}
+
+/// Returns the options of the load. Its rate and duration are given separately, in a [`Step`].
+fn arguments(ack_log: PathBuf) -> load::Arguments {
+    load::Arguments {
+        transactions: true,
+        two_phase: 1_000_000, // in millionths
+        ack_log: Some(ack_log),
+        retry_timeout: RETRY_TIMEOUT,
+        accounts: 10_000,
+        clients: 12,
+        batch: 1,
+        duration: Duration::ZERO,
+        rate: None,
+        count: None,
+        hot: 0,
+        read: 0,
+        ids: load::Ids::Time,
+        node: Vec::new(),
+        ledger: 700,
+        seed: 1,
+        cluster_id: None,
+    }
+}
+
+/// The result of a finished load.
+pub struct Booked {
+    answers: Answers,
+    summary: LoadReport,
+}
+
+impl Booked {
+    pub fn steps_count(&self) -> u64 {
+        self.summary.steps.as_ref().map_or(0, |steps| steps.acknowledged)
+    }
+
+    /// Fails if the ledger has refused a step, or if too few steps were booked.
+    pub fn check(&self) -> Result<String> {
+        let steps = self.summary.steps.as_ref().expect("the load sends steps");
+        ensure!(steps.refused.is_empty(), "the ledger has refused steps: {:?}", steps.refused);
+
+        let due_count = self.summary.total.all(|class| class.offered);
+        let rides = grouped(self.summary.total.classes.finish.answered);
+        let mut found = format!("{rides} rides; {} of {} steps", grouped(steps.acknowledged), grouped(due_count));
+        for (reason, count) in &self.summary.failures {
+            found.push_str(&format!("; {reason}: {count}"));
+        }
+        ensure!(steps.acknowledged * 100 >= due_count * BOOKED_PERCENT_MIN, "only {found}");
+        Ok(found)
+    }
+
+    /// Divides the run into whole windows of this length, and sums up the responses that arrived in each.
+    pub fn windows(&self, length: Duration) -> Vec<Window> {
+        let mut windows = Vec::new();
+        let mut end = self.answers.from + length;
+        while end <= self.answers.until {
+            let answers = self.answers.between(end - length, end);
+            windows.push(Window {
+                second: (end - self.answers.from).as_secs_f64(),
+                rides_per_second: answers.of(Class::Finish as usize).per_second(),
+                latency: (!answers.answers.is_empty()).then(|| answers.quantiles()),
+            });
+            end += length;
+        }
+        windows
+    }
+}

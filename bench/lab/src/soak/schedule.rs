@@ -1,0 +1,74 @@
+//! The order of a soak's faults.
+//!
+//! A restart hides a leak. So the faults that kill every node, the backup or the publisher come once, at the beginning.
+//! From then on, the backup, the publisher and one node are never killed. The early restart also makes the final
+//! restore replay nearly all of the archived log, because the backup begins with a full backup at each start.
+
+use crate::faults::cluster::{self, FAULTS, Kind};
+
+/// The node that the repeated faults never kill. A follower's fault strikes the follower with the lowest id, and this
+/// node hands over its leadership before a leader is killed.
+pub const SPARED_NODE: u64 = 3;
+
+#[derive(Clone, Copy)]
+pub enum Fault {
+    /// A fault of `jangbu-lab faults`.
+    Cluster(cluster::Fault),
+    BackupKilled,
+    BackupStopped,
+    PublisherKilled,
+    PublisherStopped,
+    PostgresKilled,
+}
+
+/// Returns the faults in their order, without an end.
+pub fn faults() -> impl Iterator<Item = Fault> {
+    let mut once = vec![Fault::BackupKilled, Fault::PublisherKilled];
+    let mut repeated = vec![Fault::PostgresKilled, Fault::BackupStopped, Fault::PublisherStopped];
+    for fault in FAULTS {
+        match fault.kind {
+            // The certificate's fault needs a node that starts within seconds, and so comes while the log is short.
+            Kind::AllKilled | Kind::FollowerCertificateExpired => once.push(Fault::Cluster(fault)),
+            _ => repeated.push(Fault::Cluster(fault)),
+        }
+    }
+    once.into_iter().chain(repeated.into_iter().cycle())
+}
+
+impl Fault {
+    pub fn name(self) -> &'static str {
+        match self {
+            Fault::Cluster(fault) => fault.name,
+            Fault::BackupKilled => "backup killed",
+            Fault::BackupStopped => "backup stopped (SIGSTOP)",
+            Fault::PublisherKilled => "publisher killed",
+            Fault::PublisherStopped => "publisher stopped (SIGSTOP)",
+            Fault::PostgresKilled => "PostgreSQL killed",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_24_faults_of_the_smoke_test_include_every_fault() {
+        let smoke_test: BTreeSet<&str> = faults().take(24).map(Fault::name).collect();
+        assert!(faults().take(100).all(|fault| smoke_test.contains(fault.name())));
+        assert!(FAULTS.iter().all(|fault| smoke_test.contains(fault.name)));
+    }
+
+    #[test]
+    fn only_the_first_four_faults_kill_the_long_lived_processes() {
+        for fault in faults().skip(4).take(100) {
+            let hides_leaks = match fault {
+                Fault::Cluster(fault) => matches!(fault.kind, Kind::AllKilled),
+                other => matches!(other, Fault::BackupKilled | Fault::PublisherKilled),
+            };
+            assert!(!hides_leaks, "{}", fault.name());
+        }
+    }
+}
