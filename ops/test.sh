@@ -18,8 +18,9 @@
 #       sim        every scenario of the simulation, two minutes of seeds, and the outside checker of histories
 #       kubernetes the Helm chart, its controller and auto scaling, on a real Kubernetes; as root
 #       compose    the commands of compose.yaml in the image, without a Docker engine; as root
+#       soak       an hour of rides under faults, with a backup and the SQL copy; its chart is in target/soak; as root
 #   ops/test.sh all        what CI runs: the default, lint, docs, cluster, clients, events and sim
-#   ops/test.sh nightly    kubernetes, compose and long; hours, as root
+#   ops/test.sh nightly    kubernetes, compose, soak and long; hours, as root
 #   ops/test.sh long       ecosystems, migration, console, vouchers, budget, upgrade, plain cargo test, advisories,
 #                          all faults, fuzzing, planted bugs, and scenarios and random plans with fresh seeds and
 #                          openraft's assertions; hours, as root
@@ -144,6 +145,11 @@ suite_compose() {
     stage "compose.yaml" tests/compose/run.sh
 }
 
+suite_soak() {
+    as_root rm -rf "$CARGO_TARGET_DIR/soak"
+    stage "an hour of rides under faults" bench/lab/run.sh soak --report "$CARGO_TARGET_DIR/soak"
+}
+
 suite_all() {
     local suite
     for suite in default lint docs cluster clients events sim; do "suite_$suite"; done
@@ -152,10 +158,11 @@ suite_all() {
 suite_nightly() {
     suite_kubernetes
     suite_compose
+    suite_soak
     suite_long
 }
 
-# The public workflow runs this suite in a container, and tests Kubernetes and Compose in a job of their own.
+# The public workflow runs this suite in a container. It has other jobs for the soak, and for Kubernetes and Compose.
 suite_long() {
     local first=$((RANDOM * 100000))
     local seeds=$first..$((first + 100000))

@@ -1,5 +1,5 @@
-# Runs the suites of ops/test.sh as parallel jobs. Each night it runs the long suite instead, and tests the image
-# with Docker Compose and on kind.
+# Runs the suites of ops/test.sh as parallel jobs. Each night it runs the long suite and the soak instead, and tests the
+# image with Docker Compose and on kind.
 name: CI
 
 on:
@@ -71,6 +71,35 @@ jobs:
         with:
           tool: cargo-nextest
       - run: ops/test.sh ${{ matrix.suite }}
+
+  # Books rides for an hour under faults, and keeps the chart, the samples and the logs.
+  soak:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    needs: dependencies
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: rust:1.95.0-bookworm
+      # The lab creates network namespaces and mounts file systems.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: Swatinem/rust-cache@v2
+        with:
+          shared-key: release
+          save-if: false
+      # run.sh installs PostgreSQL with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: ops/test.sh soak
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: soak
+          path: target/soak
 
   # Builds the whole Containerfile, and tests its programs with Docker Compose and on kind.
   kubernetes:
