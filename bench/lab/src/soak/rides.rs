@@ -23,13 +23,13 @@ use jangbu_tests::{Cluster, until};
 
 use super::report::Window;
 
-/// How long a step is retried. It is longer than a fault and the recovery from it.
+/// The deadline of a step, which outlasts a fault. A step fails earlier if its client has used up its retry budget.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The default of `jangbu load`.
 const IN_FLIGHT_MAX: u32 = 50_000;
 
-/// The share of the due steps that must be booked. The load generator skips holds while a busy machine delays it.
+/// The share of the due steps that must be booked. Some steps fail while there is no leader.
 const BOOKED_PERCENT_MIN: u64 = 99;
 
 const STEPS_PER_RIDE: u32 = 2;

@@ -27,8 +27,9 @@ pub fn faults() -> impl Iterator<Item = Fault> {
     let mut repeated = vec![Fault::PostgresKilled, Fault::BackupStopped, Fault::PublisherStopped];
     for fault in FAULTS {
         match fault.kind {
-            // The certificate's fault needs a node that starts within seconds, and so comes while the log is short.
-            Kind::AllKilled | Kind::FollowerCertificateExpired => once.push(Fault::Cluster(fault)),
+            // A node must start before its certificate expires, and replaying a soak's log can take longer.
+            Kind::FollowerCertificateExpired => {}
+            Kind::AllKilled => once.push(Fault::Cluster(fault)),
             _ => repeated.push(Fault::Cluster(fault)),
         }
     }
@@ -58,12 +59,11 @@ mod tests {
     fn the_24_faults_of_the_smoke_test_include_every_fault() {
         let smoke_test: BTreeSet<&str> = faults().take(24).map(Fault::name).collect();
         assert!(faults().take(100).all(|fault| smoke_test.contains(fault.name())));
-        assert!(FAULTS.iter().all(|fault| smoke_test.contains(fault.name)));
     }
 
     #[test]
-    fn only_the_first_four_faults_kill_the_long_lived_processes() {
-        for fault in faults().skip(4).take(100) {
+    fn only_the_first_three_faults_kill_the_long_lived_processes() {
+        for fault in faults().skip(3).take(100) {
             let hides_leaks = match fault {
                 Fault::Cluster(fault) => matches!(fault.kind, Kind::AllKilled),
                 other => matches!(other, Fault::BackupKilled | Fault::PublisherKilled),
