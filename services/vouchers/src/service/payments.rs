@@ -215,8 +215,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         self.return_payment(actor, key.wallet, &money).await
     }
 
-    /// Refuses a merchant's cancel of an old sale. Otherwise a person could leave money at a friendly shop for any
-    /// length of time, where it counts as used and lies outside the holding cap. May block on a quorum.
+    /// Refuses a merchant's cancel of an old sale. Money at a friendly shop counts as used and lies outside the
+    /// holding cap, so the period limits how long one payment can park it there. May block on a quorum.
     async fn check_cancel_period(&self, money: &Transfer, today: Day) -> Result<(), Failure> {
         let sold = self.day_of_sale(money).await?;
         let last_day = sold.plus_days(self.scheme.merchant_cancel_days);
