@@ -5,6 +5,7 @@ run.sh starts this test, and names the directories of the two builds.
 
 import json
 import os
+import re
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,6 +30,8 @@ NODES = [1, 2, 3]
 SHORT_LOG = ["--set=storage.snapshot_after_log_bytes=1048576", "--set=storage.log_retention_entries=3000"]
 #: How many entries each leader must replicate to all nodes.
 ENTRIES_PER_LEADER = 100
+#: The default deadline of a library's call. Applications would see a longer pause as an outage.
+PAUSE_MS_MAX = 10_000
 
 #: The ledger, the accounts and the amount of the holds that one build makes, and the other build captures.
 LEDGER = 700
@@ -42,8 +45,8 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
         cluster.jangbu("account", "create", "--id", account, "--ledger", LEDGER, "--code", 1)
     hold(cluster, "held-by-old")
     cluster.jangbu("load", "--transactions", "--count", 500)
-    events_in_backup = max(status["events_count"] for status in cluster.statuses())
-    cluster.jangbu("backup", "run", "backup")
+    backup = cluster.spawn(*cluster.command("backup", "run", "backup", "--follow"))
+    wait_for("a full backup", lambda: "following its log" in backup.output())
     loads = [Load(cluster, OLD), Load(cluster, NEW)]
     let_each_node_lead(cluster, loads)
 
@@ -52,23 +55,22 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
     roll_out(cluster, OLD, loads)
     capture(cluster, "held-by-new")
     roll_out(cluster, NEW, loads)
-    finalize(cluster)
     capture(cluster, "held-by-old")
-    let_each_node_lead(cluster, loads)
-
     for load in loads:
         load.stop()
+    finish_and_restore(cluster, backup)
+
+    finalize(cluster)
+    hold(cluster, "held-after-finalize")
+    capture(cluster, "held-after-finalize")
     for load in loads:
         load.verify()
     cluster.jangbu("verify", "--deep")
 
     # This call uses a token that the old build has issued.
     payee = cluster.call_api("GET", f"/v1/accounts/{PAYEE}")["account"]
-    assert int(payee["credits_posted"]) == 2 * FARE
+    assert int(payee["credits_posted"]) == 3 * FARE
     assert int(payee["credits_pending"]) == 0
-
-    restored = json.loads(cluster.jangbu("backup", "test-restore", "backup"))
-    assert restored["events_count"] == events_in_backup
 
 
 def roll_out(cluster, build, loads):
@@ -110,6 +112,24 @@ def try_to_lead(cluster, node, loads):
     wait_for("new entries at all nodes", lambda: cluster.lowest("applied_index") >= last_index + ENTRIES_PER_LEADER)
     leader = cluster.repeat_until_success("leader", "show")
     return leader["leader_id"] == node and leader["term"] == moved["term"]
+
+
+def finish_and_restore(cluster, backup):
+    """Stops the continuous backup when it has caught up, and checks that a restore has the cluster's digest."""
+    books = json.loads(cluster.jangbu("verify"))["replicas"]["replicas"][0]
+    wait_for("a complete backup", lambda: archived_index(backup) >= books["log_index"])
+    backup.child.terminate()
+    backup.finish()
+
+    restored = json.loads(cluster.jangbu("backup", "test-restore", "backup"))
+    assert restored["digest"] == books["digest"]
+
+
+def archived_index(backup):
+    """Returns the last log index that the continuous backup has reported as archived."""
+    backup.check_running()
+    indexes = re.findall(r'"archived_to": ?(\d+)', backup.output())
+    return int(indexes[-1]) if indexes else 0
 
 
 def finalize(cluster):
@@ -246,3 +266,4 @@ class Load:
 
         pause_ms = report["longest_pause"]["ms"]
         print(f"the {self.build.name} load: {steps_count:,} steps, none failed, longest pause {pause_ms:.0f} ms")
+        assert pause_ms < PAUSE_MS_MAX
