@@ -198,6 +198,8 @@ impl Soak<'_> {
         self.report.faults.push(InjectedFault { second: rides.elapsed().as_secs_f64(), name: fault.name() });
         self.deployment.begin(fault).await?;
         sleep(FAULT_MAX.min(self.arguments.fault_interval / 2)).await;
+        // Each fault leaves a quorum, so rides must resume without the repair.
+        rides.until_progress().await;
         self.deployment.repair(fault).await?;
         rides.until_progress().await;
         Ok(())
