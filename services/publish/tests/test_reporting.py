@@ -225,7 +225,8 @@ class Views(unittest.TestCase):
         current = self.books.sql("""
             SELECT format('%s.%s %s', relname, attname, format_type(atttypid, atttypmod))
             FROM pg_attribute JOIN pg_class ON pg_class.oid = attrelid
-            WHERE relnamespace = 'jangbu'::regnamespace AND relkind = 'v' AND attnum > 0
+            WHERE relnamespace = 'jangbu'::regnamespace AND attnum > 0
+                AND (relkind = 'v' OR attname IN ('caught_up_at', 'time_zone'))
             ORDER BY relname, attname""")
         released = RELEASED_COLUMNS.read_text().splitlines()
         self.assertTrue(released)
