@@ -55,21 +55,20 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
     roll_out(cluster, OLD, loads)
     capture(cluster, "held-by-new")
     roll_out(cluster, NEW, loads)
-    capture(cluster, "held-by-old")
-    for load in loads:
-        load.stop()
+    stop_and_verify(loads)
     finish_and_restore(cluster, backup)
 
+    loads = [Load(cluster, OLD), Load(cluster, NEW)]
+    let_each_node_lead(cluster, loads)
     finalize(cluster)
-    hold(cluster, "held-after-finalize")
-    capture(cluster, "held-after-finalize")
-    for load in loads:
-        load.verify()
+    capture(cluster, "held-by-old")
+    let_each_node_lead(cluster, loads)
+    stop_and_verify(loads)
     cluster.jangbu("verify", "--deep")
 
     # This call uses a token that the old build has issued.
     payee = cluster.call_api("GET", f"/v1/accounts/{PAYEE}")["account"]
-    assert int(payee["credits_posted"]) == 3 * FARE
+    assert int(payee["credits_posted"]) == 2 * FARE
     assert int(payee["credits_pending"]) == 0
 
 
@@ -112,6 +111,13 @@ def try_to_lead(cluster, node, loads):
     wait_for("new entries at all nodes", lambda: cluster.lowest("applied_index") >= last_index + ENTRIES_PER_LEADER)
     leader = cluster.repeat_until_success("leader", "show")
     return leader["leader_id"] == node and leader["term"] == moved["term"]
+
+
+def stop_and_verify(loads):
+    for load in loads:
+        load.stop()
+    for load in loads:
+        load.verify()
 
 
 def finish_and_restore(cluster, backup):
@@ -233,6 +239,7 @@ class Load:
         self.cluster = cluster
         self.build = build
         self.ack_log = f"{build.name}.acks"
+        (cluster.directory / self.ack_log).unlink(missing_ok=True)
         workload = ["--transactions", "--two-phase", "50%", "--ledger", build.load_ledger, "--clients", len(NODES)]
         command = cluster.command("load", *workload, "--duration", "24h", "--ack-log", self.ack_log, build=build)
         self.process = cluster.spawn(*command)
