@@ -52,7 +52,7 @@ use crate::{
     nodes,
 };
 
-/// The longest time until a fault is repaired. It exceeds every recovery bound of `jangbu-lab faults`.
+/// The longest time that a fault lasts, if rides have resumed. It exceeds every recovery bound of `jangbu-lab faults`.
 const FAULT_MAX: Duration = Duration::from_secs(10);
 
 /// The number of sampling intervals in a long run. In an hour, each has ten seconds.
