@@ -14,7 +14,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 . "$root/ops/prepare.sh"
 
 prepare_build
-say "building (the first time: some 370 packages and RocksDB, 13 to 25 minutes on two cores)"
+say "building (the first time: some 370 packages and RocksDB, about half an hour on two slow cores)"
 (cd "$root" && build --bin jangbu --bin jangbud)
 
 # The bank's file becomes CSV, which the demo imports.

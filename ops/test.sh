@@ -2,7 +2,7 @@
 # Runs the tests, in tiers. Times are for two cores, when everything is built.
 #
 #   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes,
-#                          and ten simulated seeds. No root, no browser; 2 minutes
+#                          and ten simulated seeds. No root, no browser; 4 minutes
 #   ops/test.sh SUITE…     slower suites:
 #       lint       clippy, ruff, mypy, shellcheck, rustdoc and its examples, dependencies, alert rules, the Helm chart
 #       docs       the site and its links, the tutorial, the README's examples, and the programs' help
