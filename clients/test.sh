@@ -11,7 +11,7 @@
 #     --contract   the OpenAPI document against a node, with schemathesis
 #     --proxy      payments through nginx, with the configuration of ops/deploy
 #     --generated  only on request: PHP and Ruby clients, generated from the OpenAPI document, call every route
-#     --benchmark  only on request: the libraries' table of docs/benchmarks.md; 8 minutes, on a quiet machine.
+#     --benchmark  only on request: the libraries' rates for docs/benchmarks.md; 8 minutes, on a quiet machine.
 #                  LIBRARIES="Java Go" measures only those.
 set -euo pipefail
 clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

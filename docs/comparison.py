@@ -1,16 +1,21 @@
 #!/usr/bin/env python3
 """Draws docs/comparison.svg from the comparison's table in docs/benchmarks.md. It takes no arguments."""
 
+import re
 from html import escape
 from math import ceil
 from pathlib import Path
+from typing import NamedTuple
 
 DOCS = Path(__file__).parent
 COLOURS = {"Jangbu": "#0b6bcb", "PostgreSQL": "#6e7781", "TigerBeetle": "#b6bec7"}
 TABLE_HEADER = f"| workload | {' | '.join(COLOURS)} |"
-TITLE = "Transfers or lookups per second"
+TITLE = "Operations per second"
 SUBTITLE = "Three replicas on two shared cores, without TLS. Longer is better. Each panel has its own scale."
-FOOTNOTE = "Plain: Jangbu is called without its batching library. The other systems are called as in the row above."
+FOOTNOTES = [
+    "A bar is the median of three rounds. Its line runs from the slowest round to the fastest.",
+    "Unbatched and stale reads change only how Jangbu is called. The other systems repeat their ordinary result.",
+]
 
 COLUMNS = 3
 
@@ -24,6 +29,22 @@ LONGEST_BAR = 125
 LINE_HEIGHT = 22
 
 
+class Rate(NamedTuple):
+    """Operations per second, over the rounds."""
+
+    median: int
+    lowest: int
+    highest: int
+
+
+def read_rate(cell):
+    """Reads a cell such as `1,200 (1,100–1,350)`."""
+    numbers = re.fullmatch(r"([\d,]+) \(([\d,]+)–([\d,]+)\)", cell)
+    if not numbers:
+        raise SystemExit(f"a rate in benchmarks.md must have the form `median (lowest–highest)`, not `{cell}`")
+    return Rate(*(int(number.replace(",", "")) for number in numbers.groups()))
+
+
 def read_workloads():
     """Yields each workload's name, and its rates by system."""
     blocks = (DOCS / "benchmarks.md").read_text("utf-8").split("\n\n")
@@ -32,7 +53,7 @@ def read_workloads():
         raise SystemExit(f"benchmarks.md must have exactly one table that begins with {TABLE_HEADER}")
     for row in tables[0].splitlines()[2:]:
         name, *cells = (cell.strip(" *") for cell in row.strip("|").split("|"))
-        yield name, {system: int(cells[column].replace(",", "")) for column, system in enumerate(COLOURS)}
+        yield name, {system: read_rate(cells[column]) for column, system in enumerate(COLOURS)}
 
 
 def text(x, y, content, size=13, bold=False):
@@ -41,21 +62,27 @@ def text(x, y, content, size=13, bold=False):
 
 
 def panel(x, y, name, rates):
-    """Yields a workload's name and its bars. The highest rate is bold."""
+    """Yields a workload's name and its bars. The highest median is bold."""
     yield text(x, y, name, bold=True)
-    highest = max(rates.values())
+    best_median = max(rate.median for rate in rates.values())
+    pixels_per_operation = LONGEST_BAR / max(rate.highest for rate in rates.values())
+    bar_x = x + LABEL_WIDTH
     for system, rate in rates.items():
         y += LINE_HEIGHT
-        length = round(LONGEST_BAR * rate / highest)
+        length = round(rate.median * pixels_per_operation)
+        lowest_x = bar_x + round(rate.lowest * pixels_per_operation)
+        highest_x = bar_x + round(rate.highest * pixels_per_operation)
         yield text(x, y, system)
-        yield f'<rect x="{x + LABEL_WIDTH}" y="{y - 12}" width="{length}" height="15" fill="{COLOURS[system]}"/>'
-        yield text(x + LABEL_WIDTH + length + 6, y, f"{rate:,}", bold=rate == highest)
+        yield f'<rect x="{bar_x}" y="{y - 12}" width="{length}" height="15" fill="{COLOURS[system]}"/>'
+        yield f'<path d="M{lowest_x} {y - 8} v8 m0 -4 H{highest_x} m0 -4 v8" stroke="#1f2328" fill="none"/>'
+        yield text(highest_x + 6, y, f"{rate.median:,}", bold=rate.median == best_median)
 
 
 def chart(workloads):
     """Yields the lines of the SVG file."""
     width = 2 * MARGIN + COLUMNS * PANEL_WIDTH
-    height = HEADER_HEIGHT + ceil(len(workloads) / COLUMNS) * PANEL_HEIGHT + MARGIN
+    footnotes_y = HEADER_HEIGHT + ceil(len(workloads) / COLUMNS) * PANEL_HEIGHT
+    height = footnotes_y + len(FOOTNOTES) * LINE_HEIGHT
     yield f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}"'
     yield '     font-family="Helvetica, Arial, sans-serif" fill="#1f2328">'
     yield '<rect width="100%" height="100%" rx="6" fill="white"/>'
@@ -64,7 +91,8 @@ def chart(workloads):
     for index, (name, rates) in enumerate(workloads):
         row, column = divmod(index, COLUMNS)
         yield from panel(MARGIN + column * PANEL_WIDTH, HEADER_HEIGHT + row * PANEL_HEIGHT, name, rates)
-    yield text(MARGIN, height - MARGIN, FOOTNOTE)
+    for index, footnote in enumerate(FOOTNOTES):
+        yield text(MARGIN, footnotes_y + index * LINE_HEIGHT, footnote)
     yield "</svg>"
 
 
