@@ -31,6 +31,9 @@ const SCHEMA: &str = include_str!("postgres.sql");
 const DATABASE: &str = "postgres";
 /// More connections are slower on a small machine; additional callers share them.
 const CONNECTIONS_MAX: u32 = 64;
+/// Each order or ride locks the fee account until it commits. With more connections, PostgreSQL spends its CPU time on
+/// waking those that wait for this lock, and books fewer orders.
+const CONTENDED_CONNECTIONS_MAX: u32 = 4;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Of all three replicas. Everything is synced; the other settings favour throughput.
@@ -223,8 +226,12 @@ impl System for Postgres {
 
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
         async move {
+            let connections_max = match row.work {
+                Work::Order | Work::Ride => CONTENDED_CONNECTIONS_MAX,
+                _ => CONNECTIONS_MAX,
+            };
             let mut opened = Vec::new();
-            for number in 0..row.callers_count.min(CONNECTIONS_MAX) as usize {
+            for number in 0..row.callers_count.min(connections_max) as usize {
                 // Standbys answer from their own state; only the primary has all commits.
                 let replica = if row.work == Work::Lookup(Freshness::Local) { number % 3 } else { 0 };
                 let client = self.connect(replica).await?;
