@@ -14,6 +14,7 @@
 //!
 //! Invariants
 //! * The highest rate and the latency of reads are measured on the same data in every system.
+//! * A highest rate counts only if all three replicas still run at its end.
 //! * An interrupted or failed run still reports what it has measured.
 //! * A system other than Jangbu that fails or hangs ends only its own round. The run then exits with an error.
 //!
@@ -126,8 +127,10 @@ impl Arguments {
     }
 
     async fn measure(&self, report: &mut Report) -> Result<()> {
+        for word in &self.rows {
+            ensure!(workload::all_rows().any(|row| row.name.contains(word)), "no workload has `{word}` in its name");
+        }
         let rows = self.chosen();
-        ensure!(!rows.is_empty(), "no workload has any of {:?} in its name", self.rows);
         let steps = u64::from(self.rounds) * self.systems.len() as u64 * rows.len() as u64;
         let bar = progress::bar("measuring", steps);
         let announce = |text: String| bar.set_message(text);

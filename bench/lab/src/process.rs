@@ -39,6 +39,11 @@ impl User {
     }
 }
 
+/// Returns the ids of those processes that were started and haven't ended.
+pub fn running_pids(processes: &[Option<ProcessHandle>]) -> Vec<u32> {
+    processes.iter().flatten().filter(|process| process.is_running()).map(|process| process.pid).collect()
+}
+
 /// Gives a directory to the user that will work in it.
 pub fn own(directory: &Path, user: Option<User>) -> Result<()> {
     let Some(user) = user else { return Ok(()) };

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use jangbu_cli::development::load::tally::{Answers, Quantiles};
 use serde::Serialize;
 
@@ -95,6 +95,8 @@ pub async fn rate_and_latency(system: &dyn System, row: &'static Row, seed: u64,
 }
 
 /// Measures a workload in a closed loop.
+///
+/// Fails if a replica has ended or if nothing was answered, because the result would then be that of another system.
 pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, times: Times) -> Result<Outcome> {
     let per_request = f64::from(row.per_request());
     settled(system).await;
@@ -102,16 +104,19 @@ pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, tim
     let (before, after) = usage_during(system, &load).await;
     let memory_bytes = system.replicas().into_iter().map(memory_bytes).max().unwrap_or(0);
     let answers = load.finish().await?;
+    let replicas_count = system.replicas().len();
+    ensure!(replicas_count == PLACES.len(), "only {replicas_count} of {} replicas are running", PLACES.len());
+    ensure!(!answers.answers.is_empty(), "no request was answered in the measured time");
+
     let operations = answers.answers.len() as f64 * per_request;
     let used = sum_of_differences(&before, &after);
-    let replicas_count = after.len().max(1) as f64;
-    let per_operation = |amount: f64| if operations > 0.0 { amount / operations / replicas_count } else { 0.0 };
+    let per_operation = |amount: f64| amount / operations / replicas_count as f64;
 
     Ok(Outcome {
         row: row.name,
         system: system.name(),
         per_second: answers.per_second() * per_request,
-        cpu_us_per_request: used.cpu_seconds * 1e6 / answers.answers.len().max(1) as f64,
+        cpu_us_per_request: used.cpu_seconds * 1e6 / answers.answers.len() as f64,
         closed: answers.quantiles(),
         open: None,
         per_second_while_killed: None,
@@ -230,4 +235,78 @@ async fn revival_ms(system: &mut dyn System) -> Result<(f64, Option<f64>)> {
 
 fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt as _, future::BoxFuture};
+
+    use super::*;
+    use crate::compare::{system::Caller, workload::Request};
+
+    /// A system whose replicas are all this process.
+    struct FakeSystem {
+        replicas_count: usize,
+        callers_count: usize,
+    }
+
+    struct FakeCaller;
+
+    impl Caller for FakeCaller {
+        fn ask<'a>(&'a mut self, _request: &'a Request) -> BoxFuture<'a, Result<()>> {
+            tokio::time::sleep(Duration::from_millis(1)).map(Ok).boxed()
+        }
+    }
+
+    impl System for FakeSystem {
+        fn name(&self) -> &'static str {
+            "fake"
+        }
+
+        fn replicas(&self) -> Vec<u32> {
+            vec![std::process::id(); self.replicas_count]
+        }
+
+        fn can(&self, _row: &Row) -> bool {
+            true
+        }
+
+        fn open_accounts(&self, _count: u64) -> BoxFuture<'_, Result<()>> {
+            unreachable!("the measurement opens no accounts")
+        }
+
+        fn callers<'a>(&'a self, _row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
+            let callers = (0..self.callers_count).map(|_| Box::new(FakeCaller) as Box<dyn Caller>).collect();
+            std::future::ready(Ok(callers)).boxed()
+        }
+
+        fn kill_follower(&mut self) -> BoxFuture<'_, Result<()>> {
+            unreachable!("the measurement kills no replica")
+        }
+
+        fn kill_leader(&mut self) -> Option<BoxFuture<'_, Result<()>>> {
+            None
+        }
+
+        fn revive(&mut self) -> BoxFuture<'_, Result<Option<Duration>>> {
+            unreachable!("the measurement kills no replica")
+        }
+    }
+
+    async fn error_of(system: FakeSystem) -> String {
+        let times = Times { warm_up: Duration::ZERO, measured: Duration::from_millis(100) };
+        highest_rate(&system, &SIXTEEN_CALLERS, 0, times).await.unwrap_err().to_string()
+    }
+
+    #[tokio::test]
+    async fn a_system_with_a_dead_replica_has_no_rate() {
+        let error = error_of(FakeSystem { replicas_count: 2, callers_count: 1 }).await;
+        assert_eq!(error, "only 2 of 3 replicas are running");
+    }
+
+    #[tokio::test]
+    async fn a_system_that_answers_nothing_has_no_rate() {
+        let error = error_of(FakeSystem { replicas_count: 3, callers_count: 0 }).await;
+        assert_eq!(error, "no request was answered in the measured time");
+    }
 }

@@ -191,7 +191,7 @@ impl System for Postgres {
     }
 
     fn replicas(&self) -> Vec<u32> {
-        self.processes.iter().flatten().map(|process| process.pid).collect()
+        process::running_pids(&self.processes)
     }
 
     /// Chains within one transaction would each need a savepoint, and the other workloads have fewer accounts than the

@@ -15,7 +15,7 @@ use super::workload::{HISTORY_TRANSFERS_COUNT, Request, Row};
 pub trait System: Send + Sync {
     fn name(&self) -> &'static str;
 
-    /// The main process of each replica.
+    /// The main process of each replica that is running.
     fn replicas(&self) -> Vec<u32>;
 
     fn can(&self, row: &Row) -> bool;

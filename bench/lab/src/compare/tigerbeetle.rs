@@ -110,7 +110,7 @@ impl System for TigerBeetle {
     }
 
     fn replicas(&self) -> Vec<u32> {
-        self.processes.iter().flatten().map(|process| process.pid).collect()
+        process::running_pids(&self.processes)
     }
 
     /// All its reads are linearizable. Like the other systems, it leaves out the large workload.
