@@ -3,7 +3,7 @@
 
 import re
 from html import escape
-from math import ceil
+from math import isclose
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,6 +18,7 @@ FOOTNOTES = [
 ]
 
 COLUMNS = 3
+ROWS = 3
 
 # These sizes are in pixels.
 MARGIN = 20
@@ -39,10 +40,22 @@ class Rate(NamedTuple):
 
 def read_rate(cell):
     """Reads a cell such as `1,200 (1,100–1,350)`."""
-    numbers = re.fullmatch(r"([\d,]+) \(([\d,]+)–([\d,]+)\)", cell)
+    number = r"(\d{1,3}(?:,\d{3})*)"
+    numbers = re.fullmatch(rf"{number} \({number}–{number}\)", cell)
     if not numbers:
         raise SystemExit(f"a rate in benchmarks.md must have the form `median (lowest–highest)`, not `{cell}`")
-    return Rate(*(int(number.replace(",", "")) for number in numbers.groups()))
+    rate = Rate(*(int(digits.replace(",", "")) for digits in numbers.groups()))
+    if not rate.lowest <= rate.median <= rate.highest:
+        raise SystemExit(f"the median of `{cell}` in benchmarks.md is outside its range")
+    return rate
+
+
+def check_ratio(name, rates, cell):
+    """Compares a row's ratio, which is rounded to two digits, with the row's medians."""
+    ours, *others = (rate.median for rate in rates.values())
+    ratio = ours / max(others)
+    if not isclose(float(cell), ratio, rel_tol=0.05):
+        raise SystemExit(f"the ratio of `{name}` in benchmarks.md is {cell}, but its rates give {ratio:.2f}")
 
 
 def read_workloads():
@@ -51,9 +64,14 @@ def read_workloads():
     tables = [block for block in blocks if block.startswith(TABLE_HEADER)]
     if len(tables) != 1:
         raise SystemExit(f"benchmarks.md must have exactly one table that begins with {TABLE_HEADER}")
-    for row in tables[0].splitlines()[2:]:
+    rows = tables[0].splitlines()[2:]
+    if len(rows) != COLUMNS * ROWS:
+        raise SystemExit(f"the chart has {COLUMNS * ROWS} panels, but the table in benchmarks.md has {len(rows)} rows")
+    for row in rows:
         name, *cells = (cell.strip(" *") for cell in row.strip("|").split("|"))
-        yield name, {system: read_rate(cells[column]) for column, system in enumerate(COLOURS)}
+        rates = {system: read_rate(cells[column]) for column, system in enumerate(COLOURS)}
+        check_ratio(name, rates, cells[-1])
+        yield name, rates
 
 
 def text(x, y, content, size=13, bold=False):
@@ -81,7 +99,7 @@ def panel(x, y, name, rates):
 def chart(workloads):
     """Yields the lines of the SVG file."""
     width = 2 * MARGIN + COLUMNS * PANEL_WIDTH
-    footnotes_y = HEADER_HEIGHT + ceil(len(workloads) / COLUMNS) * PANEL_HEIGHT
+    footnotes_y = HEADER_HEIGHT + ROWS * PANEL_HEIGHT
     height = footnotes_y + len(FOOTNOTES) * LINE_HEIGHT
     yield f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}"'
     yield '     font-family="Helvetica, Arial, sans-serif" fill="#1f2328">'
