@@ -43,7 +43,7 @@ CLUSTER = ["jangbu", "jangbud"]
 POSTGRESQL = ["postgres", "openssl", "setpriv"]
 NEEDS = {
     "clients/python/tests": Needs("clients", [], ["openssl"]),
-    "ops/deploy/tests": Needs("lint", [], ["helm", "promtool"]),
+    "ops/deploy/tests": Needs("deploy", [], ["helm", "promtool"]),
     "ops/migrate/tests": Needs("migration", CLUSTER, [*POSTGRESQL, "pgbouncer"]),
     "services/fraud/tests": Needs("events", [*CLUSTER, "jangbu-fraud", "jangbu-vouchers"], ["faketime", "taskset"]),
     "services/publish/tests": Needs("events", [*CLUSTER, "jangbu-publish"], [*POSTGRESQL, "nats-server", "kcat", "ps"]),

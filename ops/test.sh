@@ -4,7 +4,9 @@
 #   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes,
 #                          and ten simulated seeds. No root, no browser; 4 minutes
 #   ops/test.sh SUITE…     slower suites:
-#       lint       clippy, ruff, mypy, shellcheck, rustdoc and its examples, dependencies, alert rules, the Helm chart
+#       lint       clippy, ruff, mypy, shellcheck, and rustdoc with its examples
+#       crates     licences and duplicates of dependencies; the node, the client and the fuzz targets by themselves
+#       deploy     the alert rules and the Helm chart, without a cluster
 #       docs       the site and its links, the tutorial, the README's examples, and the programs' help
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       clients    the libraries for Python, TypeScript, Java and Go, the recipes, and the OpenAPI document
@@ -15,15 +17,16 @@
 #       vouchers   the voucher pages, in a browser; paper vouchers and settlement
 #       budget     instructions, allocations and bytes written for each transfer
 #       upgrade    a rolling upgrade from an older build under load, and its rollback
-#       sim        every scenario of the simulation, two minutes of seeds, and the outside checker of histories
+#       sim        every scenario of the simulation, and two minutes of seeds
+#       checker    the outside checker of histories, on clean seeds and on planted bugs
 #       kubernetes the Helm chart, its controller and auto scaling, on a real Kubernetes; as root
 #       compose    the commands of compose.yaml in the image, without a Docker engine; as root
 #       soak       an hour of rides under faults, with a backup and the SQL copy; its chart is in target/soak; as root
-#   ops/test.sh all        what CI runs: the default, lint, docs, cluster, clients, events and sim
+#   ops/test.sh ci         what .ci/run runs: the default, lint, docs, cluster and sim
 #   ops/test.sh nightly    kubernetes, compose, soak and long; hours, as root
-#   ops/test.sh long       ecosystems, migration, console, vouchers, budget, upgrade, plain cargo test, advisories,
-#                          all faults, fuzzing, planted bugs, and scenarios and random plans with fresh seeds and
-#                          openraft's assertions; hours, as root
+#   ops/test.sh long       crates, deploy, clients, ecosystems, events, migration, console, vouchers, budget, upgrade,
+#                          checker, plain cargo test, advisories, all faults, fuzzing, planted bugs, and scenarios and
+#                          random plans with fresh seeds and openraft's assertions; hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
 # One test: cargo test -p CRATE NAME, or pytest DIRECTORY -k NAME.
@@ -50,15 +53,22 @@ suite_lint() {
     stage "Python: ruff and mypy" lint_python
     stage "shell scripts" lint_shell
     stage "clippy" clippy
+    stage "documentation" cargo doc --release --locked --workspace --lib --no-deps --config 'build.rustdocflags=["-Dwarnings"]'
+    build_for "all tests" --bins --tests
+    stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
+}
+
+suite_crates() {
+    stage "licences, duplicate and banned crates" deny licenses bans sources
+    stage "the node's dependencies" check_node
+    stage "the client library by itself" check_client
     # The fuzz targets are a workspace of their own, for other compiler flags.
     stage "fuzz targets compile" cargo check --release --locked --manifest-path tests/fuzz/Cargo.toml
-    stage "the client library by itself" check_client
-    stage "documentation" cargo doc --release --locked --workspace --lib --no-deps --config 'build.rustdocflags=["-Dwarnings"]'
-    stage "licences, duplicate and banned crates" deny licenses bans sources
     build_for "all tests" --bins --tests
     stage "shared features" check_features
-    stage "the node's dependencies" check_node
-    stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
+}
+
+suite_deploy() {
     stage "alert rules" check_alerts
     stage "Helm chart" test_chart
 }
@@ -131,6 +141,10 @@ suite_sim() {
     build_for "all programs" --bins
     stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
     stage "seeds" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 2
+}
+
+suite_checker() {
+    build_for "all programs" --bins
     stage "build the simulator with planted bugs" simulation/bugs.sh --quick
     stage "the outside checker" simulation/checker/test.sh "$binaries/jangbu-sim" "$binaries/jangbu-sim-bugs"
 }
@@ -150,9 +164,14 @@ suite_soak() {
     stage "an hour of rides under faults" bench/lab/run.sh soak --report "$CARGO_TARGET_DIR/soak"
 }
 
-suite_all() {
-    local suite
-    for suite in default lint docs cluster clients events sim; do "suite_$suite"; done
+# With nothing built, this must stay under 75 minutes on two slow cores. Building takes most of that time, so a new
+# slow suite belongs in `long`.
+suite_ci() {
+    suite_default
+    suite_lint
+    suite_docs
+    suite_cluster
+    suite_sim
 }
 
 suite_nightly() {
@@ -166,12 +185,17 @@ suite_nightly() {
 suite_long() {
     local first=$((RANDOM * 100000))
     local seeds=$first..$((first + 100000))
+    suite_crates
+    suite_deploy
+    suite_clients
     suite_ecosystems
+    suite_events
     suite_migration
     suite_console
     suite_vouchers
     suite_budget
     suite_upgrade
+    suite_checker
     stage "plain cargo test, in the dev profile" cargo test --locked --no-fail-fast
     stage "security advisories" deny advisories
     stage "all faults" bench/lab/run.sh faults

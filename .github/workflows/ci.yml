@@ -45,7 +45,7 @@ jobs:
         suite: >-
           ${{ fromJSON(github.event_name == 'schedule'
             && '["long"]'
-            || '["default", "lint", "docs", "cluster", "clients", "events", "migration", "console", "vouchers", "budget", "sim"]') }}
+            || '["default", "lint", "crates", "deploy", "docs", "cluster", "clients", "events", "migration", "console", "vouchers", "budget", "sim", "checker"]') }}
     container:
       image: rust:1.95.0-bookworm
       # The end-to-end tests create network namespaces and mount file systems.
