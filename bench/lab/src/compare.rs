@@ -14,7 +14,7 @@
 //!
 //! Invariants
 //! * The highest rate and the latency of reads are measured on the same data in every system.
-//! * A highest rate counts only if all three replicas still run at its end.
+//! * A highest rate, and the latency below it, count only if all three replicas still run at the end of the load.
 //! * An interrupted or failed run still reports what it has measured.
 //! * A system other than Jangbu that fails or hangs ends only its own round. The run then exits with an error.
 //!

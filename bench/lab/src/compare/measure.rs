@@ -85,18 +85,27 @@ impl Times {
 /// Measures the highest rate of a workload, and the latency below it.
 pub async fn rate_and_latency(system: &dyn System, row: &'static Row, seed: u64, times: Times) -> Result<Outcome> {
     let per_request = f64::from(row.per_request());
-    let closed = times.closed_loop();
     let outcome = highest_rate(system, row, seed, times).await?;
 
     let rate = (outcome.per_second / per_request * OPEN_LOOP_SHARE).max(1.0);
-    let open = Load::begin(system.callers(row).await?, row, seed + 1, Pace { rate: Some(rate), ..closed });
-    let open = Some(open.finish_due().await?.quantiles());
-    Ok(Outcome { open, ..outcome })
+    let open = latency_at(system, row, seed + 1, times, rate).await?;
+    Ok(Outcome { open: Some(open), ..outcome })
+}
+
+/// Measures the latency of a workload in an open loop, at `rate` requests per second.
+///
+/// Fails if a replica has ended, or if nothing was answered.
+async fn latency_at(system: &dyn System, row: &Row, seed: u64, times: Times, rate: f64) -> Result<Quantiles> {
+    let pace = Pace { rate: Some(rate), ..times.closed_loop() };
+    let load = Load::begin(system.callers(row).await?, row, seed, pace);
+    let answers = load.finish_due().await?;
+    check_measurement(system, &answers)?;
+    Ok(answers.quantiles())
 }
 
 /// Measures a workload in a closed loop.
 ///
-/// Fails if a replica has ended or if nothing was answered, because the result would then be that of another system.
+/// Fails if a replica has ended, or if nothing was answered.
 pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, times: Times) -> Result<Outcome> {
     let per_request = f64::from(row.per_request());
     settled(system).await;
@@ -104,13 +113,11 @@ pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, tim
     let (before, after) = usage_during(system, &load).await;
     let memory_bytes = system.replicas().into_iter().map(memory_bytes).max().unwrap_or(0);
     let answers = load.finish().await?;
-    let replicas_count = system.replicas().len();
-    ensure!(replicas_count == PLACES.len(), "only {replicas_count} of {} replicas are running", PLACES.len());
-    ensure!(!answers.answers.is_empty(), "no request was answered in the measured time");
+    check_measurement(system, &answers)?;
 
     let operations = answers.answers.len() as f64 * per_request;
     let used = sum_of_differences(&before, &after);
-    let per_operation = |amount: f64| amount / operations / replicas_count as f64;
+    let per_operation = |amount: f64| amount / operations / PLACES.len() as f64;
 
     Ok(Outcome {
         row: row.name,
@@ -125,6 +132,14 @@ pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, tim
         bytes_written_per_operation_and_replica: per_operation(used.bytes_written as f64),
         memory_mib_largest_replica: memory_bytes as f64 / f64::from(1 << 20),
     })
+}
+
+/// Refuses the answers of a load that has just ended, unless they come from a working system with all its replicas.
+fn check_measurement(system: &dyn System, answers: &Answers) -> Result<()> {
+    let replicas_count = system.replicas().len();
+    ensure!(replicas_count == PLACES.len(), "only {replicas_count} of {} replicas are running", PLACES.len());
+    ensure!(!answers.answers.is_empty(), "no request was answered in the measured time");
+    Ok(())
 }
 
 /// Waits for background work of the previous workload, so that no workload pays for another.
@@ -293,15 +308,23 @@ mod tests {
         }
     }
 
+    const TIMES: Times = Times { warm_up: Duration::ZERO, measured: Duration::from_millis(100) };
+
     async fn error_of(system: FakeSystem) -> String {
-        let times = Times { warm_up: Duration::ZERO, measured: Duration::from_millis(100) };
-        highest_rate(&system, &SIXTEEN_CALLERS, 0, times).await.unwrap_err().to_string()
+        highest_rate(&system, &SIXTEEN_CALLERS, 0, TIMES).await.unwrap_err().to_string()
     }
 
     #[tokio::test]
     async fn a_system_with_a_dead_replica_has_no_rate() {
         let error = error_of(FakeSystem { replicas_count: 2, callers_count: 1 }).await;
         assert_eq!(error, "only 2 of 3 replicas are running");
+    }
+
+    #[tokio::test]
+    async fn a_system_with_a_dead_replica_has_no_latency() {
+        let system = FakeSystem { replicas_count: 2, callers_count: 1 };
+        let error = latency_at(&system, &SIXTEEN_CALLERS, 0, TIMES, 100.0).await.unwrap_err();
+        assert_eq!(error.to_string(), "only 2 of 3 replicas are running");
     }
 
     #[tokio::test]
