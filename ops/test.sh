@@ -5,7 +5,7 @@
 #                          and ten simulated seeds. No root, no browser; 4 minutes
 #   ops/test.sh SUITE…     slower suites:
 #       lint       clippy, ruff, mypy, shellcheck, and rustdoc with its examples
-#       crates     licences and duplicates of dependencies; the node, the client and the fuzz targets by themselves
+#       crates     licences, duplicates and features of dependencies; that the Rust library and fuzz targets compile
 #       deploy     the alert rules and the Helm chart, without a cluster
 #       docs       the site and its links, the tutorial, the README's examples, and the programs' help
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
