@@ -44,11 +44,6 @@ impl Books {
         self.recent_indexes().rev().find_map(|indexes| indexes.steps.find(key, hash))
     }
 
-    /// Iterates over the decisions about steps since the last flush, in log order.
-    pub fn recent_steps(&self) -> impl Iterator<Item = &StepEntry> {
-        self.recent_indexes().flat_map(|indexes| indexes.steps.entries())
-    }
-
     /// Returns how many refusals of steps the next seal would hand over.
     pub fn recent_step_refusals_count(&self) -> usize {
         self.recent.indexes.steps.refusals_count()

@@ -6,9 +6,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, Balances, ChangeEventsFilter, EventsStart, QueryFilter, Transfer,
-};
+use jangbu_ledger::{Account, AccountFilter, Balances, ChangeEventsFilter, EventsStart, QueryFilter, Transfer};
 use jangbu_proto::convert::ChangeEvents;
 
 use super::{Client, Read};
@@ -70,15 +68,6 @@ impl Client {
     pub fn account_statement_pages(&self, filter: AccountFilter) -> Pages<Vec<(Transfer, Balances)>> {
         self.pages(filter, |client, filter| async move {
             let Read { at, value: page } = client.get_account_statement(&filter).await?;
-            let next_filter = page.next_account_filter(&filter);
-            Ok((Read { at, value: page.items }, next_filter))
-        })
-    }
-
-    /// Returns all pages of [`get_account_balances`](Self::get_account_balances).
-    pub fn account_balance_pages(&self, filter: AccountFilter) -> Pages<Vec<AccountBalance>> {
-        self.pages(filter, |client, filter| async move {
-            let Read { at, value: page } = client.get_account_balances(&filter).await?;
             let next_filter = page.next_account_filter(&filter);
             Ok((Read { at, value: page.items }, next_filter))
         })
