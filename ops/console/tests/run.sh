@@ -5,17 +5,12 @@
 #   ops/console/tests/run.sh              two to three minutes; the binaries must be built
 #   ops/console/tests/run.sh DIRECTORY    also leaves a picture of each screen there
 #   ops/console/tests/run.sh --document   also renews the pictures in docs/
-#   ops/console/tests/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=tests/browser/prepare.sh
 . "$here/../../../tests/browser/prepare.sh"
 prepare_browser_test jangbu jangbud
 
-if [ "${1:-}" = --cost ]; then
-    node "$here/cost.js" "${@:2}"
-    exit
-fi
 export PICTURES=$WORK/pictures
 [ $# -eq 0 ] || [ "$1" = --document ] || PICTURES=$(realpath -m "$1")
 mkdir -p "$PICTURES"
