@@ -29,6 +29,8 @@ from gate import Gate
 DIRECTORY = Path(__file__).parent
 #: Covers a stall of over a second on a busy machine.
 STRETCH = 3
+#: The minimum and maximum duration of a script that doesn't specify `seconds`.
+DEFAULT_SECONDS = [0, 20]
 #: The client's settings that name a file.
 FILE_SETTINGS = ("ca", "certificate", "key", "token_file", "read_token_file")
 #: The first bytes of a gRPC server: an empty SETTINGS frame, and a GOAWAY frame with PROTOCOL_ERROR.
@@ -353,6 +355,7 @@ class Script:
         self.gate = Gate()
         self.requests = self.gate.requests
         self.script = repeated(json.loads(path.read_bytes(), object_pairs_hook=stretched))
+        self.seconds_min, self.seconds_max = self.script.get("seconds", DEFAULT_SECONDS)
         self.calls = [whole(call) for call in self.script["calls"]]
         self.gate.open(self.calls)
         credentials.write_files(self.script.get("files", {}))
@@ -383,7 +386,7 @@ class Script:
 
     def play(self, runner):
         """Returns the faults, or `None` if the runner has ended."""
-        watchdog = threading.Timer(30 * self.stretch, runner.kill)
+        watchdog = threading.Timer((self.seconds_max + 30) * self.stretch, runner.kill)
         watchdog.start()
         started = time.monotonic()
         try:
@@ -442,9 +445,8 @@ class Script:
             for name, value in self.script.get("headers", {}).items():
                 if request.headers.get(name) != value:
                     yield f"the header {name} must be {value!r}"
-        least, most = self.script.get("seconds", [0, 20])
-        if not least <= seconds <= most * self.stretch:
-            yield f"it must take {least} to {most} s, and took {seconds:.2f} s"
+        if not self.seconds_min <= seconds <= self.seconds_max * self.stretch:
+            yield f"it must take {self.seconds_min} to {self.seconds_max} s, and took {seconds:.2f} s"
 
     def missing_from_message(self, index, call, reported):
         """Takes the error's message out of a call's report, and checks that it has the texts that the script names."""
