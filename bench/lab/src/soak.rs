@@ -75,6 +75,9 @@ pub struct Arguments {
     /// Rides per second. A ride is a hold, and its capture with two splits.
     #[arg(long, value_name = "RIDES", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rate: u32,
+    /// The seed from which the load picks its accounts and amounts.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
     /// A new directory for the chart, the samples and the logs.
     #[arg(long, value_name = "DIR", default_value = "soak-report")]
     report: PathBuf,
@@ -142,7 +145,8 @@ impl Soak<'_> {
     async fn run(&mut self) -> Result<(), Failure> {
         output::note("creating the accounts and the first holds");
         let ack_log = self.deployment.ack_log();
-        let rides = run_phase(Rides::start(&self.deployment.cluster.nodes, self.arguments.rate, ack_log)).await?;
+        let nodes = &self.deployment.cluster.nodes;
+        let rides = run_phase(Rides::start(nodes, self.arguments.rate, self.arguments.seed, ack_log)).await?;
         interruption::rolled_back();
         interruption::progress("the soak is incomplete");
         interruption::advise(format!("what was measured is in {}", self.arguments.report.display()));

@@ -43,10 +43,10 @@ pub struct Rides {
 
 impl Rides {
     /// Starts a load that runs until [`Rides::finish`]. Returns when its first timed step is acknowledged.
-    pub async fn start(nodes: &Cluster, rides_per_second: u32, ack_log: PathBuf) -> Result<Rides> {
+    pub async fn start(nodes: &Cluster, rides_per_second: u32, seed: u64, ack_log: PathBuf) -> Result<Rides> {
         let endpoints: Vec<String> = nodes.ids().iter().map(|id| nodes.node(*id).addresses.client.clone()).collect();
         let transport = nodes.transport();
-        let run = arguments(ack_log).prepare(&endpoints, RETRY_TIMEOUT, &transport).await?;
+        let run = arguments(seed, ack_log).prepare(&endpoints, RETRY_TIMEOUT, &transport).await?;
         let load = Load {
             run: run.clone(),
             steps: vec![Step { per_second: f64::from(rides_per_second * STEPS_PER_RIDE), lasts: Duration::MAX }],
@@ -100,7 +100,7 @@ async fn until_progress(run: &Run) {
 }
 
 /// Returns the options of the load. Its rate and duration are given separately, in a [`Step`].
-fn arguments(ack_log: PathBuf) -> load::Arguments {
+fn arguments(seed: u64, ack_log: PathBuf) -> load::Arguments {
     load::Arguments {
         transactions: true,
         two_phase: 1_000_000, // in millionths
@@ -117,7 +117,7 @@ fn arguments(ack_log: PathBuf) -> load::Arguments {
         ids: load::Ids::Time,
         node: Vec::new(),
         ledger: 700,
-        seed: 1,
+        seed,
         cluster_id: None,
     }
 }
