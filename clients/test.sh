@@ -4,9 +4,9 @@
 #
 #   clients/test.sh           all parts
 #   clients/test.sh --PART…   only these:
-#     --scripts    the scripts of conformance/, and planted bugs that they must find
-#     --load       5,000 calls at once with each library, also while the leader is killed; retries of transactions
-#     --packages   builds and installs each package, pays with it, and kills its example service while that pays
+#     --python, --typescript, --java, --go
+#                  one library: the scripts of conformance/, and planted bugs that they must find; 5,000 concurrent
+#                  calls while the leader is killed; and the installed package with its examples
 #     --recipes    the code of docs/guides/recipes
 #     --contract   the OpenAPI document against a node, with schemathesis
 #     --proxy      payments through nginx, with the configuration of ops/deploy
@@ -18,7 +18,7 @@ clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$clients"
 # shellcheck source=tests/prepare.sh
 . ../tests/prepare.sh
-need python3 openssl node:nodejs javac:default-jdk-headless npm curl
+need python3 openssl curl
 use_binaries jangbu jangbud
 use_venv clients
 
@@ -34,6 +34,16 @@ runner_go=("$work/go-vectors")
 
 compile() { # FROM TO
     find "$1" -name '*.java' -print0 | xargs -0 javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 --release 17 -Xlint:all,-serial -Werror -d "$2"
+}
+
+prepare_typescript() {
+    need node:nodejs npm
+    typescript/build.sh
+}
+
+prepare_java() {
+    need javac:default-jdk-headless
+    compile java/src "$work/java"
 }
 
 # The tests build everything with the race detector, so that the standard library is compiled only once.
@@ -99,21 +109,40 @@ on_cluster() {
     return 1
 }
 
-# The scripts mostly wait, so the languages run at the same time.
-test_scripts() {
-    say "scripts, and planted bugs: the doubt is forgotten; a retry has a new id"
-    python3 generate --check
-    local language failed=
-    local -A pids
-    for language in python typescript java go; do
-        "scripts_$language" >"$work/$language.log" 2>&1 &
-        pids[$language]=$!
-    done
-    for language in python typescript java go; do
-        wait "${pids[$language]}" || failed+=" $language"
-        cat "$work/$language.log"
-    done
-    [ -z "$failed" ] || fail "the scripts failed for:$failed" "see the output above"
+test_python() {
+    check_library python
+}
+
+test_typescript() {
+    prepare_typescript
+    check_library typescript
+}
+
+test_java() {
+    prepare_java
+    check_library java
+}
+
+test_go() {
+    prepare_go
+    check_library go
+}
+
+check_library() { # LANGUAGE
+    local -n library_runner=runner_$1
+    say "$1: conformance scripts, and planted bugs"
+    "scripts_$1"
+
+    say "$1: transactions after a crash, bursts of calls, and killed leaders"
+    start_cluster
+    retried conformance/transactions.py "${library_runner[@]}"
+    retried conformance/load.py "${library_runner[@]}"
+
+    local nodes
+    read -ra nodes < <(python3 conformance/cluster.py)
+    local -x JANGBU_HTTP_ENDPOINTS
+    JANGBU_HTTP_ENDPOINTS=$(IFS=, && echo "${nodes[*]}")
+    "package_$1"
 }
 
 scripts_python() {
@@ -164,17 +193,10 @@ scripts_go() {
     planted go flight.go 's/offset += c.eventsCount()//' 30
 }
 
-test_load() {
-    say "transactions after a crash, bursts of calls, and killed leaders"
-    start_cluster
-    for language in python typescript java go; do
-        local -n command=runner_$language
-        retried conformance/transactions.py "${command[@]}"
-        retried conformance/load.py "${command[@]}"
-    done
-}
-
 test_benchmark() {
+    prepare_typescript
+    prepare_java
+    prepare_go
     start_cluster
     # As in a service, Java has its optimizing compiler, and Go has no race detector.
     go build -C go -race=false -o "$work/go-benchmark" ./internal/vectors
@@ -199,13 +221,7 @@ test_proxy() {
     retried conformance/proxy.py
 }
 
-test_packages() {
-    start_cluster
-    local nodes
-    read -ra nodes < <(python3 conformance/cluster.py)
-    local -x JANGBU_HTTP_ENDPOINTS
-    JANGBU_HTTP_ENDPOINTS=$(IFS=, && echo "${nodes[*]}")
-
+package_python() {
     say "Python: wheel"
     cp -r python "$work/python" # setuptools builds in the source directory
     pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" "$work/python"
@@ -214,7 +230,9 @@ test_packages() {
     (eval "$(jangbu dev env --dir "$CLUSTER")" && PYTHONPATH=$work/site python3 python/tests/readme.py)
     PYTHONPATH=$work/site:conformance retried python3 python/tests/preload.py
     PYTHONPATH=$work/site retried conformance/service.py python3 python/examples/service.py
+}
 
+package_typescript() {
     say "TypeScript: npm package, and its types"
     npm pack --silent --ignore-scripts --pack-destination "$work" ./typescript >/dev/null
     mkdir "$work/app"
@@ -230,7 +248,9 @@ test_packages() {
     node "$work/app/pay.js"
     node "$work/app/readme.js"
     retried conformance/service.py node "$work/app/service.js"
+}
 
+package_java() {
     say "Java: jar"
     compile java/src/main "$work/jar"
     jar --create --file "$work/jangbu.jar" -C "$work/jar" .
@@ -239,8 +259,6 @@ test_packages() {
     cat java/README.md ../docs/reference/library-transfers.md >"$work/java-pages.md"
     "${java[@]}" -cp "$work/java" io.jangbu.Readme "$work/java-pages.md" "$work/jangbu.jar" "${nodes[@]}"
     retried conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
-
-    package_go
 }
 
 package_go() {
@@ -272,7 +290,7 @@ test_contract() {
 
 check_contract() {
     # Its generated requests name any ledger.
-    (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$clients/conformance/contract.py")
+    (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$clients/conformance/contract.py" --seed "${TEST_SEED:-0}")
 }
 
 test_generated() {
@@ -280,12 +298,7 @@ test_generated() {
     retried on_cluster conformance/generated/run.sh
 }
 
-[ $# -gt 0 ] || set -- --scripts --recipes --contract --proxy --load --packages
-if [[ $* =~ scripts|load|packages|benchmark ]]; then
-    compile java/src "$work/java"
-    prepare_go
-    typescript/build.sh
-fi
+[ $# -gt 0 ] || set -- --recipes --contract --proxy --python --typescript --java --go
 for part in "$@"; do
     declare -F "test_${part#--}" >/dev/null || fail "unknown argument $part" "see the head of clients/test.sh"
     "test_${part#--}"

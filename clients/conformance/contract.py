@@ -213,7 +213,7 @@ def main():
     check_transactions()
     check_request_id()
     options = ["--url", URL, "--tls-verify", cluster.SETTINGS["ca"], "--header", f"Authorization: {AUTHORIZATION}"]
-    options += ["--phases", "examples,coverage,fuzzing", "--seed", "1", "--max-examples", "15"]
+    options += ["--phases", "examples,coverage,fuzzing", "--max-examples", "15"]
     options += ["--suppress-health-check", "all", "--request-timeout", "60"]
     # `documented` stands for these two.
     options += ["--checks", "all", "--exclude-checks", "not_a_server_error,positive_data_acceptance"]
