@@ -42,15 +42,17 @@ class Needs:
 CLUSTER = ["jangbu", "jangbud"]
 POSTGRESQL = ["postgres", "openssl", "setpriv"]
 NEEDS = {
-    "clients/python/tests": Needs("clients", [], ["openssl"]),
+    "clients/python/tests": Needs("python", [], ["openssl"]),
     "ops/deploy/tests": Needs("deploy", [], ["helm", "promtool"]),
     "ops/migrate/tests": Needs("migration", CLUSTER, [*POSTGRESQL, "pgbouncer"]),
-    "services/fraud/tests": Needs("events", [*CLUSTER, "jangbu-fraud", "jangbu-vouchers"], ["faketime", "taskset"]),
-    "services/publish/tests": Needs("events", [*CLUSTER, "jangbu-publish"], [*POSTGRESQL, "nats-server", "kcat", "ps"]),
-    "services/tlog/tests": Needs("events", [*CLUSTER, "jangbu-tlog"], ["go"]),
+    "services/fraud/tests": Needs("fraud", [*CLUSTER, "jangbu-fraud", "jangbu-vouchers"], ["faketime", "taskset"]),
+    "services/publish/tests": Needs(
+        "publisher", [*CLUSTER, "jangbu-publish"], [*POSTGRESQL, "nats-server", "kcat", "ps"]
+    ),
+    "services/tlog/tests": Needs("tlog", [*CLUSTER, "jangbu-tlog"], ["go"]),
     "services/vouchers/tests/acceptance": Needs("vouchers", [*CLUSTER, "jangbu-vouchers"], ["curl", "faketime"]),
     "tests/docs": Needs("docs", CLUSTER, []),
-    "tests/fixtures": Needs("clients", [], []),
+    "tests/fixtures": Needs("http", [], []),
     "tests/network": Needs("cluster", CLUSTER, ["curl", "unshare"]),
 }
 

@@ -1,4 +1,4 @@
-# The tools of the slower test suites that conda-forge has. Neither ops/demo.sh nor the default tier needs any of them.
+# The tools of the slower test suites that conda-forge has. Neither ops/demo.sh nor the default suite needs any of them.
 #
 # `use_tools` of tests/prepare.sh installs each package by itself, when a suite first needs it. It expects lines of the
 # form `- NAME=VERSION`.

@@ -1,36 +1,18 @@
 #!/usr/bin/env bash
-# Runs the tests, in tiers. Times are for two cores, when everything is built.
+# Runs the test suites.
 #
-#   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes,
-#                          and ten simulated seeds. No root, no browser; 4 minutes
-#   ops/test.sh SUITE…     slower suites:
-#       lint       clippy, ruff, mypy, shellcheck, and rustdoc with its examples
-#       crates     licences, duplicates and features of dependencies; that the Rust library and fuzz targets compile
-#       deploy     the alert rules and the Helm chart, without a cluster
-#       docs       the site and its links, the tutorial, the README's examples, and the programs' help
-#       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
-#       clients    the libraries for Python, TypeScript, Java and Go, the recipes, and the OpenAPI document
-#       ecosystems PHP and Ruby clients from the OpenAPI document; the TypeScript package under Jest, tsc and a bundler
-#       events     the publisher with its sinks, the transparency log, fraud detection, and their guides
-#       migration  `jangbu migrate` and `jangbu reconcile`, on a temporary PostgreSQL
-#       console    the console, in a browser
-#       vouchers   the voucher pages, in a browser; paper vouchers and settlement
-#       budget     instructions, allocations and bytes written for each transfer
-#       upgrade    a rolling upgrade from an older build under load, and its rollback
-#       sim        every scenario of the simulation, and two minutes of seeds
-#       checker    the outside checker of histories, on clean seeds and on planted bugs
-#       kubernetes the Helm chart, its controller and auto scaling, on a real Kubernetes; as root
-#       compose    the commands of compose.yaml in the image, without a Docker engine; as root
-#       soak       an hour of rides under faults, with a backup and the SQL copy; its chart is in target/soak; as root
-#   ops/test.sh ci         what .ci/run runs: the default, lint, docs, cluster and sim
-#   ops/test.sh nightly    kubernetes, compose, soak and long; hours, as root
-#   ops/test.sh long       crates, deploy, clients, ecosystems, events, migration, console, vouchers, budget, upgrade,
-#                          checker, plain cargo test, advisories, all faults, fuzzing, planted bugs, and scenarios and
-#                          random plans with fresh seeds and openraft's assertions; hours, as root
+#   ops/test.sh                     the default suite, to run before each commit; needs no root and no browser
+#   ops/test.sh SUITE…              these suites in quick mode: fixed seeds, and at most ten minutes each once built
+#   ops/test.sh --full SUITE…       the complete suites, with fresh seeds; some take hours, or need root
+#   ops/test.sh [--full] all        every suite that isn't marked `manual`
+#   ops/test.sh due [--minutes N]   builds, and then runs the most overdue suites for up to N minutes (default: 30)
+#   ops/test.sh ci                  what .ci/run runs: the fixed suites, and then the most overdue ones
+#   ops/test.sh --list              prints the table of suites
 #
-# A failed test with real processes runs again, and the summary names it.
-# One test: cargo test -p CRATE NAME, or pytest DIRECTORY -k NAME.
-# The exit code is 1 if a stage failed, 2 for an unknown suite.
+# A full run prints its seed. To repeat it: TEST_SEED=1200000 ops/test.sh --full sim
+# To run a single test: cargo test -p CRATE NAME, or pytest DIRECTORY -k NAME
+#
+# Exit codes: 1 if a test failed, 2 for invalid arguments, 77 if this machine can't run one of the named suites.
 # shellcheck disable=SC2317,SC2329 # suites and stages are called by name
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -38,20 +20,66 @@ cd "$root"
 # shellcheck source=tests/prepare.sh
 . "$root/tests/prepare.sh"
 
-# The default tier leaves out these packages, which take minutes to build. The suite that uses each runs its unit tests.
-DEFAULT_TIER=(--exclude=jangbu-{cluster-tests,lab,budget,publish,tlog,fraud} --bins --tests)
+# Each suite has a row here, and a function suite_NAME below. ops/ci/schedule.py and the public workflow read the table.
+#
+# schedule   fixed    .ci/run always runs it. These suites fill a run with an empty cache, so don't add to them.
+#            spare    .ci/run runs it if time remains.
+#            due      Only `due` selects it, because it depends too much on the machine.
+#            manual   It runs only by name. `upgrade` is manual until it gets a new baseline for 0.1.0.
+# minutes    The duration of the quick mode on two cores, once everything is built.
+# setup      The additional minutes for the suite's own builds and tools, if none of them is cached.
+# paths      The suite's own directories and files. After a change to one of them, the suite is selected first.
+SUITES="\
+suite       schedule  minutes  setup  paths
+default     fixed     3        0      .
+lint        fixed     1        8      .
+docs        fixed     1        1      docs README.md tests/docs
+cluster     fixed     4        0      node raft-store lib ops/cli ops/cluster tests/cluster tests/harness tests/network
+sim         fixed     4        0      simulation ledger node raft-store clients/rust
+python      spare     4        1      clients/python clients/conformance clients/test.sh
+typescript  spare     4        1      clients/typescript clients/conformance clients/test.sh
+java        spare     3        1      clients/java clients/conformance clients/test.sh
+go          spare     3        2      clients/go clients/conformance clients/test.sh
+http        spare     2        1      node/src/api clients docs/guides/recipes ops/deploy/nginx tests/fixtures
+ecosystems  spare     2        2      node/src/api/http/openapi.json clients/conformance/generated clients/typescript
+publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md
+tlog        spare     1        1      services/tlog docs/guides/transparency-log.md
+fraud       spare     2        1      services/fraud docs/guides/fraud.md
+vouchers    spare     3        2      services/vouchers tests/browser
+migration   spare     3        1      ops/migrate docs/guides/migrate.md docs/guides/migrate-journals.md
+console     spare     5        2      ops/console tests/browser tests/oidc
+deploy      spare     1        1      ops/deploy
+compose     spare     1        3      compose.yaml ops/deploy/container tests/compose tests/image.sh
+crates      spare     1        3      Cargo.lock *Cargo.toml .config clients/rust
+budget      spare     6        1      bench/budget ledger proto raft-store
+checker     spare     1        4      simulation
+bugs        spare     2        3      simulation
+fuzz        spare     1        8      tests/fuzz proto ops/formats
+kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
+soak        due       4        3      bench/lab
+upgrade     manual    2        10     tests/upgrade"
+
+# The outcome of each suite that ran in a clean checkout. ops/ci/schedule.py describes the format.
+HISTORY=$CARGO_TARGET_DIR/suite-history
+
+# The default suite leaves out these packages, which take minutes to build. Other suites run their unit tests.
+DEFAULT_TARGETS=(--exclude=jangbu-{cluster-tests,lab,budget,publish,tlog,fraud} --bins --tests)
 
 suite_default() {
     stage "format" check_format
     stage "planted bugs fit the sources" simulation/bugs.sh --check
-    build_for "the default tier" "${DEFAULT_TIER[@]}"
-    stage "unit, golden and property tests, and a failover" rust_tests "${DEFAULT_TIER[@]}"
-    stage "ten seeds" "$binaries/jangbu-sim" run --seeds 0..10
+    build_for "the default suite" "${DEFAULT_TARGETS[@]}"
+    stage "unit, golden and property tests, and a failover" rust_tests "${DEFAULT_TARGETS[@]}"
+    stage "ten seeds" "$binaries/jangbu-sim" run --seeds "$seed..$((seed + 10))"
+    if $full; then
+        stage "plain cargo test, in the dev profile" cargo test --locked --no-fail-fast
+    fi
 }
 
 suite_lint() {
     stage "Python: ruff and mypy" lint_python
     stage "shell scripts" lint_shell
+    stage "the CI scheduler" python_tests ops/ci --reruns=0
     stage "clippy" clippy
     stage "documentation" cargo doc --release --locked --workspace --lib --no-deps --config 'build.rustdocflags=["-Dwarnings"]'
     build_for "all tests" --bins --tests
@@ -62,10 +90,11 @@ suite_crates() {
     stage "licences, duplicate and banned crates" deny licenses bans sources
     stage "the node's dependencies" check_node
     stage "the client library by itself" check_client
-    # The fuzz targets are a workspace of their own, for other compiler flags.
-    stage "fuzz targets compile" cargo check --release --locked --manifest-path tests/fuzz/Cargo.toml
     build_for "all tests" --bins --tests
     stage "shared features" check_features
+    if $full; then
+        stage "security advisories" deny advisories
+    fi
 }
 
 suite_deploy() {
@@ -80,7 +109,7 @@ suite_docs() {
 }
 
 suite_cluster() {
-    if [ "$(id -u)" -eq 0 ]; then
+    if is_root; then
         need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs
     else
         say "SKIPPED: partitions, and full and hanging disks, are NOT tested: only root may make them"
@@ -88,25 +117,44 @@ suite_cluster() {
     build_for "all tests" --bins --tests
     stage "end-to-end tests, and the lab's unit tests" rust_tests --test cluster --bin jangbu-lab
     stage "proxies, TLS versions and silent addresses" test_network
+    if $full; then
+        stage "recovery times after each fault" bench/lab/run.sh faults
+    fi
 }
 
-suite_clients() {
+suite_python() { test_library python; }
+suite_typescript() { test_library typescript; }
+suite_java() { test_library java; }
+suite_go() { test_library go; }
+
+suite_http() {
     build_for "all programs" --bins
-    stage "libraries" clients/test.sh
+    stage "the libraries' generated files" check_generated_files
+    stage "recipes, the OpenAPI document and nginx" clients/test.sh --recipes --contract --proxy
     stage "the HTTP API of each release" python_tests tests/fixtures --reruns=0
 }
 
 suite_ecosystems() {
     build_for "all programs" --bins
-    stage "generated clients" clients/test.sh --generated
+    stage "generated clients for PHP and Ruby" clients/test.sh --generated
     stage "the TypeScript package" clients/typescript/test/package.sh
 }
 
-suite_events() {
+suite_publisher() {
     build_for "all programs" --bins
-    stage "unit tests of these programs" rust_tests --bin=jangbu-{publish,tlog,fraud}
+    stage "the publisher's unit tests" rust_tests --bin=jangbu-publish
     stage "publisher" test_publisher
+}
+
+suite_tlog() {
+    build_for "all programs" --bins
+    stage "the transparency log's unit tests" rust_tests --bin=jangbu-tlog
     stage "transparency log" test_transparency_log
+}
+
+suite_fraud() {
+    build_for "all programs" --bins
+    stage "fraud detection's unit tests" rust_tests --bin=jangbu-fraud
     stage "fraud detection" test_fraud_detection
 }
 
@@ -139,71 +187,80 @@ suite_upgrade() {
 
 suite_sim() {
     build_for "all programs" --bins
-    stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
-    stage "seeds" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 2
+    if $full; then
+        stage "scenarios, with openraft's assertions" simulate_with_assertions --scenario all --minutes 20
+        stage "random plans, with openraft's assertions" simulate_with_assertions --minutes 40
+        built='' # a later suite must get the plain simulator back
+    else
+        stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
+        stage "random plans" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 2
+    fi
 }
 
 suite_checker() {
     build_for "all programs" --bins
-    stage "build the simulator with planted bugs" simulation/bugs.sh --quick
+    stage "build the simulator with planted bugs" simulation/bugs.sh --unoptimized --build
     stage "the outside checker" simulation/checker/test.sh "$binaries/jangbu-sim" "$binaries/jangbu-sim-bugs"
 }
 
+suite_bugs() {
+    if $full; then
+        stage "all planted bugs" simulation/bugs.sh --first-seed "$seed"
+    else
+        # These bugs take only a few seeds to find.
+        stage "a sample of the planted bugs" simulation/bugs.sh --unoptimized \
+            ExistsIgnoresAmount GroupHalfBooked DedupForgetsFlushed ReadWithoutReadIndex
+    fi
+}
+
+suite_fuzz() {
+    if $full; then
+        stage "fuzzing" tests/fuzz/run.sh 600
+    else
+        stage "the fuzz targets' committed inputs" tests/fuzz/run.sh --replay
+    fi
+}
+
 suite_kubernetes() {
+    requires "root and cgroup v1" tests/kubernetes/run.sh check || return 0
     build_for "all programs" --bins
-    stage "Kubernetes" tests/kubernetes/run.sh
+    if $full; then
+        stage "Kubernetes" tests/kubernetes/run.sh
+    else
+        stage "Kubernetes smoke test" tests/kubernetes/run.sh -k smoke
+    fi
 }
 
 suite_compose() {
+    requires root is_root || return 0
     build_for "all programs" --bins
     stage "compose.yaml" tests/compose/run.sh
 }
 
 suite_soak() {
-    as_root rm -rf "$CARGO_TARGET_DIR/soak"
-    stage "an hour of rides under faults" bench/lab/run.sh soak --report "$CARGO_TARGET_DIR/soak"
+    requires root is_root || return 0
+    local soak=(bench/lab/run.sh soak --seed "$seed" --report "$CARGO_TARGET_DIR/soak")
+    rm -rf "$CARGO_TARGET_DIR/soak"
+    if $full; then
+        stage "an hour of rides under faults" "${soak[@]}"
+    else
+        stage "two minutes of rides, with every fault" "${soak[@]}" --duration 2m --fault-interval 5s
+    fi
 }
 
-# With nothing built, this must stay under 75 minutes on two slow cores. Building takes most of that time, so a new
-# slow suite belongs in `long`.
-suite_ci() {
-    suite_default
-    suite_lint
-    suite_docs
-    suite_cluster
-    suite_sim
+test_library() {
+    build_for "all programs" --bins
+    stage "the $1 library" clients/test.sh "--$1"
 }
 
-suite_nightly() {
-    suite_kubernetes
-    suite_compose
-    suite_soak
-    suite_long
+check_generated_files() {
+    need python3
+    python3 clients/generate --check
 }
 
-# The public workflow runs this suite in a container. It has other jobs for the soak, and for Kubernetes and Compose.
-suite_long() {
-    local first=$((RANDOM * 100000))
-    local seeds=$first..$((first + 100000))
-    suite_crates
-    suite_deploy
-    suite_clients
-    suite_ecosystems
-    suite_events
-    suite_migration
-    suite_console
-    suite_vouchers
-    suite_budget
-    suite_upgrade
-    suite_checker
-    stage "plain cargo test, in the dev profile" cargo test --locked --no-fail-fast
-    stage "security advisories" deny advisories
-    stage "all faults" bench/lab/run.sh faults
-    stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600
-    stage "planted bugs" simulation/bugs.sh
-    build_for "the simulator with assertions" --bin jangbu-sim --config simulation/gate.toml
-    stage "scenarios with seeds from $first" "$binaries/jangbu-sim" run --scenario all --seeds "$seeds" --minutes 20
-    stage "random plans with seeds from $first" "$binaries/jangbu-sim" run --seeds "$seeds" --minutes 40
+simulate_with_assertions() {
+    build --bin jangbu-sim --config simulation/gate.toml
+    "$binaries/jangbu-sim" run --seeds "$seed..$((seed + 100000))" "$@"
 }
 
 test_chart() {
@@ -222,7 +279,11 @@ test_publisher() {
     need openssl kcat ps:procps setpriv:util-linux
     need_unpacked nats-server
     use_tools postgres:postgresql
-    python_tests services/publish
+    if $full; then
+        python_tests services/publish --full
+    else
+        python_tests services/publish
+    fi
 }
 
 test_transparency_log() {
@@ -256,8 +317,11 @@ check_format() {
 
 clippy() {
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-    cargo clippy --release --locked --workspace --all-targets -- -D warnings
-    cargo clippy --release --locked --manifest-path simulation/checker/Cargo.toml --all-targets -- -D warnings
+    # Clones that share a build directory also share clippy's results, and cargo compares only file times. An argument
+    # with this clone's path keeps cargo from reusing the results of another clone.
+    local arguments=(--release --locked --all-targets -- -D warnings --cfg "clone=\"$root\"")
+    cargo clippy --workspace "${arguments[@]}"
+    cargo clippy --manifest-path simulation/checker/Cargo.toml "${arguments[@]}"
 }
 
 lint_python() {
@@ -344,7 +408,7 @@ stage() {
     set +e
     (set -e; "$@")
     # shellcheck disable=SC2181 # in a condition, `set -e` would be ignored
-    if [ $? -eq 0 ]; then outcome=passed; else outcome=FAILED status=1; fi
+    if [ $? -eq 0 ]; then outcome=passed; else outcome=FAILED suite_outcome=failed status=1; fi
     set -e
     printf -v line '%-6s %3d min %02d s  %s' "$outcome" $(((SECONDS - started) / 60)) $(((SECONDS - started) % 60)) "$name"
     echo "$line" >&2
@@ -370,19 +434,95 @@ print_retried_tests() {
     sort -u "$RETRIED_TESTS" | sed 's/^/  /'
 }
 
-[ $# -gt 0 ] || set -- default
-for suite in "$@"; do
-    declare -F "suite_$suite" >/dev/null && continue
-    sed -n '/^# shellcheck/q; 2,$s/^# \?//p' "$root/ops/test.sh"
-    [ "$suite" != --help ] && [ "$suite" != -h ] || exit 0
-    printf '\nerror: there is no suite %s\n' "$suite" >&2
-    exit 2
-done
+is_root() { [ "$(id -u)" -eq 0 ]; }
 
+# Runs a command that checks this machine. If the check fails, marks the current suite as skipped, and returns 1.
+requires() { # DESCRIPTION COMMAND…
+    "${@:2}" && return
+    suite_outcome=skipped
+    summary+=("SKIPPED              $suite, which needs $1")
+    [ "$status" -ne 0 ] || status=77
+    return 1
+}
+
+# Prints the commit that is checked out, or nothing if the checkout has uncommitted changes.
+clean_commit() {
+    local changes
+    changes=$(git status --porcelain --untracked-files=normal) || return 0
+    [ -n "$changes" ] || git rev-parse HEAD
+}
+
+# Runs suites, and records each outcome unless the checkout differs from the commit at which the run started.
+run_suites() {
+    local commit suite
+    commit=$(clean_commit)
+    binaries=$CARGO_TARGET_DIR/release report=$(mktemp) built='' status=0 summary=()
+    RETRIED_TESTS=$(mktemp)
+    export RETRIED_TESTS
+    trap print_summary EXIT
+    # A suite that is stopped at a deadline still fails if an earlier stage failed.
+    trap 'exit $((status == 1 ? 1 : 143))' TERM
+
+    seed=0
+    if $full; then
+        seed=${TEST_SEED:-$((RANDOM * 100000))}
+        say "TEST_SEED=$seed"
+    fi
+    export TEST_SEED=$seed PROPTEST_RNG_SEED=$seed
+
+    mkdir -p "$CARGO_TARGET_DIR"
+    for suite in "$@"; do
+        suite_outcome=passed
+        "suite_$suite"
+        if [[ $suite_outcome != skipped && -n $commit && $commit == "$(clean_commit)" ]]; then
+            echo "$(date +%s) $suite $suite_outcome $commit" >>"$HISTORY"
+        fi
+    done
+    exit "$status"
+}
+
+# Builds everything first, so that the scheduler can estimate this machine's speed from the tests alone.
+build_for_scheduler() {
+    prepare_build
+    need python3
+    say "build all programs and tests"
+    build --bins --tests || exit 1
+}
+
+exec_scheduler() { exec python3 -B ops/ci/schedule.py --history "$HISTORY" "$@"; }
+
+usage_error() {
+    printf 'error: %s\n  -> see ops/test.sh --help, and ops/test.sh --list for the suites\n' "$1" >&2
+    exit 2
+}
+
+case " $* " in
+    *" --help "* | *" -h "*) exec sed -n '/^# shellcheck/q; 2,$s/^# \?//p' ops/test.sh ;;
+    " --list ") exec echo "$SUITES" ;;
+    " ci ")
+        build_for_scheduler
+        exec_scheduler ci --elapsed-seconds "$SECONDS"
+        ;;
+    " due "*)
+        [[ $* =~ ^due( --minutes [1-9][0-9]*)?$ ]] || usage_error "due accepts only --minutes, with a positive integer"
+        build_for_scheduler
+        exec_scheduler "$@"
+        ;;
+esac
+
+full=false
+suites=()
+for argument in "$@"; do
+    if [ "$argument" = --full ]; then
+        full=true
+    elif [ "$argument" = all ]; then
+        mapfile -t -O ${#suites[@]} suites < <(awk 'NR > 1 && $2 != "manual" { print $1 }' <<<"$SUITES")
+    elif declare -F "suite_$argument" >/dev/null; then
+        suites+=("$argument")
+    else
+        usage_error "unknown suite: $argument"
+    fi
+done
+[[ ${TEST_SEED:-0} =~ ^(0|[1-9][0-9]*)$ ]] || usage_error "TEST_SEED must be a non-negative integer"
 prepare_build
-binaries=$CARGO_TARGET_DIR/release report=$(mktemp) built='' status=0 summary=()
-RETRIED_TESTS=$(mktemp)
-export RETRIED_TESTS
-trap print_summary EXIT
-for suite in "$@"; do "suite_$suite"; done
-exit "$status"
+run_suites "${suites[@]:-default}"

@@ -5,8 +5,11 @@
 #   simulation/bugs.sh            every bug of simulation/bugs/, for at most 100 seeds each
 #   simulation/bugs.sh NAME…      only these
 #   simulation/bugs.sh --build    only builds the simulator with the bugs, and prints its path
-#   simulation/bugs.sh --quick    the same without optimization: a shorter build for CI, and slower runs
 #   simulation/bugs.sh --check    only whether every patch still fits the sources (a second; no build)
+#
+# Options:
+#   --first-seed N    starts each search at seed N instead of 0
+#   --unoptimized     shortens the build, but makes each seed slower
 #
 # The seeds draw random plans, unless the bug's patch has a line `Scenario: NAME`.
 #
@@ -22,17 +25,30 @@ target=$CARGO_TARGET_DIR
 tree=$target/tree-with-bugs
 copy=$tree.new
 
-[ $# -gt 0 ] || set -- simulation/bugs/*.patch
-for argument in "$@"; do
-    case $argument in
-        --check | --build | --quick) ;;
+action=search
+bugs=()
+export first_seed=0
+# These settings shorten the build, above all the next one after a patch was added.
+profile=(incremental=true codegen-units=256)
+while [ $# -gt 0 ]; do
+    case $1 in
+        --check | --build) action=${1#--} ;;
+        --unoptimized) profile=(opt-level=0) ;;
+        --first-seed)
+            [[ ${2:-} =~ ^(0|[1-9][0-9]*)$ ]] || { echo "--first-seed requires a non-negative integer" >&2; exit 2; }
+            first_seed=$2
+            shift
+            ;;
         --help | -h) exec sed -n '/^set /q; 2,$s/^# \?//p' simulation/bugs.sh ;;
         *)
-            patch=simulation/bugs/$(basename -- "$argument" .patch).patch
+            patch=simulation/bugs/$(basename -- "$1" .patch).patch
             [ -f "$patch" ] || { echo "there is no $patch" >&2; exit 2; }
+            bugs+=("$patch")
             ;;
     esac
+    shift
 done
+[ ${#bugs[@]} -gt 0 ] || bugs=(simulation/bugs/*.patch)
 
 rm -rf "$copy"
 mkdir -p "$copy"
@@ -43,7 +59,7 @@ for patch in simulation/bugs/*.patch; do
     # The copy is not a repository, and must not be taken for a part of one.
     GIT_CEILING_DIRECTORIES=$target git apply --unidiff-zero "$patch" || { echo "$patch no longer fits: update it" >&2; status=1; }
 done
-[ $status -eq 0 ] && [ "${1:-}" != --check ] || exit $status
+[ $status -eq 0 ] && [ "$action" != check ] || exit $status
 
 cat >>ledger/src/lib.rs <<'RUST'
 extern crate std;
@@ -72,9 +88,6 @@ rm -rf "$tree"
 mv "$copy" "$tree"
 cd "$tree"
 prepare_build
-# These settings shorten the build, above all the next one after a patch was added.
-profile=(incremental=true codegen-units=256)
-[ "$1" != --quick ] || profile=(opt-level=0)
 settings=()
 for package in jangbu-{ledger,control,proto,transport,raft-log,raft-store,node,client,vouchers,simulation}; do
     for setting in "${profile[@]}"; do
@@ -85,7 +98,7 @@ done
 GIT_DIR=$(git -C "$root" rev-parse --absolute-git-dir) GIT_WORK_TREE=$root \
     build --bin jangbu-sim-bugs "${settings[@]}" >&2
 export simulator=$target/release/jangbu-sim-bugs
-if [ "$1" = --build ] || [ "$1" = --quick ]; then
+if [ "$action" = build ]; then
     echo "$simulator"
     exit
 fi
@@ -95,12 +108,12 @@ fi
 find_bug() {
     local bug=$1 scenario seed invariant run
     scenario=$(sed -n 's/^Scenario: //p' "simulation/bugs/$bug.patch")
-    for seed in {0..99}; do
+    for ((seed = first_seed; seed < first_seed + 100; seed++)); do
         run=("$simulator" run --seeds "$seed..$((seed + 1))" --twice-percent 0 ${scenario:+--scenario "$scenario"})
         invariant=$(JANGBU_BUG=$bug "${run[@]}" | awk '/^FAILED/ { getline; print $1 }')
         # A run has found nothing if it only missed a mark, or if it also fails without the bug.
         if [ -n "$invariant" ] && [ "$invariant" != the_scenario_happens ] && JANGBU_BUG='' "${run[@]}" >/dev/null; then
-            printf '%-28s %5d  %s\n' "$bug" $((seed + 1)) "$invariant${scenario:+, in $scenario}"
+            printf '%-28s %5d  %s\n' "$bug" $((seed - first_seed + 1)) "$invariant${scenario:+, in $scenario}"
             return 0
         fi
     done
@@ -110,4 +123,4 @@ find_bug() {
 export -f find_bug
 
 printf '%-28s %5s  %s\n' bug seeds invariant
-basename -s .patch "$@" | xargs --max-args=1 --max-procs="$(nproc)" bash -c 'find_bug "$@"' bash || exit 1
+basename -s .patch "${bugs[@]}" | xargs --max-args=1 --max-procs="$(nproc)" bash -c 'find_bug "$@"' bash || exit 1

@@ -1,5 +1,4 @@
-# Runs the suites of ops/test.sh as parallel jobs. Each night it runs the long suite and the soak instead, and tests the
-# image with Docker Compose and on kind.
+# Runs the suites of ops/test.sh as parallel jobs: in quick mode for each push, and with --full every night.
 name: CI
 
 on:
@@ -17,7 +16,27 @@ concurrency:
   group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
+env:
+  # Empty in quick mode.
+  FULL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--full' || '' }}
+
 jobs:
+  # Reads the suites from their table. Kubernetes has its own job, because the runners don't have cgroup v1.
+  list:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - id: list
+        shell: bash
+        run: |
+          suites=$(ops/test.sh --list | awk 'NR > 1 && $2 != "manual" && $1 != "kubernetes" { print $1 }')
+          echo "suites=$(jq --raw-input --null-input --compact-output '[inputs]' <<<"$suites")" >>"$GITHUB_OUTPUT"
+
   # Fills the cache, so that the suites don't each compile RocksDB and the other dependencies.
   dependencies:
     runs-on: ubuntu-24.04
@@ -36,16 +55,13 @@ jobs:
         run: . ops/prepare.sh && prepare_build && build --bins --tests
 
   suite:
-    needs: dependencies
+    needs: [list, dependencies]
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.suite == 'long' && 360 || 90 }}
+    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 90 || 360 }}
     strategy:
       fail-fast: false
       matrix:
-        suite: >-
-          ${{ fromJSON(github.event_name == 'schedule'
-            && '["long"]'
-            || '["default", "lint", "crates", "deploy", "docs", "cluster", "clients", "events", "migration", "console", "vouchers", "budget", "sim", "checker"]') }}
+        suite: ${{ fromJSON(needs.list.outputs.suites) }}
     container:
       image: rust:1.95.0-bookworm
       # The end-to-end tests create network namespaces and mount file systems.
@@ -70,40 +86,19 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest
-      - run: ops/test.sh ${{ matrix.suite }}
-
-  # Books rides for an hour under faults, and keeps the chart, the samples and the logs.
-  soak:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    needs: dependencies
-    runs-on: ubuntu-24.04
-    timeout-minutes: 180
-    container:
-      image: rust:1.95.0-bookworm
-      # The lab creates network namespaces and mounts file systems.
-      options: --privileged --init
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - uses: Swatinem/rust-cache@v2
-        with:
-          shared-key: release
-          save-if: false
-      # run.sh installs PostgreSQL with it.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: ops/test.sh soak
+      - run: ops/test.sh ${{ env.FULL }} ${{ matrix.suite }}
+      # Keeps the soak's chart, samples and logs, and the inputs on which a fuzz target failed.
       - if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: soak
-          path: target/soak
+          name: ${{ matrix.suite }}
+          if-no-files-found: ignore
+          path: |
+            target/soak
+            tests/fuzz/artifacts
 
   # Builds the whole Containerfile, and tests its programs with Docker Compose and on kind.
   kubernetes:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
@@ -148,5 +143,7 @@ jobs:
             done
       - name: Run the Kubernetes suite
         run: |
+          selection=()
+          [ -n "$FULL" ] || selection=(-k smoke)
           sudo env PATH="$RUNNER_TEMP/bin:$PATH" \
-            tests/kubernetes/run.sh --kubeconfig "$RUNNER_TEMP/kubeconfig" --context kind-jangbu
+            tests/kubernetes/run.sh --kubeconfig "$RUNNER_TEMP/kubeconfig" --context kind-jangbu "${selection[@]}"

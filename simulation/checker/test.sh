@@ -27,7 +27,8 @@ expect_exit() {
     fail "$* exited with $status instead of $expected"
 }
 
-for seed in 0 1 2; do
+first_seed=${TEST_SEED:-0}
+for seed in $(seq "$first_seed" $((first_seed + 2))); do
     say "double-spend, seed $seed"
     expect_exit 0 "$sim" replay "$seed" --scenario double-spend --history "$scratch/$seed.jsonl"
     expect_exit 0 "$checker" "$scratch/$seed.jsonl"

@@ -1,6 +1,6 @@
 //! Failover: crashed and paused leaders and followers, and the loss of a quorum.
 //!
-//! Not here: the leader that is killed under load, which the default tier tests (`tests/leader_crash.rs`).
+//! Not here: the leader that is killed under load, which the default suite tests (`tests/leader_crash.rs`).
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 # Tests the Helm chart and the controller on a real Kubernetes of three nodes. README.md says how it works.
 #
 #   run.sh [-k WORD]       runs all tests, or those with a word in their name
+#   run.sh -k smoke        runs the smoke test
+#   run.sh check           checks whether this machine can run the Kubernetes
 #   run.sh up              starts a Kubernetes, and leaves it running
 #   run.sh image           loads the present binaries into it, as localhost/jangbu:test
 #   run.sh exec COMMAND…   runs a command in its network, for example `kubectl get pods -A` or `bash`
@@ -229,6 +231,7 @@ main() {
         use_test_tools
         inside "${@:2}"
         ;;
+    check) check_machine ;;
     down) down ;;
     -h | --help) usage ;;
     *)

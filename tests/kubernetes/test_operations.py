@@ -4,6 +4,7 @@ import json
 import time
 import unittest
 
+import pytest
 from harness import run
 from kube import (
     NEXT_IMAGE,
@@ -31,6 +32,7 @@ class Operations(unittest.TestCase):
         cls.installed_at = time.monotonic()
         cls.first_health = cls.release.health()
 
+    @pytest.mark.smoke
     def test_an_installation_serves_other_namespaces_from_three_zones(self):
         self.assertEqual(self.first_health["voters_serving"], 3)
         members = self.release.jangbu("member", "list")["members"]
@@ -50,6 +52,7 @@ class Operations(unittest.TestCase):
         self.assertEqual(self.release.members(), members)
         self.assertLess(load.longest_pause_s, UPGRADE_PAUSE_S_MAX)
 
+    @pytest.mark.smoke
     def test_the_leaders_lost_volume_is_replaced(self):
         release = self.release
         with release.under_load("the loss of the leader's volume"):
