@@ -268,7 +268,12 @@ impl FlushedState {
     /// Reads the control state that was last flushed.
     pub fn control(&self) -> Result<ControlState, StoreError> {
         match get_checksummed(self.engine.as_ref(), Family::Meta, ADMIN)? {
-            None => Ok(ControlState::default()),
+            // The row is written with the first audit record. Until then, only the header has the cluster version.
+            None => {
+                let mut control = ControlState::default();
+                control.begin_at_version(self.header.version);
+                Ok(control)
+            }
             Some(payload) => ControlState::decode(&payload)
                 .ok_or_else(|| codec::corrupt(Family::Meta, ADMIN, "is not a control state")),
         }

@@ -11,6 +11,7 @@ mod open_holds;
 mod readers;
 mod recounts;
 mod recover;
+mod reload;
 mod restart;
 mod skipped;
 mod snapshots;

@@ -56,15 +56,15 @@ fn items(count: usize) -> Vec<Item> {
     (0..count).map(item).collect()
 }
 
-fn pay(id: usize, legs_count: usize) -> Step {
+pub(crate) fn pay(id: usize, legs_count: usize) -> Step {
     Step::new(1, name(id), Action::Pay { items: items(legs_count) })
 }
 
-fn hold(id: usize, legs_count: usize) -> Step {
+pub(crate) fn hold(id: usize, legs_count: usize) -> Step {
     Step::new(1, name(id), Action::Hold { items: items(legs_count), timeout: 1 })
 }
 
-fn capture(id: usize) -> Step {
+pub(crate) fn capture(id: usize) -> Step {
     Step::new(1, name(id), Action::Capture { items: Selection::All })
 }
 
