@@ -12,6 +12,7 @@
 //! * Only applied entries are sent: they are committed, and the mark behind them identifies this replica's state there.
 //! * The log is sent without a gap. The call fails if needed entries were purged, or if this log has a different entry
 //!   at the index of the client's last entry.
+//! * A stream ends with the status OK only if its work has succeeded, however late the client reads it.
 //! * A client that makes no progress is disconnected: the snapshot that it reads takes space on this disk.
 //! * While a client reads a snapshot, the next snapshot is postponed: it would purge the log that the client needs
 //!   next.
@@ -23,6 +24,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::{
+    StreamExt as _,
+    future::ready,
+    stream::{self, BoxStream},
+};
 use jangbu_proto::{
     Malformed,
     cluster::v1::{
@@ -56,9 +62,6 @@ const REPLIES_AHEAD: usize = 2;
 /// How long a caller may take to ask for the next file, or to take the next reply.
 pub(crate) const PROGRESS_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long the final error of a call may take to be sent: a node that stops can't wait longer.
-const FINAL_ERROR_LIMIT: Duration = Duration::from_secs(1);
-
 /// How long applied entries are gathered before they are sent: a backup is at least this far behind.
 const GATHER: Duration = Duration::from_millis(100);
 
@@ -68,6 +71,9 @@ const LOG_STALENESS_MAX: Duration = Duration::from_secs(5);
 
 /// The most concurrent calls: one for a snapshot, one for the log, and one of each whose client is gone unnoticed.
 const READERS_MAX: usize = 4;
+
+/// The replies to a call. The last item is an error unless the call has succeeded.
+pub type ReplyStream<T> = BoxStream<'static, Result<T, Status>>;
 
 #[derive(Clone)]
 pub struct BackupApi {
@@ -108,7 +114,7 @@ impl BackupApi {
         &self,
         caller: &Authorization,
         requests: Streaming<ReadSnapshotRequest>,
-    ) -> Result<(u64, ReceiverStream<Result<ReadSnapshotReply, Status>>), CallError> {
+    ) -> Result<(u64, ReplyStream<ReadSnapshotReply>), CallError> {
         check_has_state(&self.group.state)?;
         let permit = self.admit()?;
         let newest = self.group.raft.get_snapshot().await.map_err(|fatal| CallError::internal(fatal.to_string()))?;
@@ -129,7 +135,7 @@ impl BackupApi {
         &self,
         caller: &Authorization,
         asked: ReadLogRequest,
-    ) -> Result<ReceiverStream<Result<ReadLogReply, Status>>, CallError> {
+    ) -> Result<ReplyStream<ReadLogReply>, CallError> {
         let permit = self.admit()?;
         let after =
             asked.after.ok_or_else(|| Malformed::new("after", "is missing: the last entry that the backup has"))?;
@@ -150,7 +156,7 @@ impl BackupApi {
         caller: &Authorization,
         permit: OwnedSemaphorePermit,
         work: impl FnOnce(Replies<T>) -> F,
-    ) -> ReceiverStream<Result<T, Status>>
+    ) -> ReplyStream<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<(), CallError>> + Send + 'static,
@@ -158,20 +164,23 @@ impl BackupApi {
         let (replies, answer) = mpsc::channel(REPLIES_AHEAD);
         let work = work(Replies { sender: replies.clone(), caller: caller.clone() });
         let closing = self.process.clients.stop.clone();
-        self.process.clients.tracker.spawn(async move {
+        let task = self.process.clients.tracker.spawn(async move {
             let _permit = permit;
-            let done = tokio::select! {
+            tokio::select! {
                 biased;
                 () = closing.cancelled() => Err(crate::error::shutting_down()),
                 () = replies.closed() => Ok(()),
                 done = work => done,
-            };
-            if let Err(error) = done {
-                // A client that reads no more doesn't get the error either.
-                let _ = timeout(FINAL_ERROR_LIMIT, replies.send(Err(to_status(error)))).await;
             }
         });
-        ReceiverStream::new(answer)
+
+        // The error bypasses the queue of replies, which may be full.
+        let final_error = async move {
+            let result = task.await.unwrap_or_else(|aborted| Err(CallError::internal(aborted.to_string())));
+            result.err().map(to_status)
+        };
+        let ending = stream::once(final_error).filter_map(ready).map(Err);
+        ReceiverStream::new(answer).chain(ending).boxed()
     }
 
     /// Sends the applied entries after `after`. With `follow`, it keeps sending entries as they are applied.

@@ -17,12 +17,11 @@ use jangbu_raft_store::control::EACH_LEDGER;
 use openraft::async_runtime::WatchReceiver;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, timeout_at};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     authentication::{authorization_for_change, forward_for, valid_authorization_of},
-    backup::BackupApi,
+    backup::{BackupApi, ReplyStream},
     deadline,
     status::to_status,
     verification_deadline,
@@ -325,7 +324,7 @@ impl Operator for OperatorApi {
         Ok(Response::new(v1::TakeSnapshotReply { log_index }))
     }
 
-    type ReadSnapshotStream = ReceiverStream<Result<v1::ReadSnapshotReply, Status>>;
+    type ReadSnapshotStream = ReplyStream<v1::ReadSnapshotReply>;
 
     async fn read_snapshot(
         &self,
@@ -339,7 +338,7 @@ impl Operator for OperatorApi {
         Ok(Response::new(replies))
     }
 
-    type ReadLogStream = ReceiverStream<Result<v1::ReadLogReply, Status>>;
+    type ReadLogStream = ReplyStream<v1::ReadLogReply>;
 
     async fn read_log(&self, request: Request<v1::ReadLogRequest>) -> Result<Response<Self::ReadLogStream>, Status> {
         let access = valid_authorization_of(&request)?;

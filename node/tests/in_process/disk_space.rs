@@ -319,6 +319,19 @@ async fn read_to(log: &mut Streaming<ReadLogReply>, index: u64) -> Result<(), St
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_backup_gets_an_error_when_its_node_stops() {
+    let disk = Disk::with_room(1 << 30);
+    let mut cluster = node_on(&disk, no_log_behind_snapshots).await;
+    let (mut log, _) = stalled_backup(&cluster).await;
+    let read_late = async {
+        // The delay is the fault: the node's queue of replies stays full while the node stops.
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        read_to(&mut log, u64::MAX).await.expect_err("the stream ends with an error");
+    };
+    tokio::join!(cluster.stop(1), read_late);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_purge_spares_the_entries_that_a_backup_has_not_read() {
     let disk = Disk::with_room(1 << 30);
     let cluster = node_on(&disk, no_log_behind_snapshots).await;
