@@ -14,6 +14,7 @@
 //! * A change of several voters takes two entries (joint consensus). Once the first is committed, the current leader
 //!   proposes the second, even if the caller or the original leader has gone. Until then, a write needs a majority of
 //!   both the old and the new voters.
+//! * A change that fails after its first entry was proposed has an unknown outcome.
 //! * A leader changes no members before it has committed an entry of its own. After that, no uncommitted change of an
 //!   earlier leader can take effect.
 //! * Before the voters change, each promoted node, a majority of the old voters and a majority of the new voters have
@@ -137,9 +138,8 @@ impl Membership {
             Err(error) => return Err(stopped(error)),
         }
         let mut leadership = self.leadership.clone();
-        leadership::known(&mut leadership, deadline).await.ok_or_else(|| {
-            CallError::unavailable(reason::NO_LEADER, "the cluster is created, and has yet to elect a leader")
-        })?;
+        // The first entry is in this node's log, and takes effect whenever a leader is elected.
+        leadership::known(&mut leadership, deadline).await.ok_or_else(CallError::outcome_unknown)?;
         Ok(())
     }
 
@@ -623,8 +623,20 @@ impl Membership {
         has_committed
             .await
             .map_err(|_| CallError::unavailable(reason::NO_QUORUM, "the leader has yet to reach a quorum"))?;
+        let before = *self.metrics().membership_config.log_id();
         let done = timeout_at(deadline, self.raft.change_membership(change, false)).await;
+        // openraft refuses the second entry of a change with the same errors as the first. But the first entry is then
+        // committed, and the next leader finishes the change.
+        let is_refused = matches!(done, Ok(Err(RaftError::APIError(_))));
+        if is_refused && self.newest_membership_log_id().await? != before {
+            return Err(CallError::outcome_unknown());
+        }
         changed(done)
+    }
+
+    /// Returns the log id of the newest membership entry. Asks the Raft core, because its metrics may lag.
+    async fn newest_membership_log_id(&self) -> Result<Option<LogId>, CallError> {
+        self.raft.with_raft_state(|state| *state.membership_state.effective().log_id()).await.map_err(stopped)
     }
 
     fn member(&self, id: u64) -> Option<NodeInfo> {
