@@ -253,7 +253,9 @@ impl SimDisk {
         let Inner { files, durable_names, rng, .. } = &mut *inner;
         let mut candidates: Vec<usize> = Vec::new();
         for (path, file) in durable_names.iter() {
-            if path.to_string_lossy().contains(path_part) && used_bytes(&files[*file].durable) > 0 {
+            // Damage to a table that a snapshot shares with the state would destroy the node.
+            let is_shared = durable_names.values().filter(|other| *other == file).count() > 1;
+            if path.to_string_lossy().contains(path_part) && !is_shared && used_bytes(&files[*file].durable) > 0 {
                 candidates.push(*file);
             }
         }

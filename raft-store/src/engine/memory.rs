@@ -1,7 +1,12 @@
 //! The in-memory engine, for simulations: the flushed rows, and the changes since.
 //!
-//! A crash is a drop: the factory keeps only the flushed rows. A checkpoint is one file, written through the [`Vfs`],
-//! so that a simulated disk can lose or tear it like any other.
+//! A crash is a drop: the factory keeps only the flushed rows. A checkpoint is written through the [`Vfs`], so that a
+//! simulated disk can lose or tear it. Like a checkpoint of RocksDB, it has an immutable `.sst` file, which an
+//! installation links, and a `MANIFEST` that names that file, which an installation copies.
+//!
+//! Invariants
+//! * A state that began as a checkpoint opens only while the checkpoint's files are intact. Later flushes stay in
+//!   memory, and survive every crash.
 //!
 //! Not here: speed. A flush moves rows from one tree to another, which is good enough for the thousands of rows of a
 //! simulation.
@@ -10,7 +15,10 @@ use std::{
     collections::BTreeMap,
     ops::Bound,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, RwLock},
+    sync::{
+        Arc, Mutex, MutexGuard, RwLock,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use bytes::Bytes;
@@ -23,8 +31,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Change, Engine, EngineFactory, Row, RowRef, Rows, Staged, Usage, WriteBatch};
 use crate::schema::Family;
 
-/// The one file of a checkpoint.
-const IMAGE_FILE: &str = "state.image";
+/// The file of a checkpoint that holds the name of its image.
+const MANIFEST_FILE: &str = "MANIFEST";
 
 type Image = BTreeMap<(Family, Vec<u8>), Bytes>;
 /// The changes since the last flush. A value of `None` marks a deleted row.
@@ -33,70 +41,91 @@ type Overlay = BTreeMap<(Family, Vec<u8>), Option<Bytes>>;
 /// Keeps the flushed rows of every directory, over any number of simulated crashes.
 pub struct MemoryEngines {
     vfs: Arc<dyn Vfs>,
-    images: Arc<Mutex<BTreeMap<PathBuf, Arc<RwLock<Image>>>>>,
+    states: Arc<Mutex<States>>,
+    /// The number of checkpoints so far, which gives each image a unique name.
+    checkpoints_count: Arc<AtomicU64>,
+}
+
+type States = BTreeMap<PathBuf, DurableState>;
+
+struct DurableState {
+    rows: Arc<RwLock<Image>>,
+    began_as_checkpoint: bool,
+}
+
+impl DurableState {
+    /// Returns a copy that later flushes don't change.
+    fn copy(&self) -> DurableState {
+        let rows = self.rows.read().expect(POISONED).clone();
+        DurableState { rows: Arc::new(RwLock::new(rows)), ..*self }
+    }
 }
 
 /// The flushed rows of every directory at one moment.
-pub struct SavedRows(BTreeMap<PathBuf, Image>);
+pub struct SavedRows(States);
 
 impl MemoryEngines {
     pub fn new(vfs: Arc<dyn Vfs>) -> MemoryEngines {
-        MemoryEngines { vfs, images: Arc::default() }
+        MemoryEngines { vfs, states: Arc::default(), checkpoints_count: Arc::default() }
     }
 
     /// Returns a factory that shares these flushed rows, and uses the disk that a crash left.
     pub fn on(&self, vfs: Arc<dyn Vfs>) -> MemoryEngines {
-        MemoryEngines { vfs, images: self.images.clone() }
+        MemoryEngines { vfs, states: self.states.clone(), checkpoints_count: self.checkpoints_count.clone() }
     }
 
     /// Returns a copy of the flushed rows of every directory, as a snapshot of the disk would hold them.
     pub fn save(&self) -> SavedRows {
-        let images = self.images();
-        SavedRows(images.iter().map(|(dir, image)| (dir.clone(), image.read().expect(POISONED).clone())).collect())
+        SavedRows(self.states().iter().map(|(dir, state)| (dir.clone(), state.copy())).collect())
     }
 
     /// Replaces all flushed rows by an earlier copy. No engine may be open.
     pub fn restore(&self, saved: SavedRows) {
-        *self.images() = saved.0.into_iter().map(|(dir, image)| (dir, Arc::new(RwLock::new(image)))).collect();
+        *self.states() = saved.0;
     }
 
-    fn images(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Arc<RwLock<Image>>>> {
-        self.images.lock().expect("no holder of this lock panics: it only moves pointers")
+    fn states(&self) -> MutexGuard<'_, States> {
+        self.states.lock().expect("no holder of this lock panics: it only moves pointers")
+    }
+
+    fn engine_over(&self, durable: Arc<RwLock<Image>>) -> Arc<dyn Engine> {
+        Arc::new(MemoryEngine {
+            vfs: self.vfs.clone(),
+            checkpoints_count: self.checkpoints_count.clone(),
+            images: RwLock::new(Images { durable, overlay: Overlay::new() }),
+        })
     }
 }
 
 impl EngineFactory for MemoryEngines {
     fn open(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
-        let known = self.images().get(dir).cloned();
-        let durable = match known {
-            Some(image) => image,
-            None => {
-                let image = Arc::new(RwLock::new(read_image(self.vfs.as_ref(), dir)?));
-                self.images().insert(dir.to_owned(), image.clone());
-                image
-            }
-        };
-        Ok(Arc::new(MemoryEngine {
-            vfs: self.vfs.clone(),
-            images: RwLock::new(Images { durable, overlay: Overlay::new() }),
-        }))
+        let image = read_image(self.vfs.as_ref(), dir)?;
+        let has_checkpoint = image.is_some();
+
+        let mut states = self.states();
+        let state = states.entry(dir.to_owned()).or_insert_with(|| DurableState {
+            rows: Arc::new(RwLock::new(image.unwrap_or_default())),
+            began_as_checkpoint: has_checkpoint,
+        });
+        if state.began_as_checkpoint && !has_checkpoint {
+            return Err(StoreError::damaged(dir.join(MANIFEST_FILE), 0, "the file is missing"));
+        }
+        Ok(self.engine_over(state.rows.clone()))
     }
 
     fn open_read_only(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
-        let durable = Arc::new(RwLock::new(read_image(self.vfs.as_ref(), dir)?));
-        Ok(Arc::new(MemoryEngine {
-            vfs: self.vfs.clone(),
-            images: RwLock::new(Images { durable, overlay: Overlay::new() }),
-        }))
+        let image = read_image(self.vfs.as_ref(), dir)?.unwrap_or_default();
+        Ok(self.engine_over(Arc::new(RwLock::new(image))))
     }
 
     fn forget(&self, dir: &Path) {
-        self.images().remove(dir);
+        self.states().remove(dir);
     }
 }
 
 pub struct MemoryEngine {
     vfs: Arc<dyn Vfs>,
+    checkpoints_count: Arc<AtomicU64>,
     images: RwLock<Images>,
 }
 
@@ -270,9 +299,12 @@ impl Engine for MemoryEngine {
             images.flush();
             images.durable.read().expect(POISONED).clone()
         };
-        let path = dir.join(IMAGE_FILE);
+        let number = self.checkpoints_count.fetch_add(1, Ordering::Relaxed);
+        let name = format!("{number:06}.sst");
+        let path = dir.join(&name);
         create_dir_durable(self.vfs.as_ref(), dir)
             .and_then(|()| replace_file(self.vfs.as_ref(), &path, &encode_image(&rows)))
+            .and_then(|()| replace_file(self.vfs.as_ref(), &dir.join(MANIFEST_FILE), name.as_bytes()))
             .map_err(|error| StoreError::io("writing a checkpoint", &path, error))
     }
 
@@ -303,14 +335,19 @@ fn encode_image(rows: &Image) -> Vec<u8> {
     out
 }
 
-/// Reads the image that a checkpoint left in `dir`. Returns an empty image if there is none.
-fn read_image(vfs: &dyn Vfs, dir: &Path) -> Result<Image, StoreError> {
-    let path = dir.join(IMAGE_FILE);
-    if !vfs.exists(&path) {
-        return Ok(Image::new());
+/// Reads the image that a checkpoint left in `dir`. Returns `None` if the directory has no checkpoint.
+fn read_image(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Image>, StoreError> {
+    let read = |path: &Path| read_file(vfs, path).map_err(|error| StoreError::io("reading", path, error));
+    let manifest = dir.join(MANIFEST_FILE);
+    if !vfs.exists(&manifest) {
+        return Ok(None);
     }
-    let bytes = read_file(vfs, &path).map_err(|error| StoreError::io("reading", &path, error))?;
-    decode_image(&bytes).ok_or_else(|| StoreError::damaged(&path, 0, "the image doesn't match its checksum"))
+    let name = read(&manifest)?;
+    let path = dir.join(String::from_utf8_lossy(&name).as_ref());
+    match decode_image(&read(&path)?) {
+        Some(image) => Ok(Some(image)),
+        None => Err(StoreError::damaged(&path, 0, "the image doesn't match its checksum")),
+    }
 }
 
 fn decode_image(bytes: &[u8]) -> Option<Image> {

@@ -307,7 +307,13 @@ impl Reception {
         directory.io("writing", &part, file.write_all_at(data, offset))?;
         partial.bytes += data.len() as u64;
         if partial.bytes == info.bytes {
-            directory.io("syncing", &part, file.sync_data())?;
+            let synced = file.sync_data();
+            if synced.is_err() {
+                // Linux keeps the data readable, but no later sync writes it. So the next attempt must not reuse it.
+                *partial = Partial::default();
+                directory.io("removing", &part, directory.vfs.remove_file(&part))?;
+            }
+            directory.io("syncing", &part, synced)?;
             self.partial.remove(name);
             self.complete(&info)?;
         }

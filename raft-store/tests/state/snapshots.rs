@@ -467,7 +467,7 @@ fn offer(snapshot: &Snapshot, manifest: &Manifest, to: &mut Store) -> Result<Sna
 #[test]
 fn a_snapshot_damaged_before_its_checksum_is_refused_without_stopping_the_replica() {
     let mut harmed = Vec::new();
-    for (kind, file) in [(Kind::Rocks, ".sst"), (Kind::Rocks, "MANIFEST"), (Kind::Memory, "state.image")] {
+    for (kind, file) in [(Kind::Rocks, ".sst"), (Kind::Rocks, "MANIFEST"), (Kind::Memory, ".sst")] {
         let mut leader = Replica::new(kind, tiny());
         let mut behind = Replica::new(kind, tiny());
         work(&mut leader, 1, 40);
@@ -489,12 +489,12 @@ fn a_snapshot_damaged_before_its_checksum_is_refused_without_stopping_the_replic
         work(&mut leader, 10_000, 1);
         let next = leader.snapshot();
         // Tables that the damaged one had keep the checksum they were built with.
-        if file != ".sst" {
+        if kind == Kind::Memory || file != ".sst" {
             transfer_and_install(&next, behind.store()).unwrap();
             same_answers(&mut leader, &mut behind);
         }
     }
-    assert_eq!(harmed, [".sst", "MANIFEST", "state.image"]);
+    assert_eq!(harmed, [".sst", "MANIFEST", ".sst"]);
 }
 
 #[test]
@@ -595,6 +595,29 @@ fn a_crash_anywhere_in_receiving_and_installing_leaves_the_old_state_or_the_new(
         }
     }
     assert!(survived.iter().all(|count| *count > 0), "both outcomes were met: {survived:?}");
+}
+
+#[test]
+fn a_snapshot_that_is_resumed_after_a_disk_error_survives_a_power_failure() {
+    let mut leader = Replica::new(Kind::Memory, tiny());
+    work(&mut leader, 1, 30);
+    let snapshot = leader.snapshot();
+
+    for operation in 0.. {
+        let mortal = Mortal::new();
+        let mut store = begin_life(&mortal, &leader, 8);
+        mortal.vfs.fail_at(mortal.vfs.operations() + operation);
+        if offer(&snapshot, snapshot.snapshot.description(), &mut store).is_ok() {
+            assert!(operation > 10, "only {operation} operations have failed");
+            return;
+        }
+        transfer_and_install(&snapshot, &mut store).unwrap();
+        drop(store);
+
+        let reopened = mortal.restart(Survival::Lost).open();
+        let store = reopened.unwrap_or_else(|error| panic!("after operation {operation} has failed: {error}"));
+        assert_eq!(store.reader.applied().digest, leader.digest());
+    }
 }
 
 #[test]
