@@ -33,6 +33,7 @@ use tokio::time::Instant;
 
 use crate::{
     credentials::{Credentials, VerifiedCredential},
+    environment::CallerName,
     error::CallError,
     limits::{
         per_identity::IdentityKey,
@@ -363,6 +364,7 @@ pub struct ClientAuthorizer {
     calls_per_second: u32,
     rate_limits: Mutex<BTreeMap<String, Arc<RateLimit>>>,
     is_read_replica: bool,
+    caller_name_without_tls: Option<CallerName>,
 }
 
 impl ClientAuthorizer {
@@ -373,12 +375,18 @@ impl ClientAuthorizer {
             calls_per_second,
             rate_limits: Mutex::default(),
             is_read_replica: false,
+            caller_name_without_tls: None,
         }
     }
 
     /// Makes the authorizer refuse writes and administration, so that their callers turn to a voter.
     pub fn of_read_replica(self) -> Self {
         Self { is_read_replica: true, ..self }
+    }
+
+    /// Sets how callers are named if TLS is off (`Environment::caller_name_without_tls`).
+    pub fn naming_callers(self, caller_name_without_tls: Option<CallerName>) -> Self {
+        Self { caller_name_without_tls, ..self }
     }
 
     /// Authenticates the caller, and checks that it has a role that the RPC at `path` requires.
@@ -406,15 +414,12 @@ impl ClientAuthorizer {
 
         let token = read_token()?;
         let Some(credentials) = &self.credentials else {
-            if token.is_some() {
-                let message = "a token was sent in plain text, where others can read it: revoke it, and use TLS (--ca)";
-                return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
-            }
+            let grant = token.map(|token| self.grant_without_tls(&token)).transpose()?;
             // Without TLS every caller may do everything, and is identified by its address.
             let name = address.map(|address| address.to_string()).unwrap_or_default();
             client.set_identity(&name);
             let rate_limit = self.rate_limit(&name);
-            return Ok(Authorization { address, rate_limit, ..Authorization::default() });
+            return Ok(Authorization { grant, address, rate_limit, ..Authorization::default() });
         };
 
         let (grant, credential) = credentials.authenticate(client, token)?;
@@ -435,6 +440,17 @@ impl ClientAuthorizer {
             authorization.check_all_ledgers()?;
         }
         Ok(authorization)
+    }
+
+    /// Refuses a token that was sent without TLS, unless the environment names callers by their tokens.
+    fn grant_without_tls(&self, token: &Bearer) -> Result<Arc<Grant>, CallError> {
+        if let Some(name_of) = self.caller_name_without_tls
+            && let Bearer::ApiToken(token) = token
+        {
+            return Ok(Arc::new(Grant { name: name_of(token), roles: Roles::of(Role::ALL), ledgers: Ledgers::All }));
+        }
+        let message = "a token was sent in plain text, where others can read it: revoke it, and use TLS (--ca)";
+        Err(CallError::unauthenticated(reason::NO_IDENTITY, message))
     }
 
     /// Returns the rate limit that all calls of the caller `name` share, or `None` if rates aren't limited.

@@ -14,6 +14,7 @@ use std::{
     time::SystemTime,
 };
 
+use jangbu_proto::token::BearerToken;
 use jangbu_raft_store::StoreEnv;
 use jangbu_transport::{TcpTransport, Transport};
 use tokio::runtime::Handle;
@@ -36,7 +37,13 @@ pub struct Environment {
     /// Whether a node without a certificate is a read replica. Only the simulator, which has no TLS, sets this field.
     /// No setting of `jangbud` does, because peers could not tell such a replica's calls from those of a voter.
     pub is_read_replica_without_tls: bool,
+    /// Names the callers of a node without TLS. Only the simulator sets this field. No setting of `jangbud` does,
+    /// because a caller could then choose any name.
+    pub caller_name_without_tls: Option<CallerName>,
 }
+
+/// Returns the name of the caller that has sent an unverified token.
+pub type CallerName = fn(&BearerToken) -> String;
 
 /// Counts the log lines that this process has lost; provided by the code that set up the log.
 pub type LinesLost = Arc<dyn Fn() -> u64 + Send + Sync>;
@@ -53,6 +60,7 @@ impl Environment {
             traces: Traces::default(),
             client_runtime: None,
             is_read_replica_without_tls: false,
+            caller_name_without_tls: None,
             transport: Arc::new(TcpTransport),
             clock: Arc::new(SystemClock),
             entropy: Arc::new(SystemEntropy),

@@ -203,7 +203,8 @@ fn client_authorizer(process: &Process, group: &Group) -> ClientAuthorizer {
         tokens: Arc::new(ReplicaTokens { state: group.state.clone(), reader: group.reader.clone() }),
         oidc: start_oidc(process),
     });
-    let authorizer = ClientAuthorizer::new(credentials, process.config.limits.identity_calls_per_second);
+    let authorizer = ClientAuthorizer::new(credentials, process.config.limits.identity_calls_per_second)
+        .naming_callers(process.environment.caller_name_without_tls);
     if process.identity.info.read_replica { authorizer.of_read_replica() } else { authorizer }
 }
 

@@ -45,7 +45,7 @@ pub use self::{
 use crate::{
     auditor::records::*,
     client_adapter,
-    environment::{CLIENT_PORT, PEER_PORT, RelayConfig, SimClock, SimEntropy, SimTransport, http2},
+    environment::{CLIENT_PORT, PEER_PORT, RelayConfig, SimClock, SimEntropy, SimTransport, http2, token_named},
     invariants::{Notice, Observation},
     message_faults::MessageFaults,
     plan::DataCenter,
@@ -101,7 +101,7 @@ pub async fn bootstrap(
 
     // The label seeds a random stream, so another label would change the run of every seed.
     let config = client_config(seed, "founder calls", Duration::from_secs(2), 1);
-    let client = connect(0..nodes, config);
+    let client = connect(0..nodes, named(BOOTSTRAP_CLIENT_NUMBER, config));
     for op in initial_requests {
         loop {
             let answer = recorded_call(
@@ -175,7 +175,8 @@ impl CallerConfig {
     fn client_config(&self) -> ClientConfig {
         let relay = self.message_faults.clone().map(|faults| RelayConfig { host: self.host(), faults });
         ClientConfig {
-            transport: Arc::new(SimTransport { relay, ..SimTransport::default() }),
+            transport: Arc::new(SimTransport { relay, ..transport_of(self.number) }),
+            read_token: Some(token_named("reader")),
             read_endpoints: self.read_endpoints.iter().copied().map(client_address).collect(),
             ..client_config(self.seed, &format!("caller {}", self.number), self.deadline, self.attempts_max)
         }
@@ -280,7 +281,18 @@ async fn wait_for_load(recorder: &Recorder) {
     }
 }
 
-/// Returns the configuration of a client on the simulated network and clock. `name` selects its random stream.
+/// Returns the transport of the client with this number, whose writes have that client as their author.
+fn transport_of(number: u32) -> SimTransport {
+    SimTransport { token: Some(token_named(&Author::of_client(number).to_string())), ..SimTransport::default() }
+}
+
+/// Gives a client the name that belongs to `number`. Each client that writes needs a name.
+pub fn named(number: u32, config: ClientConfig) -> ClientConfig {
+    ClientConfig { transport: Arc::new(transport_of(number)), ..config }
+}
+
+/// Returns the configuration of an anonymous client on the simulated network and clock. `name` selects its random
+/// stream.
 pub fn client_config(seed: u64, name: &str, deadline: Duration, attempts_max: u32) -> ClientConfig {
     let clock = SimClock::default();
     let entropy = SimEntropy::new(Rng::new(seed, name));

@@ -165,8 +165,8 @@ struct Auditor<'a> {
     limits: &'a Limits,
     /// The change events of the final state, by log time.
     event_at: HashMap<u64, &'a ChangeEvent>,
-    /// The ids of the accounts of the final state, by their timestamps.
-    account_id_at: HashMap<u64, u128>,
+    /// The accounts of the final state, by their timestamps.
+    account_at: HashMap<u64, &'a Account>,
     /// The log time up to which each transfer id was certainly not burnt.
     unburnt_until: HashMap<u128, u64>,
     responses: Responses,
@@ -187,7 +187,7 @@ impl<'a> Auditor<'a> {
             books,
             limits,
             event_at: books.events.iter().map(|event| (event.timestamp, event)).collect(),
-            account_id_at: books.accounts.iter().map(|account| (account.timestamp, account.id)).collect(),
+            account_at: books.accounts.iter().map(|account| (account.timestamp, account)).collect(),
             unburnt_until: unacknowledged::unburnt_until(history, books),
             responses: Responses::new(history),
             sent_groups: steps::sent_groups(history),
@@ -306,6 +306,7 @@ impl Auditor<'_> {
         let Call { op, answer, .. } = &history[call];
         let Answer::Written { results, steps: step_results, .. } = answer else { return };
         self.verdict.writes += 1;
+        self.model.author = history[call].author();
         if let Op::CreateSteps(steps) = op {
             self.replay_steps(timestamp, call, steps, step_results);
             return;

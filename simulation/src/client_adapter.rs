@@ -24,8 +24,8 @@ use transactions::{leg_in, lookup_in, name_out};
 
 use crate::auditor::{
     records::{
-        Account, AccountFilter, Answer, Balance, ChangeEvent, Details, EventsFilter, EventsPage, Level, Op, Outcome,
-        QueryFilter, Rows, Text, Transfer,
+        Account, AccountFilter, Answer, Author, Balance, ChangeEvent, Details, EventsFilter, EventsPage, Level, Op,
+        Outcome, QueryFilter, Rows, Text, Transfer,
     },
     text::{MEMO_BYTES_MAX, REFERENCE_BYTES_MAX, spell},
 };
@@ -199,10 +199,20 @@ pub fn event_in(event: &jangbu_client::ChangeEvent) -> ChangeEvent {
         timestamp: event.timestamp,
         kind: event.kind as u8,
         continues: event.continues,
+        author: author_in(&event.author),
         transfer: transfer_in(&event.transfer),
         debit_account: account_in(&event.debit_account),
         credit_account: account_in(&event.credit_account),
     }
+}
+
+/// Finds the client with an author's name. Any other name gets a number that no client has.
+fn author_in(author: &product::Author) -> Option<Author> {
+    if author.is_none() {
+        return None;
+    }
+    let number = author.as_str().strip_prefix('c').and_then(|digits| digits.parse().ok());
+    Some(Author(number.unwrap_or(u32::MAX)))
 }
 
 pub fn account_out(account: &Account) -> product::Account {
@@ -250,6 +260,7 @@ pub fn account_in(account: &product::Account) -> Account {
         timestamp: reader.get_u64_le(),
         limit: account.limit.0,
         text: text_in(&account.text),
+        author: author_in(&account.author),
     }
 }
 

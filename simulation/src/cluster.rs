@@ -59,6 +59,7 @@ use crate::{
         forger::{self, LogFiles},
         pendings_quota, quota, repeated_chains, shared_client,
     },
+    auditor::records::SHARING_CALLERS,
     environment::relay,
     invariants::{Disks, DurableNode, Loss},
     links::Links,
@@ -97,8 +98,7 @@ const BURSTS_PERCENT: u64 = 30;
 /// How many segments or waiting connections turmoil queues for a socket.
 const TCP_CAPACITY: usize = 4_096;
 
-/// The first numbers of the callers that share a client, and of those that repeat chains. Their ids derive from these.
-const SHARING_CALLERS: u32 = 6_000;
+/// The first number of the callers that repeat chains. Their ids derive from their numbers.
 const CHAIN_CALLERS: u32 = 7_000;
 
 /// The ports of outgoing connections. Callers share hosts, and turmoil never frees the port of a refused connection.
@@ -275,7 +275,7 @@ impl<'a> Cluster<'a> {
     /// Adds the callers that each exercise one feature, if the plan asks for that feature.
     fn add_feature_callers(&mut self, rng: &mut Rng) {
         if self.plan.callers_sharing > 0 {
-            let config = self.caller_config(SHARING_CALLERS, rng);
+            let config = self.caller_config(SHARING_CALLERS.start, rng);
             let host = config.host();
             let count = self.plan.callers_sharing;
             self.spawn_caller(

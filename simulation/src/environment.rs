@@ -24,8 +24,9 @@ use std::{
 
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use jangbu_node::environment::{Clock, Entropy};
+use jangbu_proto::token::BearerToken;
 use jangbu_raft_store::blocking::{Blocking, LANES, Lane, Work};
-use jangbu_transport::{Http2Settings, Incoming, Io, Listener, Transport};
+use jangbu_transport::{Http2Settings, Incoming, Io, Listener, TokenSource, Transport};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -49,12 +50,19 @@ pub fn http2() -> Http2Settings {
     }
 }
 
+/// Returns a token with this name. Simulated nodes take it for the caller's name, and ignore the secret.
+pub fn token_named(name: &str) -> TokenSource {
+    BearerToken::new(name, Default::default()).expect("the name is valid").to_secret().into()
+}
+
 /// The simulated network. Addresses are host:port, with turmoil's host names.
 #[derive(Clone, Default)]
 pub struct SimTransport {
     /// Outgoing connections pass through a relay if the plan has faults on messages.
     pub relay: Option<RelayConfig>,
     pub cpu: Cpu,
+    /// The token that gives a client its name.
+    pub token: Option<TokenSource>,
 }
 
 /// What a relay needs to apply faults to the connections that one host opens.
@@ -75,6 +83,10 @@ impl SimTransport {
 }
 
 impl Transport for SimTransport {
+    fn token(&self) -> Option<&TokenSource> {
+        self.token.as_ref()
+    }
+
     fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
         let cpu = self.cpu.clone();
         Box::pin(async move {

@@ -15,11 +15,11 @@ use tokio::{
 
 use crate::{
     auditor::{
-        records::{Account, Answer, CREATED, Op, Outcome, Transfer},
+        records::{Account, Answer, Author, CREATED, Op, Outcome, Transfer},
         status_name,
     },
     client_adapter::{account_out, transfer_out},
-    environment::API_PORT,
+    environment::{API_PORT, token_named},
 };
 
 /// How long the caller waits beyond the deadline that it gives the node.
@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_millis(100);
 
 /// Makes a call and returns its response. One of its events must be new: the response has no log time, and that of an
 /// event which exists is an earlier one.
-pub async fn create(node: usize, op: &Op, deadline: Duration) -> Answer {
+pub async fn create(node: usize, author: Author, op: &Op, deadline: Duration) -> Answer {
     let collection = if matches!(op, Op::CreateAccounts(_)) { "accounts" } else { "transfers" };
     let events: Vec<Value> = match op {
         Op::CreateAccounts(accounts) => accounts.iter().map(account_json).collect(),
@@ -37,7 +37,7 @@ pub async fn create(node: usize, op: &Op, deadline: Duration) -> Answer {
     let target = format!("/v1/{collection}?timeout={}ms", deadline.as_millis());
     let request_body = json!({ collection: events }).to_string();
 
-    match timeout(deadline + GRACE, post(node, &target, &request_body)).await {
+    match timeout(deadline + GRACE, post(node, author, &target, &request_body)).await {
         Ok(Ok(body)) => parse_answer(op, &body),
         Ok(Err(error)) => Answer::Unknown(error.to_string()),
         Err(_) => Answer::Unknown("no response in time".into()),
@@ -57,9 +57,11 @@ fn transfer_json(transfer: &Transfer) -> Value {
 }
 
 /// Sends a POST request to a node, and returns the body of the response, whatever its status.
-async fn post(node: usize, target: &str, body: &str) -> io::Result<Value> {
+async fn post(node: usize, author: Author, target: &str, body: &str) -> io::Result<Value> {
     let host = format!("n{}:{API_PORT}", node + 1);
-    let headers = format!("host: {host}\r\nconnection: close\r\ncontent-type: application/json");
+    let token = token_named(&author.to_string()).current();
+    let authorization = format!("authorization: Bearer {}", token.reveal());
+    let headers = format!("host: {host}\r\n{authorization}\r\nconnection: close\r\ncontent-type: application/json");
     let request = format!("POST {target} HTTP/1.1\r\n{headers}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
 
     let mut connection = turmoil::net::TcpStream::connect(host.as_str()).await?;

@@ -52,7 +52,7 @@ use self::{
     requests::Exchange,
 };
 use crate::{
-    actors::{client_address, client_config},
+    actors::{client_address, client_config, named},
     auditor::{
         Books,
         records::{Account, ChangeEvent, EXPIRED},
@@ -203,7 +203,8 @@ impl Platform {
     fn config(&self, instance: u64, name: &str) -> ClientConfig {
         let deadline = Duration::from_secs(if self.is_crowded { 2 } else { 1 });
         let attempts_max = if self.retries(instance) { ClientConfig::default().attempts_max } else { 1 };
-        client_config(self.seed, &format!("{name} {instance}"), deadline, attempts_max)
+        let config = client_config(self.seed, &format!("{name} {instance}"), deadline, attempts_max);
+        named(ledger::client_number(instance), config)
     }
 
     /// Returns whether an instance's client retries, as in production. Every other client doesn't, so that the auditor

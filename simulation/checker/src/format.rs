@@ -61,6 +61,7 @@ pub struct Account {
     ledger: Unused,
     code: Unused,
     timestamp: Unused,
+    author: Unused,
 }
 
 #[derive(Deserialize)]

@@ -10,7 +10,9 @@ use std::time::Duration;
 use jangbu_client::Client;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::{Retries, balance_inquiry, client_config, connect, first_id, next_payment, recorded_call, wait_for_load};
+use super::{
+    Retries, balance_inquiry, client_config, connect, first_id, named, next_payment, recorded_call, wait_for_load,
+};
 use crate::{
     auditor::records::{Answer, Level, Op},
     recorder::{Phase, Recorder},
@@ -72,7 +74,7 @@ impl Customer {
     pub(super) fn new(recorder: &Recorder, seed: u64, pays_at: usize, reads_at: usize) -> Self {
         let client_of = |node: usize, deadline: Duration| {
             let name = format!("customer {pays_at} at {node}");
-            connect([node], client_config(seed, &name, deadline, 1))
+            connect([node], named(customer_number(pays_at), client_config(seed, &name, deadline, 1)))
         };
         let payer = client_of(pays_at, PAYMENT_DEADLINE);
         let reader = client_of(reads_at, READ_DEADLINE);

@@ -23,7 +23,7 @@ use tokio::{
 };
 
 use super::{
-    OperatorApi, Retries, Stub, balance_inquiry, client_config, connect, first_id, next_payment, peer_address,
+    OperatorApi, Retries, Stub, balance_inquiry, client_config, connect, first_id, named, next_payment, peer_address,
     recorded_call,
 };
 use crate::{
@@ -75,7 +75,7 @@ async fn probe(recorder: &Recorder, seed: u64, partition: &Partition, ids: &mut 
     let lease_ends_ns = partition.began_ns + recorder.network().scale_ms(LEASE_LEFT_MS) * NS_PER_MS;
 
     let deadline = recorder.network().scale(DEADLINE);
-    let client_of = |node: usize| connect([node], client_config(seed, &format!("prober {node}"), deadline, 1));
+    let client_of = |node: usize| client_at(seed, node, deadline);
     let mut minority = vec![client_of(deposition.leader)];
     minority.extend(deposition.companions.iter().copied().map(client_of));
     let old_leader = &minority[0];
@@ -109,6 +109,12 @@ async fn probe(recorder: &Recorder, seed: u64, partition: &Partition, ids: &mut 
 /// because turmoil resets no open connection when it cuts a link.
 async fn imitate_connection_reset(node: usize) {
     drop(turmoil::net::TcpStream::connect(peer_address(node)).await);
+}
+
+/// Creates a client that knows one node, and doesn't retry.
+fn client_at(seed: u64, node: usize, deadline: Duration) -> Client {
+    let config = client_config(seed, &format!("prober {node}"), deadline, 1);
+    connect([node], named(NUMBER, config))
 }
 
 async fn pay(recorder: &Recorder, client: &Client, payment: Op) -> Answer {

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     HEALING_MAX, OperatorApi, PAGE_ROWS, RETRY_PAUSE, Retries, Stub, call_until_served, client_config, connect,
-    consumer, race, read_replicas, recorded_call, small_payment,
+    consumer, named, race, read_replicas, recorded_call, small_payment,
 };
 use crate::{
     auditor::{Books, call_text::describe_answer, codes, records::*},
@@ -64,23 +64,23 @@ async fn finish(
     wait_until(recorder, "the calls in flight", || is_idle(recorder)).await?;
 
     let members = members.borrow().clone();
-    let client_of = |nodes: &[usize], name: &str| {
-        let config = client_config(seed, name, Duration::from_secs(5), 100);
-        connect(nodes.iter().copied(), config)
+    let client_of = |nodes: &[usize], number: u32| {
+        let config = client_config(seed, &format!("finisher {number}"), Duration::from_secs(5), 100);
+        connect(nodes.iter().copied(), named(number, config))
     };
     for &node in &members {
-        let client = client_of(&[node], &format!("finisher {node}"));
+        let client = client_of(&[node], FIRST_PAYER_NUMBER + node as u32);
         check_node_serves(recorder, &client, node).await?;
     }
     recorder.data().has_recovered = true;
 
     let only_races = workload.borrow().race.is_exclusive;
     if !only_races {
-        check_hold_expires(recorder, &client_of(&members, "holder")).await;
+        check_hold_expires(recorder, &client_of(&members, HOLDER_NUMBER)).await;
     }
-    resolve_unknown(recorder, &client_of(&members, "resolver"), workload).await;
+    resolve_unknown(recorder, &client_of(&members, RESOLVER_NUMBER), workload).await;
     if only_races {
-        race::final_calls(recorder, &client_of(&members, "final calls"), workload).await?;
+        race::final_calls(recorder, &client_of(&members, race::FINAL_CALLER_NUMBER), workload).await?;
     }
 
     wait_until(recorder, "agreement of the replicas", || have_converged(recorder, &members)).await?;
@@ -92,7 +92,7 @@ async fn finish(
     let mut replicas = members.clone();
     replicas.extend(read_replicas::catch_up(recorder, seed).await?);
     compare_books(recorder, seed, &replicas).await?;
-    consumer::catch_up(recorder, &client_of(&members, "consumer calls")).await
+    consumer::catch_up(recorder, &client_of(&members, consumer::NUMBER)).await
 }
 
 /// Polls a condition until it holds. Fails if that takes too long, with an error that begins with `what`.

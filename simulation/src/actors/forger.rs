@@ -39,8 +39,8 @@ const SEGMENTS_AHEAD: u64 = 16;
 /// The pause between two requests. A small segment takes longer to fill, so each gets some forged headers.
 const PAUSE: Duration = Duration::from_millis(80);
 
-/// Where a forged header begins in its transfer. In the log, the author's name `-` precedes the transfers by one byte.
-const HEADER_OFFSET: usize = ALIGNMENT as usize - 1;
+/// Where a forged header begins in its transfer. In the log, the author's name precedes the transfers.
+const HEADER_OFFSET: usize = ALIGNMENT as usize - "c8700".len();
 
 /// The position that a forged header claims. Without a segment's own header, recovery doesn't know which to expect.
 const FORGED_POSITION: u64 = 1 << 61;

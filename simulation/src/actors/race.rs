@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The number of the client that makes the final calls.
-const FINAL_CALLER_NUMBER: u32 = 4_000;
+pub(super) const FINAL_CALLER_NUMBER: u32 = 4_000;
 
 /// How many writes of each client are repeated at the end. Repeating all writes would double the length of a run.
 const REPEATS_PER_CLIENT: usize = 4;

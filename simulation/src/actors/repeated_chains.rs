@@ -25,7 +25,8 @@ use crate::{
 /// Runs both callers, numbered from `config.number`, until the load ends.
 pub async fn callers(recorder: Recorder, config: CallerConfig) {
     let http_caller = Caller::new(&recorder, &config, config.number, Protocol::Http);
-    let library_caller = Caller::new(&recorder, &config, config.number + 1, Protocol::Library(config.client()));
+    let library = CallerConfig { number: config.number + 1, ..config.clone() };
+    let library_caller = Caller::new(&recorder, &config, library.number, Protocol::Library(library.client()));
     recorder.data().callers_running += 1;
     join(http_caller.run(), library_caller.run()).await;
     recorder.data().callers_running -= 1;
@@ -105,7 +106,7 @@ impl<'a> Caller<'a> {
             }
             Protocol::Http => {
                 let invoked_ns = now_ns();
-                let answer = http_adapter::create(node, &op, deadline).await;
+                let answer = http_adapter::create(node, Author::of_client(self.number), &op, deadline).await;
                 let answered_ns = now_ns();
                 let call = Call { client: self.number, op, level, invoked_ns, answered_ns, answer, retried: false };
                 self.recorder.call(call);

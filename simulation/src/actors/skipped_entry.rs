@@ -16,7 +16,7 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage as _},
 };
 
-use super::{call_until_served, client_config, connect, small_payment};
+use super::{call_until_served, client_config, connect, named, small_payment};
 use crate::{
     auditor::{codes, records::*},
     client_adapter::{linked_steps, step_out},
@@ -42,7 +42,7 @@ pub struct StoppedLog {
 /// payment and a group. Once the nodes are back, checks that the retries of both are refused.
 pub async fn skip_and_retry(recorder: Recorder, seed: u64, logs: Vec<StoppedLog>, last: LogId) {
     recorder.data().callers_running += 1;
-    let config = client_config(seed, "retry of a skipped step", Duration::from_secs(5), 100);
+    let config = named(NUMBER, client_config(seed, "retry of a skipped step", Duration::from_secs(5), 100));
     let client = connect(logs.iter().map(|log| log.node), config);
 
     // The three names derive from the log index, so that they are new each time that this fault occurs.

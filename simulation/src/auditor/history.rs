@@ -128,7 +128,7 @@ macro_rules! scalars {
 
 scalars!(bool, u8, u16, u32, str, Value => |value| json!(value));
 // Many readers of JSON round large numbers.
-scalars!(u64, u128 => |value| Value::String(value.to_string()));
+scalars!(u64, u128, Author => |value| Value::String(value.to_string()));
 scalars!(StepKind, Role, TransactionState => |value| Value::String(format!("{value:?}").to_lowercase()));
 
 /// Implements `ToJson` for structs whose fields keep their names.
@@ -145,12 +145,12 @@ macro_rules! records {
 records! {
     Text: reference, memo;
     Account: id, debits_pending, debits_posted, credits_pending, credits_posted, user_data_128, user_data_64,
-        user_data_32, reserved, ledger, code, flags, timestamp, limit, text;
+        user_data_32, reserved, ledger, code, flags, timestamp, limit, text, author;
     Transfer: id, debit_account_id, credit_account_id, amount, pending_id, user_data_128, user_data_64, user_data_32,
         timeout, ledger, code, flags, timestamp, text, leg;
     Details: transfer, refunded, refunds;
     Balance: debits_pending, debits_posted, credits_pending, credits_posted, timestamp;
-    ChangeEvent: number, timestamp, kind, continues, transfer, debit_account, credit_account;
+    ChangeEvent: number, timestamp, kind, continues, author, transfer, debit_account, credit_account;
     EventsPage: events, cursor, has_more;
     AccountFilter: account_id, user_data_128, user_data_64, user_data_32, code, timestamp_min, timestamp_max, limit,
         debits, credits, control, reversed;

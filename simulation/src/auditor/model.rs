@@ -51,13 +51,11 @@ struct Entry {
     /// When it happened.
     timestamp: u64,
     kind: u8,
+    author: Option<Author>,
     transfer: Transfer,
     debit: Account,
     credit: Account,
 }
-
-/// The author of all transfers, because simulated callers use no TLS.
-const AUTHOR: &str = "-";
 
 /// Copies of the two accounts of a transfer, with their indexes in the vector of accounts.
 #[derive(Clone, Copy)]
@@ -92,6 +90,8 @@ enum Undo {
 
 #[derive(Default)]
 pub struct Model {
+    /// The author of the request that is applied next.
+    pub author: Author,
     accounts: Vec<Account>,
     account_index: HashMap<u128, usize>,
     account_timestamps: HashSet<u64>,
@@ -401,7 +401,7 @@ impl Model {
         let timestamp = if event.flags & af::IMPORTED != 0 { event.timestamp } else { now };
         self.account_index.insert(event.id, self.accounts.len());
         self.account_timestamps.insert(timestamp);
-        self.accounts.push(Account { timestamp, ..*event });
+        self.accounts.push(Account { timestamp, author: Some(self.author), ..*event });
         self.last_account_timestamp = timestamp;
         self.log_undo(Undo::Account);
         Outcome { status: CREATED, timestamp }
@@ -630,7 +630,8 @@ impl Model {
 
         self.accounts[before.debit_index] = debit;
         let transfer = Transfer { timestamp, ..*event };
-        self.record(Entry { timestamp: now, kind: KIND_SINGLE_PHASE, transfer, debit, credit }, before, None);
+        let author = Some(self.author);
+        self.record(Entry { timestamp: now, kind: KIND_SINGLE_PHASE, author, transfer, debit, credit }, before, None);
         Ok(timestamp)
     }
 
@@ -713,7 +714,7 @@ impl Model {
         self.accounts[before.credit_index] = credit;
         let transfer = Transfer { amount, timestamp, ..*event };
         let kind = if pending { KIND_PENDING } else { KIND_SINGLE_PHASE };
-        self.record(Entry { timestamp: now, kind, transfer, debit, credit }, before, None);
+        self.record(Entry { timestamp: now, kind, author: Some(self.author), transfer, debit, credit }, before, None);
         if pending {
             self.pendings.insert(event.id, PendingState::Open);
             if event.timeout > 0 {
@@ -797,7 +798,8 @@ impl Model {
             self.expiries.remove(&Expiry { at: expires_at(held), place: self.transfer_index[&held.id] });
         }
         let ended = EndedPending { id: held.id, state_before };
-        self.record(Entry { timestamp: now, kind, transfer, debit, credit }, before, Some(ended));
+        let author = if kind == EXPIRED { None } else { Some(self.author) };
+        self.record(Entry { timestamp: now, kind, author, transfer, debit, credit }, before, Some(ended));
     }
 
     /// Returns the timestamp of a new transfer: `now`, or the transfer's own timestamp if it is a valid import.
@@ -918,11 +920,20 @@ impl Model {
 
     /// Returns the change event with this number, as a reader of all ledgers gets it.
     pub fn event(&self, index: usize) -> ChangeEvent {
-        let Entry { timestamp, kind, transfer, debit, credit } = self.entries[index];
-        let debit_account = Account { limit: 0, ..debit };
-        let credit_account = Account { limit: 0, ..credit };
+        let Entry { timestamp, kind, author, transfer, debit, credit } = self.entries[index];
+        let debit_account = Account { limit: 0, author: None, ..debit };
+        let credit_account = Account { limit: 0, author: None, ..credit };
         let continues = !self.begins_chain(index + 1);
-        ChangeEvent { number: index as u64, timestamp, kind, continues, transfer, debit_account, credit_account }
+        ChangeEvent {
+            number: index as u64,
+            timestamp,
+            kind,
+            continues,
+            author,
+            transfer,
+            debit_account,
+            credit_account,
+        }
     }
 
     /// Returns whether no chain reaches from an earlier event to the event at `index`, which may be the next to come.
@@ -1012,12 +1023,10 @@ impl Model {
         let Some(bytes_max) = self.page_text_bytes_max else { return end };
         let mut bytes = 0;
         for index in first..end {
-            let Entry { kind, transfer, debit, credit, .. } = &self.entries[index];
+            let Entry { author, transfer, debit, credit, .. } = &self.entries[index];
             bytes += text_bytes(transfer.text) + text_bytes(debit.text) + text_bytes(credit.text);
             bytes += transfer.leg.map_or(0, names_bytes);
-            if *kind != EXPIRED {
-                bytes += AUTHOR.len();
-            }
+            bytes += author.map_or(0, |author| author.to_string().len());
             if bytes >= bytes_max {
                 return index + 1;
             }

@@ -4,6 +4,8 @@
 
 mod transactions;
 
+use std::{fmt, ops::Range};
+
 pub use transactions::*;
 
 /// The response `created`.
@@ -11,6 +13,25 @@ pub const CREATED: u32 = u32::MAX;
 
 /// The largest amount.
 pub const AMOUNT_MAX: u128 = u128::MAX;
+
+/// The numbers of the callers that share one client, and therefore one name.
+pub const SHARING_CALLERS: Range<u32> = 6_000..7_000;
+
+/// The client that has created an account or a transfer, by its number. Its name is as in the trace, such as `c3`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Author(pub u32);
+
+impl Author {
+    pub fn of_client(number: u32) -> Author {
+        if SHARING_CALLERS.contains(&number) { Author(SHARING_CALLERS.start) } else { Author(number) }
+    }
+}
+
+impl fmt::Display for Author {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "c{}", self.0)
+    }
+}
 
 /// A reference and a memo, each by its number; 0 means none. The rules only compare text, and `text.rs` spells it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,6 +63,8 @@ pub struct Account {
     /// The overdraft limit.
     pub limit: u128,
     pub text: Text,
+    /// An account in a request or in a change event has no author.
+    pub author: Option<Author>,
 }
 
 pub mod account_flags {
@@ -134,6 +157,8 @@ pub struct ChangeEvent {
     pub kind: u8,
     /// Whether the reader's next event belongs to the same chain, step, or expiry of a hold.
     pub continues: bool,
+    /// An expiry has no author.
+    pub author: Option<Author>,
     pub transfer: Transfer,
     /// The account right after the event, without its limit.
     pub debit_account: Account,
@@ -254,7 +279,7 @@ impl Op {
     }
 
     /// Returns the indexes of the chain that event `index` of a write belongs to. A lone event is a chain of one.
-    pub fn chain_of(&self, index: usize) -> std::ops::Range<usize> {
+    pub fn chain_of(&self, index: usize) -> Range<usize> {
         let ends_chain = |index: &usize| match self {
             Op::CreateAccounts(events) => events[*index].flags & account_flags::LINKED == 0,
             Op::CreateTransfers(events) => events[*index].flags & transfer_flags::LINKED == 0,
@@ -353,6 +378,10 @@ pub struct Call {
 }
 
 impl Call {
+    pub fn author(&self) -> Author {
+        Author::of_client(self.client)
+    }
+
     /// Returns the nanoseconds of log time that the answered attempt took. A step that a limit refuses takes none.
     pub fn log_time_ns(&self) -> u64 {
         let Answer::Written { steps, .. } = &self.answer else { return 0 };

@@ -132,13 +132,15 @@ impl<'a> Auditor<'a> {
         };
 
         let candidates = self.unanswered_attempts(&keys, u64::MAX);
-        let matching = candidates.into_iter().find(|group| has_stored_bodies(group.members));
+        let is_by_author = |group: &SentGroup<'_>| Some(self.history[group.call].author()) == chain[0].author;
+        let matching = candidates.into_iter().find(|group| has_stored_bodies(group.members) && is_by_author(group));
         let Some(SentGroup { call, members }) = matching else {
             let text = format!("{keys:?} was booked at {now}; no call can have had an attempt that was undecided");
             self.violate("no_phantom", None, text);
             return;
         };
 
+        self.model.author = self.history[call].author();
         let results = self.model.create_group(now, members);
         let expected = Vec::from_iter(results.into_iter().flat_map(|result| result.legs));
         if stored != expected {

@@ -306,6 +306,17 @@ fn a_lost_acknowledged_payment_is_found() {
 }
 
 #[test]
+fn a_wrong_author_is_found() {
+    let mut run = good_run();
+    run.books.events[0].author = Some(Author(1));
+    assert_eq!(violated(&run), ["the_state_matches_the_responses"]);
+
+    let mut run = good_run();
+    run.books.accounts[0].author = None;
+    assert_eq!(violated(&run), ["the_state_matches_the_responses"]);
+}
+
+#[test]
 fn an_unrequested_payment_is_found() {
     let mut run = good_run();
     let mut phantom = run.books.events[0];
@@ -328,7 +339,7 @@ fn a_payment_under_another_id_is_traced_to_its_call() {
 #[test]
 fn a_stale_linearizable_read_is_found() {
     let mut run = good_run();
-    let rows = Rows::Accounts(vec![Account { timestamp: 10, ..account(2, 0) }]);
+    let rows = Rows::Accounts(vec![Account { timestamp: 10, author: Some(Author(0)), ..account(2, 0) }]);
     run.history[2].answer = Answer::Read { log_index: 1, timestamp: 10, staleness_ns: 0, rows, scanned_to: 0 };
     assert_eq!(violated(&run), ["a_linearizable_read_sees_what_was_answered"]);
 

@@ -61,6 +61,7 @@ impl RecordId {
 struct StoredRecord {
     id: RecordId,
     created_at: u64,
+    author: Option<Author>,
 }
 
 /// An account or a transfer in a request.
@@ -127,10 +128,16 @@ impl Auditor<'_> {
                 self.report_phantom(record, answered);
                 continue;
             };
-            let candidates = self.candidates_for(writes, sent, record.created_at);
+            let mut candidates = self.candidates_for(writes, sent, record.created_at);
             if candidates.is_empty() {
                 self.report_effect_despite_response(record, sent[0].call);
                 continue;
+            }
+
+            // If no candidate has the record's author, the comparison with the model reports the wrong author.
+            let is_by_author = |candidate: &TimedWrite| Some(self.history[candidate.call].author()) == record.author;
+            if candidates.iter().any(is_by_author) {
+                candidates.retain(is_by_author);
             }
 
             items.push(ReplayItem::Effect { timestamp: record.created_at, effect: self.effects.len() });
@@ -306,6 +313,7 @@ impl Auditor<'_> {
 
     /// Applies an unanswered attempt to the model, without the chains that a limit may have refused.
     fn apply_to_model(&mut self, write: TimedWrite) -> Vec<Outcome> {
+        self.model.author = self.history[write.call].author();
         match &self.history[write.call].op {
             Op::CreateAccounts(events) => self.model.create_accounts(write.timestamp, events),
             Op::CreateTransfers(events) => {
@@ -334,7 +342,7 @@ impl Auditor<'_> {
                 stored == expected
             }
             Op::CreateAccounts(events) if events[index].flags & account_flags::IMPORTED == 0 => {
-                let is_stored = self.account_id_at.get(&at) == Some(&id);
+                let is_stored = self.account_at.get(&at).is_some_and(|account| account.id == id);
                 is_stored == is_created
             }
             // An imported account doesn't show when it was created.
@@ -366,12 +374,20 @@ fn stored_records(books: &Books) -> Vec<StoredRecord> {
     let mut records = Vec::new();
     for event in &books.events {
         if event.kind != EXPIRED && event.transfer.leg.is_none() {
-            records.push(StoredRecord { id: RecordId::Transfer(event.transfer.id), created_at: event.timestamp });
+            records.push(StoredRecord {
+                id: RecordId::Transfer(event.transfer.id),
+                created_at: event.timestamp,
+                author: event.author,
+            });
         }
     }
     for account in &books.accounts {
         if account.flags & account_flags::IMPORTED == 0 {
-            records.push(StoredRecord { id: RecordId::Account(account.id), created_at: account.timestamp });
+            records.push(StoredRecord {
+                id: RecordId::Account(account.id),
+                created_at: account.timestamp,
+                author: account.author,
+            });
         }
     }
     records

@@ -167,7 +167,7 @@ impl Cluster<'_> {
         let host = Host {
             config: node.config.clone(),
             stop: node.stop.clone(),
-            transport: SimTransport { relay, cpu: node.cpu.clone() },
+            transport: SimTransport { relay, cpu: node.cpu.clone(), token: None },
             disk: node.disk.clone(),
             clock: node.clock.clone(),
             delays: node.delays.clone(),
@@ -237,6 +237,7 @@ impl Host {
             traces: Traces::default(),
             client_runtime: None,
             is_read_replica_without_tls: self.is_read_replica,
+            caller_name_without_tls: Some(|token| token.id().to_owned()),
             store: StoreEnv {
                 log_vfs: mount,
                 state_vfs,

@@ -31,7 +31,7 @@ impl Cluster<'_> {
 
     /// Returns the read replicas that the caller with this number uses as its read endpoints.
     pub(super) fn read_endpoints_of(&self, number: u32) -> Vec<usize> {
-        let has_read_endpoint = number < CLIENTS_WITH_READ_ENDPOINT || number == SHARING_CALLERS;
+        let has_read_endpoint = number < CLIENTS_WITH_READ_ENDPOINT || number == SHARING_CALLERS.start;
         if !has_read_endpoint || self.plan.read_replicas == 0 {
             return Vec::new();
         }

@@ -56,6 +56,7 @@ mod tests {
             timestamp: number + 1,
             kind: 0,
             continues: false,
+            author: None,
             transfer: Transfer { ledger: 1 + number as u32 % 2, ..Transfer::default() },
             debit_account: Account::default(),
             credit_account: Account::default(),

@@ -66,6 +66,7 @@ fn compare(seed: u64, habits: &[Habit], requests_count: usize, statuses: &mut BT
             time += GAP_NS_MIN;
         }
 
+        books.set_author(&product::Author::new(&model.author.to_string()).unwrap());
         let mut results = Vec::new();
         let mut steps = Vec::new();
         if let Op::CreateSteps(sent) = &op {

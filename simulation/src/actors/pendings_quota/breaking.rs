@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use jangbu_transport::{Io, Listener, Transport};
+use jangbu_transport::{Io, Listener, TokenSource, Transport};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A handshake, a lookup of one account and a call with one plain event are all smaller.
@@ -33,6 +33,10 @@ impl BreakingTransport {
 }
 
 impl Transport for BreakingTransport {
+    fn token(&self) -> Option<&TokenSource> {
+        self.inner.token()
+    }
+
     fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
         self.inner.listen(address)
     }
