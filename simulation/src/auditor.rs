@@ -25,7 +25,7 @@
 mod blanks;
 pub mod call_text;
 pub mod codes;
-mod difference;
+pub mod difference;
 pub mod history;
 pub mod limits;
 pub mod model;

@@ -17,7 +17,7 @@ use super::{
     consumer, named, race, read_replicas, recorded_call, small_payment,
 };
 use crate::{
-    auditor::{Books, call_text::describe_answer, codes, records::*},
+    auditor::{Books, call_text::describe_answer, codes, difference::describe_row, records::*},
     client_adapter, marks,
     recorder::{Phase, Recorder},
     time::NS_PER_SECOND,
@@ -313,7 +313,7 @@ async fn read_events(client: &Client, events: &mut Vec<ChangeEvent>) -> Result<u
 fn difference(one: &Books, other: &Books) -> Option<String> {
     let count = one.events.len().min(other.events.len());
     if let Some(index) = (0..count).find(|&index| one.events[index] != other.events[index]) {
-        return Some(format!("change event {index}: {:?} and {:?}", one.events[index], other.events[index]));
+        return Some(format!("change event {index}: {}", describe_row(other.events.get(index), one.events.get(index))));
     }
     if one.events.len() == other.events.len() && one.accounts != other.accounts {
         let index = (0..one.accounts.len()).find(|&index| one.accounts.get(index) != other.accounts.get(index));

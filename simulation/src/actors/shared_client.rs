@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{CallerConfig, Retries, burst, small_payment};
 use crate::{
-    auditor::records::*,
+    auditor::{call_text, records::*},
     client_adapter, marks,
     plan::{ClientPlan, Habit},
     random::Rng,
@@ -159,7 +159,8 @@ impl Callers {
         let op = Op::CreateSteps(vec![step]);
         let answer = client_adapter::call(&self.client, &op, Level::Linearizable).await;
         if !matches!(answer, Answer::Malformed(_)) {
-            let text = format!("a malformed step was answered with {answer:?}; the call was {op:?}");
+            let text =
+                format!("a malformed step was not refused as malformed; the call was {}", call_text::request(&op));
             self.recorder.violation("a_call_has_its_own_errors", text);
         }
     }
@@ -239,11 +240,12 @@ impl Callers {
         let own_ids: Vec<u128> = (0..op.events_count()).map(|index| op.event_id(index)).collect();
         match error {
             ClientError::OutcomeUnknown { ids, .. } if op.is_write() && *ids != own_ids => {
-                let text = format!("an unknown outcome names the ids {ids:?}; the call was {op:?}");
+                let text = format!("an unknown outcome names the ids {ids:?}; the call was {}", call_text::request(op));
                 self.recorder.violation("a_call_has_its_own_errors", text);
             }
             ClientError::InvalidRequest(why) if has_only_valid_steps(op) => {
-                let text = format!("a valid step was refused as malformed: {why}; the call was {op:?}");
+                let text =
+                    format!("a valid step was refused as malformed: {why}; the call was {}", call_text::request(op));
                 self.recorder.violation("a_call_has_its_own_errors", text);
             }
             ClientError::Overloaded { .. } => self.recorder.mark(&marks::CALL_NOT_SENT),

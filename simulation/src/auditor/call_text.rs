@@ -79,6 +79,12 @@ fn parts_count(op: &Op) -> usize {
     }
 }
 
+/// Describes a whole request, without its response.
+pub fn request(op: &Op) -> String {
+    let parts = Vec::from_iter((0..parts_count(op)).map(|index| format!("[{}]", part(op, index))));
+    format!("{} {}", op.name(), parts.join(" "))
+}
+
 /// Describes one event, step or id of a request.
 pub fn part(op: &Op, index: usize) -> String {
     match op {

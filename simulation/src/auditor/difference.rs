@@ -22,7 +22,7 @@ pub(super) fn describe_rows<T: PartialEq + Debug + ToJson>(actual: &[T], expecte
 }
 
 /// Describes how a row differs from the expected row. `None` is a row that is missing.
-pub(super) fn describe_row<T: Debug + ToJson>(actual: Option<&T>, expected: Option<&T>) -> String {
+pub(crate) fn describe_row<T: Debug + ToJson>(actual: Option<&T>, expected: Option<&T>) -> String {
     let actual_fields = fields_of(actual);
     let expected_fields = fields_of(expected);
     let name = name_of(&actual_fields);

@@ -42,7 +42,7 @@ struct Line {
 }
 
 /// A value as the history file spells it.
-pub(super) trait ToJson {
+pub(crate) trait ToJson {
     fn to_json(&self) -> Value;
 }
 

@@ -79,7 +79,8 @@ impl<'a> Auditor<'a> {
         let expected = self.model.create_group(now, members);
         if let Some(index) = (0..members.len()).find(|&index| results[index] != expected[index]) {
             let difference = describe_result(&results[index], &expected[index]);
-            let text = format!("step {index} of those at log time {now}: {difference}; {}", describe_steps(members));
+            let key = members[index].key();
+            let text = format!("The result for {key} {difference}. The caller sent {}.", describe_steps(members));
             self.violate("every_result_is_right", Some(call), text);
         }
     }
@@ -135,7 +136,8 @@ impl<'a> Auditor<'a> {
         let is_by_author = |group: &SentGroup<'_>| Some(self.history[group.call].author()) == chain[0].author;
         let matching = candidates.into_iter().find(|group| has_stored_bodies(group.members) && is_by_author(group));
         let Some(SentGroup { call, members }) = matching else {
-            let text = format!("{keys:?} was booked at {now}; no call can have had an attempt that was undecided");
+            let steps = Vec::from_iter(keys.iter().map(StepKey::to_string)).join(" and ");
+            let text = format!("The ledger booked {steps} at log time {now}, but no call of its author explains that.");
             self.violate("no_phantom", None, text);
             return;
         };
@@ -145,7 +147,8 @@ impl<'a> Auditor<'a> {
         let expected = Vec::from_iter(results.into_iter().flat_map(|result| result.legs));
         if stored != expected {
             let difference = describe_rows(&stored, &expected);
-            let text = format!("the legs at log time {now}: {difference}; {}", describe_steps(members));
+            let sent = describe_steps(members);
+            let text = format!("The stored legs of {} are wrong: {difference}. The caller sent {sent}.", keys[0]);
             self.violate("the_state_matches_the_responses", Some(call), text);
         }
         self.unacknowledged.push(TimedWrite { timestamp: now, call });
@@ -184,10 +187,60 @@ impl<'a> Auditor<'a> {
     }
 }
 
+/// Describes the first difference between two results, as the predicate of a sentence.
 fn describe_result(actual: &StepResult, expected: &StepResult) -> String {
-    let summary = |result: &StepResult| {
-        format!("{} in the state {:?} with {:?}", codes::step_status_name(result.status), result.state, result.refusal)
-    };
-    let legs = describe_rows(&actual.legs, &expected.legs);
-    format!("answered {}, should be {}; legs: {legs}", summary(actual), summary(expected))
+    let aspects: [fn(&StepResult) -> String; 3] = [describe_status, describe_state, describe_refusal];
+    for describe in aspects {
+        if describe(actual) != describe(expected) {
+            return format!("has {}, but should have {}", describe(actual), describe(expected));
+        }
+    }
+    format!("has the wrong legs: {}", describe_rows(&actual.legs, &expected.legs))
+}
+
+fn describe_status(result: &StepResult) -> String {
+    format!("the status {}", codes::step_status_name(result.status).to_lowercase())
+}
+
+fn describe_state(result: &StepResult) -> String {
+    match result.state {
+        Some(state) => format!("the state {state:?}").to_lowercase(),
+        None => "no state".to_owned(),
+    }
+}
+
+fn describe_refusal(result: &StepResult) -> String {
+    match result.refusal {
+        None => "no refusal".to_owned(),
+        Some(Refusal::Final { cause }) => format!("a final refusal for {}", describe_cause(cause)),
+        Some(Refusal::Attempt { attempt, fingerprint, cause, step_index }) => {
+            let member = step_index.map_or(String::new(), |index| format!(" in step {index}"));
+            let cause = describe_cause(cause);
+            format!("a refusal of attempt {attempt} (fingerprint {fingerprint:x}) for {cause}{member}")
+        }
+    }
+}
+
+/// Describes the cause of a refusal, as in "exceeds_credits in item 2 on account 50001".
+fn describe_cause(cause: Cause) -> String {
+    let mut text = codes::step_status_name(cause.status).to_lowercase();
+    if let Some(item) = cause.item {
+        text += &format!(" in item {item}");
+    }
+    if let Some(account_id) = cause.account_id {
+        text += &format!(" on account {account_id}");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_result_is_described_by_its_first_difference() {
+        let right = StepResult { status: CREATED, state: Some(TransactionState::Posted), refusal: None, legs: vec![] };
+        let wrong = StepResult { state: None, ..right.clone() };
+        assert_eq!(describe_result(&wrong, &right), "has no state, but should have the state posted");
+    }
 }

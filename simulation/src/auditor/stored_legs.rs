@@ -23,8 +23,10 @@ pub(super) fn check(events: &[ChangeEvent]) -> Option<TimedViolation> {
     let mut journal = Journal::default();
     for chain in events.split_inclusive(|event| !event.continues) {
         if let Err(invariant) = journal.add_chain(chain) {
-            let text =
-                format!("the {} change events from {} on: {:?}", chain.len(), chain[0].number, chain[0].transfer);
+            let ChangeEvent { number, transfer, .. } = &chain[0];
+            let subject = transfer.leg.map_or(format!("transfer {}", transfer.id), |leg| leg.key().to_string());
+            let last = number + chain.len() as u64 - 1;
+            let text = format!("Change events {number} to {last}, which begin with {subject}, violate this invariant.");
             let violation = Violation { invariant, text, call: None };
             return Some(TimedViolation { violation, log_time: chain[0].timestamp });
         }

@@ -5,7 +5,7 @@
 //!
 //! Not here: that the consumer never gets `HISTORY_CHANGED` (`actors/consumer.rs`).
 
-use crate::auditor::records::ChangeEvent;
+use crate::auditor::{difference::describe_row, records::ChangeEvent};
 
 pub const NAME: &str = "each_event_arrives_once";
 
@@ -26,7 +26,7 @@ pub fn check(ledger: u32, received: &[ChangeEvent], all: &[ChangeEvent]) -> Opti
         let actual = received.get(index);
         let due = expected.get(index);
         if actual != due {
-            return Some(format!("the consumer of ledger {ledger} got {actual:?} instead of {due:?}"));
+            return Some(format!("the consumer of ledger {ledger} got a wrong event: {}", describe_row(actual, due)));
         }
     }
     None

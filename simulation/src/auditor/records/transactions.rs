@@ -1,6 +1,6 @@
 //! The auditor's own types for transactions: steps, legs, and the answers about them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
 use super::{Text, Transfer, transfer_flags};
 
@@ -35,6 +35,18 @@ pub enum StepKind {
 /// The idempotency key of a step. A hold has the key of a payment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StepKey(TransactionId, StepKind);
+
+impl fmt::Display for StepKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let StepKey(TransactionId { ledger, name }, kind) = self;
+        match kind {
+            StepKind::Pay | StepKind::Hold => write!(f, "transaction {name} in ledger {ledger}"),
+            StepKind::Capture => write!(f, "the capture of transaction {name} in ledger {ledger}"),
+            StepKind::Void => write!(f, "the void of transaction {name} in ledger {ledger}"),
+            StepKind::Refund(id) => write!(f, "refund {id} of transaction {name} in ledger {ledger}"),
+        }
+    }
+}
 
 impl TransactionId {
     /// Returns the key of this transaction's step of a kind. A payment and a hold share one key.
