@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the outside checker: it must accept clean runs of `double-spend`, and reject those of three planted bugs.
+# Tests the outside checker: it must accept clean runs of `double-spend`, and reject those of four planted bugs.
 #
 #   simulation/checker/test.sh SIM SIM_BUGS      the paths of jangbu-sim and jangbu-sim-bugs
 set -euo pipefail
@@ -28,12 +28,21 @@ expect_exit() {
 }
 
 first_seed=${TEST_SEED:-0}
-for seed in $(seq "$first_seed" $((first_seed + 2))); do
-    say "double-spend, seed $seed"
-    expect_exit 0 "$sim" replay "$seed" --scenario double-spend --history "$scratch/$seed.jsonl"
-    expect_exit 0 "$checker" "$scratch/$seed.jsonl"
-    cat "$scratch/output"
+for scenario in double-spend double-spend-varied; do
+    for seed in $(seq "$first_seed" $((first_seed + 2))); do
+        say "$scenario, seed $seed"
+        expect_exit 0 "$sim" replay "$seed" --scenario "$scenario" --history "$scratch/clean.jsonl"
+        expect_exit 0 "$checker" "$scratch/clean.jsonl"
+        cat "$scratch/output"
+    done
 done
+
+say "double-spend with SplitBrain"
+expect_exit 1 env JANGBU_BUG=SplitBrain "$sim_bugs" replay 0 --scenario double-spend --history "$scratch/split.jsonl"
+grep 'BOTH SIDES BOOKED' "$scratch/output" || fail "the summary doesn't say that both sides booked"
+grep -A 2 'BOOKED TWICE' "$scratch/output" || fail "the summary names no payment that was booked twice"
+expect_exit 1 "$checker" "$scratch/split.jsonl"
+head -n 3 "$scratch/output"
 
 for bug in ReadWithoutReadIndex RetryUnderNewId BurntNotRemembered; do
     say "double-spend with $bug"

@@ -26,6 +26,7 @@ mod blanks;
 pub mod call_text;
 pub mod codes;
 pub mod difference;
+pub mod double_bookings;
 pub mod history;
 pub mod limits;
 pub mod model;
@@ -105,11 +106,24 @@ pub fn audit(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>
     }
 
     let Auditor { mut verdict, responses, unacknowledged, .. } = auditor;
+    verdict.statuses = count_statuses(history);
     verdict.unacknowledged_attempts = unacknowledged.len();
     verdict.violations.extend(real_time::check(history, &responses, &unacknowledged));
     verdict.violations.extend(limits::check(history, books, &responses, limits));
     verdict.violations.truncate(VIOLATIONS_MAX);
     verdict
+}
+
+/// Counts the results of all transfers by their status.
+fn count_statuses(history: &[Call]) -> BTreeMap<u32, u64> {
+    let mut counts = BTreeMap::new();
+    for call in history.iter().filter(|call| matches!(call.op, Op::CreateTransfers(_))) {
+        let Answer::Written { results, .. } = &call.answer else { continue };
+        for result in results {
+            *counts.entry(result.status).or_default() += 1;
+        }
+    }
+    counts
 }
 
 /// One attempt of a write, with the log time at which it was applied, or may have been.
@@ -323,9 +337,6 @@ impl Auditor<'_> {
             Op::CreateAccounts(events) => self.create_admitted_accounts(timestamp, call, events, results),
             Op::CreateTransfers(events) => {
                 self.accept_burnt_ids(call, events, results);
-                for result in results {
-                    *self.verdict.statuses.entry(result.status).or_default() += 1;
-                }
                 self.create_admitted_transfers(timestamp, call, events, results)
             }
             _ => unreachable!("only writes are written"),

@@ -223,6 +223,7 @@ pub const TABLE: &[Entry] = &[
     Entry { name: "log_time_is_right", about: "log time is the right time while a majority's clocks are right" },
     Entry { name: "log_time_is_unique", about: "no two requests share log time" },
     Entry { name: "log_time_follows_log_index", about: "log time moves on with the log" },
+    Entry { name: crate::auditor::double_bookings::NAME, about: "no two responses report the same id as created" },
     Entry { name: "one_result_per_event", about: "as many results as events" },
     Entry { name: "every_result_is_right", about: "each result is that of the auditor's own ledger" },
     Entry { name: "every_read_is_right", about: "each read shows the state at the log index that it names" },

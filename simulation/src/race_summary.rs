@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    auditor::{Books, codes, records::*},
+    auditor::{Books, call_text, codes, double_bookings, records::*},
     coverage::InjectedFault,
     plan::{DataCenter, Plan},
     time::as_seconds,
@@ -77,8 +77,9 @@ impl<'a> Spend<'a> {
     }
 }
 
-/// Summarizes the race during each cut, and over the whole run. `books` is the final state.
-pub fn summarize(plan: &Plan, history: &[Call], faults: &[InjectedFault], books: &Books) -> RaceSummary {
+/// Summarizes the race during each cut, and over the whole run. Without the final state `books`, the
+/// summary has only what the responses show.
+pub fn summarize(plan: &Plan, history: &[Call], faults: &[InjectedFault], books: Option<&Books>) -> RaceSummary {
     let mut summary = RaceSummary::default();
     if !plan.races() {
         return summary;
@@ -99,24 +100,58 @@ pub fn summarize(plan: &Plan, history: &[Call], faults: &[InjectedFault], books:
 
         let inside = Side::new(cut_off, &spends, fault);
         let outside = Side::new(clients_in(plan, &fault.other_side), &spends, fault);
-        let races_count = inside.spends.iter().filter(|spend| is_race(spend, &outside, history, books)).count();
-        summary.races_count += races_count;
         summary.lines.extend([
             heading,
             "  Only calls that began and ended during the cut count here.".to_owned(),
             format!("  Cut off, {}", inside.describe()),
             format!("  On the other side, {}", outside.describe()),
-            format!(
-                "  {}, both sides together tried to spend more than a wallet still held.",
-                counted(races_count, "time")
-            ),
         ]);
+        if inside.has_booked() && outside.has_booked() {
+            summary.lines.push("  BOTH SIDES BOOKED PAYMENTS during the cut.".to_owned());
+        }
+        if let Some(books) = books {
+            let races = Vec::from_iter(inside.spends.iter().filter(|spend| is_race(spend, &outside, history, books)));
+            summary.races_count += races.len();
+            summary.lines.extend(describe_races(&races));
+        }
     }
 
     summary.lines.push(format!("In the whole run, all callers {}", describe_spends(&spends)));
     summary.lines.push(describe_unknown(&spends));
-    summary.lines.push(describe_money(&spends, books));
+    summary.lines.extend(describe_double_bookings(history));
+    summary.lines.push(match books {
+        Some(books) => describe_money(&spends, books),
+        None => "The final balances could not be read, so this summary is based on the responses alone.".to_owned(),
+    });
     summary
+}
+
+/// Counts the races, which are given by their calls on the cut-off side.
+fn describe_races(races: &[&Spend<'_>]) -> [String; 2] {
+    let unproposed_count = races.iter().filter(|spend| spend.response() == Response::Unavailable).count();
+    let proposed_count = races.len() - unproposed_count;
+    let times = counted(races.len(), "time");
+    [
+        format!("  {times}, both sides together tried to spend more than a wallet still held."),
+        format!(
+            "  In {proposed_count} of these races, the cut-off call could have reached a log. \
+             In {unproposed_count}, it was never proposed."
+        ),
+    ]
+}
+
+/// Counts the payments to the shop that were booked twice, and shows both calls of the first.
+fn describe_double_bookings(history: &[Call]) -> Vec<String> {
+    let mut found = double_bookings::find(history);
+    found.retain(|double| Spend::of(&history[double.second_call]).is_some());
+    let Some(first) = found.first() else { return vec!["No payment was booked twice.".to_owned()] };
+
+    let mut lines = vec![format!("BOOKED TWICE: {}. The first is {}:", counted(found.len(), "payment"), first.booking)];
+    for index in [first.first_call, first.second_call] {
+        let call = &history[index];
+        lines.push(format!("  c{} at {:.3} s: {}", call.client, as_seconds(call.answered_ns), call_text::short(call)));
+    }
+    lines
 }
 
 /// Returns the indexes of the plan's clients that run in these data centres.
@@ -136,6 +171,10 @@ impl<'a> Side<'a> {
         spends.retain(|spend| clients.contains(&(spend.call.client as usize)));
         spends.retain(|spend| cut.from_ns < spend.call.invoked_ns && spend.call.answered_ns < cut.to_ns);
         Side { clients, spends }
+    }
+
+    fn has_booked(&self) -> bool {
+        self.spends.iter().any(|spend| spend.response() == Response::Booked)
     }
 
     fn describe(&self) -> String {
@@ -262,6 +301,24 @@ mod tests {
     }
 
     #[test]
+    fn the_responses_alone_show_a_split_brain() {
+        let mut plan = Plan::quiet(0, 3, 1_000);
+        plan.clients[0].habits = vec![Habit::Race];
+        let results = vec![Outcome { status: CREATED, timestamp: 1 }];
+        let in_seoul = call(7, Answer::Written { log_index: 1, term: 1, timestamp: 1, results, steps: Vec::new() });
+        let in_busan = Call { client: 1, ..in_seoul.clone() };
+        let cut_off = vec![DataCenter::Seoul];
+        let cuts = [InjectedFault { to_ns: 3, cut_off, other_side: vec![DataCenter::Busan], ..Default::default() }];
+        let history = [in_busan, in_seoul];
+
+        let clean = summarize(&plan, &history[..1], &cuts, None).lines.join("\n");
+        assert!(!clean.contains("BOOKED"), "{clean}");
+        let split = summarize(&plan, &history, &cuts, None).lines.join("\n");
+        assert!(split.contains("BOTH SIDES BOOKED"), "{split}");
+        assert!(split.contains("BOOKED TWICE: 1 payment. The first is transfer 7"), "{split}");
+    }
+
+    #[test]
     fn a_client_is_cut_off_only_with_its_data_center() {
         let mut plan = Plan::quiet(0, 3, 1_000);
         plan.clients[0].habits = vec![Habit::Race];
@@ -269,7 +326,7 @@ mod tests {
         let summary = |cut_off: Vec<DataCenter>| {
             let fault =
                 InjectedFault { kind: "partition", to_ns: 3, nodes: vec![0], cut_off, ..InjectedFault::default() };
-            summarize(&plan, &history, &[fault], &Books::default()).lines.join("\n")
+            summarize(&plan, &history, &[fault], None).lines.join("\n")
         };
         assert!(!summary(Vec::new()).contains("Cut off"));
         assert!(summary(vec![DataCenter::Seoul]).contains("Cut off, c0 tried to spend 1 unit in 1 call:"));

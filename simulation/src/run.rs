@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    auditor::{self, Books, Verdict, call_text, records::*},
+    auditor::{self, Books, Verdict, call_text, double_bookings, records::*},
     cluster::{Cluster, RunStats},
     coverage::{self, Coverage, InjectedFault},
     invariants::{
@@ -97,6 +97,7 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> RecordedRun {
     let stats = cluster.run();
 
     let finished = FinishedRun::take_from(&recorder, plan);
+    finished.check_double_bookings();
     finished.report_verdict();
     if let Some(books) = &finished.books {
         if let Some(vouchers) = cluster.vouchers.take() {
@@ -142,11 +143,19 @@ impl<'a> FinishedRun<'a> {
             &data.limits,
         );
         let pauses = payments_go_on::longest_pauses(&history, &data.healthy_periods, &data.faults);
-        let race = match &books {
-            Some(books) => race_summary::summarize(plan, &history, &data.faults, books),
-            None => RaceSummary::default(),
-        };
+        let race = race_summary::summarize(plan, &history, &data.faults, books.as_ref());
         Self { plan, recorder, history, books, verdict, pauses, race }
+    }
+
+    /// Reports the first transfer or step that was booked twice.
+    fn check_double_bookings(&self) {
+        let Some(found) = double_bookings::find(&self.history).into_iter().next() else { return };
+        let mut text = format!("The cluster booked {} twice.", found.booking);
+        for index in [found.first_call, found.second_call] {
+            text.push_str(&describe_call(&self.history[index], index));
+        }
+        let at_ns = self.history[found.second_call].answered_ns;
+        self.recorder.violation_at(double_bookings::NAME, text, at_ns, Some(found.second_call));
     }
 
     /// Reports the auditor's violations. Without the books they mean nothing, so the run then fails for that reason,

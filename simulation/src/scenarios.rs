@@ -45,6 +45,12 @@ const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"
 /// The scenarios whose plan depends on the seed, so that no file can hold it.
 const SEEDED: &[SeededScenario] = &[
     SeededScenario {
+        name: "double-spend-varied",
+        description: "The race of `double-spend`, with one to three cuts. The seed picks the data centre and the time \
+            of each cut. No money is spent twice.",
+        plan: double_spend_varied,
+    },
+    SeededScenario {
         name: "stalls-with-one-dead",
         description: "One of three nodes is dead, and the disks of the other two hang at random, one or both, for 0.1 \
             to 10 seconds. No node can do better than the leader, so the leadership must not swing: it changes at most \
@@ -59,6 +65,23 @@ const SEEDED: &[SeededScenario] = &[
         plan: purged_under_a_paused_follower,
     },
 ];
+
+/// Replaces the cut of `double-spend` by random cuts. A cut may begin before the cluster has recovered from the last.
+fn double_spend_varied(seed: u64) -> Plan {
+    let mut rng = Rng::new(seed, "cuts");
+    let mut plan = find("double-spend").expect("the scenario is built in").plan_of(seed);
+    plan.faults.clear();
+
+    let mut at_ms = rng.range(200, 2_000);
+    for _ in 0..rng.range(1, 3) {
+        let any_node = Target::Node(rng.below(plan.nodes as u64) as usize);
+        let of = *rng.pick(&[Target::Leader, any_node]);
+        let for_ms = rng.range(3_000, 5_000);
+        plan = plan.with(at_ms, for_ms, Kind::DataCenterLost { of });
+        at_ms += for_ms + rng.range(100, 2_000);
+    }
+    Plan { duration_ms: at_ms, ..plan }
+}
 
 /// A disk that hangs for longer than this may cost its node the leadership.
 const LONG_STALL_MS: u64 = 3_000;
