@@ -462,6 +462,7 @@ impl<'a> Cluster<'a> {
             }
         }
         self.check_disks();
+        self.report_skipped_faults();
         self.stats()
     }
 
@@ -484,7 +485,6 @@ impl<'a> Cluster<'a> {
         {
             let fault = fault.clone();
             self.next_fault += 1;
-            self.report_obstacle(&fault.kind);
             self.inject(&fault, now_ms);
         }
         self.depose_on_request(now_ms);

@@ -34,6 +34,8 @@ pub struct InjectedFault {
     pub other_side: Vec<DataCenter>,
     /// What happened, in words and with names, but without the duration.
     pub text: String,
+    /// Why the fault has not happened so far. A fault that waits for a trigger has a reason until then.
+    pub skip_reason: Option<&'static str>,
 }
 
 /// The outcomes, with their letters in the table.

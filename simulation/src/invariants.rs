@@ -319,7 +319,7 @@ pub const TABLE: &[Entry] = &[
         about: "each row of the bank's answer is booked once, as paid or as rejected; the opposite answer is declined",
     },
     Entry { name: "open_under_overload", about: "under any load, payments and inquiries keep a minimum goodput" },
-    Entry { name: "the_scenario_happens", about: "a scenario reaches the marks that it is for" },
+    Entry { name: "the_scenario_happens", about: "a scenario has its faults, and reaches its marks" },
     Entry { name: "leaders_stay", about: "a scenario may bound how often the leader changes" },
     Entry {
         name: "the_cluster_heals",

@@ -288,7 +288,8 @@ fn find(name: &str) -> anyhow::Result<Scenario> {
 }
 
 fn save(path: &Path, description: &str, plan: &Plan) -> anyhow::Result<()> {
-    std::fs::write(path, file::write(description, plan))
+    let plan = Plan { allows_skipped_faults: true, ..plan.clone() };
+    std::fs::write(path, file::write(description, &plan))
         .with_context(|| format!("{} could not be written", path.display()))
 }
 

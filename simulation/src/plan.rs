@@ -99,6 +99,9 @@ pub struct Plan {
     /// The marks without which the run hasn't tested what it is for.
     #[serde(default)]
     pub must_reach: Vec<String>,
+    /// Whether the run may pass although one of its faults didn't happen as planned.
+    #[serde(default)]
+    pub allows_skipped_faults: bool,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
@@ -263,7 +266,7 @@ pub struct Fault {
 }
 
 impl Plan {
-    /// Returns a plan with three ordinary clients and no faults. It has the defaults of scenario files.
+    /// Returns a plan with three ordinary clients and no faults. Scenario files take their defaults from it.
     pub fn quiet(seed: u64, nodes: usize, duration_ms: u64) -> Plan {
         let client =
             |habits: &[Habit]| ClientPlan { habits: habits.into(), think_ms: 30, events_max: 5, data_center: None };
@@ -306,6 +309,7 @@ impl Plan {
             vouchers: None,
             crowd: None,
             must_reach: Vec::new(),
+            allows_skipped_faults: true,
         }
     }
 

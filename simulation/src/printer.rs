@@ -103,7 +103,7 @@ pub fn plan(plan: &Plan) -> String {
     .expect(WRITES);
 
     let mut settings = file::settings(plan);
-    settings.retain(|name, _| !matches!(name.as_str(), "nodes" | "engine" | "duration_ms"));
+    settings.retain(|name, _| !matches!(name.as_str(), "nodes" | "engine" | "duration_ms" | "allows_skipped_faults"));
     for setting in file::assignments(&settings) {
         writeln!(out, "  {setting}").expect(WRITES);
     }

@@ -243,6 +243,15 @@ impl Recorder {
         data.trace.push(Line { at_ns, lane: lane.into(), kind, text });
     }
 
+    /// Notes that the newest waiting fault of a kind has happened. With `node`, only the faults of that node count.
+    pub fn confirm_fault(&self, kind: &str, node: Option<usize>) {
+        let mut data = self.data();
+        let mut waiting = data.faults.iter_mut().filter(|fault| fault.kind == kind && fault.skip_reason.is_some());
+        if let Some(fault) = waiting.rfind(|fault| node.is_none_or(|node| fault.nodes.contains(&node))) {
+            fault.skip_reason = None;
+        }
+    }
+
     /// Counts that the run has reached a mark.
     pub fn mark(&self, mark: &'static Mark) {
         *self.data().marks.entry(mark.name).or_default() += 1;

@@ -8,7 +8,10 @@
 use std::{collections::BTreeSet, fmt::Write};
 
 use crate::{
-    auditor::call_text,
+    auditor::{
+        call_text, codes,
+        records::{Answer, CREATED, Call, Op},
+    },
     coverage, invariants, printer,
     recorder::{Line, Violation},
     run::RecordedRun,
@@ -33,6 +36,7 @@ const TIMELINE_HEAD: &str = "<h2>Timeline</h2>\n<div class=\"tools\">\
     <span class=\"key candidate\">candidate</span><span class=\"key learner\">learner</span>\
     <span class=\"key starting\">blank: a node has no role yet, or a client has no open call</span>\
     <span class=\"key down\">down</span><span class=\"key answered\">answered</span>\
+    <span class=\"key refused\">refused</span>\
     <span class=\"key unavailable\">unavailable</span><span class=\"key unknown\">outcome unknown</span>\
     <span class=\"key fault\">fault</span></div>\n";
 
@@ -308,7 +312,7 @@ fn write_client_lanes(out: &mut String, run: &RecordedRun, axis: &Axis) {
                 continue;
             }
             let is_first_bad = first_bad == Some(index);
-            let outcome = coverage::outcome_name(&call.answer);
+            let outcome = outcome_class(call);
             let class = if is_first_bad { format!("{outcome} first-bad") } else { outcome.to_owned() };
             let text = if is_first_bad { call_text::full(call) } else { call_text::short(call) };
             let tooltip =
@@ -318,6 +322,15 @@ fn write_client_lanes(out: &mut String, run: &RecordedRun, axis: &Axis) {
         }
         close_lane(out);
     }
+}
+
+/// Returns the CSS class of a call. A write counts as refused if the ledger has refused all of its events or steps.
+fn outcome_class(call: &Call) -> &'static str {
+    let Answer::Written { results, steps, .. } = &call.answer else { return coverage::outcome_name(&call.answer) };
+    let mut statuses = results.iter().map(|result| result.status).chain(steps.iter().map(|result| result.status));
+    let exists =
+        if matches!(call.op, Op::CreateAccounts(_)) { codes::account::EXISTS } else { codes::transfer::EXISTS };
+    if statuses.any(|status| status == CREATED || status == exists) { "answered" } else { "refused" }
 }
 
 fn open_lane(out: &mut String, name: &str, class: &str) {
@@ -485,6 +498,19 @@ mod tests {
         assert!(html.contains("class=\"down\" style=\"left:15.0000%;width:3.0000%\""));
         assert!(html.contains("class=\"fault\" style=\"left:15.0000%;width:3.0000%\""));
         assert!(html.contains("class=\"unknown\"") && html.contains("class=\"unavailable first-bad\""));
+    }
+
+    #[test]
+    fn a_refused_write_has_its_own_colour() {
+        let class_of = |status| {
+            let results = vec![crate::auditor::records::Outcome { status, timestamp: 1 }];
+            let answer = Answer::Written { log_index: 1, term: 1, timestamp: 1, results, steps: Vec::new() };
+            let op = Op::CreateTransfers(vec![Transfer::default()]);
+            outcome_class(&Call { op, answer, ..example_run().history.remove(0) })
+        };
+        assert_eq!(class_of(CREATED), "answered");
+        assert_eq!(class_of(codes::transfer::EXISTS), "answered");
+        assert_eq!(class_of(codes::transfer::EXCEEDS_CREDITS), "refused");
     }
 
     #[test]

@@ -108,7 +108,7 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> RecordedRun {
     finished.check_pauses();
     finished.check_leaders_count();
     finished.count_marks();
-    finished.check_required_marks();
+    finished.check_scenario_happened();
 
     let outcome = finished.outcome(&stats);
     let lines = std::mem::take(&mut recorder.data().trace);
@@ -135,6 +135,7 @@ impl<'a> FinishedRun<'a> {
         let mut data = recorder.data();
         let history = std::mem::take(&mut data.history);
         let books = data.books.take();
+        data.faults.retain(|fault| fault.skip_reason.is_none());
 
         let verdict = auditor::audit(
             &history,
@@ -248,18 +249,21 @@ impl<'a> FinishedRun<'a> {
         }
     }
 
-    /// Checks that the run has reached each mark that its plan requires. Such a violation adds no line to the trace.
-    fn check_required_marks(&self) {
+    /// Checks that the run has had the marks and faults that its plan requires. Such a violation adds no line to the
+    /// trace.
+    fn check_scenario_happened(&self) {
         let mut data = self.recorder.data();
-        for mark in &self.plan.must_reach {
-            if !data.marks.contains_key(mark.as_str()) {
-                data.violations.push(Violation {
-                    invariant: SCENARIO_HAPPENS.into(),
-                    text: format!("never reached: {mark}"),
-                    at_ns: self.recorder.now_ns(),
-                    call: None,
-                });
+        let unreached = self.plan.must_reach.iter().filter(|mark| !data.marks.contains_key(mark.as_str()));
+        let mut texts = Vec::from_iter(unreached.map(|mark| format!("never reached: {mark}")));
+        if !self.plan.allows_skipped_faults {
+            for skipped in count_skipped(&data.trace).keys() {
+                texts.push(format!("skipped {skipped}; to accept that, set `allows_skipped_faults = true`"));
             }
+        }
+
+        let at_ns = self.recorder.now_ns();
+        for text in texts {
+            data.violations.push(Violation { invariant: SCENARIO_HAPPENS.into(), text, at_ns, call: None });
         }
     }
 
@@ -347,4 +351,26 @@ fn describe_call(call: &Call, index: usize) -> String {
         if call.retried { ", may have been attempted more than once" } else { "" },
         call_text::short(call)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{plan::file, scenarios};
+
+    #[test]
+    fn a_skipped_fault_is_hidden_and_fails_only_a_users_file() {
+        let violations_count = |plan: Plan| {
+            let recorder = Recorder::new(Verbosity::Silent, false);
+            recorder.line("faults", SKIPPED, "swizzle: no node was drawn".into());
+            recorder.data().faults.push(InjectedFault { skip_reason: Some("a reason"), ..InjectedFault::default() });
+            FinishedRun::take_from(&recorder, &plan).check_scenario_happened();
+            assert!(recorder.data().faults.is_empty());
+            recorder.data().violations.len()
+        };
+        assert_eq!(violations_count(file::parse("").unwrap().plan), 1);
+        assert_eq!(violations_count(file::parse("allows_skipped_faults = true").unwrap().plan), 0);
+        assert_eq!(violations_count(scenarios::find("quiet").unwrap().plan_of(0)), 0);
+        assert_eq!(violations_count(Plan::of_seed(0)), 0);
+    }
 }

@@ -69,11 +69,13 @@ async fn execute(
         Command::Snapshot { node } => {
             let at_node = OperatorApi::new([node], DEADLINE, CALL_ATTEMPTS);
             let reply = at_node.call(Stub::take_snapshot, TakeSnapshotRequest {}).await?;
+            recorder.confirm_fault("snapshot", Some(node));
             Ok(format!("snapshot at {}", reply.log_index))
         }
         Command::MoveLeader => {
             // With the id 0, the leader chooses its successor.
             let reply = cluster.call(Stub::move_leader, MoveLeaderRequest { node_id: 0 }).await?;
+            recorder.confirm_fault("move-leader", None);
             Ok(format!("leader is {}", reply.leader_id))
         }
         Command::Finalize => finalize(recorder, &cluster).await,
@@ -105,6 +107,7 @@ async fn finalize(recorder: &Recorder, cluster: &OperatorApi) -> Result<String, 
     recorder.notify(&Notice::FinalizeEnded { at_ns });
 
     let reply = result?;
+    recorder.confirm_fault("finalize", None);
     if reply.version > reply.version_before {
         recorder.mark(&marks::FINALIZED);
     } else if reply.nodes.iter().any(|node| node.cluster_version_max > reply.version) {

@@ -125,6 +125,9 @@ impl Cluster<'_> {
             _ => "/log/".to_owned(),
         };
         let offset = self.nodes[node_index].disk.rot(&path_part, LOG_ROT_WITHIN_PERCENT);
+        if offset.is_none() {
+            self.skip_current_fault("the log was empty");
+        }
         let text = offset.map_or("nothing to rot".into(), |offset| format!("a bit flips at byte {offset}"));
         self.recorder.line("faults", "rot", text);
 
@@ -137,8 +140,8 @@ impl Cluster<'_> {
         let node_index = self.resolve(Target::Leader);
         self.nodes[node_index].had_disk_fault = true;
         let offset = self.nodes[node_index].disk.rot("/snapshots/", 100);
-        if offset.is_none() {
-            self.report_skipped("snapshot-damaged", "the leader had no snapshot on its simulated disk");
+        if offset.is_some() {
+            self.recorder.confirm_fault("snapshot-damaged", None);
         }
         let text = offset.map_or("no snapshot to rot".into(), |offset| format!("a bit flips at byte {offset}"));
         self.recorder.line("faults", "rot", text);
@@ -178,9 +181,9 @@ impl Cluster<'_> {
         let VolumeSnapshot { node_index, disk, rows } = snapshot;
         let follows_a_leader = self.recorder.leader().is_some_and(|leader| leader != node_index);
         if !follows_a_leader || self.nodes.iter().any(|node| node.lost) {
-            self.report_skipped("disk-restored", "its node was not a follower, or a node was lost");
             return;
         }
+        self.recorder.confirm_fault("disk-restored", Some(node_index));
         let revert = self.take_down(node_index, Survival::Nothing);
         self.revert_at(now_ms + DOWN_FOR_RESTORE_MS, revert);
         self.mark_lost(node_index);

@@ -8,9 +8,10 @@
 //! Each returns how to revert the fault when its time is over (`revert.rs`).
 
 use super::{
-    Cluster, DEPOSITION_VOTERS_MIN,
+    Cluster,
     revert::{FollowUp, Revert},
     settings::Setting,
+    skipped::reason_until_triggered,
     torn_log::Crashes,
 };
 use crate::{
@@ -22,8 +23,16 @@ use crate::{
 impl Cluster<'_> {
     /// Begins one of the plan's faults, and schedules its end.
     pub(super) fn inject(&mut self, fault: &Fault, now_ms: u64) {
+        if let Some(reason) = self.obstacle_to(&fault.kind) {
+            return self.report_skipped(fault.kind.name(), reason);
+        }
+        self.report_wrong_target(&fault.kind);
+
         *self.faults_injected.entry(fault.kind.name()).or_default() += 1;
         self.begin_fault(fault.kind.name(), now_ms, fault.for_ms);
+        if let Some(reason) = reason_until_triggered(&fault.kind) {
+            self.skip_current_fault(reason);
+        }
         let revert = self.apply_effect(fault, now_ms);
         if let Revert::Setting(setting) = &revert {
             self.apply_setting(setting, now_ms);
@@ -60,7 +69,11 @@ impl Cluster<'_> {
                 self.queue_command(Command::Finalize);
                 Revert::Nothing
             }
-            Kind::Replace { node } => self.replace_if_none_is_lost(node),
+            Kind::Replace { node } => {
+                let node_index = self.resolve(node);
+                self.replace(node_index);
+                Revert::Nothing
+            }
             Kind::Grow => self.grow(None),
 
             Kind::DataCenterLost { of } => self.lose_data_center(of),
@@ -70,7 +83,6 @@ impl Cluster<'_> {
             Kind::Bridge { node } => self.leave_a_bridge(node),
             Kind::Ring => self.leave_a_ring(),
             Kind::LeaderAlone => self.isolate_leader(),
-            Kind::LeaderDeposed if self.members.borrow().len() < DEPOSITION_VOTERS_MIN => Revert::Nothing,
             Kind::LeaderDeposed => self.depose_leader(for_ms),
             Kind::LeaderDeposedGrowing { stage } => self.grow(Some((stage, for_ms))),
             Kind::Swizzle => self.swizzle(for_ms, now_ms),
@@ -90,11 +102,6 @@ impl Cluster<'_> {
             Kind::TornLog { node, extent, tear, at_new_segment, second_crash } => {
                 let crashes = Crashes { tear, at_new_segment, second_crash, down_ms: for_ms };
                 self.tear_logs(node, extent, crashes, now_ms)
-            }
-            // A node that is being replaced is missing already: no quorum survives the loss of another.
-            Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } if self.is_replacing() => {
-                self.set_fault_description(&[], "nothing happens, because a node is being replaced".into());
-                Revert::Nothing
             }
             Kind::BitRot { node } => self.rot_at_rest(node),
             Kind::RotAlive { node } => self.rot_while_running(node),

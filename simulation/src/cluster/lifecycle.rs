@@ -54,6 +54,7 @@ impl Cluster<'_> {
         let Some(step) = self.nodes[node_index].disk.take_sprung_step() else { return };
         self.recorder.line("faults", "power-off", format!("{}: {step:?}", self.nodes[node_index].name));
         self.recorder.mark(&marks::CRASH_AT_DURABILITY_POINT);
+        self.recorder.confirm_fault("crash-at-step", Some(node_index));
         self.begin_fault("crash-at-step", now_ms, 0);
         // The trap has already decided what survives on the disk.
         self.kill_until(node_index, now_ms + DOWN_AFTER_TRAP_MS);

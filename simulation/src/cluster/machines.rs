@@ -66,7 +66,7 @@ impl Cluster<'_> {
             let actor = skipped_entry::skip_and_retry(self.recorder.clone(), self.plan.seed, logs, last);
             self.spawn_observer(&format!("skipper{now_ms}"), actor);
         } else {
-            self.report_skipped("entry-skipped", "no majority had the newest entry");
+            self.skip_current_fault("no majority had the newest entry");
         }
         Revert::Up(stopped)
     }
@@ -193,14 +193,5 @@ impl Cluster<'_> {
             let name = node.name.clone();
             self.recorder.line(&name, "stopping", String::new());
         }
-    }
-
-    /// Replaces a node by a new one, unless any node has been lost or replaced in this run.
-    pub(super) fn replace_if_none_is_lost(&mut self, node: Target) -> Revert {
-        let node_index = self.resolve(node);
-        if self.replacements_count == 0 && !self.nodes.iter().any(|node| node.lost) {
-            self.replace(node_index);
-        }
-        Revert::Nothing
     }
 }

@@ -58,7 +58,7 @@ impl Cluster<'_> {
         let host = self.host_of(node);
         let count = self.message_faults().replay_snapshots(&host);
         if count == 0 {
-            self.report_skipped("snapshot-older", "there was no earlier transfer to repeat");
+            self.skip_current_fault("there was no earlier transfer to repeat");
         }
         self.recorder.line("faults", "line", format!("{count} transfers are made again"));
         Revert::Nothing
@@ -85,7 +85,7 @@ impl Cluster<'_> {
         let host = self.host_of(node);
         let count = self.message_faults().replay(&host, calls, for_ms);
         if count == 0 {
-            self.report_skipped("replay", "there was no earlier call to repeat");
+            self.skip_current_fault("there was no earlier call to repeat");
         }
         self.recorder.line("faults", "line", format!("{count} calls are made again"));
         Revert::Nothing
@@ -101,6 +101,7 @@ impl Cluster<'_> {
         let node_index = self.nodes.iter().position(|node| node.name == host);
         let node_index = node_index.expect("transfers go from node to node");
         if !self.nodes[node_index].replaced {
+            self.recorder.confirm_fault("snapshot-cut", None);
             self.begin_fault("snapshot-cut", now_ms, 0);
             let revert = self.take_down(node_index, Survival::Some);
             self.revert_at(now_ms + DOWN_AFTER_CUT_MS, revert);
@@ -117,7 +118,9 @@ impl Cluster<'_> {
                 Incident::Refused { fault: SnapshotFault::Damage, .. } => self.recorder.mark(&marks::DAMAGED_REFUSED),
                 Incident::Refused { fault: SnapshotFault::Foreign, .. } => self.recorder.mark(&marks::FOREIGN_REFUSED),
                 Incident::LargeLost { .. } => self.recorder.mark(&marks::LARGE_LOST),
-                Incident::Refused { .. } | Incident::Damaged | Incident::Foreign => {}
+                Incident::Damaged => self.recorder.confirm_fault("snapshot-damaged", None),
+                Incident::Foreign => self.recorder.confirm_fault("snapshot-foreign", None),
+                Incident::Refused { .. } => {}
             }
         }
     }

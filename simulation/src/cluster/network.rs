@@ -104,7 +104,7 @@ impl Cluster<'_> {
 
     /// Cuts the link between two nodes. Both still reach all others.
     pub(super) fn cut_between(&mut self, a: Target, b: Target) -> Revert {
-        let Some(link) = self.resolve_link(a, b) else { return Revert::Nothing };
+        let link = self.resolve_link(a, b);
         self.cut_both_ways(&[link])
     }
 
@@ -171,6 +171,7 @@ impl Cluster<'_> {
     /// Schedules the cut that the operator's command has timed, if there is one.
     pub(super) fn depose_on_request(&mut self, now_ms: u64) {
         let Some(deposition) = self.recorder.data().deposition.take() else { return };
+        self.recorder.confirm_fault("leader-deposed-growing", None);
         self.begin_fault("leader-deposed-growing", now_ms, deposition.for_ms);
         self.describe_deposition(&deposition);
         if deposition.stall_ms == 0 {
@@ -257,7 +258,7 @@ impl Cluster<'_> {
             }
         }
         if clogged.is_empty() {
-            self.report_skipped("swizzle", "no node was drawn");
+            self.skip_current_fault("no node was drawn");
         }
 
         self.rng.shuffle(&mut clogged);
@@ -276,25 +277,22 @@ impl Cluster<'_> {
 
     /// Holds back the messages between two nodes, which arrive when the fault ends.
     pub(super) fn hold(&mut self, a: Target, b: Target) -> Revert {
-        let Some(link) = self.resolve_link(a, b) else { return Revert::Nothing };
+        let link = self.resolve_link(a, b);
         self.hold_links(vec![link])
     }
 
     pub(super) fn slow_link(&mut self, a: Target, b: Target, ms: u64) -> Revert {
-        let Some(link) = self.resolve_link(a, b) else { return Revert::Nothing };
+        let link = self.resolve_link(a, b);
         Revert::Setting(Setting::SlowLink { link, ms })
     }
 
     pub(super) fn lose_messages(&mut self, a: Target, b: Target, permille: u64) -> Revert {
-        let Some(link) = self.resolve_link(a, b) else { return Revert::Nothing };
+        let link = self.resolve_link(a, b);
         Revert::Setting(Setting::Loss { link, permille })
     }
 
-    /// Returns the link between two targets, or `None` if both mean the same node.
-    fn resolve_link(&mut self, a: Target, b: Target) -> Option<Link> {
-        let from = self.host_of(a);
-        let to = self.host_of(b);
-        if from == to { None } else { Some(Link { from, to }) }
+    fn resolve_link(&mut self, a: Target, b: Target) -> Link {
+        Link { from: self.host_of(a), to: self.host_of(b) }
     }
 
     fn hosts(&self, node_indexes: &[usize]) -> Vec<String> {
@@ -322,6 +320,9 @@ impl Cluster<'_> {
     /// Cuts each link in its own direction only. Ignores a link from a host to itself.
     fn cut_links(&mut self, mut links: Vec<Link>) -> Revert {
         links.retain(|link| link.from != link.to);
+        if links.is_empty() {
+            self.skip_current_fault("the cluster had no such link");
+        }
         for link in &links {
             self.links.cut(link);
         }

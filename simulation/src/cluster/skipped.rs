@@ -1,37 +1,68 @@
 //! Reports the faults that don't happen as the plan says, for reasons that show only during the run.
 //!
+//! A fault that has an obstacle is never injected. A fault that waits for a trigger counts as skipped until
+//! `Recorder::confirm_fault` is called. Neither appears in the timeline.
+//!
 //! Not here: faults that can never happen, which are refused before the run (`plan/validate.rs`).
 
 use super::{Cluster, DEPOSITION_VOTERS_MIN, NodeBits, has_node, revert::Revert};
 use crate::{
-    marks,
     plan::{Kind, Target, file},
     recorder::SKIPPED,
 };
 
+/// Returns the reason to report if a fault's trigger never comes, or `None` if the fault takes effect immediately.
+pub(super) fn reason_until_triggered(kind: &Kind) -> Option<&'static str> {
+    match kind {
+        Kind::CrashAtStep { .. } => Some("the node didn't reach the step"),
+        Kind::TornLog { .. } => Some("no node crashed"),
+        Kind::LeaderDeposedGrowing { .. } => Some("the growth didn't reach its stage during the load"),
+        Kind::SnapshotDamaged { on_disk: true } => Some("the leader had no snapshot on its simulated disk"),
+        Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign => {
+            Some("no snapshot transfer got that far")
+        }
+        Kind::DiskRestored { .. } => Some("its node was not a follower, or a node was lost"),
+        Kind::Snapshot { .. } | Kind::MoveLeader | Kind::Finalize => Some("the operator's command failed"),
+        _ => None,
+    }
+}
+
 impl Cluster<'_> {
+    /// Adds a line to the trace about a fault that was skipped in whole or in part.
     pub(super) fn report_skipped(&self, fault: &str, reason: &str) {
         self.recorder.line("faults", SKIPPED, format!("{fault}: {reason}"));
     }
 
-    /// Reports a fault that is about to be injected, if it will miss its target.
-    pub(super) fn report_obstacle(&self, kind: &Kind) {
+    /// Notes that the current fault has not happened.
+    pub(super) fn skip_current_fault(&self, reason: &'static str) {
+        self.recorder.data().faults[self.current_fault].skip_reason = Some(reason);
+    }
+
+    /// Returns why a fault can't be injected now, if it can't.
+    pub(super) fn obstacle_to(&self, kind: &Kind) -> Option<&'static str> {
         let has_equal_ends =
             kind.link_ends().is_some_and(|[first, second]| self.index_of_target(first) == self.index_of_target(second));
         let has_lost_node = self.replacements_count > 0 || self.nodes.iter().any(|node| node.lost);
-        let names_absent_node = self.names_absent_node(kind);
 
-        let reason = match kind {
+        match kind {
+            // A node that is being replaced is missing already: no quorum survives the loss of another.
             Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } if self.is_replacing() => {
-                "a node was being replaced"
+                Some("a node was being replaced")
             }
-            Kind::Replace { .. } if has_lost_node => "a node was lost or replaced already",
+            Kind::Replace { .. } if has_lost_node => Some("a node was lost or replaced already"),
             Kind::LeaderDeposed if self.members.borrow().len() < DEPOSITION_VOTERS_MIN => {
-                "the cluster had fewer than three voters"
+                Some("the cluster had fewer than three voters")
             }
+            _ if has_equal_ends => Some("both ends were the same node"),
+            _ => None,
+        }
+    }
+
+    /// Reports a fault that is about to strike other nodes than the plan names.
+    pub(super) fn report_wrong_target(&self, kind: &Kind) {
+        let reason = match kind {
             Kind::Partition { first } if !self.are_members(*first) => "a node in `first` was not a member",
-            _ if has_equal_ends => "both ends were the same node",
-            _ if names_absent_node => "its node was not a member, so another was struck",
+            _ if self.names_absent_node(kind) => "its node was not a member, so another was struck",
             _ => return,
         };
         self.report_skipped(kind.name(), reason);
@@ -53,21 +84,19 @@ impl Cluster<'_> {
         })
     }
 
-    /// Reports the faults that still wait for something at the end of the load.
+    /// Reports the faults that were injected, but have not happened by the end of the run.
+    pub(super) fn report_skipped_faults(&mut self) {
+        let faults = self.recorder.data().faults.clone();
+        for fault in faults {
+            let Some(reason) = fault.skip_reason else { continue };
+            self.report_skipped(fault.kind, reason);
+            self.faults_injected.entry(fault.kind).and_modify(|count| *count -= 1);
+        }
+        self.faults_injected.retain(|_, count| *count > 0);
+    }
+
+    /// Reports the faults that have further steps at the end of the load.
     pub(super) fn report_unfinished_faults(&self) {
-        let traps_count = self.faults_injected.get("crash-at-step").copied().unwrap_or(0);
-        let sprung_count = self.recorder.data().marks.get(marks::CRASH_AT_DURABILITY_POINT.name).copied().unwrap_or(0);
-        for _ in sprung_count..traps_count {
-            self.report_skipped("crash-at-step", "the node didn't reach the step");
-        }
-
-        // A plan has at most one such fault. Its growth and its cut are recorded separately.
-        let growth = "leader-deposed-growing";
-        let parts_count = self.recorder.data().faults.iter().filter(|injected| injected.kind == growth).count();
-        if parts_count == 1 {
-            self.report_skipped(growth, "the growth didn't reach its stage during the load");
-        }
-
         for active in self.active_faults.iter().filter(|active| matches!(active.revert, Revert::Then(_))) {
             let fault = self.recorder.data().faults[active.fault].kind;
             self.report_skipped(fault, "the load ended before one of its steps");

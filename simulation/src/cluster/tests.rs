@@ -15,7 +15,6 @@ fn cluster() -> Cluster<'static> {
 }
 
 fn inject(cluster: &mut Cluster<'_>, for_ms: u64, kind: Kind) {
-    cluster.report_obstacle(&kind);
     cluster.inject(&Fault { at_ms: 0, for_ms, kind }, 0);
 }
 
@@ -44,19 +43,24 @@ fn low_disks_name_all_their_nodes() {
 }
 
 #[test]
-fn faults_that_do_not_happen_are_reported() {
+fn faults_that_do_not_happen_are_reported_and_not_counted() {
     let mut cluster = cluster();
     let mut rng = Rng::new(0, "test");
     let skipped_count =
         |cluster: &Cluster<'_>| cluster.recorder.data().trace.iter().filter(|line| line.kind == SKIPPED).count();
 
-    inject(&mut cluster, 0, Kind::Replace { node: N1 });
-    inject(&mut cluster, 100, Kind::Partition { first: 1 });
-    assert_eq!(skipped_count(&cluster), 1);
+    inject(&mut cluster, 100, Kind::OneWay { from: Target::Leader, to: N1 });
+    inject(&mut cluster, 0, Kind::draw("crash-at-step", 3, &mut rng));
+    inject(&mut cluster, 0, Kind::MoveLeader);
+    inject(&mut cluster, 0, Kind::MoveLeader);
+    cluster.recorder.confirm_fault("move-leader", None);
+    cluster.report_skipped_faults();
+    assert_eq!(skipped_count(&cluster), 3);
+    assert_eq!(cluster.stats().faults, [("move-leader", 1)].into());
 
-    inject(&mut cluster, 100, Kind::draw("leader-deposed-growing", 3, &mut rng));
-    cluster.report_unfinished_faults();
-    assert_eq!(skipped_count(&cluster), 2);
+    inject(&mut cluster, 0, Kind::Replace { node: N1 });
+    inject(&mut cluster, 100, Kind::Partition { first: 0b11 });
+    assert_eq!(skipped_count(&cluster), 4);
 
     inject(&mut cluster, 100, Kind::draw("torn-log", 3, &mut rng));
     let count_before = skipped_count(&cluster);

@@ -135,6 +135,7 @@ impl Cluster<'_> {
     /// Takes a node down and schedules its start. After the first crash, also sets the trap for the second.
     fn crash_for_torn_log(&mut self, node_index: usize, mut torn: TornLog, survival: Survival, now_ms: u64) {
         self.current_fault = torn.fault;
+        self.recorder.data().faults[torn.fault].skip_reason = None;
         let ordinal = torn.next_crash_ordinal();
         let text = format!("{} crashes for the {ordinal} time", self.nodes[node_index].name);
         self.recorder.line("faults", "torn-log", text);

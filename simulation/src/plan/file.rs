@@ -136,7 +136,7 @@ pub fn name_of(variant: &impl Serialize) -> String {
 
 /// Returns the plan of an empty scenario file.
 fn default_plan() -> Plan {
-    Plan::quiet(0, 3, 8_000)
+    Plan { allows_skipped_faults: false, ..Plan::quiet(0, 3, 8_000) }
 }
 
 /// Returns the defaults of a `[[client]]`. Its habits have no default.
