@@ -1,7 +1,7 @@
 //! The actors that use the cluster during a run: clients, an operator, and those that set up, watch and check.
 //!
 //! They share simulated hosts (`cluster/places.rs`), and use `jangbu_client` for the ledger, as an application would.
-//! This file has the bootstrap actor, the plan's clients, the watcher, and the functions that several actors use.
+//! This file has the plan's clients, the watcher, and the functions that several actors use.
 //!
 //! A node is named by its index, so node 0 runs on the host `n1`. A node's incarnation is a counter that rises when
 //! the node stops or starts. An actor that the finisher must wait for counts itself in `callers_running`.
@@ -9,6 +9,7 @@
 //! Not here: which requests clients send (`workload.rs`), which faults there are (`cluster.rs`).
 
 pub mod backup;
+mod bootstrap;
 pub mod consumer;
 mod customer;
 pub mod deposition;
@@ -30,14 +31,12 @@ use std::{cell::RefCell, ops::RangeFrom, rc::Rc, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use jangbu_client::{Client, ClientConfig};
 use jangbu_node::environment::{Clock, Entropy};
-use jangbu_proto::{
-    cluster::v1::{InitializeRequest, StatusRequest},
-    reason,
-};
+use jangbu_proto::cluster::v1::StatusRequest;
 use tokio::time::sleep;
 
 use self::operator_api::{OperatorApi, Stub};
 pub use self::{
+    bootstrap::bootstrap,
     customer::{customer, customer_number},
     finisher::finisher,
     operator::operator,
@@ -46,17 +45,14 @@ use crate::{
     auditor::records::*,
     client_adapter,
     environment::{CLIENT_PORT, PEER_PORT, RelayConfig, SimClock, SimEntropy, SimTransport, http2, token_named},
-    invariants::{Notice, Observation},
+    invariants::Observation,
     message_faults::MessageFaults,
     plan::DataCenter,
     random::Rng,
-    recorder::{Phase, Recorder},
+    recorder::{HostAction, Phase, Recorder},
     time::now_ns,
     workload::{BANK, Generator, MAIN_LEDGER, MERCHANTS, Request, SharedWorkload},
 };
-
-/// The bootstrap actor's number among the clients.
-const BOOTSTRAP_CLIENT_NUMBER: u32 = 1_000;
 
 /// The account that the actors' own payments credit.
 const MERCHANT: u128 = MERCHANTS[0];
@@ -85,59 +81,6 @@ const BURST_DRAWS: usize = 6;
 
 /// The most writes that a burst sends.
 const BURST_WRITES_MAX: usize = 4;
-
-/// Initializes the cluster, creates its accounts with `initial_requests`, and then starts the load.
-pub async fn bootstrap(
-    recorder: Recorder,
-    seed: u64,
-    nodes: usize,
-    initial_requests: Vec<Op>,
-    workload: SharedWorkload,
-) {
-    let operator = OperatorApi::new([0], Duration::from_secs(3), 1);
-    // Initializing a cluster also agrees on its first version.
-    recorder.notify(&Notice::FinalizeRequested { at_ns: now_ns() });
-    initialize_cluster(&recorder, &operator, nodes).await;
-
-    // The label seeds a random stream, so another label would change the run of every seed.
-    let config = client_config(seed, "founder calls", Duration::from_secs(2), 1);
-    let client = connect(0..nodes, named(BOOTSTRAP_CLIENT_NUMBER, config));
-    for op in initial_requests {
-        loop {
-            let answer = recorded_call(
-                &recorder,
-                &client,
-                BOOTSTRAP_CLIENT_NUMBER,
-                op.clone(),
-                Level::Linearizable,
-                Retries::Off,
-            )
-            .await;
-            workload.borrow_mut().learn(&op, &answer);
-            if matches!(answer, Answer::Written { .. }) {
-                break;
-            }
-        }
-    }
-    recorder.notify(&Notice::FinalizeEnded { at_ns: now_ns() });
-    read_replicas::add_to_cluster(&recorder, &operator).await;
-
-    // During this pause the nodes compare their clocks, so that the clocks are confirmed before the first fault.
-    sleep(Duration::from_millis(500) + asking_all_peers_max(&recorder)).await;
-    recorder.enter(Phase::Load);
-}
-
-/// Asks a node to create a cluster of the first `nodes_count` nodes. Repeats the call until the cluster exists.
-async fn initialize_cluster(recorder: &Recorder, operator: &OperatorApi, nodes_count: usize) {
-    let request = InitializeRequest { peer_addresses: (0..nodes_count).map(peer_address).collect() };
-    while let Err(error) = operator.call(Stub::initialize, request.clone()).await {
-        if reason::details(&error).reason == reason::ALREADY_INITIALIZED {
-            return;
-        }
-        recorder.line("bootstrap", "note", format!("initialize: {}", error.message()));
-        sleep(Duration::from_millis(200)).await;
-    }
-}
 
 /// Returns how long a node may need to connect to four peers and ask them, one after the other.
 fn asking_all_peers_max(recorder: &Recorder) -> Duration {
@@ -271,6 +214,14 @@ pub async fn watcher(recorder: Recorder, incarnations: Rc<RefCell<Vec<u64>>>) {
             }
         }
         sleep(WATCH_PAUSE).await;
+    }
+}
+
+/// Has the cluster perform an action, and waits for that.
+async fn act_on_host(recorder: &Recorder, action: HostAction) {
+    recorder.data().member_changes.actions.push(action);
+    while !recorder.data().member_changes.actions.is_empty() {
+        sleep(Duration::from_millis(1)).await;
     }
 }
 

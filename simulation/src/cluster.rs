@@ -254,9 +254,9 @@ impl<'a> Cluster<'a> {
 
     /// Adds the actor that initializes the cluster and creates the workload's accounts.
     fn add_bootstrap_actor(&mut self) {
-        let Plan { seed, nodes, .. } = self.plan;
         let initial_requests = self.workload.borrow_mut().set_up(&self.plan);
-        let bootstrap = actors::bootstrap(self.recorder.clone(), seed, nodes, initial_requests, self.workload.clone());
+        let bootstrap =
+            actors::bootstrap(self.recorder.clone(), self.plan.clone(), initial_requests, self.workload.clone());
         self.spawn_observer("bootstrap", bootstrap);
     }
 

@@ -51,6 +51,10 @@ marks! {
     DEPOSED_WITH_JOINING = "a deposed leader and two joining nodes were read within its lease" within 200;
     DEPOSED_JOINT = "a leader was cut off in a joint configuration, with the new voters" within 200;
     DEPOSED_PROMOTING = "a deposed leader with a majority of the old voters was read within its lease" within 200;
+    JOINT_FINISHED = "a leader finished the joint configuration of its predecessor" within 100;
+    WAITED_FOR_HEALING = "a write at a deposed leader was acknowledged after the partition" within 100;
+    INIT_INTERRUPTED = "the creation of the cluster was interrupted" within 30;
+    POWER_OFF_AFTER_INSTALL = "a node lost power after it had installed a snapshot" within 60;
     RESTORED_STOPPED = "a follower that had lost acknowledged entries was stopped" within NEVER;
     POWER_CUT = "all machines lost power" within 100;
     DIED_RECOVERING = "a node died while it recovered" within 100;

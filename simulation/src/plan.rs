@@ -24,7 +24,8 @@ mod validate;
 
 pub use drill::{Crowd, Import, LoadPhase, MEASURING_MS, RequestMix};
 pub use faults::{
-    Act, DOWN_FOR_SNAPSHOT_MS_MIN, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival,
+    Act, DOWN_FOR_SNAPSHOT_MS_MIN, Description, Direction, End, GradualPartition, GrowthStage, KINDS, Kind, Place,
+    STEPS, Step, Survival,
 };
 pub use limits::{PendingsQuota, QuotaScope, RoomFor};
 pub use places::{DataCenter, Latency, Network};
@@ -79,6 +80,9 @@ pub struct Plan {
     /// Whether a further caller sends transfers that have the bytes of log records.
     #[serde(default)]
     pub forges_records: bool,
+    /// The faults during the creation of the cluster.
+    #[serde(default)]
+    pub interrupted_init: Option<InterruptedInit>,
     #[serde(rename = "fault")]
     pub faults: Vec<Fault>,
     /// Bit i is set: node i begins as an older binary, which does not know the newest version of the cluster.
@@ -109,6 +113,30 @@ pub struct Plan {
 pub enum Engine {
     Memory,
     Rocks,
+}
+
+/// An interruption of the operator's first call to create the cluster.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct InterruptedInit {
+    pub stage: InitStage,
+    /// Whether the operator cancels the call.
+    pub cancels: bool,
+    /// Bit i is set: node i loses power.
+    #[serde(with = "spelling::node_names")]
+    pub power_off: u32,
+}
+
+/// How far the first node has got with creating the cluster.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+pub enum InitStage {
+    /// The node has stored the cluster's id.
+    Named,
+    /// The node asks for votes.
+    Campaigning,
+    /// The node leads.
+    Elected,
 }
 
 /// Sizes and limits, set so low that what is rare in production happens every few seconds.
@@ -302,6 +330,7 @@ impl Plan {
             reaches_quota: false,
             pendings_quota: None,
             forges_records: false,
+            interrupted_init: None,
             faults: Vec::new(),
             older: 0,
             changes_members_from_ms: None,
@@ -344,7 +373,11 @@ impl Plan {
     pub fn of_single_fault(seed: u64, name: &str) -> Plan {
         let mut rng = Rng::new(seed, "alone");
         // These faults need five nodes. For example, a ring of three nodes would be fully connected.
-        let nodes = if matches!(name, "bridge" | "ring" | "data-center-lost" | "leader-deposed") { 5 } else { 3 };
+        let nodes = if matches!(name, "bridge" | "ring" | "data-center-lost" | "leader-deposed" | "gradual-partition") {
+            5
+        } else {
+            3
+        };
         let mut plan = Plan::quiet(seed, nodes, 12_000);
         // The log is purged early and has small segments, so that a short run has snapshot transfers and new segments.
         plan.tuning.log_retention_entries = 0;

@@ -52,6 +52,8 @@ pub struct Deposition {
     pub companions: Vec<usize>,
     /// For so long the majority receives entries and syncs none. It then acknowledges these, and the cut follows.
     pub stall_ms: u64,
+    /// Whether the joint configuration that follows the stall reaches the majority before the cut.
+    pub replicates_joint: bool,
     pub for_ms: u64,
     /// The mark that is reached if the old leader is read from within its lease, after another leader has acknowledged
     /// a write.
@@ -103,10 +105,10 @@ pub enum Command {
         old: usize,
         new: usize,
     },
-    /// `deposition`: at which stage the leader is deposed, and for how many milliseconds it is cut off.
+    /// `deposition`: at which stages a leader is deposed, and for how many milliseconds it is cut off.
     Grow {
         new: [usize; 2],
-        deposition: Option<(GrowthStage, u64)>,
+        deposition: Option<(Vec<GrowthStage>, u64)>,
     },
     Finalize,
 }

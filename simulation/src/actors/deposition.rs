@@ -10,29 +10,32 @@
 //! when connections are reset and new ones refused: the majority takes the leader's process for dead
 //! (`node/src/group/fast_failover.rs`).
 //!
+//! During a gradual partition, the prober's calls have deadlines that outlast the partition. So the nodes must decide
+//! the outcome of each call, whereas most other callers give up first.
+//!
 //! Not here: the cut (`cluster/network.rs`), and the check of the reads (`auditor/real_time.rs`).
 
-use std::{ops::RangeFrom, time::Duration};
+use std::{collections::BTreeSet, ops::RangeFrom, time::Duration};
 
 use futures_util::future::{join, join_all};
 use jangbu_client::Client;
 use jangbu_proto::cluster::v1::{AddMemberRequest, PromoteMemberRequest, StatusReply, StatusRequest};
 use tokio::{
     sync::mpsc,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
-    OperatorApi, Retries, Stub, balance_inquiry, client_config, connect, first_id, named, next_payment, peer_address,
-    recorded_call,
+    OperatorApi, RETRY_PAUSE, Retries, Stub, act_on_host, balance_inquiry, client_config, connect, first_id, named,
+    next_payment, operator_api::nothing_was_done, peer_address, recorded_call,
 };
 use crate::{
     auditor::records::*,
-    invariants::without_read_replicas,
+    invariants::{MEMBERS_CHANGE_BY_THE_RULES, without_read_replicas},
     marks,
     plan::GrowthStage,
     random::Rng,
-    recorder::{Deposition, Phase, Recorder},
+    recorder::{Deposition, HostAction, Phase, Recorder, SKIPPED},
     time::{NS_PER_MS, now_ns},
 };
 
@@ -53,6 +56,16 @@ const DEADLINE: Duration = Duration::from_millis(100);
 
 /// How long the majority's syncs stall. It is enough for a call to reach the leader, and its entry the followers.
 const STALL_MS: u64 = 40;
+
+/// The time on `metro` in which the nodes reconnect after a partition, and complete the calls that have waited.
+const RECONNECTING: Duration = Duration::from_secs(6);
+
+/// When the prober calls each node, in milliseconds from the beginning of a gradual partition. The calls meet one-way
+/// links, a leader that doesn't suspect anything yet, and the election.
+const OUTWAITING_CALLS_AT_MS: [u64; 5] = [0, 20, 300, 800, 1_200];
+
+/// The time on `metro` in which a healthy cluster must leave a joint configuration.
+const FINISHING_MAX: Duration = Duration::from_secs(20);
 
 /// The prober's number among the clients.
 const NUMBER: u32 = 8_000;
@@ -105,6 +118,39 @@ async fn probe(recorder: &Recorder, seed: u64, partition: &Partition, ids: &mut 
     }
 }
 
+/// Pays and reads at each node during a gradual partition, and waits for the responses until well after `cut` and
+/// `healing` have passed. The first node is the old leader.
+pub async fn outwait_partition(recorder: Recorder, seed: u64, nodes: Vec<usize>, cut: Duration, healing: Duration) {
+    let recorder = &recorder;
+    let deadline = cut + healing + recorder.network().scale(RECONNECTING);
+    let began = Instant::now();
+    // The time keeps the ids of different partitions apart.
+    let mut ids = first_id(NUMBER) + u128::from(now_ns())..;
+
+    let mut calls = Vec::new();
+    for &node in &nodes {
+        for at_ms in OUTWAITING_CALLS_AT_MS {
+            // A shared client would queue a payment behind the earlier ones.
+            let client = client_at(seed, node, deadline);
+            let payment = next_payment(&mut ids);
+            let is_old_leader = node == nodes[0];
+            calls.push(async move {
+                sleep(Duration::from_millis(at_ms)).await;
+                let write = async {
+                    let answer = pay(recorder, &client, payment).await;
+                    if is_old_leader && matches!(answer, Answer::Written { .. }) && began.elapsed() >= cut {
+                        recorder.mark(&marks::WAITED_FOR_HEALING);
+                    }
+                };
+                join(write, read_from_all(recorder, std::slice::from_ref(&client), Level::Linearizable)).await;
+            });
+        }
+    }
+    recorder.data().callers_running += 1;
+    join_all(calls).await;
+    recorder.data().callers_running -= 1;
+}
+
 /// Opens and closes a connection to a node's peer port. This stands in for a reset of the old leader's connection,
 /// because turmoil resets no open connection when it cuts a link.
 async fn imitate_connection_reset(node: usize) {
@@ -139,14 +185,21 @@ pub(super) async fn interrupt_growth(
     stage: GrowthStage,
     for_ms: u64,
 ) {
-    let Some(leader) = add_learners(recorder, cluster, members.len(), new).await else { return };
+    let Some(leader) = add_learners(recorder, cluster, members.len(), new).await else {
+        return recorder.line(
+            "faults",
+            SKIPPED,
+            "leader-deposed-growing: the load ended before one of its stages".into(),
+        );
+    };
     let cut_duration = Duration::from_millis(for_ms);
     let at_leader = OperatorApi::new([leader], cut_duration, 1);
     // This call opens the connection, so that the promotion arrives without delay.
     let _ = at_leader.call(Stub::status, StatusRequest {}).await;
 
     let promotion = PromoteMemberRequest { node_ids: new.map(|node| recorder.data().ids[&node]).into() };
-    let without_stall = |companions, mark| Deposition { leader, companions, stall_ms: 0, for_ms, mark };
+    let without_stall =
+        |companions, mark| Deposition { leader, companions, stall_ms: 0, replicates_joint: false, for_ms, mark };
     let with_learners = without_stall(new.to_vec(), &marks::DEPOSED_WITH_JOINING);
     match stage {
         GrowthStage::Learners => {
@@ -159,6 +212,13 @@ pub(super) async fn interrupt_growth(
             request_cut(recorder, Deposition { stall_ms: STALL_MS, ..with_learners });
             sleep(Duration::from_millis(1)).await;
             promote_during_stall(recorder, &at_leader, promotion).await;
+        }
+        GrowthStage::Replicated => {
+            let alone = without_stall(Vec::new(), &marks::DEPOSED_ALONE);
+            request_cut(recorder, Deposition { stall_ms: STALL_MS, replicates_joint: true, ..alone });
+            sleep(Duration::from_millis(1)).await;
+            let at_leader = at_leader.with_deadline(cut_duration + recorder.network().scale(RECONNECTING));
+            promote_across_failover(recorder, &at_leader, leader, promotion).await;
         }
         GrowthStage::Promoting { after_ms } => {
             let mut old_followers = members.to_vec();
@@ -189,6 +249,52 @@ async fn promote_during_stall(recorder: &Recorder, at_leader: &OperatorApi, prom
     if promoted.is_err() && status.as_ref().is_ok_and(leads_without_learners) {
         recorder.mark(&marks::DEPOSED_JOINT);
     }
+}
+
+/// Sends the promotion to a leader that is deposed halfway. Checks that the next leader finishes the change without
+/// being asked, and that the response doesn't deny the change.
+async fn promote_across_failover(
+    recorder: &Recorder,
+    at_leader: &OperatorApi,
+    leader: usize,
+    promotion: PromoteMemberRequest,
+) {
+    let new_id = promotion.node_ids[0];
+    let was_promoted_before = leads_without_learners(&recorder.data().observations[&leader].status);
+    let Err(error) = at_leader.call(Stub::promote_member, promotion).await else { return };
+    recorder.line("operator", "failed", format!("promote: {}", error.message()));
+
+    let Some(voters) = settled_voters(recorder).await else {
+        return recorder.violation(MEMBERS_CHANGE_BY_THE_RULES, "no leader has left the joint configuration".into());
+    };
+    if was_promoted_before || !voters.contains(&new_id) {
+        return;
+    }
+    recorder.mark(&marks::JOINT_FINISHED);
+    if nothing_was_done(&error) {
+        let text = format!("the promotion of node {new_id} took effect, but its response was: {}", error.message());
+        recorder.violation("nothing_done_means_nothing_done", text);
+    }
+}
+
+/// Waits until the newest configuration in the leader's log isn't joint, and returns its voters. They are empty if the
+/// entry was purged. Returns `None` if the configuration stays joint after all faults have ended.
+async fn settled_voters(recorder: &Recorder) -> Option<BTreeSet<u64>> {
+    let mut healthy_since = Instant::now();
+    while healthy_since.elapsed() < recorder.network().scale(FINISHING_MAX) {
+        if let Some(node) = recorder.leader() {
+            act_on_host(recorder, HostAction::ReadVoters { node, after_index: 0 }).await;
+            let mut configs = std::mem::take(&mut recorder.data().member_changes.logged_voters);
+            if configs.len() < 2 {
+                return Some(configs.pop().unwrap_or_default());
+            }
+        }
+        sleep(RETRY_PAUSE).await;
+        if recorder.phase() == Phase::Load {
+            healthy_since = Instant::now();
+        }
+    }
+    None
 }
 
 fn leads_without_learners(status: &StatusReply) -> bool {

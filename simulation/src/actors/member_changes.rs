@@ -33,8 +33,8 @@ use tonic::{Code, Status};
 
 use self::model::{Membership, NodeFacts, Request, Role};
 use super::{
-    RETRY_PAUSE, balance_inquiry, client_config, connect,
-    operator_api::{OperatorApi, Stub},
+    RETRY_PAUSE, act_on_host, balance_inquiry, client_config, connect,
+    operator_api::{OperatorApi, Stub, nothing_was_done},
     peer_address,
 };
 use crate::{
@@ -179,7 +179,8 @@ impl Operator {
         let responses = self.send_all(&requests).await;
 
         // Without a definite response, only the leader's log shows what the leader has proposed.
-        let is_unknown = |response: &Result<(), Status>| response.as_ref().is_err_and(|status| !is_refusal(status));
+        let is_unknown =
+            |response: &Result<(), Status>| response.as_ref().is_err_and(|status| !nothing_was_done(status));
         if responses.iter().any(is_unknown) {
             self.act(HostAction::ReadVoters { node: index_of(self.leader), after_index: self.confirmed_index }).await;
         }
@@ -236,9 +237,11 @@ impl Operator {
         };
 
         self.recorder.line("operator", "failed", format!("{request:?}: {}", status.message()));
-        if !is_refusal(&status) {
+        if !nothing_was_done(&status) {
             self.in_doubt.insert(request.clone());
-        } else if let Err(rule) = self.membership.after(request, &self.facts) {
+        } else if status.code() == Code::FailedPrecondition
+            && let Err(rule) = self.membership.after(request, &self.facts)
+        {
             self.recorder.mark(rule);
         }
         status.message().contains(TRANSFER_BEGUN)
@@ -352,12 +355,8 @@ impl Operator {
         }
     }
 
-    /// Has the cluster perform an action, and waits for that.
     async fn act(&self, action: HostAction) {
-        self.recorder.data().member_changes.actions.push(action);
-        while !self.recorder.data().member_changes.actions.is_empty() {
-            sleep(Duration::from_millis(1)).await;
-        }
+        act_on_host(&self.recorder, action).await;
     }
 
     fn is_down(&self, id: u64) -> bool {
@@ -377,11 +376,6 @@ impl Operator {
         let connection = self.connections.entry(id).or_insert_with(|| Rc::new(Connection::new(seed, index_of(id))));
         Rc::clone(connection)
     }
-}
-
-/// Returns whether an error is a definite refusal. After any other error, the request is in doubt.
-fn is_refusal(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition
 }
 
 /// The clients of one node. They make one attempt for each call, so that a refusal is definite.

@@ -81,8 +81,10 @@ async fn execute(
         Command::Finalize => finalize(recorder, &cluster).await,
         Command::Replace { old, new } => replace(recorder, &cluster, id_of(old), id_of(new), new).await,
         Command::Grow { new, deposition } => {
-            if let Some((stage, for_ms)) = deposition {
-                deposition::interrupt_growth(recorder, seed, &cluster, members, new, stage, for_ms).await;
+            if let Some((stages, for_ms)) = deposition {
+                for stage in stages {
+                    deposition::interrupt_growth(recorder, seed, &cluster, members, new, stage, for_ms).await;
+                }
             }
             grow(recorder, &cluster, &new.map(id_of), &new).await
         }

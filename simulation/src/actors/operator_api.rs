@@ -4,7 +4,7 @@
 
 use std::{cell::Cell, sync::Arc, time::Duration};
 
-use jangbu_proto::cluster::v1::operator_client::OperatorClient;
+use jangbu_proto::{cluster::v1::operator_client::OperatorClient, reason};
 use jangbu_transport::{Channel, channel};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Request, Response, Status};
@@ -32,6 +32,11 @@ pub(super) struct OperatorApi {
 pub(super) fn stub_of(node: usize) -> Stub {
     let transport = Arc::new(SimTransport::default());
     Stub::new(channel(transport, &client_address(node), &http2()).expect("the address is valid"))
+}
+
+/// Returns whether an error promises that nothing was done. After any other error, the outcome is unknown.
+pub(super) fn nothing_was_done(status: &Status) -> bool {
+    !matches!(reason::details(status).reason.as_str(), "" | reason::OUTCOME_UNKNOWN | reason::INTERNAL)
 }
 
 impl OperatorApi {

@@ -223,6 +223,8 @@ impl Auditor<'_> {
         let id = record.id.number();
         let answer = describe_answer(&self.history[call].answer);
         let text = format!("id {id} took effect at {}; its call was answered: {answer}", record.created_at);
+        // With its log time, this violation is listed before the wrong results that follow from it.
+        self.verdict.log_times.insert(self.verdict.violations.len(), record.created_at);
         self.violate("nothing_done_means_nothing_done", Some(call), text);
     }
 }

@@ -240,6 +240,10 @@ impl Cluster<'_> {
             return;
         }
         node.state = NodeState::Down;
+        // The first switch creates the empty state.
+        if survival != Survival::All && node.state_switches > 1 {
+            self.recorder.mark(&marks::POWER_OFF_AFTER_INSTALL);
+        }
         let name = node.name.clone();
         self.recorder.line(&name, "stop", format!("{survival:?}"));
 
@@ -291,8 +295,8 @@ impl Cluster<'_> {
         data.commands.iter().chain(&data.command_running).any(is_interrupted)
     }
 
-    /// Lets two more nodes join. `deposition` says at which stage the leader is cut off, and for how many milliseconds.
-    pub(super) fn grow(&mut self, deposition: Option<(GrowthStage, u64)>) -> Revert {
+    /// Lets two more nodes join. `deposition` says at which stages a leader is cut off, and for how many milliseconds.
+    pub(super) fn grow(&mut self, deposition: Option<(Vec<GrowthStage>, u64)>) -> Revert {
         let new = [self.add_node(), self.add_node()];
         self.members.borrow_mut().extend(new);
         self.queue_command(Command::Grow { new, deposition });

@@ -12,6 +12,7 @@ use crate::{
     actors::skipped_entry::{self, StoppedLog},
     marks,
     plan::{Survival, Target},
+    recorder::Command,
     time::NS_PER_MS,
 };
 
@@ -170,7 +171,7 @@ impl Cluster<'_> {
             self.schedule(now_ms + turn * for_ms, FollowUp::Install { node_index, version_max });
         }
         if let Some(percent) = finalize_percent {
-            self.schedule(now_ms + whole_ms * percent / 100, FollowUp::Finalize);
+            self.schedule(now_ms + whole_ms * percent / 100, FollowUp::Command(Command::Finalize));
         }
         Revert::Nothing
     }

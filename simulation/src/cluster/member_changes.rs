@@ -1,4 +1,4 @@
-//! Starts, stops and cuts off hosts for the operator who changes the members (`actors/member_changes.rs`).
+//! Starts, stops and cuts off hosts for the actors that create the cluster and change its members.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,13 @@ use super::{
     hosts::{OLDER_VERSION_MAX, durable_log},
     revert::FollowUp,
 };
-use crate::{actors::member_changes::second_peer_address, links::Link, marks, plan::Survival, recorder::HostAction};
+use crate::{
+    actors::member_changes::second_peer_address,
+    links::Link,
+    marks,
+    plan::{Fault, Kind, Survival, Target},
+    recorder::HostAction,
+};
 
 impl Cluster<'_> {
     /// Performs the actions that the operator has requested since the last step.
@@ -39,6 +45,12 @@ impl Cluster<'_> {
                 self.begin_fault("kill", now_ms + after_ms, for_ms);
                 self.note_affected(&[node]);
                 self.schedule(now_ms + after_ms, FollowUp::Kill { node_index: node, for_ms });
+            }
+            HostAction::PowerOff { node, for_ms } => {
+                self.inject(
+                    &Fault { at_ms: now_ms, for_ms, kind: Kind::PowerOff { node: Target::Node(node) } },
+                    now_ms,
+                );
             }
             HostAction::CutOff { node, for_ms } => {
                 self.begin_fault("partition", now_ms, for_ms);

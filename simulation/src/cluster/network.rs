@@ -11,11 +11,11 @@ use super::{
     settings::Setting,
 };
 use crate::{
-    actors::deposition::Partition,
+    actors::deposition::{self, Partition},
     links::Link,
     marks,
-    plan::{DataCenter, Target},
-    recorder::Deposition,
+    plan::{DataCenter, Direction, GradualPartition, Target},
+    recorder::{Command, Deposition},
     time::NS_PER_MS,
 };
 
@@ -24,6 +24,12 @@ const ACKNOWLEDGED_MS: u64 = 20;
 
 /// The fixed latency between a promoting leader and the majority, so that a cut can be timed between two messages.
 const HOP_MS: u64 = 10;
+
+/// The majority compacts its logs this long before a gradual partition begins to heal.
+const COMPACTION_AHEAD_MS: u64 = 700;
+
+/// How much later one part of the leader's side heals than the other, on `metro`.
+const HEALING_LAG_MS: u64 = 600;
 
 /// The probability with which the fault `swizzle` includes each node.
 const SWIZZLED_PERCENT: u64 = 60;
@@ -147,15 +153,67 @@ impl Cluster<'_> {
 
     /// Cuts the leader off with as many followers as leave a majority on the other side.
     pub(super) fn depose_leader(&mut self, for_ms: u64) -> Revert {
+        let deposition = self.draw_deposition(for_ms);
+        self.describe_deposition(&deposition);
+        self.cut_for_deposition(deposition)
+    }
+
+    /// Cuts the leader's side off in one direction, and schedules the other steps. Each link heals at its own time, so
+    /// the nodes of that side learn of the new leader at different times.
+    pub(super) fn partition_gradually(&mut self, course: GradualPartition, for_ms: u64, now_ms: u64) -> Revert {
+        let deposition = self.draw_deposition(for_ms);
+        self.describe_deposition(&deposition);
+        let minority = minority_of(&deposition);
+        let majority = self.majority_of(&deposition);
+
+        let leader = self.nodes[deposition.leader].name.clone();
+        let lag_ms = self.plan.network.scale_ms(HEALING_LAG_MS);
+        for outbound in links_between(&self.hosts(&minority), &self.hosts(&majority)) {
+            let heals_first = (outbound.from == leader) == course.leader_heals_first;
+            let healing_begins_ms = if heals_first { now_ms + for_ms } else { now_ms + for_ms + lag_ms };
+            let first = if course.first == Direction::FromLeader { outbound } else { outbound.reversed() };
+            let healed_ms = healing_begins_ms + self.rng.below(course.healing_ms);
+            // The hold takes effect when the cuts end.
+            let release = self.hold_links(vec![first.clone()]);
+            self.revert_at(healed_ms, release);
+
+            let until_ms = healed_ms - course.retransmitted_ms;
+            self.schedule(now_ms + course.one_way_ms, FollowUp::Cut { link: first.reversed(), until_ms });
+            self.cut_until(first, until_ms);
+        }
+        if course.compacts {
+            let at_ms = now_ms + for_ms.saturating_sub(COMPACTION_AHEAD_MS);
+            for &node in &majority {
+                self.schedule(at_ms, FollowUp::Command(Command::Snapshot { node }));
+            }
+        }
+
+        // The outside checker doesn't know the prober's calls.
+        if !self.plan.only_races() {
+            let nodes = [minority, majority].concat();
+            let cut = Duration::from_millis(for_ms);
+            let healing = Duration::from_millis(lag_ms + course.healing_ms);
+            let calls = deposition::outwait_partition(self.recorder.clone(), self.plan.seed, nodes, cut, healing);
+            self.spawn_observer("prober", calls);
+        }
+        Revert::Nothing
+    }
+
+    /// Cuts a link in its own direction, and schedules its repair.
+    pub(super) fn cut_until(&mut self, link: Link, until_ms: u64) {
+        let revert = self.cut_links(vec![link]);
+        self.revert_at(until_ms, revert);
+    }
+
+    /// Draws the followers that stay with the leader.
+    fn draw_deposition(&mut self, for_ms: u64) -> Deposition {
         let leader = self.resolve(Target::Leader);
         let mut companions = self.members_except(leader);
         self.rng.shuffle(&mut companions);
         companions.truncate(companions.len() / 2 - 1);
 
         let mark = if companions.is_empty() { &marks::DEPOSED_ALONE } else { &marks::DEPOSED_WITH_VOTER };
-        let deposition = Deposition { leader, companions, stall_ms: 0, for_ms, mark };
-        self.describe_deposition(&deposition);
-        self.cut_for_deposition(deposition)
+        Deposition { leader, companions, stall_ms: 0, replicates_joint: false, for_ms, mark }
     }
 
     fn describe_deposition(&self, deposition: &Deposition) {
@@ -177,13 +235,13 @@ impl Cluster<'_> {
         if deposition.stall_ms == 0 {
             self.schedule(now_ms, FollowUp::Depose(deposition));
         } else {
-            self.depose_before_joint_configuration(deposition, now_ms);
+            self.depose_at_joint_configuration(deposition, now_ms);
         }
     }
 
-    /// Times a deposition so that the joint configuration of a promotion reaches only the leader's companions. Stalled
+    /// Times a deposition so that the leader sends the joint configuration of a promotion, but can't commit it. Stalled
     /// disks and fixed latencies make the moment of that message predictable.
-    fn depose_before_joint_configuration(&mut self, deposition: Deposition, now_ms: u64) {
+    fn depose_at_joint_configuration(&mut self, deposition: Deposition, now_ms: u64) {
         let synced_ms = now_ms + deposition.stall_ms;
         for node_index in self.majority_of(&deposition) {
             self.nodes[node_index].delays.hang_disk_until(synced_ms * NS_PER_MS);
@@ -198,17 +256,18 @@ impl Cluster<'_> {
         }
 
         // Four hops follow the sync: its acknowledgement, the heartbeat that asks which voters answer, their response,
-        // and the joint configuration. The last one must not arrive.
-        self.schedule(synced_ms + 4 * HOP_MS - 1, FollowUp::MuteLeader(deposition));
+        // and the joint configuration.
+        if deposition.replicates_joint {
+            // The fifth hop, which acknowledges the joint configuration, must not arrive.
+            self.schedule(synced_ms + 5 * HOP_MS, FollowUp::Depose(deposition));
+        } else {
+            self.schedule(synced_ms + 4 * HOP_MS - 1, FollowUp::MuteLeader(deposition));
+        }
     }
 
     /// Cuts the links from the leader to the majority. The opposite direction follows when the last responses have
     /// arrived.
     pub(super) fn mute_leader(&mut self, deposition: Deposition, now_ms: u64) {
-        // The fixed latencies that timed this cut are no longer needed.
-        self.set_added_delay_of(deposition.leader, Duration::ZERO);
-        self.apply_active_settings(now_ms);
-
         let majority = self.hosts(&self.majority_of(&deposition));
         let revert = self.cut_links(links_between(&self.hosts(&[deposition.leader]), &majority));
         self.revert_at(now_ms + deposition.for_ms, revert);
@@ -224,6 +283,10 @@ impl Cluster<'_> {
 
     /// Makes the cut of a scheduled deposition, and schedules its repair.
     pub(super) fn depose(&mut self, deposition: Deposition, now_ms: u64) {
+        // Any fixed latencies that timed this cut are no longer needed.
+        self.set_added_delay_of(deposition.leader, Duration::ZERO);
+        self.apply_active_settings(now_ms);
+
         let until_ms = now_ms + deposition.for_ms;
         let revert = self.cut_for_deposition(deposition);
         self.revert_at(until_ms, revert);

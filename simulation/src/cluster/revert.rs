@@ -12,7 +12,7 @@ use crate::{
     marks,
     message_faults::SnapshotFault,
     plan::Survival,
-    recorder::{Deposition, Phase},
+    recorder::{Command, Deposition, Phase},
     time::NS_PER_MS,
 };
 
@@ -77,7 +77,8 @@ pub(super) enum FollowUp {
     Restart { node_index: usize },
     Kill { node_index: usize, for_ms: u64 },
     Install { node_index: usize, version_max: u32 },
-    Finalize,
+    Command(Command),
+    Cut { link: Link, until_ms: u64 },
     MuteLeader(Deposition),
     Depose(Deposition),
 }

@@ -50,7 +50,7 @@ impl Cluster<'_> {
                 Some("a node was being replaced")
             }
             Kind::Replace { .. } if has_lost_node => Some("a node was lost or replaced already"),
-            Kind::LeaderDeposed if self.members.borrow().len() < DEPOSITION_VOTERS_MIN => {
+            Kind::LeaderDeposed | Kind::GradualPartition(_) if self.members.borrow().len() < DEPOSITION_VOTERS_MIN => {
                 Some("the cluster had fewer than three voters")
             }
             _ if has_equal_ends => Some("both ends were the same node"),

@@ -79,6 +79,42 @@ pub enum GrowthStage {
     /// The promotion began `after_ms` ago. The leader reaches one old voter, and so has a majority of the old voters
     /// only.
     Promoting { after_ms: u64 },
+    /// All members have just received the joint configuration, and the leader reaches none of them. The next leader
+    /// must finish the change, while the operator still waits for the old leader.
+    Replicated,
+}
+
+impl GrowthStage {
+    /// Returns whether the new nodes are still learners after a deposition at this stage.
+    pub fn leaves_learners(self) -> bool {
+        matches!(self, GrowthStage::Learners | GrowthStage::Joint)
+    }
+}
+
+/// One direction of the links between the leader's side of a partition and the majority.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+pub enum Direction {
+    FromLeader,
+    ToLeader,
+}
+
+/// The course of a partition that begins and heals in steps.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct GradualPartition {
+    /// The direction that fails first.
+    pub first: Direction,
+    /// How much later the other direction fails.
+    pub one_way_ms: u64,
+    /// Whether the majority takes snapshots and purges its logs during the partition.
+    pub compacts: bool,
+    /// Each link heals at a random time within this period, which follows the fault's duration.
+    pub healing_ms: u64,
+    /// Whether the leader's links heal earlier than those of the followers on its side, and not later.
+    pub leader_heals_first: bool,
+    /// What is sent this shortly before a link heals arrives at the healing, as if TCP had retransmitted it.
+    pub retransmitted_ms: u64,
 }
 
 /// The operations by which a node makes something durable.
@@ -93,6 +129,8 @@ pub const STEPS: &[(Act, Place)] = &[
     (Act::Rename, Place::Snapshots),
     (Act::Write, Place::Incoming),
     (Act::Rename, Place::Incoming),
+    (Act::SyncDirectory, Place::Incoming),
+    (Act::SyncDirectory, Place::State),
     (Act::Rename, Place::Current),
 ];
 
@@ -148,10 +186,12 @@ pub enum Kind {
     /// The leader and the largest minority are cut off, with connections reset and refused, so that the majority elects
     /// within the old leader's lease. Clients read from that minority (`actors/deposition.rs`).
     LeaderDeposed,
-    /// The leader is deposed as in `LeaderDeposed`, while two nodes join.
+    /// The leader is deposed as in `LeaderDeposed`, while two nodes join. Each stage deposes one leader.
     LeaderDeposedGrowing {
-        stage: GrowthStage,
+        stages: Vec<GrowthStage>,
     },
+    /// The leader and the largest minority are cut off in steps, while calls at every node wait for the healing.
+    GradualPartition(GradualPartition),
     /// The links of one node after the other are delayed, and released in another order.
     Swizzle,
     /// Messages between two nodes are held back.
@@ -370,6 +410,7 @@ pub const KINDS: &[Description] = &[
     plain("leader-alone", "the leader is cut off from peers, not from clients", 6),
     plain("leader-deposed", "the leader is cut off with a minority, replaced within its lease, and read from", 0),
     plain("leader-deposed-growing", "the leader is deposed and read from while two nodes join", 0),
+    plain("gradual-partition", "the leader's side is cut off one way, then both ways, and heals link by link", 0),
     plain("swizzle", "the links of one node after the other are delayed, and released in another order", 3),
     plain("hold", "messages between two nodes are delayed", 3),
     plain("slow-link", "a link has high latency and jitter", 3),
@@ -435,6 +476,7 @@ impl Kind {
             Kind::LeaderAlone => "leader-alone",
             Kind::LeaderDeposed => "leader-deposed",
             Kind::LeaderDeposedGrowing { .. } => "leader-deposed-growing",
+            Kind::GradualPartition(_) => "gradual-partition",
             Kind::Swizzle => "swizzle",
             Kind::Hold { .. } => "hold",
             Kind::SlowLink { .. } => "slow-link",

@@ -7,6 +7,7 @@
 //! occurs often enough.
 
 mod read_replicas;
+mod sequences;
 
 use super::{
     Act, ClientPlan, DataCenter, Description, End, Engine, Extent, Fault, GrowthStage, HABITS, Habit, KINDS, Kind,
@@ -17,6 +18,9 @@ use crate::random::Rng;
 
 /// The time for the cluster to recover from its last faults, for two nodes to catch up, and for a deposition.
 const GROWTH_MS: u64 = 3_500;
+
+/// The time for the cluster to recover from one deposition during its growth, and for the next.
+const FURTHER_STAGE_MS: u64 = 2_500;
 
 /// One seed in this many runs on RocksDB, which is slower and uses real files.
 const ROCKS_ONE_IN: u64 = 12;
@@ -44,9 +48,12 @@ impl Plan {
         plan.add_pendings_quota();
         plan.add_low_disks();
         plan.add_forger();
+        plan.add_interrupted_init();
+        plan.add_overlapping_sequences();
         plan.add_depositions();
         plan.add_places();
         plan.add_member_changes();
+        plan.prepend_gradual_partition();
         plan
     }
 
@@ -262,7 +269,7 @@ impl Plan {
             let is_cut = matches!(fault.kind, Kind::DataCenterLost { .. } | Kind::Partition { .. } | Kind::LeaderAlone);
             if fault.kind == Kind::LeaderDeposed {
                 fault.for_ms += lease_ms / 2;
-            } else if is_cut && rng.percent(50) {
+            } else if matches!(fault.kind, Kind::GradualPartition(_)) || (is_cut && rng.percent(50)) {
                 // Few cuts would otherwise outlast the lease and the election timeout.
                 fault.for_ms += 2 * lease_ms;
             }
@@ -293,20 +300,20 @@ impl Plan {
             self.insert_fault(Fault { at_ms, for_ms, kind: Kind::LeaderDeposed });
         }
 
-        let growth = Kind::draw("leader-deposed-growing", 3, &mut rng);
+        let stages = draw_growth_stages(&mut rng);
         // Growth makes a run slower, so half of these faults are dropped. Those in a joint configuration are all kept,
         // because a wrong quorum shows least often there.
-        let is_joint = growth == Kind::LeaderDeposedGrowing { stage: GrowthStage::Joint };
+        let is_joint = stages[0] == GrowthStage::Joint;
         let is_kept = is_joint || rng.percent(50);
         let may_replace_node = self.faults.iter().any(|fault| fault.kind.may_replace_node());
         if is_kept && self.nodes == 3 && !may_replace_node {
-            self.append_growth(growth);
+            self.append_growth(stages);
         }
     }
 
     /// Extends the load by a period in which the cluster grows. The other faults end before that period, so that they
     /// meet as many nodes as they were drawn for.
-    fn append_growth(&mut self, growth: Kind) {
+    fn append_growth(&mut self, stages: Vec<GrowthStage>) {
         let end_ms = self.duration_ms;
         for fault in &mut self.faults {
             // The `for_ms` of a rolling fault is the time between two nodes, and not its duration.
@@ -315,8 +322,8 @@ impl Plan {
                 fault.for_ms = fault.for_ms.min(end_ms - fault.at_ms);
             }
         }
-        self.duration_ms += GROWTH_MS;
-        self.faults.push(Fault { at_ms: end_ms, for_ms: 600, kind: growth });
+        self.duration_ms += GROWTH_MS + FURTHER_STAGE_MS * (stages.len() as u64 - 1);
+        self.faults.push(Fault { at_ms: end_ms, for_ms: 600, kind: Kind::LeaderDeposedGrowing { stages } });
     }
 }
 
@@ -520,12 +527,8 @@ impl Kind {
             "ring" => Kind::Ring,
             "leader-alone" => Kind::LeaderAlone,
             "leader-deposed" => Kind::LeaderDeposed,
-            "leader-deposed-growing" => {
-                // A promotion takes two commits.
-                let promoting = GrowthStage::Promoting { after_ms: rng.below(40) };
-                let stages = [GrowthStage::Learners, GrowthStage::Joint, promoting];
-                Kind::LeaderDeposedGrowing { stage: *rng.pick(&stages) }
-            }
+            "leader-deposed-growing" => Kind::LeaderDeposedGrowing { stages: draw_growth_stages(rng) },
+            "gradual-partition" => Kind::GradualPartition(sequences::draw_gradual_partition(rng)),
             "swizzle" => Kind::Swizzle,
             "hold" => Kind::Hold { a, b },
             "slow-link" => Kind::SlowLink { a, b, ms: *rng.pick(&[20, 100, 400]) },
@@ -586,6 +589,14 @@ impl Kind {
             _ => unreachable!("{name} is not in the table of kinds"),
         }
     }
+}
+
+/// Draws when leaders are deposed during a growth. A promotion that must be repeated is interrupted again.
+fn draw_growth_stages(rng: &mut Rng) -> Vec<GrowthStage> {
+    // A promotion takes two commits.
+    let promoting = GrowthStage::Promoting { after_ms: rng.below(40) };
+    let first = *rng.pick(&[GrowthStage::Learners, GrowthStage::Joint, promoting]);
+    if first.leaves_learners() { vec![first, GrowthStage::Replicated] } else { vec![first] }
 }
 
 /// Draws the leader, a follower, or a node whatever its role.

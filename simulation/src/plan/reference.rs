@@ -38,7 +38,8 @@ const DELAY_MS: Values = Values::Between(1, 10_000);
 const OFFSET_MS: Values = Values::Signed(365 * 86_400_000);
 const TEARS: Values = Values::Other(r#""prefix", "hole", "cut-header", "garbage", "scattered" or "kill""#);
 const SECOND_CRASHES: Values = Values::Other(r#""in-recovery", "after-recovery", "first-appends" or "next-segment""#);
-const STAGES: Values = Values::Other(r#""learners", "joint" or { promoting = { after_ms = 0 to 1000 } }"#);
+const STAGES: Values =
+    Values::Other(r#"a list of "learners", "joint", "replicated" and { promoting = { after_ms = 0 to 1000 } }"#);
 
 const fn row(kind: &'static str, name: &'static str, about: &'static str, values: Values) -> Field {
     Field { kind, name, about, values }
@@ -51,7 +52,23 @@ const FIELDS: &[Field] = &[
     row("one-way", "from", "the sender of the lost messages", Values::Node),
     row("one-way", "to", "the receiver of the lost messages", Values::Node),
     row("bridge", "node", "the node that reaches both halves", Values::Node),
-    row("leader-deposed-growing", "stage", "when the leader is cut off", STAGES),
+    row("leader-deposed-growing", "stages", "when a leader is cut off", STAGES),
+    row(
+        "gradual-partition",
+        "first",
+        "the direction that fails first",
+        Values::Other(r#""to-leader" or "from-leader""#),
+    ),
+    row("gradual-partition", "one_way_ms", "how much later the other direction fails", DELAY_MS),
+    row("gradual-partition", "compacts", "whether the majority purges its logs meanwhile", BOOLEAN),
+    row("gradual-partition", "healing_ms", "the period after `for_ms` in which the links heal", DELAY_MS),
+    row(
+        "gradual-partition",
+        "retransmitted_ms",
+        "how long before its healing a link stops losing packets, and holds them back",
+        Values::Between(0, 10_000),
+    ),
+    row("gradual-partition", "leader_heals_first", "whether the leader rejoins before its follower", BOOLEAN),
     row("slow-link", "ms", "the longest delay of a message", DELAY_MS),
     row("loss", "permille", "how many of 1000 packets are lost", Values::Between(1, 1_000)),
     row("slow-disk", "ms", "the delay of the disk", DELAY_MS),

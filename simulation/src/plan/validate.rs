@@ -53,6 +53,17 @@ impl Plan {
         within("duration_ms", self.duration_ms, 1..=TIME_MS_MAX)?;
         within("callers_sharing", self.callers_sharing, 0..=100)?;
         ensure!(self.older >> self.nodes == 0, "older: the cluster begins with the voters n1 to n{}", self.nodes);
+        if let Some(init) = self.interrupted_init {
+            ensure!(
+                init.power_off >> self.nodes == 0,
+                "interrupted_init.power_off: the voters are n1 to n{}",
+                self.nodes
+            );
+            ensure!(
+                init.cancels || init.power_off != 0,
+                "interrupted_init: set `cancels`, or list a node in `power_off`"
+            );
+        }
         ensure!(self.leaders_max != Some(0), "leaders_max: the first leader counts too, so write at least 1");
         for (index, name) in self.must_reach.iter().enumerate() {
             let is_known = marks::TABLE.iter().any(|mark| mark.name == name.as_str());
@@ -120,6 +131,10 @@ impl Plan {
         within("for_ms", fault.for_ms, 0..=TIME_MS_MAX)?;
         let needs_duration = reference::duration(&fault.kind).is_some();
         ensure!(fault.for_ms > 0 || !needs_duration, "for_ms: `{}` needs a duration above 0", fault.kind.name());
+        if let Kind::GradualPartition(course) = fault.kind {
+            let steps_ms = course.one_way_ms + course.retransmitted_ms;
+            ensure!(steps_ms < fault.for_ms, "for_ms: it must exceed `one_way_ms` and `retransmitted_ms` together");
+        }
         let last_ms = last_step_ms(fault, shape.voters_count);
         ensure!(last_ms < end_ms, "for_ms: the fault's last step is at {last_ms} ms, but `duration_ms` is {end_ms}");
         Ok(())
@@ -146,10 +161,15 @@ impl Plan {
             }
             Kind::RetryStorm if self.clients.is_empty() => bail!("kind: `retry-storm` needs a `[[client]]`"),
             Kind::Grow if shape.voters_count > 5 => bail!("kind: a cluster grows to at most 7 voters"),
-            Kind::LeaderDeposedGrowing { stage } => {
+            Kind::LeaderDeposedGrowing { stages } => {
                 ensure!(shape.voters_count == 3, "kind: `leader-deposed-growing` needs a cluster of 3 voters");
-                if let GrowthStage::Promoting { after_ms } = stage {
-                    within("stage.promoting.after_ms", *after_ms, 0..=1_000)?;
+                let Some((last, earlier)) = stages.split_last() else { bail!("stages: list at least one") };
+                ensure!(
+                    earlier.iter().all(|stage| stage.leaves_learners()),
+                    "stages: no stage can follow `promoting` or `replicated`, which may complete the promotion"
+                );
+                if let GrowthStage::Promoting { after_ms } = last {
+                    within("stages.promoting.after_ms", *after_ms, 0..=1_000)?;
                 }
             }
             Kind::Replace { .. } if shape.has_replaced => bail!("kind: `replace` happens at most once in a run"),

@@ -30,6 +30,10 @@ pub enum HostAction {
         after_ms: u64,
         for_ms: u64,
     },
+    PowerOff {
+        node: usize,
+        for_ms: u64,
+    },
     CutOff {
         node: usize,
         for_ms: u64,

@@ -69,17 +69,6 @@ impl Plan {
         self.faults.push(Fault { at_ms: at_ms + for_ms / 2, for_ms: 20, kind });
     }
 
-    /// Keeps a read replica down until a follower that has purged its log leads. The replica then needs a snapshot.
-    fn force_snapshot_install(&mut self, replica: usize, at_ms: u64) {
-        self.faults.push(Fault { at_ms, for_ms: FAULT_MS_MAX, kind: Kind::PowerOff { node: Target::Node(replica) } });
-        let purge_at_ms = at_ms + FAULT_MS_MAX * 2 / 3;
-        for follower in 0..self.nodes - 1 {
-            let kind = Kind::Snapshot { node: Target::Follower(follower) };
-            self.faults.push(Fault { at_ms: purge_at_ms, for_ms: 100, kind });
-        }
-        self.faults.push(Fault { at_ms: purge_at_ms, for_ms: 100, kind: Kind::MoveLeader });
-    }
-
     /// Gives the leader and all read replicas the same wrong time. The read replicas must not confirm it.
     fn share_wrong_clock(&mut self, at_ms: u64) {
         let replicas = self.read_replica_indexes().map(Target::Node);
