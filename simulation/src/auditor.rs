@@ -179,8 +179,8 @@ struct Auditor<'a> {
     limits: &'a Limits,
     /// The change events of the final state, by log time.
     event_at: HashMap<u64, &'a ChangeEvent>,
-    /// The accounts of the final state, by their timestamps.
-    account_at: HashMap<u64, &'a Account>,
+    /// The ids of the accounts of the final state, by their timestamps.
+    account_id_at: HashMap<u64, u128>,
     /// The log time up to which each transfer id was certainly not burnt.
     unburnt_until: HashMap<u128, u64>,
     responses: Responses,
@@ -201,7 +201,7 @@ impl<'a> Auditor<'a> {
             books,
             limits,
             event_at: books.events.iter().map(|event| (event.timestamp, event)).collect(),
-            account_at: books.accounts.iter().map(|account| (account.timestamp, account)).collect(),
+            account_id_at: books.accounts.iter().map(|account| (account.timestamp, account.id)).collect(),
             unburnt_until: unacknowledged::unburnt_until(history, books),
             responses: Responses::new(history),
             sent_groups: steps::sent_groups(history),

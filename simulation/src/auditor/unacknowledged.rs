@@ -344,7 +344,7 @@ impl Auditor<'_> {
                 stored == expected
             }
             Op::CreateAccounts(events) if events[index].flags & account_flags::IMPORTED == 0 => {
-                let is_stored = self.account_at.get(&at).is_some_and(|account| account.id == id);
+                let is_stored = self.account_id_at.get(&at) == Some(&id);
                 is_stored == is_created
             }
             // An imported account doesn't show when it was created.

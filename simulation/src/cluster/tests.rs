@@ -71,6 +71,14 @@ fn faults_that_do_not_happen_are_reported_and_not_counted() {
 }
 
 #[test]
+fn a_growth_without_its_deposition_is_reported() {
+    let mut cluster = cluster();
+    inject(&mut cluster, 100, Kind::draw("leader-deposed-growing", 3, &mut Rng::new(0, "test")));
+    cluster.report_skipped_faults();
+    assert_eq!(cluster.recorder.data().trace.iter().filter(|line| line.kind == SKIPPED).count(), 1);
+}
+
+#[test]
 fn a_retry_storm_needs_a_client() {
     let mut plan = Plan::quiet(0, 3, 1_000).with(0, 100, Kind::RetryStorm);
     plan.clients.clear();
