@@ -3,7 +3,7 @@
 //! Invariants
 //! * Repeating the call creates the cluster, however the first call was interrupted.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use jangbu_proto::{
     cluster::v1::{InitializeRequest, StatusReply, StatusRequest},
@@ -20,7 +20,7 @@ use crate::{
     invariants::Notice,
     marks,
     plan::{InitStage, InterruptedInit, Plan},
-    recorder::{HostAction, Phase, Recorder},
+    recorder::{HostAction, Phase, Recorder, SKIPPED},
     time::now_ns,
     workload::SharedWorkload,
 };
@@ -40,11 +40,7 @@ pub async fn bootstrap(recorder: Recorder, plan: Plan, initial_requests: Vec<Op>
     // Initializing a cluster also agrees on its first version.
     recorder.notify(&Notice::FinalizeRequested { at_ns: now_ns() });
     if let Some(interruption) = plan.interrupted_init {
-        tokio::select! {
-            biased;
-            () = interrupt(&recorder, &operator, interruption, plan.nodes) => {}
-            () = initialize_cluster(&recorder, &operator, plan.nodes) => {}
-        }
+        initialize_with_interruption(&recorder, &operator, interruption, plan.nodes).await;
     }
     initialize_cluster(&recorder, &operator, plan.nodes).await;
     create_accounts(&recorder, &plan, initial_requests, &workload).await;
@@ -71,9 +67,34 @@ async fn initialize_cluster(recorder: &Recorder, operator: &OperatorApi, nodes_c
     }
 }
 
-/// Waits for the stage of an interruption, and cuts the power of its nodes. Returns only to cancel the operator's call.
-async fn interrupt(recorder: &Recorder, operator: &OperatorApi, interruption: InterruptedInit, nodes_count: usize) {
-    let has_reached_stage = |status: StatusReply| match interruption.stage {
+/// Starts to create the cluster, and injects the faults of an interruption when the first node reaches its stage.
+async fn initialize_with_interruption(
+    recorder: &Recorder,
+    operator: &OperatorApi,
+    interruption: InterruptedInit,
+    nodes_count: usize,
+) {
+    let mut initializing = pin!(initialize_cluster(recorder, operator, nodes_count));
+    tokio::select! {
+        biased;
+        () = wait_for_stage(operator, interruption.stage) => recorder.mark(&marks::INIT_INTERRUPTED),
+        () = &mut initializing => {
+            return recorder.line("faults", SKIPPED, "interrupted_init: the call completed first".into());
+        }
+    }
+
+    for node in (0..nodes_count).filter(|node| interruption.power_off & (1 << node) != 0) {
+        recorder.data().member_changes.actions.push(HostAction::PowerOff { node, for_ms: DOWN_MS });
+    }
+    if interruption.cancels {
+        recorder.line("bootstrap", "note", "initialize: the operator cancels the call".into());
+    } else {
+        initializing.await;
+    }
+}
+
+async fn wait_for_stage(operator: &OperatorApi, stage: InitStage) {
+    let has_reached_stage = |status: StatusReply| match stage {
         InitStage::Named => !status.cluster_id.is_empty(),
         InitStage::Campaigning => status.term > 0,
         InitStage::Elected => status.leader_id != 0,
@@ -81,15 +102,6 @@ async fn interrupt(recorder: &Recorder, operator: &OperatorApi, interruption: In
     while !operator.call(Stub::status, StatusRequest {}).await.is_ok_and(has_reached_stage) {
         sleep(Duration::from_millis(1)).await;
     }
-
-    recorder.mark(&marks::INIT_INTERRUPTED);
-    for node in (0..nodes_count).filter(|node| interruption.power_off & (1 << node) != 0) {
-        recorder.data().member_changes.actions.push(HostAction::PowerOff { node, for_ms: DOWN_MS });
-    }
-    if !interruption.cancels {
-        return std::future::pending().await;
-    }
-    recorder.line("bootstrap", "note", "initialize: the operator cancels the call".into());
 }
 
 /// Repeats each request until it is acknowledged.

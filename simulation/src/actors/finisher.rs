@@ -170,7 +170,7 @@ async fn resolve_unknown(recorder: &Recorder, client: &Client, workload: &Shared
         match timeout(HEALING_MAX, call_until_served(recorder, client, RESOLVER_NUMBER, &op)).await {
             Ok(answer) => {
                 workload.borrow_mut().learn(&op, &answer);
-                mark_resolution(recorder, &answer);
+                mark_resolution(recorder, &op, &answer);
             }
             Err(_) => {
                 let text = format!("call {index} ({}) has no outcome", op.name());
@@ -184,11 +184,11 @@ async fn resolve_unknown(recorder: &Recorder, client: &Client, workload: &Shared
 }
 
 /// Marks whether a write with an unknown outcome had been applied, as the response to its repetition shows.
-fn mark_resolution(recorder: &Recorder, answer: &Answer) {
+fn mark_resolution(recorder: &Recorder, op: &Op, answer: &Answer) {
     let Answer::Written { results, .. } = answer else { return };
     let has_status = |status: u32| results.iter().any(|result| result.status == status);
-    // The code is the same for accounts and transfers.
-    if has_status(codes::transfer::EXISTS) {
+    let exists = if matches!(op, Op::CreateAccounts(_)) { codes::account::EXISTS } else { codes::transfer::EXISTS };
+    if has_status(exists) {
         recorder.mark(&marks::UNKNOWN_APPLIED);
     } else if has_status(CREATED) {
         recorder.mark(&marks::UNKNOWN_NOT_APPLIED);
