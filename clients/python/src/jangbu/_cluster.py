@@ -14,7 +14,7 @@ A read first makes one short attempt at a read endpoint, if there is any. That a
 Invariants
 * A retry has the same ids and the same content, byte for byte.
 * Every request names the client's cluster, so no node carries one out before that cluster is fixed.
-* Every request ends by its deadline, unless the system's resolver of host names hangs.
+* Every request ends by its deadline, unless a DNS lookup hangs while no thread can be started.
 
 Not here: what doubt means for the outcome of a call (`_dispatcher.py`).
 """
@@ -39,6 +39,7 @@ from ._node import Node
 from ._read_endpoints import REPLICA_WAIT_MAX, ReadEndpoints
 from ._refused import refusal
 from ._request import Request
+from ._resolver import Resolver
 from ._schema import Reason
 from ._token import TokenSource
 
@@ -105,8 +106,9 @@ class Cluster:
         attempt_timeout: float,
         on_attempt: AttemptHook | None,
     ):
-        self.nodes = [Node(address, tls, attempt_timeout, "nodes") for address in addresses]
-        self._read_endpoints = ReadEndpoints(read_addresses, tls, attempt_timeout)
+        resolver = Resolver()
+        self.nodes = [Node(address, resolver, tls, attempt_timeout, "nodes") for address in addresses]
+        self._read_endpoints = ReadEndpoints(read_addresses, resolver, tls, attempt_timeout)
         if not self.nodes:
             raise InvalidRequest("nodes", "is empty")
         _check_encrypted(token, self.nodes)

@@ -19,6 +19,7 @@ from contextlib import suppress
 from typing import Any, Callable
 
 from ._dial import dial
+from ._resolver import Resolver
 
 #: How often a request that waits for its response checks whether it was cancelled, in seconds.
 _CHECK_EVERY = 0.2
@@ -39,7 +40,13 @@ class Connection:
     """
 
     def __init__(
-        self, host: str, port: int, tls: ssl.SSLContext | None, connect_ends_at: float, handshake_ends_at: float
+        self,
+        host: str,
+        port: int,
+        resolver: Resolver,
+        tls: ssl.SSLContext | None,
+        connect_ends_at: float,
+        handshake_ends_at: float,
     ):
         """Blocks while it connects, and during the TLS handshake. Raises `NotSent`."""
         self.ends_at = connect_ends_at
@@ -49,7 +56,7 @@ class Connection:
         self.will_close = False
         self._is_new = True
         try:
-            self._socket = dial(host, port, connect_ends_at)
+            self._socket = dial(resolver.resolve(host, port, connect_ends_at), connect_ends_at)
             try:
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if tls:

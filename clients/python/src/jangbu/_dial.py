@@ -16,9 +16,9 @@ from typing import Any
 _HEAD_START_MAX = 0.25
 
 
-def dial(host: str, port: int, ends_at: float) -> socket.socket:
-    """Blocks until any address of the host accepts a connection, and returns that connection. Raises `OSError`."""
-    untried = list(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+def dial(addresses: list[Any], ends_at: float) -> socket.socket:
+    """Blocks until any address from `getaddrinfo` accepts a connection, and returns it. Raises `OSError`."""
+    untried = list(addresses)
     head_start = min(_HEAD_START_MAX, (ends_at - time.monotonic()) / (len(untried) + 1))
     failure = OSError("the host has no address")
     connecting: list[socket.socket] = []

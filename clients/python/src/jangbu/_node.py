@@ -12,6 +12,7 @@ from typing import Callable
 from ._connection import Connection
 from ._errors import InvalidRequest
 from ._pool import PollPool, Pool
+from ._resolver import Resolver
 
 _ADDRESS = re.compile(
     r"(?P<scheme>https?://)?"
@@ -24,7 +25,7 @@ _ADDRESS = re.compile(
 class Node:
     """A node of the cluster. Thread-safe: each request has a connection of its own, which is kept for the next one."""
 
-    def __init__(self, address: str, tls: ssl.SSLContext, attempt_timeout: float, setting: str):
+    def __init__(self, address: str, resolver: Resolver, tls: ssl.SSLContext, attempt_timeout: float, setting: str):
         """`setting` names the list that has the address, for an error's message."""
         parts = _ADDRESS.fullmatch(address) if isinstance(address, str) else None
         if not parts or not 0 < int(parts["port"]) < 65536:
@@ -36,7 +37,10 @@ class Node:
         self.avoided_until = 0.0
         #: When the node last sent a response, on any connection.
         self.responded_at = float("-inf")
-        connect = partial(Connection, parts["host"].strip("[]"), int(parts["port"]), None if self.is_plain else tls)
+        host = parts["host"].strip("[]")
+        port = int(parts["port"])
+        resolver.add(host, port)
+        connect = partial(Connection, host, port, resolver, None if self.is_plain else tls)
         self._pool = Pool(connect, attempt_timeout)
         self._poll_pool = PollPool(connect)
 

@@ -7,10 +7,13 @@ So a request doesn't open its own connection. It waits in a queue, and takes the
 one, or one that another request has released. Threads of the pool open the connections. They finish a handshake even if
 no request waits any more, because the node may have paid for it already.
 
+One opening at a time has an extended deadline, so that a handshake succeeds even if it takes longer than several
+attempts. After the usual deadline it no longer counts as an opening, so a stalled handshake doesn't delay new ones.
+
 Invariants
 * At most `_OPENINGS_MAX` connections are being opened.
-* An opening starts only while more requests wait than connections are being opened. So the pool never has more
-  connections than the dispatcher allows requests in flight.
+* An opening starts only while more requests wait than connections are being opened. So, late handshakes aside, the
+  pool never has more connections than the dispatcher allows requests in flight.
 * No connection is idle while a request waits.
 """
 
@@ -29,6 +32,8 @@ from ._connection import Connection, NotSent
 #: How many connections to one node are opened at the same time. With two, one stalled handshake doesn't stop the pool
 #: from growing.
 _OPENINGS_MAX = 2
+#: The extended time limit of a handshake, in seconds. It is well above the 10 s that a node allows.
+_SLOW_HANDSHAKE_MAX = 30.0
 
 #: Opens a connection. Its arguments are the deadlines of the TCP connection and of the TLS handshake.
 Connect = Callable[[float, float], Connection]
@@ -56,6 +61,8 @@ class Pool:
         #: Each waiting request has a mailbox here, the oldest first. It receives a connection, or why there is none.
         self._waiters: deque[queue.SimpleQueue[Connection | NotSent]] = deque()
         self._openings: set[_Opening] = set()
+        #: The thread whose opening has the extended deadline holds this lock.
+        self._extension = threading.Lock()
         self._is_closed = False
 
     def take(self, ends_at: float) -> Connection:
@@ -153,16 +160,28 @@ class Pool:
         """Opens one connection after another, for as long as requests wait for them."""
         while opening:
             try:
-                connection = self._connect(opening.connect_ends_at, opening.handshake_ends_at)
+                connection = self._run(opening)
             except NotSent as error:
                 with self._lock:
-                    self._openings.discard(opening)
-                    self._fail_waiters(error)
+                    # If the opening no longer counts, the requests are waiting for newer openings.
+                    if opening in self._openings:
+                        self._openings.remove(opening)
+                        self._fail_waiters(error)
                 return
             with self._lock:
                 self._openings.discard(opening)
                 self._offer(connection)
                 opening = self._next_opening()
+
+    def _run(self, opening: _Opening) -> Connection:
+        """Blocks while it opens a connection, with the extended deadline unless another opening has that."""
+        if not self._extension.acquire(blocking=False):
+            return self._connect(opening.connect_ends_at, opening.handshake_ends_at)
+        try:
+            extended = max(opening.handshake_ends_at, time.monotonic() + _SLOW_HANDSHAKE_MAX)
+            return self._connect(opening.connect_ends_at, extended)
+        finally:
+            self._extension.release()
 
 
 class PollPool:
