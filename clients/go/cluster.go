@@ -53,12 +53,13 @@ func newCluster(config *Config) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	voters, err := newNodes("Nodes", config.Nodes, settings, ownToken)
+	names := newResolver()
+	voters, err := newNodes("Nodes", config.Nodes, names, settings, ownToken)
 	if err != nil {
 		return nil, err
 	}
 	readEndpoints := slices.Repeat(config.ReadEndpoints, poolsPerReadEndpoint)
-	replicas, err := newNodes("ReadEndpoints", readEndpoints, settings, readToken)
+	replicas, err := newNodes("ReadEndpoints", readEndpoints, names, settings, readToken)
 	if err != nil {
 		return nil, err
 	}

@@ -21,6 +21,9 @@ import (
 // responseBytesMax bounds the memory of a response. It is far above a full page of change events.
 const responseBytesMax = 256 << 20
 
+// slowHandshakeMax is how long a handshake may outlive its attempt. It is well above the 10 s that a node allows.
+const slowHandshakeMax = 30 * time.Second
+
 var errGRPCPort = errors.New("this is the gRPC port; use the node's listen.api")
 
 // response is a whole response, or the error that has ended the connection.
@@ -113,11 +116,12 @@ func provesUnread(err error) bool {
 // pool keeps the idle connections to one address. The queue bounds how many connections are in use.
 type pool struct {
 	address string
-	resolve resolver
+	names   *resolver
 	tls     *tls.Config // nil for plain text
 
 	mu       sync.Mutex
 	idle     []*connection
+	slow     *connection // the connection whose handshake has outlived its attempt, if any
 	isClosed bool
 }
 
@@ -126,24 +130,64 @@ func (p *pool) take(ctx context.Context) (*connection, error) {
 	if idle := p.takeIdle(); idle != nil {
 		return idle, nil
 	}
-	socket, err := dial(ctx, p.resolve, p.address)
+	socket, err := dial(ctx, p.names, p.address)
 	if err != nil {
 		return nil, err
 	}
 	opened := &connection{socket: socket, stream: socket, responses: make(chan response, 2), isReusable: true}
 	if p.tls != nil {
-		secured := tls.Client(socket, p.tls)
-		if err := secured.HandshakeContext(ctx); err != nil {
-			socket.Close()
-			if strings.Contains(err.Error(), "no application protocol") {
-				return nil, errGRPCPort
-			}
+		if err := p.handshake(ctx, opened); err != nil {
 			return nil, err
 		}
-		opened.stream = secured
 	}
 	go opened.readResponses()
 	return opened, nil
+}
+
+// handshake blocks until a new connection has TLS. After an error, the caller must not use or close the connection.
+func (p *pool) handshake(ctx context.Context, opened *connection) error {
+	secured := tls.Client(opened.socket, p.tls)
+	opened.stream = secured
+	finished := make(chan error, 1)
+	go func() { finished <- secured.HandshakeContext(context.WithoutCancel(ctx)) }()
+	select {
+	case err := <-finished:
+		if err == nil {
+			return nil
+		}
+		opened.close()
+		if strings.Contains(err.Error(), "no application protocol") {
+			return errGRPCPort
+		}
+		return err
+	case <-ctx.Done():
+		p.continueHandshake(opened, finished)
+		return ctx.Err()
+	}
+}
+
+// continueHandshake lets a handshake finish in the background, and keeps its connection for a later attempt.
+// Only one handshake continues at a time, so that connections to a silent node don't accumulate.
+func (p *pool) continueHandshake(opened *connection, finished <-chan error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isClosed || p.slow != nil {
+		opened.close()
+		return
+	}
+	p.slow = opened
+	timeout := time.AfterFunc(slowHandshakeMax, opened.close)
+	go func() {
+		err := <-finished
+		opened.isReusable = timeout.Stop() && err == nil
+		if opened.isReusable {
+			go opened.readResponses()
+		}
+		p.mu.Lock()
+		p.slow = nil
+		p.mu.Unlock()
+		p.release(opened)
+	}()
 }
 
 func (p *pool) takeIdle() *connection {
@@ -182,6 +226,9 @@ func (p *pool) closeIdle() {
 func (p *pool) close() {
 	p.mu.Lock()
 	p.isClosed = true
+	if p.slow != nil {
+		p.slow.close()
+	}
 	p.mu.Unlock()
 	p.closeIdle()
 }

@@ -14,21 +14,18 @@ import (
 // headStartMax is how long an address is tried alone before the next address joins it, as RFC 8305 recommends.
 const headStartMax = 250 * time.Millisecond
 
-// resolver returns the addresses of a host, of which there is at least one.
-type resolver func(ctx context.Context, host string) ([]string, error)
-
 type dialed struct {
 	socket net.Conn
 	err    error
 }
 
 // dial returns the first connection that any address of a host accepts. The context must have a deadline.
-func dial(ctx context.Context, resolve resolver, hostAndPort string) (net.Conn, error) {
+func dial(ctx context.Context, names *resolver, hostAndPort string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(hostAndPort)
 	if err != nil {
 		return nil, err
 	}
-	untried, err := resolve(ctx, host)
+	untried, err := names.resolve(ctx, host)
 	if err != nil {
 		return nil, err
 	}

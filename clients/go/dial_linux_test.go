@@ -32,7 +32,7 @@ func TestANamesLastAddressIsReachedIfTheOthersAreSilentOrRefuse(t *testing.T) {
 	f.client.cluster.attemptTimeout = 2 * time.Second
 	voter := f.client.cluster.voters[0]
 	voter.address = fmt.Sprintf("seoul.test:%d", port)
-	voter.resolve = func(context.Context, string) ([]string, error) {
+	voter.names.lookupHost = func(context.Context, string) ([]string, error) {
 		return []string{"127.0.0.2", "127.0.0.3", "127.0.0.1"}, nil
 	}
 	paid := f.pay(1)

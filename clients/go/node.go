@@ -8,7 +8,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -24,15 +23,16 @@ type node struct {
 	avoidedUntil time.Time
 }
 
-func newNodes(setting string, addresses []string, settings *tls.Config, token *token) ([]*node, error) {
+func newNodes(setting string, addresses []string, names *resolver, settings *tls.Config, token *token) ([]*node, error) {
 	var nodes []*node
 	for _, address := range addresses {
 		parsed, ok := parseAddress(address)
 		if !ok {
 			return nil, invalid(setting, "%q must be host:port or https://host:port (listen.api of a node)", address)
 		}
+		names.unresolved = append(names.unresolved, parsed.Hostname())
 		added := &node{
-			pool:  pool{address: parsed.Host, resolve: net.DefaultResolver.LookupHost},
+			pool:  pool{address: parsed.Host, names: names},
 			url:   parsed.String(),
 			token: token,
 		}
