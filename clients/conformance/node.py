@@ -243,6 +243,9 @@ class Node:
         if self.answers == ["http2"]:
             connection.sendall(HTTP2_FRAMES)
             return False
+        if line[:2] == ["GET", "/v1/"]:  # a warm-up request, which only opens a connection
+            connection.sendall(b"HTTP/1.1 200 .\r\nContent-Length: 2\r\n\r\n{}")
+            return True
         request = Request(self.index, line[0], line[1], headers, body)
         self.record(request)
         answers = self.answers.get(request.name) if isinstance(self.answers, dict) else self.answers
