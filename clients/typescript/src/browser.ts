@@ -21,6 +21,11 @@ export function readTextFile(): never {
   throw new Error("a browser has no files");
 }
 
+// A browser looks up names by itself.
+export class Resolver {
+  add(): void {}
+}
+
 export class Connections implements ConnectionPool {
   // If a reused connection breaks, a browser resends the request by itself, and reports only the second response.
   static mayResend = true;

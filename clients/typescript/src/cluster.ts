@@ -18,7 +18,7 @@
 //
 // Not here: what doubt means for a call, and how many requests are in flight (queue.ts).
 
-import { Connections } from "#platform";
+import { Connections, Resolver } from "#platform";
 
 import { HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal } from "./errors.ts";
 import { Hook } from "./hook.ts";
@@ -148,15 +148,17 @@ export class Cluster {
       throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
     }
     this.#clusterId = clusterId ?? UNKNOWN_CLUSTER;
+    const resolver = new Resolver();
     const nodeOf = (setting: string, address: string): Node => ({
       url: urlOf(setting, address),
       avoidedUntil: 0,
-      connections: new Connections(settings, settings.connectionsMax),
-      pollConnections: new Connections(settings, Infinity),
+      connections: new Connections(settings, resolver, settings.connectionsMax),
+      pollConnections: new Connections(settings, resolver, Infinity),
     });
     this.#nodes = listOf(nodes).map((address) => nodeOf("nodes", address));
     this.#readEndpoints = new ReadEndpoints(listOf(readEndpoints), (address) => nodeOf("readEndpoints", address));
     if (this.#nodes.length === 0) throw new InvalidRequest("nodes", "is empty");
+    for (const node of this.#allNodes()) resolver.add(node.url.hostname);
     this.#token = new TokenSource("token", token, tokenFile);
     this.#readToken = new TokenSource("readToken", readToken, readTokenFile);
     checkEncrypted(this.#token, this.#nodes);

@@ -10,8 +10,10 @@ import type { Socket } from "node:net";
 import type {
   ConnectionError, ConnectionPool, HttpRequest, HttpResponse, RunInContext, TlsSettings,
 } from "./platform.ts";
+import type { Resolver } from "./resolver.ts";
 
 export { randomBytes } from "node:crypto";
+export { Resolver } from "./resolver.ts";
 
 /** Captures the current stores of every `AsyncLocalStorage`, which is where tracers keep the active span. */
 export function captureContext(): RunInContext {
@@ -53,16 +55,20 @@ function isSocketOf(agent: http.Agent, socket: Socket): boolean {
 // and the long wait lets a distant address answer. After a failure to connect, the other wait is used.
 const ADDRESS_WAIT_SHORT_MS = 250;
 const ADDRESS_WAIT_LONG_MS = 1_000;
+// The time limit of a warm-up request. It is well above the 10 s that a node allows for a handshake.
+const WARM_UP_MAX_MS = 30_000;
 
 /** The connections to one node. */
 export class Connections implements ConnectionPool {
   static mayResend = false;
   readonly #agents: Record<string, http.Agent>;
   #addressWaitMs = ADDRESS_WAIT_SHORT_MS;
+  #isWarmingUp = false;
+  #isClosed = false;
 
-  constructor({ ca, certificate, key }: TlsSettings, connectionsMax: number) {
+  constructor({ ca, certificate, key }: TlsSettings, { lookup }: Resolver, connectionsMax: number) {
     // `autoSelectFamily` tries a name's next address if one is silent. It is the default only from Node.js 20 on.
-    const agent = { keepAlive: true, noDelay: true, autoSelectFamily: true, maxSockets: connectionsMax };
+    const agent = { keepAlive: true, noDelay: true, autoSelectFamily: true, maxSockets: connectionsMax, lookup };
     const tls = { ca: toPem(ca), cert: toPem(certificate), key: toPem(key) };
     this.#agents = { "http:": new http.Agent(agent), "https:": new https.Agent({ ...agent, ...tls }) };
   }
@@ -74,6 +80,7 @@ export class Connections implements ConnectionPool {
   request(url: URL, { method, headers, takeBody, signal }: HttpRequest): Promise<HttpResponse> {
     return new Promise((resolve, reject) => {
       const addressWaitMs = this.#addressWaitMs;
+      let hasTcpConnection = false;
       let isConnected = false;
       let hasResponse = false;
       const fail = (error: ConnectionError & { rawPacket?: Buffer }) => {
@@ -121,6 +128,7 @@ export class Connections implements ConnectionPool {
         // An interceptor such as nock substitutes a socket that connects only after it has the request.
         // On such a socket, the request counts as sent from the start.
         if (socket.connecting && isSocketOf(agent, socket)) {
+          socket.once("connect", () => (hasTcpConnection = true));
           socket.once(url.protocol === "https:" ? "secureConnect" : "connect", send);
         } else {
           send();
@@ -130,7 +138,30 @@ export class Connections implements ConnectionPool {
       attempt.on("close", () => {
         if (!hasResponse) fail(new Error("the connection was closed"));
       });
-      signal.addEventListener("abort", () => fail(new Error("aborted")));
+      signal.addEventListener("abort", () => {
+        fail(new Error("aborted"));
+        const isInHandshake = hasTcpConnection && !isConnected;
+        if (isInHandshake) runOutsideCallers(() => this.#warmUp(url));
+      });
+    });
+  }
+
+  /**
+   * Opens a connection in the background, for a node whose TLS handshake takes longer than an attempt. An agent keeps a
+   * connection only after a response, so this requests the API's index, which changes nothing and needs no token.
+   */
+  #warmUp(url: URL): void {
+    if (this.#isWarmingUp || this.#isClosed) return;
+    this.#isWarmingUp = true;
+    const agent = this.#agents["https:"];
+    agent.maxSockets += 1; // so that no call waits behind a stalled warm-up
+    const options = { agent, signal: AbortSignal.timeout(WARM_UP_MAX_MS) };
+    const warmUp = https.get(new URL("/v1/", url), options, (response) => response.resume());
+    warmUp.on("socket", (socket) => socket.unref()); // so that the process can exit
+    warmUp.on("error", ignore);
+    warmUp.on("close", () => {
+      agent.maxSockets -= 1;
+      this.#isWarmingUp = false;
     });
   }
 
@@ -141,6 +172,7 @@ export class Connections implements ConnectionPool {
   }
 
   close(): void {
+    this.#isClosed = true;
     for (const agent of Object.values(this.#agents)) agent.destroy();
   }
 }

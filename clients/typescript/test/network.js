@@ -1,4 +1,4 @@
-// Tests how the client connects: to a name with several addresses, and while nock intercepts HTTP.
+// Tests how the client connects: to a name with several addresses, without DNS, and while nock intercepts HTTP.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -64,12 +64,40 @@ test("after a failure to connect, an address gets more time to answer", async (t
   // The first connection is refused, because nothing listens at its address.
   const hosts = ["127.0.0.3", "127.0.0.1"];
   t.mock.method(dns, "lookup", (name, options, done) => {
-    setImmediate(done, null, [{ address: hosts.shift(), family: 4 }]);
+    setImmediate(done, null, [{ address: hosts.shift() ?? "127.0.0.1", family: 4 }]);
   });
   const connect = t.mock.method(net.Socket.prototype, "connect");
   assert.equal((await client.createTransfer(payment(7n))).status, "created");
   const waitsMs = connect.mock.calls.map((call) => call.arguments[0].autoSelectFamilyAttemptTimeout);
-  assert.deepEqual(waitsMs, [250, 1_000]);
+  assert.deepEqual(waitsMs.slice(0, 2), [250, 1_000]);
+});
+
+/** Resolves to a client that needs a new connection for each call, and to its lookups, which the test must finish. */
+async function startWithManualDns(t, names) {
+  const { port } = await startNode(t, (ids, response) => void response.setHeader("connection", "close"));
+  const lookups = [];
+  t.mock.method(dns, "lookup", (name, options, done) => {
+    lookups.push({ name, fail: done, succeed: (address) => done(null, [{ address, family: 4 }]) });
+  });
+  const client = new Client(names.map((name) => `http://${name}:${port}`));
+  t.after(() => client.close());
+  return { client, lookups };
+}
+
+test("a first lookup outlives its call, and its addresses are used while later lookups hang or fail", async (t) => {
+  const { client, lookups } = await startWithManualDns(t, ["seoul.test"]);
+  await assert.rejects(client.createTransfer(payment(1n), { timeoutMs: 200 }), { name: "Unavailable" });
+  lookups[0].succeed("127.0.0.1");
+  for (const id of [1n, 2n, 3n]) await client.createTransfer(payment(id));
+  assert.equal(lookups.length, 2);
+  lookups[1].fail(new Error("the DNS server is down"));
+  for (const id of [4n, 5n]) await client.createTransfer(payment(id));
+});
+
+test("all names are looked up before a failover", async (t) => {
+  const { client, lookups } = await startWithManualDns(t, ["seoul.test", "busan.test"]);
+  await assert.rejects(client.createTransfer(payment(1n), { timeoutMs: 200 }), { name: "Unavailable" });
+  assert.deepEqual(lookups.map(({ name }) => name), ["seoul.test", "busan.test"]);
 });
 
 test("with nock loaded, calls reach nodes and mocks, and a write that was cut is in doubt", async (t) => {
