@@ -19,35 +19,65 @@ import java.util.Queue;
  *
  * <p>A probe finds an address that accepts a TCP connection. Unless that is the first address, requests have it in
  * their URL in place of the name. The certificate must still have the name: see {@link NamedTls}.
+ *
+ * <p>The JDK looks up a URL's name for each request. So the URL also has an address while lookups are slow or fail.
  */
 final class Addresses {
     /** How long an address is tried alone before the next address joins it, as RFC 8305 recommends. */
     private static final double HEAD_START_MAX_MS = 250;
 
     /** The result of a probe, which holds until the name's addresses change or an attempt fails. */
-    private record Choice(List<InetAddress> among, URI uri) {}
+    private record Choice(List<InetAddress> among, InetAddress reachable) {}
 
     private final URI node;
+    private final boolean hasName;
+    private final Resolver resolver;
     private volatile Choice choice;
 
     Addresses(URI node) {
+        this(node, new Resolver(() -> InetAddress.getAllByName(node.getHost()))); // the JVM caches the addresses
+    }
+
+    Addresses(URI node, Resolver resolver) {
         this.node = node;
+        this.resolver = resolver;
+        hasName = !isAddress(node.getHost());
+    }
+
+    /** Returns whether a URL's host is an IP address. */
+    static boolean isAddress(String host) {
+        return host.startsWith("[") || host.matches("[0-9.]+");
+    }
+
+    /** Looks the name up in the background, because the DNS server may be down when a failover needs this node. */
+    void prepare() {
+        if (hasName) {
+            resolver.prepare();
+        }
     }
 
     /** Returns the URL for the next request. May block until {@code endsAt}, a time of {@link Threads#now}. */
     URI choose(double endsAt) throws IOException {
-        List<InetAddress> all = List.of(InetAddress.getAllByName(node.getHost())); // the JVM caches the addresses
-        if (all.size() == 1) {
+        if (!hasName) {
             return node;
+        }
+        Resolver.Result found = resolver.resolve(endsAt);
+        InetAddress reachable = chooseAmong(found.addresses(), endsAt);
+        boolean isFirst = reachable.equals(found.addresses().get(0));
+        return found.isFresh() && isFirst ? node : uriOf(reachable);
+    }
+
+    private InetAddress chooseAmong(List<InetAddress> all, double endsAt) throws IOException {
+        if (all.size() == 1) {
+            return all.get(0);
         }
         Choice known = choice;
         if (known != null && known.among().equals(all)) {
-            return known.uri();
+            return known.reachable();
         }
         InetAddress reachable = probe(all, endsAt);
-        URI uri = reachable.equals(all.get(0)) ? node : uriOf(reachable);
-        choice = new Choice(all, uri);
-        return uri;
+        choice = new Choice(all, reachable);
+        return reachable;
     }
 
     /** Makes the next request probe again. */

@@ -36,7 +36,7 @@ final class Body implements BodyPublisher {
         release().subscribe(subscriber);
     }
 
-    /** Ends the exchange. Afterwards {@link #sent} and {@link #hadConnection} don't change. */
+    /** Withholds the body unless the JDK has it. Afterwards {@link #sent} and {@link #hadConnection} don't change. */
     synchronized void close() {
         isClosed = true;
     }

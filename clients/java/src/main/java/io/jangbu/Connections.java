@@ -1,8 +1,12 @@
 package io.jangbu;
 
+import java.net.URI;
 import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse.BodyHandlers;
 import java.time.Duration;
 import java.util.concurrent.Executor;
+import java.util.concurrent.FutureTask;
 import javax.net.ssl.SSLContext;
 
 /**
@@ -12,6 +16,9 @@ import javax.net.ssl.SSLContext;
  * and the old client is shut down when its last request has ended.
  */
 final class Connections {
+    /** The time limit of a warm-up request. It is well above the 10 s that a node allows for a handshake. */
+    private static final long WARM_UP_MAX_MS = 30_000;
+
     private final SSLContext tls;
     private final Duration attemptTimeout;
     /** The pool for new requests, or {@code null} until a request needs one. */
@@ -69,18 +76,43 @@ final class Connections {
         final HttpClient http;
         private int requestCount;
         private final SelectorTracker selector = new SelectorTracker();
+        /** The latest warm-up request, or {@code null}. */
+        private FutureTask<Integer> warmUp;
 
         private Pool(SSLContext tls, Duration attemptTimeout) {
             http = HttpClient.newBuilder()
                     // With HTTP/2, a connection that hangs would hold up all calls.
                     .version(HttpClient.Version.HTTP_1_1)
-                    // A little earlier than the attempt, so that the JDK itself closes a connection that stalls.
-                    .connectTimeout(attemptTimeout.multipliedBy(9).dividedBy(10))
+                    // An attempt gives up earlier. This limit closes a stalled connection that is still open then.
+                    .connectTimeout(attemptTimeout.plusMillis(WARM_UP_MAX_MS))
                     // The JVM's proxy settings are meant for other systems, and would otherwise apply to nodes too.
                     .proxy(HttpClient.Builder.NO_PROXY)
                     .sslContext(tls)
                     .executor(selector)
                     .build();
+        }
+
+        /**
+         * Opens a connection in the background, for a node whose handshake takes longer than an attempt. The JDK keeps
+         * a connection only after a response, so this requests the API's index, which changes nothing.
+         */
+        synchronized void warmUp(Addresses addresses) {
+            if (warmUp != null && !warmUp.isDone()) {
+                return;
+            }
+            FutureTask<Integer> task = new FutureTask<>(() -> requestIndex(addresses));
+            try {
+                Threads.after(WARM_UP_MAX_MS, () -> task.cancel(true));
+                Threads.HTTP.execute(task);
+                warmUp = task;
+            } catch (OutOfMemoryError noThread) {
+                // The next attempt that times out tries again.
+            }
+        }
+
+        private Integer requestIndex(Addresses addresses) throws Exception {
+            URI index = addresses.choose(Threads.now() + WARM_UP_MAX_MS).resolve("/v1/");
+            return http.send(HttpRequest.newBuilder(index).build(), BodyHandlers.discarding()).statusCode();
         }
 
         private void shutDown() {

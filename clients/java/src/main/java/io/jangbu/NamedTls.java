@@ -30,8 +30,7 @@ final class NamedTls extends SSLContextSpi {
 
     /** Returns the settings for the host of a node's URL. */
     static SSLContext forHost(SSLContext tls, String host) {
-        boolean isAddress = host.startsWith("[") || host.matches("[0-9.]+");
-        if (isAddress) {
+        if (Addresses.isAddress(host)) {
             return tls;
         }
         String name = host.replaceFirst("\\.$", ""); // names in TLS have no final dot

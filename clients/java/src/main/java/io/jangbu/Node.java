@@ -45,6 +45,8 @@ final class Node {
     private final Connections connections;
     private final TokenSource token;
     private final ClusterId clusterId;
+    /** The longest wait for a connection. It is shorter than an attempt, so that some time is left for the response. */
+    private final double connectLimitMs;
     /** Other nodes are preferred until this time of {@link Threads#now}. It is 0 while the node works. */
     volatile double avoidedUntil;
 
@@ -56,9 +58,11 @@ final class Node {
         if (token.current() != null && uri.getScheme().equals("http")) {
             throw new InvalidRequest(token.setting, "would be sent in plain text: use https");
         }
+        connectLimitMs = attemptTimeout.toMillis() * 0.9;
         addresses = new Addresses(uri);
         connections = new Connections(NamedTls.forHost(tls, uri.getHost()), attemptTimeout);
         if (role == Role.VOTER) {
+            addresses.prepare();
             connections.prepare();
         }
     }
@@ -102,6 +106,9 @@ final class Node {
                 observed.end(0, new IOException(failed.error.detail, failed.error.getCause()));
                 if (!failed.hasReachedNode() || failed.inDoubt()) {
                     addresses.forget();
+                }
+                if (failed.why == Why.NO_CONNECTION_IN_TIME && uri.getScheme().equals("https")) {
+                    pool.warmUp(addresses);
                 }
                 boolean hasNewToken = failed.isUnauthenticated() && !Objects.equals(token.reload(), sentToken);
                 if (hasNewToken && role == Role.VOTER) {
@@ -239,9 +246,16 @@ final class Node {
             throws Failed {
         FutureTask<HttpResponse<String>> exchange = new FutureTask<>(() -> http.send(request, BodyHandlers.ofString()));
         Future<?> timer = Threads.after(limit, () -> exchange.cancel(true));
+        Future<?> connectTimer = Threads.after(connectLimitMs, () -> {
+            body.close();
+            if (!body.hadConnection()) {
+                exchange.cancel(true);
+            }
+        });
         abandoned.thenRun(() -> exchange.cancel(true));
         exchange.run();
         timer.cancel(false);
+        connectTimer.cancel(false);
         Thread.interrupted(); // clears the interrupt that `cancel` may have caused
 
         body.close();

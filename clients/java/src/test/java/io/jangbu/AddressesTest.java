@@ -10,11 +10,16 @@ import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.net.SocketTimeoutException;
+import java.net.URI;
+import java.net.UnknownHostException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.LinkedBlockingQueue;
 
 /**
  * Tests how a client reaches a node whose name has several addresses. Needs Linux, openssl, {@code java -ea}, and a
@@ -57,6 +62,7 @@ final class AddressesTest {
             test.theSecondAddressIsReachedIfTheFirstRefuses();
             test.theSecondAddressIsReachedIfTheFirstIsSilent();
             test.theCertificateMustHaveTheNameAndNotOnlyTheAddress();
+            test.theLastAddressIsUsedWhileLookupsHangOrFailAndAMovedNameIsFollowed();
             test.noProxyIsUsed();
         } finally {
             test.node.stop(0);
@@ -85,6 +91,42 @@ final class AddressesTest {
             throw new AssertionError("the certificate was accepted");
         } catch (Unavailable expected) {
             assert attemptErrors.toString().contains("matching foreign.test") : attemptErrors;
+        }
+    }
+
+    private void theLastAddressIsUsedWhileLookupsHangOrFailAndAMovedNameIsFollowed() throws IOException {
+        BlockingQueue<String> results = new LinkedBlockingQueue<>(); // each lookup waits for its result
+        Addresses addresses = new Addresses(URI.create("https://slow.test:7403"), new Resolver(() -> {
+            String result = results.take();
+            if (result.equals("failure")) {
+                throw new UnknownHostException("the DNS server is down");
+            }
+            return InetAddress.getAllByName(result);
+        }));
+        try {
+            addresses.choose(Threads.now() + 10);
+            throw new AssertionError("there is an address before the first lookup has finished");
+        } catch (SocketTimeoutException expected) {
+            results.add("127.0.0.1");
+        }
+        double endsAt = Threads.now() + 30_000;
+        awaitHost(addresses, "127.0.0.1", endsAt);
+
+        // The second lookup starts only after the first has failed.
+        results.addAll(List.of("failure", "failure"));
+        do {
+            String host = addresses.choose(endsAt).getHost();
+            assert host.equals("127.0.0.1") : host;
+            assert Threads.now() < endsAt : "the name isn't looked up again";
+        } while (!results.isEmpty());
+
+        results.add("127.0.0.4");
+        awaitHost(addresses, "127.0.0.4", endsAt);
+    }
+
+    private static void awaitHost(Addresses addresses, String host, double endsAt) throws IOException {
+        while (!addresses.choose(endsAt).getHost().equals(host)) {
+            assert Threads.now() < endsAt : "requests don't go to " + host;
         }
     }
 
