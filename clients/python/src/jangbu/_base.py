@@ -16,6 +16,7 @@ from ._dispatcher import Dispatcher
 from ._errors import InvalidRequest
 from ._hook import AttemptHook
 from ._ids import IdGenerator
+from ._tls import TlsSource
 from ._token import TokenSource
 
 Self = TypeVar("Self", bound="BaseClient")
@@ -52,7 +53,7 @@ class BaseClient:
         read_token: a reader's token for `read_endpoints`, which never get `token`; required if both are given.
         token_file, read_token_file: a file in place of either token. It is read again when it changes.
         ca: the PEM file of the cluster's own CA.
-        certificate, key: the PEM files of a client certificate.
+        certificate, key: the PEM files of a client certificate. Like `ca`, they are read again when they change.
         cluster_id: the only cluster that the client may use. By default it is that of the first node that responds.
         timeout: how long a call may take, in seconds, with its time in the queue.
         attempt_timeout: how long an attempt waits for a connection, and then for its response, in seconds.
@@ -79,16 +80,16 @@ class BaseClient:
         _check_seconds("attempt_timeout", attempt_timeout)
         own_token = TokenSource("token", token, token_file)
         replica_token = TokenSource("read_token", read_token, read_token_file)
-        first_tls = _tls_context(ca, certificate, key)
+        first_tls = TlsSource(ca, certificate, key)
         addresses = [nodes] if isinstance(nodes, str) else list(nodes)
         read_addresses = [read_endpoints] if isinstance(read_endpoints, str) else list(read_endpoints)
         shared_cluster_id = ClusterId(cluster_id)  # a child process keeps the cluster that its parent has learned
 
         def new_dispatcher() -> Dispatcher:
-            # gevent's patch replaces the class, and breaks older contexts. Only then are the files read again, because
+            # gevent's patch replaces the class, and breaks older contexts. Only then must the files be read, because
             # a child process may have lost the right to read them.
-            is_usable = type(first_tls) is ssl.SSLContext
-            tls = first_tls if is_usable else _tls_context(ca, certificate, key)
+            is_usable = type(first_tls.last()) is ssl.SSLContext
+            tls = first_tls if is_usable else TlsSource(ca, certificate, key)
             cluster = Cluster(
                 addresses, read_addresses, tls, own_token, replica_token, shared_cluster_id, attempt_timeout, on_attempt
             )
@@ -126,14 +127,6 @@ class BaseClient:
 def _runtime() -> tuple[int, type]:
     """Returns a value that changes with a fork, and with gevent's patch. Older locks and sockets are useless then."""
     return os.getpid(), ssl.SSLContext
-
-
-def _tls_context(ca: str | None, certificate: str | None, key: str | None) -> ssl.SSLContext:
-    tls = ssl.create_default_context(cafile=ca)
-    tls.set_alpn_protocols(["http/1.1"])  # which the gRPC port refuses
-    if certificate:
-        tls.load_cert_chain(certificate, key)
-    return tls
 
 
 def _check_count(name: str, value: int, least: int) -> None:

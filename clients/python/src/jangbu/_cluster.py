@@ -5,7 +5,7 @@
     overloaded                                 ─► the same node, after the delay that it asks for
     unavailable, no connection                 ─► the next node
     of the client's cluster, learned just now  ─► the same node, within the same attempt
-    token refused, and its file has a new one  ─► the same node, within the same attempt
+    credential refused, and its file is newer  ─► the same node, within the same attempt
     of another cluster                         ─► the next node
     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
 
@@ -25,7 +25,6 @@ import http.client
 import json
 import math
 import random
-import ssl
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -41,6 +40,7 @@ from ._refused import refusal
 from ._request import Request
 from ._resolver import Resolver
 from ._schema import Reason
+from ._tls import TlsSource
 from ._token import TokenSource
 
 #: The most attempts of a request that reach a node: one for each of a small cluster.
@@ -99,7 +99,7 @@ class Cluster:
         self,
         addresses: Sequence[str],
         read_addresses: Sequence[str],
-        tls: ssl.SSLContext,
+        tls: TlsSource,
         token: TokenSource,
         read_token: TokenSource,
         cluster_id: ClusterId,
@@ -115,6 +115,7 @@ class Cluster:
         _check_encrypted(read_token, self._read_endpoints.nodes)
         if read_addresses:
             _check_read_token(token.current(), read_token.current())
+        self._tls = tls
         self._token = token
         self._read_token = read_token
         self._cluster_id = cluster_id
@@ -146,6 +147,7 @@ class Cluster:
         if not node or wait <= 0:
             return _ASK_VOTERS
 
+        self._tls.current()  # reloads the files if that is due
         try:
             outcome = self._exchange(node, request, cluster_id, self._read_token.current(), sent_at + wait)
         except (_Failed, _WrongCluster):
@@ -219,18 +221,21 @@ class Cluster:
         return min(time.monotonic() + self.attempt_timeout + request.wait, request.ends_at())
 
     def _attempt(self, node: Node, request: Request) -> Any:
-        """Sends the request to one node: again if the client learns its cluster, or has a new token. Raises `_Failed`."""
+        """Sends the request to one node: again with a newly learned cluster id or credential. Raises `_Failed`."""
         if node.avoided_until:
             # One request tests the node; the others stay away until it has answered.
             node.avoided_until = max(node.avoided_until, time.monotonic() + _AVOIDED_FOR)
         while True:
             sent_cluster_id = self._cluster_id.get()
             sent_token = self._token.current()
+            sent_tls = self._tls.current()
             try:
                 outcome = self._exchange(node, request, sent_cluster_id, sent_token)
-                if request.status != 401 or self._token.reload() == sent_token:
+                if request.status != 401:
                     return outcome
-                request.status = None  # the refusal of an old token isn't final
+                if self._token.reload() == sent_token and self._tls.reload() is sent_tls:
+                    return outcome
+                request.status = None  # the refusal of an old credential isn't final
             except _WrongCluster as refused:
                 request.unseal()
                 self._cluster_id.learn(refused.cluster_id)

@@ -20,6 +20,7 @@ from typing import Any, Callable
 
 from ._dial import dial
 from ._resolver import Resolver
+from ._tls import TlsSource
 
 #: How often a request that waits for its response checks whether it was cancelled, in seconds.
 _CHECK_EVERY = 0.2
@@ -44,7 +45,7 @@ class Connection:
         host: str,
         port: int,
         resolver: Resolver,
-        tls: ssl.SSLContext | None,
+        tls: TlsSource | None,
         connect_ends_at: float,
         handshake_ends_at: float,
     ):
@@ -55,14 +56,16 @@ class Connection:
         #: Whether the connection must be closed after the last response.
         self.will_close = False
         self._is_new = True
+        self._tls = tls
+        self._context = tls.last() if tls else None
         try:
             self._socket = dial(resolver.resolve(host, port, connect_ends_at), connect_ends_at)
             try:
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                if tls:
+                if self._context:
                     self.ends_at = handshake_ends_at
                     self._socket.settimeout(self._seconds_left())
-                    self._socket = tls.wrap_socket(self._socket, server_hostname=host)
+                    self._socket = self._context.wrap_socket(self._socket, server_hostname=host)
             except BaseException:
                 self._socket.close()
                 raise
@@ -123,6 +126,10 @@ class Connection:
     def makefile(self, _mode: str) -> io.BufferedReader:
         """Returns the stream of the response. `http.client` takes the connection for a socket, and calls this."""
         return io.BufferedReader(_Reader(self))
+
+    def is_outdated(self) -> bool:
+        """Returns whether the TLS files have changed. A connection keeps the certificate that it began with."""
+        return self._tls is not None and self._tls.last() is not self._context
 
     def is_closed_by_node(self) -> bool:
         """Returns whether an idle connection has become useless. Doesn't block."""

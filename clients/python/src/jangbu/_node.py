@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -13,6 +12,7 @@ from ._connection import Connection
 from ._errors import InvalidRequest
 from ._pool import PollPool, Pool
 from ._resolver import Resolver
+from ._tls import TlsSource
 
 _ADDRESS = re.compile(
     r"(?P<scheme>https?://)?"
@@ -25,7 +25,7 @@ _ADDRESS = re.compile(
 class Node:
     """A node of the cluster. Thread-safe: each request has a connection of its own, which is kept for the next one."""
 
-    def __init__(self, address: str, resolver: Resolver, tls: ssl.SSLContext, attempt_timeout: float, setting: str):
+    def __init__(self, address: str, resolver: Resolver, tls: TlsSource, attempt_timeout: float, setting: str):
         """`setting` names the list that has the address, for an error's message."""
         parts = _ADDRESS.fullmatch(address) if isinstance(address, str) else None
         if not parts or not 0 < int(parts["port"]) < 65536:

@@ -110,7 +110,7 @@ class Pool:
 
     def _offer(self, connection: Connection) -> None:
         """Gives a free connection to the request that has waited longest, or keeps it. Needs the lock."""
-        if self._is_closed:
+        if self._is_closed or connection.is_outdated():
             connection.close()
             return
         try:
@@ -205,11 +205,11 @@ class PollPool:
 
 
 def _take_idle(idle: list[Connection]) -> Connection | None:
-    """Removes and returns the most recently used connection that the node hasn't closed."""
+    """Removes and returns the most recently used connection that is still usable."""
     with suppress(IndexError):
         while True:
             connection = idle.pop()
-            if not connection.is_closed_by_node():
+            if not connection.is_outdated() and not connection.is_closed_by_node():
                 return connection
             connection.close()
     return None

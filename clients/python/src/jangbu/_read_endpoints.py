@@ -7,12 +7,12 @@ each with connections of its own, and reads take turns on them.
 from __future__ import annotations
 
 import itertools
-import ssl
 import time
 from collections.abc import Sequence
 
 from ._node import Node
 from ._resolver import Resolver
+from ._tls import TlsSource
 
 #: The longest wait for a replica, in seconds. A request waits for at most a quarter of the time that it has left.
 REPLICA_WAIT_MAX = 0.25
@@ -28,7 +28,7 @@ _AVOIDANCE_FACTOR = 10
 class ReadEndpoints:
     """The read endpoints as one process sees them. Thread-safe."""
 
-    def __init__(self, addresses: Sequence[str], resolver: Resolver, tls: ssl.SSLContext, attempt_timeout: float):
+    def __init__(self, addresses: Sequence[str], resolver: Resolver, tls: TlsSource, attempt_timeout: float):
         repeated = list(addresses) * _NODES_PER_ADDRESS
         self.nodes = [Node(address, resolver, tls, attempt_timeout, "read_endpoints") for address in repeated]
         self._turns = itertools.count()
