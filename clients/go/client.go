@@ -14,7 +14,6 @@ package jangbu
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"os"
 	"strings"
@@ -62,7 +61,8 @@ type Config struct {
 
 	// CAFile has the cluster's certificate authority (CA), in PEM. The default is the system's CAs.
 	CAFile string
-	// CertFile and KeyFile have the client's certificate and its key, in PEM. They are read once.
+	// CertFile and KeyFile have the client's certificate and its key, in PEM.
+	// Like CAFile, they are read again when they change.
 	CertFile, KeyFile string
 	// TLS has further settings, such as GetClientCertificate. The three files take precedence over its fields.
 	TLS *tls.Config
@@ -159,29 +159,4 @@ func (c *Config) checkBounds() error {
 		return invalid("QueueMax", "must not be negative")
 	}
 	return cmp.Or(checkDuration("Timeout", c.Timeout), checkDuration("AttemptTimeout", c.AttemptTimeout))
-}
-
-func (c *Config) loadTLS() (*tls.Config, error) {
-	settings := cmp.Or(c.TLS, &tls.Config{}).Clone()
-	settings.NextProtos = []string{"http/1.1"}
-	if c.CAFile != "" {
-		pem, err := os.ReadFile(c.CAFile)
-		if err != nil {
-			return nil, invalid("CAFile", "%v", err)
-		}
-		settings.RootCAs = x509.NewCertPool()
-		if !settings.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, invalid("CAFile", "%s has no certificate in PEM", c.CAFile)
-		}
-	}
-	if c.CertFile != "" || c.KeyFile != "" {
-		certificate, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
-		if err != nil {
-			return nil, invalid("CertFile", "can't be loaded together with KeyFile: %v", err)
-		}
-		settings.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return &certificate, nil
-		}
-	}
-	return settings, nil
 }

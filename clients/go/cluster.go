@@ -2,7 +2,7 @@
 //
 //	a result, a refusal, malformed, forbidden ─► return it
 //	overloaded                                ─► the same node, after the delay that it asks for
-//	the cluster's id or a new token is known  ─► the same node, within the same attempt
+//	the cluster's id or a credential is new   ─► the same node, within the same attempt
 //	unavailable, unreachable, another cluster ─► the next node
 //	cut, silent, or no response of a node     ─► the next node; the request is now in doubt
 //
@@ -45,7 +45,7 @@ type cluster struct {
 }
 
 func newCluster(config *Config) (*cluster, error) {
-	settings, err := config.loadTLS()
+	settings, err := loadTLS(config)
 	if err != nil {
 		return nil, err
 	}
@@ -124,15 +124,17 @@ func backoff(retriesAfterFirstRound int) time.Duration {
 	return rand.N(min(pauseMax, pauseMin<<doublings))
 }
 
-// attempt sends the request to one voter, and again if the response leads to the cluster's id or to a new token.
+// attempt sends the request to one voter, and again if the response leads to the cluster's id or a new credential.
 func (c *cluster) attempt(ctx context.Context, voter *node, f *flight) outcome {
 	ctx, cancel := context.WithTimeout(ctx, min(c.attemptTimeout+f.wait, time.Until(f.deadline)))
 	defer cancel()
 	c.noteAttempt(voter)
 	for {
 		sent := envelope{clusterID: c.currentID(), token: voter.token.get(tokenAgeMax)}
+		sentTLS := voter.tlsSettings(tlsAgeMax)
 		result := voter.exchange(ctx, f, sent)
-		if result.status == http.StatusUnauthorized && !result.inDoubt && voter.token.get(0) != sent.token {
+		isUnauthenticated := result.status == http.StatusUnauthorized && !result.inDoubt
+		if isUnauthenticated && (voter.token.get(0) != sent.token || voter.tlsSettings(0) != sentTLS) {
 			f.unseal()
 			continue
 		}

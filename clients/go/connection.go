@@ -38,7 +38,8 @@ type response struct {
 // connection carries one request at a time. Its goroutine always reads, and so notices if an idle connection ends.
 type connection struct {
 	socket     net.Conn
-	stream     net.Conn // the socket, or TLS over it
+	stream     net.Conn    // the socket, or TLS over it
+	settings   *tls.Config // the result of pool.tlsSettings at the handshake
 	responses  chan response
 	isReusable bool
 }
@@ -115,9 +116,10 @@ func provesUnread(err error) bool {
 
 // pool keeps the idle connections to one address. The queue bounds how many connections are in use.
 type pool struct {
-	address string
-	names   *resolver
-	tls     *tls.Config // nil for plain text
+	address    string
+	names      *resolver
+	tls        *tlsSource // nil for plain text
+	serverName string
 
 	mu       sync.Mutex
 	idle     []*connection
@@ -146,7 +148,10 @@ func (p *pool) take(ctx context.Context) (*connection, error) {
 
 // handshake blocks until a new connection has TLS. After an error, the caller must not use or close the connection.
 func (p *pool) handshake(ctx context.Context, opened *connection) error {
-	secured := tls.Client(opened.socket, p.tls)
+	opened.settings = p.tlsSettings(tlsAgeMax)
+	named := opened.settings.Clone()
+	named.ServerName = p.serverName
+	secured := tls.Client(opened.socket, named)
 	opened.stream = secured
 	finished := make(chan error, 1)
 	go func() { finished <- secured.HandshakeContext(context.WithoutCancel(ctx)) }()
@@ -190,13 +195,23 @@ func (p *pool) continueHandshake(opened *connection, finished <-chan error) {
 	}()
 }
 
+// tlsSettings returns what tlsSource.get does, or nil for plain text.
+func (p *pool) tlsSettings(ageMax time.Duration) *tls.Config {
+	if p.tls == nil {
+		return nil
+	}
+	return p.tls.get(ageMax)
+}
+
 func (p *pool) takeIdle() *connection {
+	settings := p.tlsSettings(tlsAgeMax)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(p.idle) > 0 {
 		newest := p.idle[len(p.idle)-1]
 		p.idle = p.idle[:len(p.idle)-1]
-		if len(newest.responses) == 0 {
+		// A connection keeps the certificate that it began with, so it is replaced when the files change.
+		if len(newest.responses) == 0 && newest.settings == settings {
 			return newest
 		}
 		newest.close()

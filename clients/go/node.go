@@ -5,7 +5,6 @@ package jangbu
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -23,7 +22,7 @@ type node struct {
 	avoidedUntil time.Time
 }
 
-func newNodes(setting string, addresses []string, names *resolver, settings *tls.Config, token *token) ([]*node, error) {
+func newNodes(setting string, addresses []string, names *resolver, settings *tlsSource, token *token) ([]*node, error) {
 	var nodes []*node
 	for _, address := range addresses {
 		parsed, ok := parseAddress(address)
@@ -37,10 +36,8 @@ func newNodes(setting string, addresses []string, names *resolver, settings *tls
 			token: token,
 		}
 		if parsed.Scheme == "https" {
-			added.tls = settings.Clone()
-			if added.tls.ServerName == "" {
-				added.tls.ServerName = parsed.Hostname()
-			}
+			added.tls = settings
+			added.serverName = cmp.Or(settings.base.ServerName, parsed.Hostname())
 		} else if token.text != "" {
 			return nil, invalid(token.setting, "would be sent in plain text: use https")
 		}
