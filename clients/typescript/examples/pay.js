@@ -1,13 +1,11 @@
 // Opens two accounts and pays from one to the other: node examples/pay.js
 // Its cluster: JANGBU_HTTP_ENDPOINTS, the listen.api of each node, separated by commas.
 // Its credentials: JANGBU_CA, and JANGBU_TOKEN or JANGBU_CERT and JANGBU_KEY, as `jangbu dev env` sets them.
-import { readFileSync } from "node:fs";
 import { Client } from "jangbu";
 
 const nodes = process.env.JANGBU_HTTP_ENDPOINTS?.split(",") ?? [];
-const { JANGBU_CA, JANGBU_CERT, JANGBU_KEY, JANGBU_TOKEN: token } = process.env;
-const [ca, certificate, key] = [JANGBU_CA, JANGBU_CERT, JANGBU_KEY].map((path) => path && readFileSync(path));
-const client = new Client(nodes, { ca, certificate, key, token });
+const { JANGBU_CA: caFile, JANGBU_CERT: certificateFile, JANGBU_KEY: keyFile, JANGBU_TOKEN: token } = process.env;
+const client = new Client(nodes, { caFile, certificateFile, keyFile, token });
 for (const id of [1n, 2n]) await client.createAccount({ id, ledger: 700, code: 1 });
 
 // In an application, this is the order's number. A retry with the same number never moves money twice.

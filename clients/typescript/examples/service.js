@@ -46,8 +46,8 @@ class Orders {
 }
 
 const [path, port, ...nodes] = process.argv.slice(2);
-const { JANGBU_CA: ca, JANGBU_TOKEN: token } = process.env;
-const client = new Client(nodes, { ca: ca && readFileSync(ca), token });
+const { JANGBU_CA: caFile, JANGBU_TOKEN: token } = process.env;
+const client = new Client(nodes, { caFile, token });
 const orders = new Orders(path);
 
 /** Pays an open order, or finds that it was paid. Returns the order. */

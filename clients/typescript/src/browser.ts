@@ -1,7 +1,7 @@
 // HTTP for browsers. They don't tell whether a request was sent, so after any failure it may have been carried out.
 
 import { InvalidRequest } from "./errors.ts";
-import type { ConnectionPool, HttpRequest, HttpResponse, RunInContext, TlsSettings } from "./platform.ts";
+import type { ConnectionPool, CurrentTls, HttpRequest, HttpResponse, RunInContext } from "./platform.ts";
 
 export const randomBytes = (count: number): Uint8Array => crypto.getRandomValues(new Uint8Array(count));
 
@@ -21,6 +21,9 @@ export function readTextFile(): never {
   throw new Error("a browser has no files");
 }
 
+// A browser has no files whose contents would need a check.
+export function checkCredentials(): void {}
+
 // A browser looks up names by itself.
 export class Resolver {
   add(): void {}
@@ -30,7 +33,8 @@ export class Connections implements ConnectionPool {
   // If a reused connection breaks, a browser resends the request by itself, and reports only the second response.
   static mayResend = true;
 
-  constructor(credentials: TlsSettings) {
+  constructor(currentTls: CurrentTls) {
+    const credentials = currentTls();
     for (const name of ["ca", "certificate", "key"] as const) {
       if (credentials[name]) throw new InvalidRequest(name, "browsers have their own: install it there");
     }

@@ -64,6 +64,9 @@ export class Client {
       ca,
       certificate,
       key,
+      caFile,
+      certificateFile,
+      keyFile,
       token,
       tokenFile,
       readToken,
@@ -88,7 +91,8 @@ export class Client {
     if (typeof batching !== "boolean") throw new InvalidRequest("batching", "must be true or false");
     if (!/^[\w.]+$/.test(read)) throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
     this.#settings = { timeoutMs, read };
-    const access = { ca, certificate, key, token, tokenFile, readToken, readTokenFile, clusterId, readEndpoints };
+    const tls = { ca, certificate, key, caFile, certificateFile, keyFile };
+    const access = { ...tls, token, tokenFile, readToken, readTokenFile, clusterId, readEndpoints };
     this.#cluster = new Cluster(nodes, { ...access, attemptTimeoutMs, connectionsMax, onAttempt });
     this.#queue = new Queue(this.#cluster, { attemptTimeoutMs, batching, batchesMax, connectionsMax, queueMax });
   }

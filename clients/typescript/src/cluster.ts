@@ -5,7 +5,7 @@
 //     overloaded                                 ─► the same node, after the delay that it asks for
 //     unavailable, no connection                 ─► the next node
 //     of the client's cluster, learned just now  ─► the same node, within the same attempt
-//     token refused, and its file has a new one  ─► the same node, within the same attempt
+//     credential refused, and its file is newer  ─► the same node, within the same attempt
 //     of another cluster                         ─► the next node
 //     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
 //
@@ -29,6 +29,7 @@ import { REPLICA_WAIT_MAX_MS, ReadEndpoints } from "./read-endpoints.ts";
 import { fromJson } from "./records.ts";
 import type { Outcome, Request } from "./request.ts";
 import { Reason } from "./schema.ts";
+import { TlsSource } from "./tls.ts";
 import { TokenSource } from "./token.ts";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
@@ -133,6 +134,7 @@ export class Absent extends InvalidRequest {}
 export class Cluster {
   readonly #nodes: Node[];
   readonly #readEndpoints: ReadEndpoints<Node>;
+  readonly #tls: TlsSource;
   readonly #token: TokenSource;
   readonly #readToken: TokenSource;
   // The cluster's id is set once: by the application, or else by the first node that reports one.
@@ -148,12 +150,14 @@ export class Cluster {
       throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
     }
     this.#clusterId = clusterId ?? UNKNOWN_CLUSTER;
+    this.#tls = new TlsSource(settings);
+    const currentTls = () => this.#tls.current();
     const resolver = new Resolver();
     const nodeOf = (setting: string, address: string): Node => ({
       url: urlOf(setting, address),
       avoidedUntil: 0,
-      connections: new Connections(settings, resolver, settings.connectionsMax),
-      pollConnections: new Connections(settings, resolver, Infinity),
+      connections: new Connections(currentTls, resolver, settings.connectionsMax),
+      pollConnections: new Connections(currentTls, resolver, Infinity),
     });
     this.#nodes = listOf(nodes).map((address) => nodeOf("nodes", address));
     this.#readEndpoints = new ReadEndpoints(listOf(readEndpoints), (address) => nodeOf("readEndpoints", address));
@@ -256,7 +260,7 @@ export class Cluster {
     return [...this.#nodes].sort(bestFirst)[0];
   }
 
-  /** Sends the request to one node: again if the client learns its cluster, or has a new token. */
+  /** Sends the request to one node: again if the client learns its cluster, or has a new credential. */
   async #attempt(node: Node, sending: Sending, limitMs: number): Promise<Outcome | Failed> {
     const { payload, signal } = sending;
     if (node.avoidedUntil) {
@@ -267,6 +271,7 @@ export class Cluster {
     while (true) {
       const sentClusterId = this.#clusterId;
       const sentToken = this.#token.current();
+      const sentTls = this.#tls.current();
       const outcome = await this.#exchange(node, sending, sentClusterId, sentToken, endsAt - performance.now());
       if (outcome instanceof WrongCluster) {
         // A browser may have sent the request before, unasked, and a proxy may have passed that one to another node.
@@ -278,7 +283,9 @@ export class Cluster {
           payload.noteWrongCluster(message);
           return new Failed(new Unavailable(message));
         }
-      } else if (!isUnauthenticated(outcome) || this.#token.reload() === sentToken) {
+      } else if (!isUnauthenticated(outcome)) {
+        return outcome;
+      } else if (this.#token.reload() === sentToken && this.#tls.reload() === sentTls) {
         return outcome;
       }
       if (signal.aborted || performance.now() >= endsAt) {

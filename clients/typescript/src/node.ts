@@ -1,14 +1,15 @@
 // HTTP for Node.js. `fetch` can't be used there: it takes no CA and no client certificate of its own.
 
 import { AsyncResource } from "node:async_hooks";
-import { createHmac } from "node:crypto";
+import { X509Certificate, createHmac, createPrivateKey } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
 import type { Socket } from "node:net";
+import { createSecureContext } from "node:tls";
 
 import type {
-  ConnectionError, ConnectionPool, HttpRequest, HttpResponse, RunInContext, TlsSettings,
+  ConnectionError, ConnectionPool, CurrentTls, HttpRequest, HttpResponse, RunInContext, TlsSettings,
 } from "./platform.ts";
 import type { Resolver } from "./resolver.ts";
 
@@ -47,6 +48,26 @@ const isHttp2 = (bytes?: Buffer) => /^00....0[47]0000000000/.test(bytes?.toStrin
 
 const toPem = (pem?: string | Uint8Array) => (ArrayBuffer.isView(pem) ? Buffer.from(pem) : pem);
 
+/** Throws unless the credentials can be parsed, and the key belongs to the certificate. */
+export function checkCredentials(credentials: TlsSettings): void {
+  const { ca, cert, key } = tlsOptionsOf(credentials);
+  createSecureContext({ cert, key });
+  // A secure context ignores a damaged CA, and a key of another algorithm than the certificate's.
+  if (ca) {
+    const certificates = ca.toString().match(/-----BEGIN CERTIFICATE[^]*?(END CERTIFICATE-----|$)/g);
+    if (!certificates) throw new Error("the CA has no certificate in PEM");
+    for (const pem of certificates) new X509Certificate(pem);
+  }
+  if (!cert && !key) return;
+  if (!cert || !key || !new X509Certificate(cert).checkPrivateKey(createPrivateKey(key))) {
+    throw new Error("the certificate and the key are not a pair");
+  }
+}
+
+function tlsOptionsOf({ ca, certificate, key }: TlsSettings) {
+  return { ca: toPem(ca), cert: toPem(certificate), key: toPem(key) };
+}
+
 function isSocketOf(agent: http.Agent, socket: Socket): boolean {
   return Object.values(agent.sockets).some((sockets) => sockets?.includes(socket));
 }
@@ -62,15 +83,39 @@ const WARM_UP_MAX_MS = 30_000;
 export class Connections implements ConnectionPool {
   static mayResend = false;
   readonly #agents: Record<string, http.Agent>;
+  readonly #agentOptions: http.AgentOptions;
+  readonly #currentTls: CurrentTls;
+  /** The credentials of the agent for HTTPS. */
+  #credentials: TlsSettings;
+  /** The agents with older credentials, whose requests may still be in flight. */
+  #retired: http.Agent[] = [];
   #addressWaitMs = ADDRESS_WAIT_SHORT_MS;
   #isWarmingUp = false;
   #isClosed = false;
 
-  constructor({ ca, certificate, key }: TlsSettings, { lookup }: Resolver, connectionsMax: number) {
+  constructor(currentTls: CurrentTls, { lookup }: Resolver, connectionsMax: number) {
     // `autoSelectFamily` tries a name's next address if one is silent. It is the default only from Node.js 20 on.
     const agent = { keepAlive: true, noDelay: true, autoSelectFamily: true, maxSockets: connectionsMax, lookup };
-    const tls = { ca: toPem(ca), cert: toPem(certificate), key: toPem(key) };
-    this.#agents = { "http:": new http.Agent(agent), "https:": new https.Agent({ ...agent, ...tls }) };
+    this.#agentOptions = agent;
+    this.#currentTls = currentTls;
+    this.#credentials = currentTls();
+    this.#agents = { "http:": new http.Agent(agent), "https:": this.#newHttpsAgent() };
+  }
+
+  #newHttpsAgent(): https.Agent {
+    return new https.Agent({ ...this.#agentOptions, ...tlsOptionsOf(this.#credentials) });
+  }
+
+  /** Replaces the agent if the credentials have changed, because its connections and sessions keep the old ones. */
+  #updateCredentials(): void {
+    const credentials = this.#currentTls();
+    if (credentials === this.#credentials) return;
+    this.#credentials = credentials;
+    this.closeIdle();
+    const old = this.#agents["https:"];
+    old.maxFreeSockets = 0; // closes each busy connection after its response
+    this.#retired = [...this.#retired, old].filter((agent) => Object.keys(agent.sockets).length > 0);
+    this.#agents["https:"] = this.#newHttpsAgent();
   }
 
   /**
@@ -78,6 +123,7 @@ export class Connections implements ConnectionPool {
    * Calls `takeBody` when there is a connection, and sends nothing before.
    */
   request(url: URL, { method, headers, takeBody, signal }: HttpRequest): Promise<HttpResponse> {
+    this.#updateCredentials();
     return new Promise((resolve, reject) => {
       const addressWaitMs = this.#addressWaitMs;
       let hasTcpConnection = false;
@@ -173,6 +219,6 @@ export class Connections implements ConnectionPool {
 
   close(): void {
     this.#isClosed = true;
-    for (const agent of Object.values(this.#agents)) agent.destroy();
+    for (const agent of [...Object.values(this.#agents), ...this.#retired]) agent.destroy();
   }
 }

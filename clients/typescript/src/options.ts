@@ -136,6 +136,12 @@ export interface Settings {
   ca?: string | Uint8Array;
   certificate?: string | Uint8Array;
   key?: string | Uint8Array;
+  /** The path of a file, in place of `ca`. The file is read again when it changes. Browsers refuse it. */
+  caFile?: string;
+  /** The path of a file, in place of `certificate`. The file is read like `caFile`. */
+  certificateFile?: string;
+  /** The path of a file, in place of `key`. The file is read like `caFile`. */
+  keyFile?: string;
   /** The only cluster that the client may use. If left out, it is that of the first node that responds. */
   clusterId?: string;
   /** The addresses of read replicas. A read goes there first, and after any failure to the other nodes. */

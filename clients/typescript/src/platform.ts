@@ -4,6 +4,9 @@ import type { Settings } from "./options.ts";
 
 export type TlsSettings = Pick<Settings, "ca" | "certificate" | "key">;
 
+/** Returns the credentials to use now. They are the same object until a file changes. */
+export type CurrentTls = () => TlsSettings;
+
 /** Runs a function in an asynchronous context that was captured earlier. */
 export type RunInContext = <Result>(action: () => Result) => Result;
 

@@ -9,6 +9,7 @@ import https from "node:https";
 import net from "node:net";
 import { tmpdir } from "node:os";
 import { test } from "node:test";
+import { fileURLToPath } from "node:url";
 
 import { Client } from "jangbu";
 
@@ -70,6 +71,14 @@ test("after a failure to connect, an address gets more time to answer", async (t
   assert.equal((await client.createTransfer(payment(7n))).status, "created");
   const waitsMs = connect.mock.calls.map((call) => call.arguments[0].autoSelectFamilyAttemptTimeout);
   assert.deepEqual(waitsMs.slice(0, 2), [250, 1_000]);
+});
+
+test("TLS files must be usable when the client is made", () => {
+  const refuses = (settings, field) => assert.throws(() => new Client("localhost:7403", settings), { field });
+  const notPem = fileURLToPath(import.meta.url);
+  refuses({ keyFile: `${notPem}.missing` }, "keyFile");
+  refuses({ caFile: notPem, ca: "text" }, "caFile");
+  refuses({ caFile: notPem }, "tls");
 });
 
 /** Resolves to a client that needs a new connection for each call, and to its lookups, which the test must finish. */

@@ -5,7 +5,6 @@
 //     ../conformance/node.py node --conditions=browser test/vectors.js     with the `fetch` of browsers
 
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
 import { connect } from "node:net";
 import { createInterface } from "node:readline";
 
@@ -214,10 +213,8 @@ async function report(client, call) {
 
 for await (const line of createInterface({ input: process.stdin })) {
   const script = JSON.parse(line);
-  const { nodes, ...settings } = fromJson(script.client);
-  for (const name of ["ca", "certificate", "key"]) {
-    if (script.client[name]) settings[name] = readFileSync(script.client[name]);
-  }
+  const { nodes, ca, certificate, key, ...others } = fromJson(script.client);
+  const settings = { ...others, caFile: ca, certificateFile: certificate, keyFile: key };
   const client = nodes.length > 0 ? new Client(nodes, settings) : undefined;
   const reports = [];
   for (const call of script.calls) reports.push(await report(client, call));
