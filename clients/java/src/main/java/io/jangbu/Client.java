@@ -18,7 +18,6 @@ import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
-import javax.net.ssl.SSLContext;
 
 /**
  * A client of one cluster, for all threads of an application. Retries each call on one node after another, and sends
@@ -107,13 +106,13 @@ public final class Client implements AutoCloseable {
             return token == null ? null : token.strip(); // a token's file ends with a newline
         }
 
-        /** Sets the cluster's own CA, a PEM file. */
+        /** Sets the cluster's own CA, a PEM file. The file is read again when it changes. */
         public Builder ca(Path file) {
             ca = file;
             return this;
         }
 
-        /** Sets a client certificate and its key, PEM files. */
+        /** Sets a client certificate and its key, PEM files. The files are read again when they change. */
         public Builder certificate(Path certificate, Path key) {
             this.certificate = certificate;
             this.key = key;
@@ -227,7 +226,7 @@ public final class Client implements AutoCloseable {
             if (!readEndpoints.isEmpty()) {
                 checkReadToken(ownToken.current(), replicaToken.current());
             }
-            SSLContext tls = Tls.context(ca, certificate, key);
+            TlsSource tls = new TlsSource(ca, certificate, key);
             ClusterId cluster = new ClusterId(clusterId);
             ReadEndpoints replicas = new ReadEndpoints(readEndpoints, cluster,
                     address -> new Node(Role.READ_REPLICA, address, tls, attemptTimeout, replicaToken, cluster));

@@ -19,21 +19,28 @@ final class Connections {
     /** The time limit of a warm-up request. It is well above the 10 s that a node allows for a handshake. */
     private static final long WARM_UP_MAX_MS = 30_000;
 
-    private final SSLContext tls;
+    private final TlsSource tls;
+    private final String host;
     private final Duration attemptTimeout;
     /** The pool for new requests, or {@code null} until a request needs one. */
     private Pool current;
     private boolean isClosed;
 
-    Connections(SSLContext tls, Duration attemptTimeout) {
+    Connections(TlsSource tls, String host, Duration attemptTimeout) {
         this.tls = tls;
+        this.host = host;
         this.attemptTimeout = attemptTimeout;
     }
 
     /** Makes the pool and its thread now, so that the next request needn't. Opens no connection. */
     synchronized void prepare() {
+        SSLContext context = tls.current();
+        // A connection keeps the certificate that it began with, so the pool is replaced when the files change.
+        if (current != null && current.tls != context) {
+            retireCurrent();
+        }
         if (current == null) {
-            current = new Pool(tls, attemptTimeout);
+            current = new Pool(context, host, attemptTimeout);
         }
     }
 
@@ -65,6 +72,10 @@ final class Connections {
     /** Closes the connections, as soon as no request uses them. */
     synchronized void close() {
         isClosed = true;
+        retireCurrent();
+    }
+
+    private void retireCurrent() {
         if (current != null && current.requestCount == 0) {
             current.shutDown();
         }
@@ -74,12 +85,14 @@ final class Connections {
     /** An HTTP client of the JDK, with its connections. */
     static final class Pool {
         final HttpClient http;
+        final SSLContext tls;
         private int requestCount;
         private final SelectorTracker selector = new SelectorTracker();
         /** The latest warm-up request, or {@code null}. */
         private FutureTask<Integer> warmUp;
 
-        private Pool(SSLContext tls, Duration attemptTimeout) {
+        private Pool(SSLContext tls, String host, Duration attemptTimeout) {
+            this.tls = tls;
             http = HttpClient.newBuilder()
                     // With HTTP/2, a connection that hangs would hold up all calls.
                     .version(HttpClient.Version.HTTP_1_1)
@@ -87,7 +100,7 @@ final class Connections {
                     .connectTimeout(attemptTimeout.plusMillis(WARM_UP_MAX_MS))
                     // The JVM's proxy settings are meant for other systems, and would otherwise apply to nodes too.
                     .proxy(HttpClient.Builder.NO_PROXY)
-                    .sslContext(tls)
+                    .sslContext(NamedTls.forHost(tls, host))
                     .executor(selector)
                     .build();
         }

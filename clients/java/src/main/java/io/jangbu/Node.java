@@ -29,7 +29,6 @@ import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.stream.Stream;
-import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLException;
 
 /** A node's address. Makes one attempt of a request there, and classifies the response. */
@@ -43,6 +42,7 @@ final class Node {
     private final Role role;
     private final Addresses addresses;
     private final Connections connections;
+    private final TlsSource tls;
     private final TokenSource token;
     private final ClusterId clusterId;
     /** The longest wait for a connection. It is shorter than an attempt, so that some time is left for the response. */
@@ -50,9 +50,10 @@ final class Node {
     /** Other nodes are preferred until this time of {@link Threads#now}. It is 0 while the node works. */
     volatile double avoidedUntil;
 
-    Node(Role role, String address, SSLContext tls, Duration attemptTimeout, TokenSource token, ClusterId clusterId) {
+    Node(Role role, String address, TlsSource tls, Duration attemptTimeout, TokenSource token, ClusterId clusterId) {
         this.role = role;
         uri = parse(role == Role.VOTER ? "nodes" : "readEndpoints", address);
+        this.tls = tls;
         this.token = token;
         this.clusterId = clusterId;
         if (token.current() != null && uri.getScheme().equals("http")) {
@@ -60,7 +61,7 @@ final class Node {
         }
         connectLimitMs = attemptTimeout.toMillis() * 0.9;
         addresses = new Addresses(uri);
-        connections = new Connections(NamedTls.forHost(tls, uri.getHost()), attemptTimeout);
+        connections = new Connections(tls, uri.getHost(), attemptTimeout);
         if (role == Role.VOTER) {
             addresses.prepare();
             connections.prepare();
@@ -86,7 +87,7 @@ final class Node {
     }
 
     /**
-     * Sends the batch: again if the client learns its cluster, or has a new token. {@code request} gives the method
+     * Sends the batch: again with a newly learned cluster id or a new credential. {@code request} gives the method
      * and the path. Blocks until the response, for {@code limit} milliseconds, or until {@code abandoned} completes.
      * A silence of less than {@code fairLimit} milliseconds says nothing about the connections.
      */
@@ -110,8 +111,9 @@ final class Node {
                 if (failed.why == Why.NO_CONNECTION_IN_TIME && uri.getScheme().equals("https")) {
                     pool.warmUp(addresses);
                 }
-                boolean hasNewToken = failed.isUnauthenticated() && !Objects.equals(token.reload(), sentToken);
-                if (hasNewToken && role == Role.VOTER) {
+                boolean hasNewCredential = failed.isUnauthenticated()
+                        && (!Objects.equals(token.reload(), sentToken) || tls.reload() != pool.tls);
+                if (hasNewCredential && role == Role.VOTER) {
                     continue;
                 }
                 // What has ended one connection, such as a NAT's failover, has probably ended the idle ones too.

@@ -9,6 +9,7 @@ import java.security.GeneralSecurityException;
 import java.security.KeyFactory;
 import java.security.KeyStore;
 import java.security.PrivateKey;
+import java.security.Signature;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateFactory;
 import java.security.spec.InvalidKeySpecException;
@@ -56,10 +57,31 @@ final class Tls {
     private static KeyManager[] identity(Path certificate, Path key) throws GeneralSecurityException, IOException {
         KeyStore store = emptyStore();
         Certificate[] chain = certificates("certificate", certificate).toArray(Certificate[]::new);
-        store.setKeyEntry("client", privateKey(key), NO_PASSWORD, chain);
+        PrivateKey privateKey = privateKey(key);
+        if (!isPair(chain[0], privateKey)) {
+            throw new InvalidRequest("key", key + " is not the key of " + certificate);
+        }
+        store.setKeyEntry("client", privateKey, NO_PASSWORD, chain);
         KeyManagerFactory factory = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
         factory.init(store, NO_PASSWORD);
         return factory.getKeyManagers();
+    }
+
+    /** Returns whether the certificate verifies a signature of the key. A key store doesn't check that. */
+    private static boolean isPair(Certificate certificate, PrivateKey key) throws GeneralSecurityException {
+        String algorithm = switch (key.getAlgorithm()) {
+            case "EC" -> "SHA256withECDSA";
+            case "RSA" -> "SHA256withRSA";
+            default -> "Ed25519";
+        };
+        byte[] message = {1};
+        Signature signer = Signature.getInstance(algorithm);
+        signer.initSign(key);
+        signer.update(message);
+        Signature verifier = Signature.getInstance(algorithm);
+        verifier.initVerify(certificate.getPublicKey());
+        verifier.update(message);
+        return verifier.verify(signer.sign());
     }
 
     private static KeyStore emptyStore() throws GeneralSecurityException, IOException {
