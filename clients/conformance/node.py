@@ -45,6 +45,8 @@ class Request:
         # Time limits differ from run to run; all else must not.
         rest = urlencode([(name, canonical(value)) for name, value in query if name != "timeout"], safe=":")
         self.path = url.path + (f"?{rest}" if rest else "")
+        #: The common name of the client's certificate, if the connection has one.
+        self.certificate = None
         self.timeout = dict(query).get("timeout")
         id_in_path = re.match(r"/v1/(?:accounts|transfers)/(\d+)", url.path)
         #: The fields with which a node's response names the id in the path.
@@ -247,6 +249,8 @@ class Node:
             connection.sendall(b"HTTP/1.1 200 .\r\nContent-Length: 2\r\n\r\n{}")
             return True
         request = Request(self.index, line[0], line[1], headers, body)
+        if self.tls and (certificate := connection.getpeercert()):
+            request.certificate = dict(certificate["subject"][0])["commonName"]
         self.record(request)
         answers = self.answers.get(request.name) if isinstance(self.answers, dict) else self.answers
         if connection in self.dead:
@@ -306,18 +310,24 @@ class Node:
 
 
 class Credentials:
-    """A CA, the certificates of a node and of a client, and another CA that has issued neither."""
+    """Two CAs, each with the certificates of a node and of a client. The first CA has also issued `renewed`."""
 
     def __init__(self, directory):
         self.directory = directory
         for name in ("ca", "other-ca"):
             self.issue(name, "keyUsage=critical,keyCertSign,cRLSign")
-        for name in ("node", "client"):
-            self.issue(name, "subjectAltName=IP:127.0.0.1", "basicConstraints=critical,CA:false", issuer="ca")
-        self.node = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.node.load_cert_chain(f"{directory}/node.pem", f"{directory}/node.key")
-        self.node.load_verify_locations(f"{directory}/ca.pem")
-        self.node.verify_mode = ssl.CERT_REQUIRED
+        for issuer, names in {"ca": ["node", "client", "renewed"], "other-ca": ["other-node", "other-client"]}.items():
+            for name in names:
+                self.issue(name, "subjectAltName=IP:127.0.0.1", "basicConstraints=critical,CA:false", issuer=issuer)
+        self.node = self.server_context("node", "ca")
+        self.other_node = self.server_context("other-node", "other-ca")
+
+    def server_context(self, name, ca):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(f"{self.directory}/{name}.pem", f"{self.directory}/{name}.key")
+        context.load_verify_locations(f"{self.directory}/{ca}.pem")
+        context.verify_mode = ssl.CERT_REQUIRED
+        return context
 
     def issue(self, name, *extensions, issuer=None):
         command = ["openssl", "req", "-x509", "-subj", f"/CN={name}", "-days", "2", "-out", f"{name}.pem"]
@@ -334,6 +344,8 @@ class Credentials:
             if content is None:
                 path.unlink()
                 continue
+            if isinstance(content, list):  # the names of files to concatenate
+                content = "".join(Path(self.directory, source).read_text() for source in content)
             target = Path(tempfile.mkdtemp(dir=self.directory), name)
             target.write_text(content)
             link = target.with_name("link")
@@ -370,7 +382,7 @@ class Script:
                 index,
                 answers,
                 self.gate.record,
-                tls,
+                credentials.other_node if index in self.script.get("other_ca", []) else tls,
                 handshakes.get(str(index), ["serve"]),
                 credentials.write_files,
                 self.gate,
@@ -431,6 +443,9 @@ class Script:
         shown = [request.headers.get("authorization") for request in self.requests]
         if shown != self.script.get("authorizations", shown):
             yield f"the requests must have the authorizations {self.script['authorizations']}, and had {shown}"
+        presented = [request.certificate for request in self.requests]
+        if presented != self.script.get("certificates", presented):
+            yield f"the requests must have the certificates {self.script['certificates']}, and had {presented}"
         count = sum(node.accepted_count for node in self.nodes)
         if count > self.script.get("connections", count):
             yield f"it may open {self.script['connections']} connections, and opened {count}"
