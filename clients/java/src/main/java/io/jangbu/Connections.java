@@ -90,6 +90,8 @@ final class Connections {
         private final SelectorTracker selector = new SelectorTracker();
         /** The latest warm-up request, or {@code null}. */
         private FutureTask<Integer> warmUp;
+        /** When a warm-up last succeeded, as a time of {@link Threads#now}. */
+        private volatile double warmedUpAt = Double.NEGATIVE_INFINITY;
 
         private Pool(SSLContext tls, String host, Duration attemptTimeout) {
             this.tls = tls;
@@ -109,8 +111,10 @@ final class Connections {
          * Opens a connection in the background, for a node whose handshake takes longer than an attempt. The JDK keeps
          * a connection only after a response, so this requests the API's index, which changes nothing.
          */
-        synchronized void warmUp(Addresses addresses) {
-            if (warmUp != null && !warmUp.isDone()) {
+        synchronized void warmUp(Addresses addresses, double attemptStartedAt) {
+            boolean isRunning = warmUp != null && !warmUp.isDone();
+            // If a connection was opened during the attempt, another request would only take it away from the retry.
+            if (isRunning || warmedUpAt > attemptStartedAt) {
                 return;
             }
             FutureTask<Integer> task = new FutureTask<>(() -> requestIndex(addresses));
@@ -125,7 +129,9 @@ final class Connections {
 
         private Integer requestIndex(Addresses addresses) throws Exception {
             URI index = addresses.choose(Threads.now() + WARM_UP_MAX_MS).resolve("/v1/");
-            return http.send(HttpRequest.newBuilder(index).build(), BodyHandlers.discarding()).statusCode();
+            int status = http.send(HttpRequest.newBuilder(index).build(), BodyHandlers.discarding()).statusCode();
+            warmedUpAt = Threads.now();
+            return status;
         }
 
         private void shutDown() {

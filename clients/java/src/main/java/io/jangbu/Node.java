@@ -93,7 +93,8 @@ final class Node {
      */
     List<?> attempt(Request<?> request, Batch batch, double limit, double fairLimit, CompletableFuture<?> abandoned)
             throws Failed {
-        double endsAt = Threads.now() + limit;
+        double startedAt = Threads.now();
+        double endsAt = startedAt + limit;
         double overdueAt = Threads.now() + request.poll().toMillis() + fairLimit;
         while (true) {
             String sentClusterId = clusterId.get();
@@ -109,7 +110,7 @@ final class Node {
                     addresses.forget();
                 }
                 if (failed.why == Why.NO_CONNECTION_IN_TIME && uri.getScheme().equals("https")) {
-                    pool.warmUp(addresses);
+                    pool.warmUp(addresses, startedAt);
                 }
                 boolean hasNewCredential = failed.isUnauthenticated()
                         && (!Objects.equals(token.reload(), sentToken) || tls.reload() != pool.tls);
