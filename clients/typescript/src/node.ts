@@ -68,6 +68,15 @@ function tlsOptionsOf({ ca, certificate, key }: TlsSettings) {
   return { ca: toPem(ca), cert: toPem(certificate), key: toPem(key) };
 }
 
+// With TLS, Node.js may report a fast response shortly before it reports that the whole request was written.
+const FINISH_WAIT_MS = 100;
+
+/** Closes the connection if a node has refused a request before it read the body, whose rest would keep it busy. */
+function closeUnlessFinished(request: http.ClientRequest): void {
+  const timer = setTimeout(() => request.destroy(), FINISH_WAIT_MS);
+  request.once("finish", () => clearTimeout(timer));
+}
+
 function isSocketOf(agent: http.Agent, socket: Socket): boolean {
   return Object.values(agent.sockets).some((sockets) => sockets?.includes(socket));
 }
@@ -90,6 +99,8 @@ export class Connections implements ConnectionPool {
   /** The agents with older credentials, whose requests may still be in flight. */
   #retired: http.Agent[] = [];
   #addressWaitMs = ADDRESS_WAIT_SHORT_MS;
+  /** Whether a handshake has timed out since the last warm-up began. */
+  #needsWarmUp = false;
   #isWarmingUp = false;
   #isClosed = false;
 
@@ -156,8 +167,7 @@ export class Connections implements ConnectionPool {
           const requestId = response.headers["jangbu-request-id"]?.toString();
           const text = Buffer.concat(chunks).toString();
           resolve({ status: response.statusCode ?? 0, type, requestId, text, closeConnection });
-          // A node has refused the request before it read the body. The unsent rest would keep the connection busy.
-          if (!attempt.writableFinished) attempt.destroy();
+          if (!attempt.writableFinished) closeUnlessFinished(attempt);
         });
       });
 
@@ -174,7 +184,10 @@ export class Connections implements ConnectionPool {
         // An interceptor such as nock substitutes a socket that connects only after it has the request.
         // On such a socket, the request counts as sent from the start.
         if (socket.connecting && isSocketOf(agent, socket)) {
-          socket.once("connect", () => (hasTcpConnection = true));
+          socket.once("connect", () => {
+            hasTcpConnection = true;
+            if (this.#needsWarmUp) runOutsideCallers(() => this.#warmUp(url));
+          });
           socket.once(url.protocol === "https:" ? "secureConnect" : "connect", send);
         } else {
           send();
@@ -187,7 +200,9 @@ export class Connections implements ConnectionPool {
       signal.addEventListener("abort", () => {
         fail(new Error("aborted"));
         const isInHandshake = hasTcpConnection && !isConnected;
-        if (isInHandshake) runOutsideCallers(() => this.#warmUp(url));
+        if (!isInHandshake) return;
+        this.#needsWarmUp = true;
+        runOutsideCallers(() => this.#warmUp(url));
       });
     });
   }
@@ -197,9 +212,12 @@ export class Connections implements ConnectionPool {
    * connection only after a response, so this requests the API's index, which changes nothing and needs no token.
    */
   #warmUp(url: URL): void {
-    if (this.#isWarmingUp || this.#isClosed) return;
-    this.#isWarmingUp = true;
     const agent = this.#agents["https:"];
+    // The request would take an idle connection away from the calls, instead of opening another.
+    const hasIdle = Object.keys(agent.freeSockets).length > 0;
+    if (hasIdle || this.#isWarmingUp || this.#isClosed) return;
+    this.#needsWarmUp = false;
+    this.#isWarmingUp = true;
     agent.maxSockets += 1; // so that no call waits behind a stalled warm-up
     const options = { agent, signal: AbortSignal.timeout(WARM_UP_MAX_MS) };
     const warmUp = https.get(new URL("/v1/", url), options, (response) => response.resume());
