@@ -15,6 +15,7 @@ mod customer;
 pub mod deposition;
 mod finisher;
 pub mod forger;
+pub mod liveness;
 pub mod member_changes;
 mod operator;
 mod operator_api;

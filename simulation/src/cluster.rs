@@ -21,6 +21,7 @@ mod health;
 mod hosts;
 mod inject;
 mod lifecycle;
+mod liveness;
 mod machines;
 mod member_changes;
 mod messages;
@@ -66,7 +67,7 @@ use crate::{
     message_faults::MessageFaults,
     plan::{DataCenter, Engine, Fault, Kind, Latency, Plan},
     random::Rng,
-    recorder::{Phase, Recorder},
+    recorder::{Liveness, Phase, Recorder},
     system_clock::SystemClock,
     time::EPOCH_NS,
     vouchers,
@@ -475,7 +476,7 @@ impl<'a> Cluster<'a> {
         elapsed.as_millis() as u64
     }
 
-    /// Injects the faults that are due, and ends all faults when the time of the load is over.
+    /// Injects the faults that are due, and ends all faults after the load and its liveness phase.
     fn continue_load(&mut self, now_ms: u64) {
         let began_ms = *self.load_began_ms.get_or_insert(now_ms);
         let load_ms = now_ms - began_ms;
@@ -489,8 +490,12 @@ impl<'a> Cluster<'a> {
         }
         self.depose_on_request(now_ms);
 
-        if load_ms >= self.plan.duration_ms {
+        if load_ms >= self.plan.duration_ms && self.recorder.is_injecting_faults() {
             self.report_unfinished_faults();
+            let liveness = self.begin_liveness_phase(now_ms);
+            self.recorder.data().liveness = liveness;
+        }
+        if self.recorder.data().liveness == Liveness::Over {
             self.heal(now_ms);
         }
     }

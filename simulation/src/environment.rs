@@ -31,9 +31,10 @@ use tokio::sync::oneshot;
 
 use crate::{
     cpu::{Core, Cpu},
-    message_faults::MessageFaults,
+    message_faults::{MessageFaults, host_of},
     random::Rng,
     time::{EPOCH_NS, NS_PER_MS, now_ns},
+    wires::Wires,
 };
 
 pub const CLIENT_PORT: u16 = 7400;
@@ -61,6 +62,8 @@ pub struct SimTransport {
     /// Outgoing connections pass through a relay if the plan has faults on messages.
     pub relay: Option<RelayConfig>,
     pub cpu: Cpu,
+    /// The links to other nodes, if this is the transport of a node.
+    pub wires: Option<Wires>,
     /// The token that gives a client its name.
     pub token: Option<TokenSource>,
 }
@@ -76,6 +79,9 @@ pub struct RelayConfig {
 impl SimTransport {
     /// Returns whether a firewall fault drops a new connection to `address`. The client port is never blocked.
     fn is_firewalled(&self, address: &str) -> bool {
+        if self.wires.as_ref().is_some_and(|wires| wires.is_blocked(host_of(address))) {
+            return true;
+        }
         let Some(RelayConfig { host, faults }) = &self.relay else { return false };
         let Some((other_host, port)) = address.rsplit_once(':') else { return false };
         port.parse() != Ok(CLIENT_PORT) && faults.blocks(host, other_host)
@@ -117,8 +123,12 @@ impl Transport for SimTransport {
 
             let connection = Box::new(turmoil::net::TcpStream::connect(address.as_str()).await?) as Io;
             let connection = transport.cpu.throttle(Core::Peers, connection);
-            Ok(match transport.relay {
-                Some(RelayConfig { host, faults }) => relay::intercept(faults, &host, address, connection),
+            let connection = match transport.relay {
+                Some(RelayConfig { host, faults }) => relay::intercept(faults, &host, address.clone(), connection),
+                None => connection,
+            };
+            Ok(match transport.wires {
+                Some(wires) => wires.carry(host_of(&address), connection),
                 None => connection,
             })
         })
@@ -220,6 +230,8 @@ struct DelayState {
     rng: Rng,
     /// The longest delay that a fault adds to each piece of work.
     slow_ms: u64,
+    /// The exact delay that a fault adds to each piece of work, by lane.
+    lane_delays_ms: [u64; LANES.len()],
     /// No work begins before this time.
     paused_until_ns: u64,
     /// Nothing is written before this time. What is in memory can be read and applied.
@@ -246,7 +258,13 @@ const SLOW_PERCENT_MIN: u64 = 30;
 
 impl WorkDelays {
     pub fn new(rng: Rng) -> Self {
-        Self(Arc::new(Mutex::new(DelayState { rng, slow_ms: 0, paused_until_ns: 0, disk_hangs_until_ns: 0 })))
+        Self(Arc::new(Mutex::new(DelayState {
+            rng,
+            slow_ms: 0,
+            lane_delays_ms: Default::default(),
+            paused_until_ns: 0,
+            disk_hangs_until_ns: 0,
+        })))
     }
 
     /// Delays each piece of work by up to `ms`.
@@ -266,10 +284,26 @@ impl WorkDelays {
         state.disk_hangs_until_ns = state.disk_hangs_until_ns.max(ns);
     }
 
+    /// Delays each piece of work of one lane by `ms`. The change also applies to work that is waiting already.
+    pub fn delay_lane(&self, lane: Lane, ms: u64) {
+        self.state().lane_delays_ms[lane as usize] = ms;
+    }
+
+    /// Makes a pause or a hang that is in progress last until [`Self::repair`].
+    pub fn prolong_stalls(&self, now_ns: u64) {
+        let state = &mut *self.state();
+        for until_ns in [&mut state.paused_until_ns, &mut state.disk_hangs_until_ns] {
+            if *until_ns > now_ns {
+                *until_ns = u64::MAX;
+            }
+        }
+    }
+
     /// Ends all delays.
     pub fn repair(&self) {
         let mut state = self.state();
         state.slow_ms = 0;
+        state.lane_delays_ms.fill(0);
         state.paused_until_ns = 0;
         state.disk_hangs_until_ns = 0;
     }
@@ -277,13 +311,20 @@ impl WorkDelays {
     /// Returns whether no fault delays any work at this time.
     pub fn are_usual(&self, at_ns: u64) -> bool {
         let state = self.state();
-        state.slow_ms == 0 && at_ns >= state.blocked_until_ns(Lane::Log)
+        let is_slow = state.slow_ms > 0 || state.lane_delays_ms.iter().any(|ms| *ms > 0);
+        !is_slow && at_ns >= state.blocked_until_ns(Lane::Log)
     }
 
     /// Waits for as long as one piece of work takes, and then until no fault blocks the lane.
     async fn delay(&self, lane: Lane) {
         tokio::time::sleep(self.draw_duration(lane)).await;
-        while now_ns() < self.state().blocked_until_ns(lane) {
+        let began_ns = now_ns();
+        let due_ns = || {
+            let state = self.state();
+            let delay_ns = state.lane_delays_ms[lane as usize] * NS_PER_MS;
+            state.blocked_until_ns(lane).max(began_ns + delay_ns)
+        };
+        while now_ns() < due_ns() {
             tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
         }
     }

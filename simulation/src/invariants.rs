@@ -273,6 +273,7 @@ pub const TABLE: &[Entry] = &[
         about: "a batched call gets neither the refusal nor the ids of another",
     },
     Entry { name: "the_digest_is_what_is_stored", about: "a recount of all that is stored gives the running digest" },
+    Entry { name: "a_healthy_majority_pays", about: "a repaired majority serves payments while all other faults last" },
     Entry { name: "payments_go_on", about: "while a majority is healthy and connected, the longest pause has a bound" },
     Entry {
         name: "vouchers_keep_their_terms",

@@ -35,5 +35,6 @@ pub mod system_clock;
 pub mod time;
 pub mod totals;
 pub mod vouchers;
+pub mod wires;
 pub mod wording;
 pub mod workload;

@@ -76,6 +76,15 @@ impl Links {
         }
     }
 
+    /// Undoes all cuts and holds of the links that have both ends among `hosts`.
+    pub fn repair_among(&mut self, hosts: &[String]) {
+        for (link, count) in self.cut.iter_mut().chain(&mut self.held) {
+            if hosts.contains(&link.from) && hosts.contains(&link.to) {
+                *count = 0;
+            }
+        }
+    }
+
     /// Returns whether messages pass in both directions.
     pub fn is_open(&self, link: &Link) -> bool {
         self.applied.get(&link.undirected()).is_none_or(|state| *state == State::default())

@@ -41,6 +41,8 @@ macro_rules! marks {
 
 marks! {
     LEADER_DIED = "a leader died" within 30;
+    MAJORITY_PROBED = "a majority was repaired while all other faults stayed" within 40;
+    SLOW_MAJORITY_PROBED = "a repaired majority kept slow syncs or little bandwidth" within 80;
     LEADER_CLOCK_STEPPED = "a leader's clock was stepped by seconds or more" within 100;
     LEADER_ISOLATED = "a leader was cut off from its peers" within 60;
     READ_IN_LOST_DATA_CENTER = "a client in a lost data centre read from a node there" within 400;

@@ -19,6 +19,7 @@ mod limits;
 mod places;
 pub mod reference;
 mod spelling;
+pub mod topologies;
 mod torn_log;
 mod validate;
 
@@ -85,6 +86,9 @@ pub struct Plan {
     pub interrupted_init: Option<InterruptedInit>,
     #[serde(rename = "fault")]
     pub faults: Vec<Fault>,
+    /// The minority whose faults stay in place during a liveness phase after the load. `None` omits that phase.
+    #[serde(default)]
+    pub stays_faulty: Option<Vec<Target>>,
     /// Bit i is set: node i begins as an older binary, which does not know the newest version of the cluster.
     #[serde(with = "spelling::node_names")]
     pub older: u32,
@@ -332,6 +336,7 @@ impl Plan {
             forges_records: false,
             interrupted_init: None,
             faults: Vec::new(),
+            stays_faulty: None,
             older: 0,
             changes_members_from_ms: None,
             leaders_max: None,
@@ -350,7 +355,10 @@ impl Plan {
     /// Returns whether the race is the only workload. Such a run sends only calls that the outside checker knows.
     pub fn only_races(&self) -> bool {
         let has_own_caller = |fault: &Fault| {
-            matches!(fault.kind, Kind::EntrySkipped | Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. })
+            matches!(
+                fault.kind,
+                Kind::EntrySkipped | Kind::FallsBehind { .. } | Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. }
+            )
         };
         let has_other_callers = self.callers_sharing > 0
             || self.repeats_chains
@@ -358,6 +366,7 @@ impl Plan {
             || self.pendings_quota.is_some()
             || self.read_replicas > 0
             || self.forges_records
+            || self.stays_faulty.is_some()
             || self.vouchers.is_some()
             || self.faults.iter().any(has_own_caller);
         self.races() && self.clients.iter().all(ClientPlan::only_races) && !has_other_callers
@@ -431,11 +440,16 @@ impl Plan {
     /// Returns whether all faults are of one kind, and an election is enough to recover from that kind.
     pub fn needs_only_an_election(&self) -> bool {
         let is_one_kind = self.faults.windows(2).all(|pair| pair[0].kind.name() == pair[1].kind.name());
-        let loses_entries = self
-            .faults
-            .iter()
-            .any(|fault| matches!(fault.kind, Kind::LargeMessagesLost { .. } | Kind::NoNewConnections { .. }));
-        is_one_kind && !loses_entries
+        let stalls_leader = |fault: &Fault| {
+            matches!(
+                fault.kind,
+                Kind::LargeMessagesLost { .. }
+                    | Kind::NoNewConnections { .. }
+                    | Kind::SlowApply { .. }
+                    | Kind::SlowFlush { .. }
+            )
+        };
+        is_one_kind && !self.faults.iter().any(stalls_leader)
     }
 
     /// Appends a fault. The caller keeps the faults in the order of their times.

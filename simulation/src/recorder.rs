@@ -73,6 +73,15 @@ pub enum Phase {
     Done,
 }
 
+/// The state of the liveness phase, which is the last part of [`Phase::Load`] (`cluster/liveness.rs`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Liveness {
+    #[default]
+    NotBegun,
+    Running,
+    Over,
+}
+
 /// A line of the trace.
 #[derive(Debug, Clone, Serialize)]
 pub struct Line {
@@ -116,6 +125,7 @@ pub enum Command {
 /// All that a run has recorded, and the state that its actors share with the cluster.
 #[derive(Default)]
 pub struct RunData {
+    pub liveness: Liveness,
     pub history: Vec<Call>,
     /// The lines of the trace.
     pub trace: Vec<Line>,
@@ -216,7 +226,12 @@ impl Recorder {
     /// dismiss its read confirmer before the majority has elected another leader.
     pub fn is_under_load(&self) -> bool {
         let is_paused = matches!(self.data().command_running, Some(Command::Grow { deposition: Some(_), .. }));
-        self.phase() == Phase::Load && !is_paused
+        self.is_injecting_faults() && !is_paused
+    }
+
+    /// Returns whether the load has begun, and neither the liveness phase nor the healing has.
+    pub fn is_injecting_faults(&self) -> bool {
+        self.phase() == Phase::Load && self.data().liveness == Liveness::NotBegun
     }
 
     pub fn enter(&self, phase: Phase) {

@@ -13,7 +13,7 @@ use jangbu_drill_plan::Plan as Drill;
 use jangbu_vouchers::terms::Scheme;
 
 use crate::{
-    plan::{Habit, KINDS, Kind, Plan, TERMS, Target, file},
+    plan::{Habit, KINDS, Kind, Plan, TERMS, Target, file, topologies},
     random::Rng,
 };
 
@@ -44,6 +44,12 @@ const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"
 
 /// The scenarios whose plan depends on the seed, so that no file can hold it.
 const SEEDED: &[SeededScenario] = &[
+    SeededScenario {
+        name: "cut-links",
+        description: "Links are cut permanently, but a majority stays fully connected, and must serve payments. Any 74 \
+            consecutive seeds cover all such topologies: one-way cuts among three voters, and two-way cuts among five.",
+        plan: topologies::plan_of,
+    },
     SeededScenario {
         name: "double-spend-varied",
         description: "The race of `double-spend`, with one to three cuts. The seed picks the data centre and the time \

@@ -1,5 +1,7 @@
 //! Disk faults: slow, hanging, full, failing, corrupted, restored and lost disks.
 
+use jangbu_raft_store::blocking::Lane;
+
 use super::{
     Cluster,
     revert::{FollowUp, Revert, VolumeSnapshot},
@@ -29,6 +31,11 @@ impl Cluster<'_> {
     pub(super) fn slow_disk(&mut self, node: Target, ms: u64) -> Revert {
         let node_index = self.resolve(node);
         Revert::Setting(Setting::SlowDisk { node_index, ms })
+    }
+
+    pub(super) fn slow_lane(&mut self, node: Target, lane: Lane, ms: u64) -> Revert {
+        let node_index = self.resolve(node);
+        Revert::Setting(Setting::SlowLane { node_index, lane, ms })
     }
 
     pub(super) fn hang_disk(&mut self, node: Target, until_ms: u64) -> Revert {

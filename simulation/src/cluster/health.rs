@@ -8,9 +8,7 @@
 //! Not here: what such a majority must achieve (`invariants/payments_go_on.rs`).
 
 use super::{Cluster, NodeBits, NodeState, has_node, node_bit, revert::Revert, settings::Setting};
-use crate::{
-    disk::DiskFaults, invariants::payments_go_on::HealthyPeriod, links::Link, recorder::Phase, time::NS_PER_MS,
-};
+use crate::{disk::DiskFaults, invariants::payments_go_on::HealthyPeriod, links::Link, time::NS_PER_MS};
 
 /// The simulated time between two checks of the majorities.
 const EVERY_MS: u64 = 10;
@@ -22,7 +20,7 @@ impl Cluster<'_> {
             return;
         }
         let now_ns = now_ms * NS_PER_MS;
-        let can_pay = self.recorder.phase() == Phase::Load && !self.is_replacing() && !self.is_growth_interrupted();
+        let can_pay = self.recorder.is_injecting_faults() && !self.is_replacing() && !self.is_growth_interrupted();
         let healthy = if can_pay { self.healthy_majorities(now_ns) } else { Vec::new() };
 
         for (majority, from_ns) in std::mem::take(&mut self.healthy_since) {
@@ -99,7 +97,8 @@ impl Cluster<'_> {
             Revert::Setting(setting) => impairs(setting, &link),
             _ => false,
         });
-        !is_impaired && self.links.is_open(&link)
+        let is_blocked = self.nodes[member].wires.is_blocked(&link.to) || self.nodes[peer].wires.is_blocked(&link.from);
+        !is_impaired && !is_blocked && self.links.is_open(&link)
     }
 }
 
@@ -116,6 +115,7 @@ fn impairs(setting: &Setting, link: &Link) -> bool {
             impaired.undirected() == link.undirected()
         }
         Setting::LargeLost { host } | Setting::Firewall { host } => *host == link.from || *host == link.to,
+        Setting::Bandwidth { .. } => true,
         _ => false,
     }
 }

@@ -35,6 +35,7 @@ use crate::{
     invariants::{Binary, Notice},
     plan::{DataCenter, Engine, Plan},
     random::Rng,
+    wires::Wires,
 };
 
 /// The newest cluster version that the older binary knows in a rehearsed upgrade.
@@ -52,6 +53,7 @@ pub(super) struct Node {
     pub(super) clock_is_right: bool,
     pub(super) delays: WorkDelays,
     pub(super) cpu: Cpu,
+    pub(super) wires: Wires,
     pub(super) engines: Arc<dyn EngineFactory>,
     /// The same engines, unless the plan uses RocksDB.
     pub(super) memory_engines: Option<Arc<MemoryEngines>>,
@@ -114,6 +116,7 @@ impl Node {
             clock_is_right: true,
             delays,
             cpu: Cpu::default(),
+            wires: Wires::default(),
             engines,
             memory_engines,
             data_dir,
@@ -167,7 +170,7 @@ impl Cluster<'_> {
         let host = Host {
             config: node.config.clone(),
             stop: node.stop.clone(),
-            transport: SimTransport { relay, cpu: node.cpu.clone(), token: None },
+            transport: SimTransport { relay, cpu: node.cpu.clone(), wires: Some(node.wires.clone()), token: None },
             disk: node.disk.clone(),
             clock: node.clock.clone(),
             delays: node.delays.clone(),

@@ -7,6 +7,8 @@
 //!
 //! Each returns how to revert the fault when its time is over (`revert.rs`).
 
+use jangbu_raft_store::blocking::Lane;
+
 use super::{
     Cluster,
     revert::{FollowUp, Revert},
@@ -46,6 +48,7 @@ impl Cluster<'_> {
         let for_ms = fault.for_ms;
         match fault.kind.clone() {
             Kind::Kill { node } => self.kill(node),
+            Kind::FallsBehind { node, mebibytes } => self.leave_behind(node, mebibytes),
             Kind::PowerOff { node } => self.power_off(node),
             Kind::PowerCut => self.power_cut(),
             Kind::EntrySkipped => self.skip_entry(now_ms),
@@ -89,9 +92,16 @@ impl Cluster<'_> {
             Kind::Swizzle => self.swizzle(for_ms, now_ms),
             Kind::Hold { a, b } => self.hold(a, b),
             Kind::SlowLink { a, b, ms } => self.slow_link(a, b, ms),
+            Kind::LowBandwidth { kbit_per_s } => Revert::Setting(Setting::Bandwidth { kbit_per_s }),
+            Kind::OneWayConnections { node, accepts } => {
+                Revert::Setting(Setting::OneWayConnections { node_index: self.resolve(node), accepts })
+            }
             Kind::Loss { a, b, permille } => self.lose_messages(a, b, permille),
 
             Kind::SlowDisk { node, ms } => self.slow_disk(node, ms),
+            Kind::SlowSyncs { ms } => Revert::Setting(Setting::SlowSyncs { ms }),
+            Kind::SlowApply { node, ms } => self.slow_lane(node, Lane::Apply, ms),
+            Kind::SlowFlush { node, ms } => self.slow_lane(node, Lane::Flush, ms),
             Kind::DiskHangs { node } => self.hang_disk(node, now_ms + for_ms),
             Kind::StorageHangs => self.hang_storage(now_ms + for_ms),
             Kind::SyncFails { node } => self.break_disk(node, |faults| faults.sync_fails = true),

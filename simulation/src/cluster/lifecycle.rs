@@ -7,7 +7,7 @@ use crate::{
     invariants::{Binary, Notice},
     marks,
     plan::{GrowthStage, Survival},
-    recorder::Command,
+    recorder::{Command, Liveness},
     time::NS_PER_MS,
 };
 
@@ -168,7 +168,9 @@ impl Cluster<'_> {
         node.failures_count += 1;
         let delay_ms = RESTART_DELAY_MS * u64::from(node.failures_count);
         node.up_at_ms = Some(now_ms + delay_ms.min(RESTART_DELAY_MS_MAX));
-        if node.lost && node.failures_count >= FAILURES_BEFORE_REPLACEMENT {
+        // The liveness phase has chosen its majority among the present voters.
+        let may_replace = self.recorder.data().liveness != Liveness::Running;
+        if node.lost && node.failures_count >= FAILURES_BEFORE_REPLACEMENT && may_replace {
             self.replace(node_index);
         }
     }

@@ -9,7 +9,10 @@ use super::{
     settings::Setting,
 };
 use crate::{
-    actors::skipped_entry::{self, StoppedLog},
+    actors::{
+        liveness::write_large_entries,
+        skipped_entry::{self, StoppedLog},
+    },
     marks,
     plan::{Survival, Target},
     recorder::Command,
@@ -23,6 +26,14 @@ impl Cluster<'_> {
     /// Kills a node's process. The machine keeps running, so unsynced writes survive.
     pub(super) fn kill(&mut self, node: Target) -> Revert {
         let node_index = self.resolve(node);
+        self.take_down(node_index, Survival::All)
+    }
+
+    /// Kills a node's process, and writes large entries that the node must copy later.
+    pub(super) fn leave_behind(&mut self, node: Target, mebibytes: u64) -> Revert {
+        let node_index = self.resolve(node);
+        let others = self.members_except(node_index);
+        self.spawn_observer("writer", write_large_entries(self.recorder.clone(), self.plan.seed, others, mebibytes));
         self.take_down(node_index, Survival::All)
     }
 

@@ -358,7 +358,7 @@ impl Cluster<'_> {
         Link { from: self.host_of(a), to: self.host_of(b) }
     }
 
-    fn hosts(&self, node_indexes: &[usize]) -> Vec<String> {
+    pub(super) fn hosts(&self, node_indexes: &[usize]) -> Vec<String> {
         node_indexes.iter().map(|node_index| self.nodes[*node_index].name.clone()).collect()
     }
 

@@ -24,7 +24,7 @@ const CRASH_LOOP_DOWN_MS: &[u64] = &[1, 50, 400];
 
 /// A part of a fault that lasts, and how to revert it.
 pub(super) struct ActiveFault {
-    until_ms: u64,
+    pub(super) until_ms: u64,
     pub(super) revert: Revert,
     /// The index of the fault in `RunData::faults`.
     pub(super) fault: usize,
@@ -206,7 +206,9 @@ impl Cluster<'_> {
         self.links.repair_all();
         self.links.apply(&self.sim);
         self.workload.borrow_mut().storm = false;
-        self.repair_machines(now_ms);
+        for node_index in 0..self.nodes.len() {
+            self.repair_machine(node_index, now_ms);
+        }
         self.reset_delays_and_losses();
 
         for node_index in 0..self.nodes.len() {
@@ -217,19 +219,19 @@ impl Cluster<'_> {
         self.recorder.enter(Phase::Healing);
     }
 
-    /// Ends the faults of all disks, CPUs and clocks, and lets the nodes that are down start again.
-    fn repair_machines(&mut self, now_ms: u64) {
-        for node in &mut self.nodes {
-            node.disk.set_faults(DiskFaults::default());
-            node.disk.set_low_space(None);
-            node.disk.remove_trap();
-            node.delays.repair();
-            node.cpu.set_speed(None);
-            node.clock.repair();
-            node.outages_count = 0;
-            if node.state == NodeState::Down {
-                node.up_at_ms = Some(now_ms);
-            }
+    /// Ends the faults of a node's disk, CPU, clock and connections, and lets the node start if it is down.
+    pub(super) fn repair_machine(&mut self, node_index: usize, now_ms: u64) {
+        let node = &mut self.nodes[node_index];
+        node.disk.set_faults(DiskFaults::default());
+        node.disk.set_low_space(None);
+        node.disk.remove_trap();
+        node.delays.repair();
+        node.cpu.set_speed(None);
+        node.clock.repair();
+        node.wires.repair();
+        node.outages_count = 0;
+        if node.state == NodeState::Down {
+            node.up_at_ms = Some(now_ms);
         }
     }
 

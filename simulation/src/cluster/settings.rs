@@ -7,12 +7,18 @@
 
 use std::time::Duration;
 
+use jangbu_raft_store::blocking::Lane;
+
 use super::{Cluster, NodeState};
-use crate::{disk::DiskFaults, links::Link, plan::RoomFor, time::NS_PER_MS};
+use crate::{disk::DiskFaults, links::Link, plan::RoomFor, time::NS_PER_MS, wires::Wires};
 
 /// A setting, with the value that one fault gives it.
 pub(super) enum Setting {
     SlowDisk { node_index: usize, ms: u64 },
+    SlowLane { node_index: usize, lane: Lane, ms: u64 },
+    SlowSyncs { ms: u64 },
+    Bandwidth { kbit_per_s: u64 },
+    OneWayConnections { node_index: usize, accepts: bool },
     SlowNode { node_index: usize, ms: u64 },
     SlowCpu { node_index: usize, bytes_per_ms: u64 },
     BrokenDisk { node_index: usize, faults: DiskFaults },
@@ -30,6 +36,12 @@ impl Cluster<'_> {
     pub(super) fn apply_setting(&mut self, setting: &Setting, now_ms: u64) {
         match setting {
             Setting::SlowDisk { node_index, ms } => self.nodes[*node_index].delays.slow_down(*ms),
+            Setting::SlowLane { node_index, lane, ms } => self.nodes[*node_index].delays.delay_lane(*lane, *ms),
+            Setting::SlowSyncs { ms } => self.delay_syncs(*ms),
+            Setting::Bandwidth { kbit_per_s } => self.set_bandwidth(Some(*kbit_per_s)),
+            Setting::OneWayConnections { node_index, accepts } => {
+                self.change_firewall(*node_index, *accepts, Wires::block)
+            }
             Setting::SlowNode { node_index, ms } => {
                 self.nodes[*node_index].delays.slow_down(*ms);
                 self.set_added_delay_of(*node_index, Duration::from_millis(*ms));
@@ -54,6 +66,28 @@ impl Cluster<'_> {
         }
     }
 
+    fn delay_syncs(&self, ms: u64) {
+        for node in &self.nodes {
+            // A write and its sync are two pieces of work.
+            node.delays.delay_lane(Lane::Log, ms.div_ceil(2));
+        }
+    }
+
+    fn set_bandwidth(&self, kbit_per_s: Option<u64>) {
+        for node in &self.nodes {
+            node.wires.set_bandwidth(kbit_per_s);
+        }
+    }
+
+    /// Blocks or unblocks the connections of a node: the outgoing ones if it still `accepts`, or else the incoming.
+    fn change_firewall(&self, node_index: usize, accepts: bool, change: fn(&Wires, &str)) {
+        let node = &self.nodes[node_index];
+        for peer in &self.nodes {
+            let (from, to) = if accepts { (node, peer) } else { (peer, node) };
+            change(&from.wires, &to.name);
+        }
+    }
+
     /// Sets the share of its messages that a link loses.
     pub(super) fn set_loss(&mut self, link: &Link, permille: u64) {
         self.sim.set_link_fail_rate(link.from.as_str(), link.to.as_str(), permille as f64 / 1_000.0);
@@ -63,6 +97,12 @@ impl Cluster<'_> {
     pub(super) fn reset_setting(&mut self, setting: Setting, now_ms: u64) {
         match setting {
             Setting::SlowDisk { node_index, .. } => self.nodes[node_index].delays.slow_down(0),
+            Setting::SlowLane { node_index, lane, .. } => self.nodes[node_index].delays.delay_lane(lane, 0),
+            Setting::SlowSyncs { .. } => self.delay_syncs(0),
+            Setting::Bandwidth { .. } => self.set_bandwidth(None),
+            Setting::OneWayConnections { node_index, accepts } => {
+                self.change_firewall(node_index, accepts, Wires::unblock)
+            }
             Setting::SlowNode { node_index, .. } => {
                 self.nodes[node_index].delays.slow_down(0);
                 self.set_added_delay_of(node_index, Duration::ZERO);

@@ -11,7 +11,6 @@ use crate::{
     disk::{LogTrap, Moment},
     marks,
     plan::{Extent, SecondCrash, Survival, Target, Tear},
-    recorder::Phase,
     time::NS_PER_MS,
 };
 
@@ -113,7 +112,7 @@ impl Cluster<'_> {
         let has_recovered = has_restarted && node.recovery.is_none();
         let is_due = has_recovered && torn.crashes.second_crash == SecondCrash::AfterRecovery;
         let is_late = now_ms >= torn.deadline_ms;
-        let is_cancelled = self.recorder.phase() != Phase::Load || node.lost || node.replaced || (is_late && !is_up);
+        let is_cancelled = !self.recorder.is_injecting_faults() || node.lost || node.replaced || (is_late && !is_up);
 
         let has_sprung = node.disk.take_log_trap_sprung();
         if has_sprung {

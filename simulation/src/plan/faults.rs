@@ -221,6 +221,35 @@ pub enum Kind {
         node: Target,
         ms: u64,
     },
+    /// Each sync of a log takes `ms` longer, on all nodes.
+    SlowSyncs {
+        ms: u64,
+    },
+    /// A node takes `ms` longer to apply each batch of entries.
+    SlowApply {
+        node: Target,
+        ms: u64,
+    },
+    /// A node takes `ms` longer for each flush of its state.
+    SlowFlush {
+        node: Target,
+        ms: u64,
+    },
+    /// Each link between two nodes has this bandwidth (`wires.rs`).
+    LowBandwidth {
+        kbit_per_s: u64,
+    },
+    /// Connections between a node and its peers open in only one direction. The others are reset.
+    OneWayConnections {
+        node: Target,
+        /// Whether the node still accepts connections and opens none, or the reverse.
+        accepts: bool,
+    },
+    /// A node is down while a client writes large entries.
+    FallsBehind {
+        node: Target,
+        mebibytes: u64,
+    },
     /// What a node writes to its disk waits until the fault is over.
     DiskHangs {
         node: Target,
@@ -417,6 +446,12 @@ pub const KINDS: &[Description] = &[
     plain("loss", "a link loses packets", 3),
     plain("pause", "a node is paused and resumed", 4),
     plain("slow-disk", "a disk becomes slow", 4),
+    plain("slow-syncs", "the logs of all nodes sync slowly", 1),
+    plain("slow-apply", "a node applies entries slowly, or not at all", 2),
+    plain("slow-flush", "a node flushes its state slowly, or not at all", 2),
+    plain("low-bandwidth", "the links between nodes have little bandwidth", 1),
+    plain("one-way-connections", "connections between a node and its peers open in only one direction", 2),
+    plain("falls-behind", "a node is down while large entries are written", 0),
     plain("disk-hangs", "a disk stalls all writes", 4),
     plain("storage-hangs", "the disks of all machines hang, and the leader dies", 3),
     plain("slow-node", "a disk and all links of its node become slow", 3),
@@ -482,6 +517,12 @@ impl Kind {
             Kind::SlowLink { .. } => "slow-link",
             Kind::Pause { .. } => "pause",
             Kind::SlowDisk { .. } => "slow-disk",
+            Kind::SlowSyncs { .. } => "slow-syncs",
+            Kind::SlowApply { .. } => "slow-apply",
+            Kind::SlowFlush { .. } => "slow-flush",
+            Kind::LowBandwidth { .. } => "low-bandwidth",
+            Kind::OneWayConnections { .. } => "one-way-connections",
+            Kind::FallsBehind { .. } => "falls-behind",
             Kind::DiskHangs { .. } => "disk-hangs",
             Kind::StorageHangs => "storage-hangs",
             Kind::Loss { .. } => "loss",

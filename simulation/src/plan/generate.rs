@@ -6,6 +6,7 @@
 //! The percentages and ranges only decide how often a situation occurs. The coverage marks (`marks.rs`) show whether it
 //! occurs often enough.
 
+mod liveness;
 mod read_replicas;
 mod sequences;
 
@@ -54,6 +55,7 @@ impl Plan {
         plan.add_places();
         plan.add_member_changes();
         plan.prepend_gradual_partition();
+        plan.add_liveness_phase();
         plan
     }
 
@@ -509,6 +511,11 @@ impl Kind {
     /// Draws the fields of the fault with this name, for a cluster of `nodes` voters.
     pub fn draw(name: &str, nodes: usize, rng: &mut Rng) -> Kind {
         let node = draw_target(nodes, rng);
+        Kind::draw_at(name, node, nodes, rng)
+    }
+
+    /// Draws the fields of a fault as [`Kind::draw`] does. A fault of a single node affects `node`.
+    fn draw_at(name: &str, node: Target, nodes: usize, rng: &mut Rng) -> Kind {
         let [a, b] = draw_link(nodes, rng);
         match name {
             "kill" => Kind::Kill { node },
@@ -565,6 +572,12 @@ impl Kind {
             "disk-hangs" => Kind::DiskHangs { node },
             "storage-hangs" => Kind::StorageHangs,
             "slow-disk" => Kind::SlowDisk { node, ms: *rng.pick(&[10, 50, 300]) },
+            "slow-syncs" => Kind::SlowSyncs { ms: *rng.pick(&[350, 700, 1_000]) },
+            "slow-apply" => Kind::SlowApply { node, ms: *rng.pick(&[300, 3_000, 3_600_000]) },
+            "slow-flush" => Kind::SlowFlush { node, ms: *rng.pick(&[300, 3_000, 3_600_000]) },
+            "low-bandwidth" => Kind::LowBandwidth { kbit_per_s: *rng.pick(&[5_000, 12_000]) },
+            "one-way-connections" => Kind::OneWayConnections { node, accepts: rng.percent(30) },
+            "falls-behind" => Kind::FallsBehind { node, mebibytes: 1 },
             "sync-fails" => Kind::SyncFails { node },
             "disk-full" => Kind::DiskFull { node },
             "disk-low" => {

@@ -34,6 +34,8 @@ const ANY: &str = "";
 const BOOLEAN: Values = Values::Other("true or false");
 const PERCENT: Values = Values::Between(1, 100);
 const DELAY_MS: Values = Values::Between(1, 10_000);
+/// A delay that exceeds the duration of its fault blocks the work until the fault ends.
+const STALL_MS: Values = Values::Between(1, 3_600_000);
 /// A clock is wrong by at most a year.
 const OFFSET_MS: Values = Values::Signed(365 * 86_400_000);
 const TEARS: Values = Values::Other(r#""prefix", "hole", "cut-header", "garbage", "scattered" or "kill""#);
@@ -72,6 +74,12 @@ const FIELDS: &[Field] = &[
     row("slow-link", "ms", "the longest delay of a message", DELAY_MS),
     row("loss", "permille", "how many of 1000 packets are lost", Values::Between(1, 1_000)),
     row("slow-disk", "ms", "the delay of the disk", DELAY_MS),
+    row("slow-syncs", "ms", "the delay of each sync", DELAY_MS),
+    row("slow-apply", "ms", "the delay of each batch of entries", STALL_MS),
+    row("slow-flush", "ms", "the delay of each flush", STALL_MS),
+    row("low-bandwidth", "kbit_per_s", "the bandwidth of each link", Values::Between(100, 1_000_000)),
+    row("one-way-connections", "accepts", "whether the node accepts connections, instead of opening them", BOOLEAN),
+    row("falls-behind", "mebibytes", "how much is written meanwhile", Values::Between(1, 64)),
     row("slow-node", "ms", "the delay of the disk and of each link", DELAY_MS),
     row("slow-cpu", "bytes_per_ms", "how fast the node receives and sends", Values::Between(1, 1_000_000)),
     row("crash-at-step", "step", "the disk operation", Values::Step),

@@ -115,7 +115,18 @@ impl Plan {
             self.validate_fault(fault, &shape).map_err(|error| anyhow!("fault[{index}].{error}"))?;
             shape.apply(&fault.kind);
         }
-        Ok(())
+        self.validate_liveness_phase(&shape)
+    }
+
+    fn validate_liveness_phase(&self, shape: &Shape) -> Result<()> {
+        let Some(minority) = &self.stays_faulty else { return Ok(()) };
+        let minority_max = shape.voters_count / 2;
+        ensure!(minority.len() <= minority_max, "stays_faulty: list at most {minority_max} of the voters");
+        ensure!(
+            self.changes_members_from_ms.is_none() && self.crowd.is_none(),
+            "stays_faulty: a liveness phase can't be combined with `changes_members_from_ms` or `crowd`"
+        );
+        minority.iter().try_for_each(|target| validate_target("stays_faulty", *target, shape))
     }
 
     fn validate_fault(&self, fault: &Fault, shape: &Shape) -> Result<()> {
