@@ -145,10 +145,7 @@ impl Listeners {
 /// Serves other nodes until the background tasks are stopped.
 fn spawn_peer_port(process: &Process, group: &Group, server: Server, listener: Listener) {
     let members = MemberAddresses::default();
-    // The members' addresses are tracked only with TLS. In plain text, any caller can pass for a member anyway.
-    if process.config.tls.is_on() {
-        process.background.spawn(members.clone().follow(group.raft.clone()));
-    }
+    process.background.spawn(members.clone().follow(group.raft.clone(), process.environment.transport.clone()));
     let listener = members.mark_connections(listener);
 
     let connection_ended = process.peers.common.connection_ended.clone();

@@ -2,8 +2,6 @@
 //!
 //! Not here: what they allow (`node/src/authorization.rs`), how certificates are issued (`issuer.rs`).
 
-mod renewal;
-
 use std::{
     io,
     path::{Path, PathBuf},
@@ -16,7 +14,6 @@ use jangbu_transport::{
     CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, TokenSource, Transport,
 };
 
-use self::renewal::RenewingTransport;
 use crate::failure::{Failure, Kind};
 
 /// A transport that opens either TLS or plain-text connections.
@@ -104,12 +101,12 @@ impl Credentials {
             Failure::new(Kind::Denied, error.to_string())
                 .advise("issue certificates with `jangbu cert`, or name others")
         })?;
-        let tls = TlsTransport::to_hosts(plain_text(), credentials.clone());
+        let tls = TlsTransport::to_hosts(plain_text(), credentials);
         let tls = match token {
             Some(token) => tls.with_token(token),
             None => tls,
         };
-        Ok(Some(Arc::new(RenewingTransport { tls, credentials })))
+        Ok(Some(Arc::new(tls)))
     }
 
     /// Returns the file in which a new token can arrive while the program runs. A pipe doesn't count, because it is
@@ -169,4 +166,48 @@ pub fn denied(message: String) -> Failure {
         "use another certificate with --cert and --key (jangbu cert show FILE shows its roles), or a token with --token-file; \
          JANGBU_CERT counts only if JANGBU_TOKEN_FILE is unset",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::StreamExt as _;
+    use jangbu_proto::identity::{Grant, Ledgers, Role, Roles};
+    use jangbu_transport::Listener;
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+    use crate::issuer::{self, Files, Validity};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_ends_with_its_certificate_and_the_next_has_the_renewed_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        issuer::for_local_cluster(dir, "demo", [(1, "127.0.0.1")].into_iter()).unwrap();
+        let ca = Files::client_ca(dir).certificate;
+        let Files { certificate, key } = Files::node_to_clients(dir, 1);
+        let files = TlsFiles { ca: ca.clone(), own: Some(CertificateFiles { certificate, key }) };
+        let server =
+            TlsTransport::to_hosts(plain_text(), TlsCredentials::open(files, ClientAuth::Required, None).unwrap());
+        let Listener { address, incoming } = server.listen("127.0.0.1:0".into()).await.unwrap();
+        tokio::spawn(incoming.for_each_concurrent(None, |mut accepted| async move {
+            let _ = tokio::io::copy(&mut accepted.io, &mut tokio::io::sink()).await;
+        }));
+
+        let grant = Grant { name: "shop".into(), roles: Roles::of([Role::Reader]), ledgers: Ledgers::All };
+        let issue = |days| issuer::client(dir, grant.clone(), Validity { days, renew: true }).unwrap();
+        let Files { certificate, key } = issue(1);
+        let credentials =
+            Credentials { ca: Some(ca), cert: Some(certificate), key: Some(key), ..Credentials::default() };
+        let client = credentials.transport().unwrap().unwrap();
+        let mut old = client.connect(address.clone()).await.unwrap();
+        issue(2);
+        let mut renewed = client.connect(address).await.unwrap();
+
+        old.write_all(b"a").await.unwrap();
+        tokio::time::advance(Duration::from_hours(24)).await;
+        old.write_all(b"a").await.unwrap_err();
+        renewed.write_all(b"a").await.unwrap();
+    }
 }

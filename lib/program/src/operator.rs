@@ -39,8 +39,14 @@ pub struct Operator {
 impl Operator {
     /// Creates a client, which connects when its first call is made.
     pub fn new(transport: &SharedTransport, address: &str, timeout: Duration) -> Result<Operator, Failure> {
-        // Commands that wait for a restarted node should notice it soon.
-        let settings = Http2Settings { connect_backoff_max: Duration::from_millis(50), ..Http2Settings::default() };
+        let settings = Http2Settings {
+            // Commands that wait for a restarted node should notice it soon.
+            connect_backoff_max: Duration::from_millis(50),
+            // These calls aren't retried, so their only attempt must allow for a slow lookup and a slow handshake.
+            lookup_timeout: Some(timeout),
+            connect_timeout: (timeout / 4).clamp(Duration::from_secs(1), Duration::from_secs(10)),
+            ..Http2Settings::default()
+        };
         let channel = jangbu_transport::channel(transport.clone(), address, &settings)
             .map_err(|malformed| Failure::usage(malformed.to_string()))?;
         Ok(Operator { address: address.to_string(), channel, timeout, cluster_id: None })

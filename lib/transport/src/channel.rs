@@ -5,7 +5,6 @@
 //! callers. The first attempt after a quiet second is made at once; each further one in quick succession waits longer.
 
 use std::{
-    io,
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll},
@@ -15,7 +14,7 @@ use std::{
 use http::{Request, Response, header::AUTHORIZATION};
 use hyper_util::rt::TokioIo;
 use jangbu_proto::Malformed;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tonic::{
     Status,
     body::Body,
@@ -24,8 +23,8 @@ use tonic::{
 use tower::Service;
 
 use crate::{
-    CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HEADERS_BYTES_MAX, Http2Settings, Io, STREAM_WINDOW_BYTES, TokenSource,
-    Transport, handshake_error::HandshakeError,
+    CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HEADERS_BYTES_MAX, Http2Settings, STREAM_WINDOW_BYTES, TokenSource,
+    Transport, dialer::Dialer, handshake_error::HandshakeError,
 };
 
 /// After this long without a connection attempt, the backoff starts again from its minimum. The time is longer than the
@@ -90,22 +89,20 @@ impl Future for ResponseFuture {
 /// transport's token is malformed.
 pub fn channel(transport: Arc<dyn Transport>, address: &str, settings: &Http2Settings) -> Result<Channel, Malformed> {
     let backoff = Backoff::new(settings);
-    let connect_timeout = settings.connect_timeout;
-    let host = address.to_owned();
     let token = transport.token().cloned();
     if let Some(token) = &token {
         token.check()?;
     }
 
+    let dialer = Arc::new(Dialer::new(transport, address, settings));
     let handshake_error = HandshakeError::default();
     let recorder = handshake_error.clone();
     let connector = tower::service_fn(move |_: http::Uri| {
-        let transport = transport.clone();
+        let dialer = dialer.clone();
         let backoff = backoff.clone();
-        let host = host.clone();
         let recorder = recorder.clone();
         async move {
-            let connected = backoff.run(connect(&*transport, host, connect_timeout)).await;
+            let connected = backoff.run(dialer.connect()).await;
             recorder.observe(connected).map(TokioIo::new)
         }
     });
@@ -134,12 +131,6 @@ fn endpoint(address: &str, settings: &Http2Settings) -> Result<Endpoint, Malform
         .max_frame_size(FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADERS_BYTES_MAX);
     Ok(endpoint)
-}
-
-async fn connect(transport: &dyn Transport, host: String, limit: Duration) -> io::Result<Io> {
-    timeout(limit, transport.connect(host))
-        .await
-        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no connection in time")))
 }
 
 /// Exponential backoff between connection attempts.

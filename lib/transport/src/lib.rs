@@ -12,10 +12,12 @@
 //! All that listens and serves needs the feature `server`, which the client library leaves out.
 //!
 //! One set of settings holds for both ends. Both send pings, because a connection whose other end was unplugged looks
-//! like an idle one. Windows and frames are sized for batches of a mebibyte.
+//! like an idle one. Windows are sized for batches of a mebibyte.
 //!
 //! Invariants
 //! * A refused connection never makes a caller spin: reconnecting backs off (`channel`).
+//! * A slow DNS lookup or handshake eventually succeeds (`resolver`, `dialer`).
+//! * A ping waits behind little data of its own host, so a slow link doesn't look dead (`FRAME_BYTES_MAX`, `tcp`).
 //! * A listener survives any error of a single connection, and closes only on request (`tcp`, `server`).
 //! * When many clients connect at once, most are served, and none waits for long (`accept_queue`).
 //! * Each client is limited in connections, concurrent calls, headers, time to start, incomplete requests and unread
@@ -27,7 +29,9 @@
 
 mod call_stream;
 mod channel;
+mod dialer;
 mod handshake_error;
+mod resolver;
 pub mod small_file;
 mod tcp;
 mod tls;
@@ -62,7 +66,7 @@ mod unread_responses;
 #[cfg(feature = "server")]
 mod usage;
 
-use std::{io, time::Duration};
+use std::{io, net::SocketAddr, time::Duration};
 
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -114,6 +118,12 @@ pub trait Transport: Send + Sync + 'static {
     /// Makes one connection to `address` (host:port). Neither retries nor times out: both are the caller's task.
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>>;
 
+    /// Resolves `address` (host:port), so that [`Self::connect`] needn't wait for a DNS server later. Returns the IP
+    /// addresses, or none if the transport doesn't use DNS.
+    fn resolve(&self, _address: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Returns the bearer token that calls send, beside the connection's certificate. A transport in plain text must
     /// have no token, because an eavesdropper would learn it.
     fn token(&self) -> Option<&TokenSource> {
@@ -163,8 +173,10 @@ pub struct Http2Settings {
     /// Whether a channel also pings while no call is in progress; servers always do. Thousands of clients that do would
     /// keep a node busy.
     pub keepalive_while_idle: bool,
-    /// The time limit of one attempt to connect.
+    /// How long a call waits for a connection. A slower connection can still serve the next call.
     pub connect_timeout: Duration,
+    /// How long a call also waits for the first DNS lookup of a name. Callers that retry don't need this.
+    pub lookup_timeout: Option<Duration>,
     /// The pause before the second of several connection attempts in quick succession; it doubles with each.
     pub connect_backoff_min: Duration,
     /// The longest pause between two connection attempts. It bounds how late a restarted node is noticed.
@@ -196,6 +208,7 @@ impl Default for Http2Settings {
             keepalive_timeout: Duration::from_secs(2),
             keepalive_while_idle: false,
             connect_timeout: Duration::from_secs(1),
+            lookup_timeout: None,
             connect_backoff_min: Duration::from_millis(20),
             connect_backoff_max: Duration::from_millis(250),
             connections_max: 10_000,
@@ -214,8 +227,8 @@ impl Default for Http2Settings {
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The flow-control window of a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
-/// The size of the largest frame. With it, a full batch takes one or two frames instead of sixty-four.
-const FRAME_BYTES_MAX: u32 = 1024 * 1024;
+/// The size of the largest frame. A ping waits for the frame that is being sent, which takes 0.2 s at 5 Mbit/s.
+const FRAME_BYTES_MAX: u32 = 128 * 1024;
 /// The limit on the headers of one call. It is enough for tokens, and for the ids of an unknown outcome. h2's own
 /// default is 16 MiB.
 pub const HEADERS_BYTES_MAX: u32 = 64 * 1024;

@@ -15,7 +15,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{Io, Transport};
+use crate::{Io, Transport, resolver};
 
 /// The time within which all addresses of a name are tried. A `connect_timeout` must be at least twice as long, so that
 /// the last address has time for its handshake. The shortest one, between the nodes of one machine, is 250 ms.
@@ -33,9 +33,13 @@ impl Transport for TcpTransport {
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
         Box::pin(async move {
-            let addresses: Vec<SocketAddr> = lookup_host(address).await?.collect();
+            let addresses: Vec<SocketAddr> = resolver::SYSTEM.resolve(&address).await?;
             Ok(Box::new(connect_to_any(&addresses).await?) as Io)
         })
+    }
+
+    fn resolve(&self, address: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { resolver::SYSTEM.resolve(&address).await })
     }
 }
 
@@ -78,6 +82,10 @@ fn without_delay(stream: TcpStream) -> TcpStream {
     // Small messages must not wait for the acknowledgement of the one before (Nagle). If this fails, the socket is
     // dead, and the next read reports that.
     let _ = stream.set_nodelay(true);
+    // By default, the kernel queues megabytes ahead of a ping, and the keepalive then closes a slow connection. This
+    // limit doesn't apply to data in flight, so it doesn't reduce the throughput over long distances.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(crate::FRAME_BYTES_MAX);
     stream
 }
 

@@ -301,10 +301,10 @@ async fn raw(served: &Served, bytes: &[u8]) -> tokio::io::DuplexStream {
 async fn large_frames_that_are_begun_on_many_connections_take_bounded_memory() {
     let served = served(Http2Settings { connections_bytes_max: 4 << 20, ..Http2Settings::default() }, Duration::ZERO);
     let honest = connected(&served).await;
-    // The head of a frame of a mebibyte, of an unknown type.
-    let begun = [preface(), vec![0x10, 0, 0, 0xff, 0, 0, 0, 0, 0]].concat();
+    // The head of a frame of the largest size, of an unknown type.
+    let begun = [&preface()[..], &FRAME_BYTES_MAX.to_be_bytes()[1..], &[0xff, 0, 0, 0, 0, 0]].concat();
     let mut connections = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..100 {
         connections.push(raw(&served, &begun).await);
     }
     let mut open_count = 0;
@@ -312,7 +312,8 @@ async fn large_frames_that_are_begun_on_many_connections_take_bounded_memory() {
         let closed = timeout(Duration::from_millis(10), connection.read_to_end(&mut Vec::new())).await.is_ok();
         open_count += usize::from(!closed);
     }
-    assert_eq!(open_count, 4);
+    // The first 64 KiB of a connection don't count, so each counts with between 64 and 128 KiB.
+    assert!((32..=64).contains(&open_count), "{open_count}");
     assert!(is_echo(ask(&honest).await));
 }
 

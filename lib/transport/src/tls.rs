@@ -16,9 +16,11 @@ mod acceptor;
 mod certificate;
 mod credentials;
 mod node_verifier;
+mod renewal;
 
 use std::{
     io,
+    net::SocketAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -48,6 +50,7 @@ pub struct TlsTransport {
 
 impl TlsTransport {
     /// Returns a transport that connects to servers whose certificate names the host or address that is connected to.
+    /// It reloads changed files for each new connection, and replaces a connection before its certificate expires.
     pub fn to_hosts(inner: Arc<dyn Transport>, credentials: Arc<TlsCredentials>) -> Self {
         Self { inner, credentials, expected: ExpectedServer::Host, token: None, accepts_http1: false }
     }
@@ -107,13 +110,27 @@ impl Transport for TlsTransport {
         let credentials = self.credentials.clone();
         let expected = self.expected.clone();
         async move {
+            // A node reloads its credentials and replaces its connections to peers itself.
+            let is_client = matches!(expected, ExpectedServer::Host);
+            if is_client {
+                renewal::reload(&credentials);
+            }
+            let expires_at_s = credentials.expires_at_s();
             let config = credentials.loaded().client_config(&expected).map_err(io::Error::other)?;
             let name = server_name(&address)?;
             let io = TlsConnector::from(Arc::new(config)).connect(name, connecting.await?).await?;
             let state = State::Open(Box::new(TlsStream::Client(io)));
-            Ok(Box::new(EncryptedIo { state, credentials, removals_count: 0 }) as Io)
+            let io: Io = Box::new(EncryptedIo { state, credentials: credentials.clone(), removals_count: 0 });
+            match expires_at_s {
+                Some(at_s) if is_client => Ok(Box::new(renewal::ExpiringIo::new(io, credentials, at_s)) as Io),
+                _ => Ok(io),
+            }
         }
         .boxed()
+    }
+
+    fn resolve(&self, address: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+        self.inner.resolve(address)
     }
 
     fn token(&self) -> Option<&TokenSource> {

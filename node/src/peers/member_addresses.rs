@@ -1,4 +1,6 @@
-//! Tells the peer port which new connections come from the addresses of members.
+//! Resolves the members' host names in advance, and tells the peer port which connections come from their addresses.
+//!
+//! The transport remembers the addresses, so a failover needs no DNS server, even for a peer that was never called.
 //!
 //! When too many connections have yet to authenticate, the port closes those of strangers first. A node that has just
 //! started has seen no member authenticate, so without this a flood could keep it out of its cluster.
@@ -17,17 +19,17 @@ use std::{
 
 use futures_util::{StreamExt as _, future::join_all};
 use jangbu_raft_store::{Raft, panics::poisoned};
-use jangbu_transport::Listener;
+use jangbu_transport::{Listener, Transport};
 use openraft::async_runtime::WatchReceiver as _;
-use tokio::{
-    net::lookup_host,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 /// How often the members' host names are resolved.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A name that takes longer to resolve must not hold up the others.
+/// How often the membership is checked. Watching it would wake this task at each of the leader's messages.
+const MEMBERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A name that takes longer to resolve must not hold up the others. Its lookup continues in the background.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The IP addresses of the members' peer ports. Clones share them.
@@ -46,19 +48,26 @@ impl MemberAddresses {
         Listener { address: listener.address, incoming: incoming.boxed() }
     }
 
-    /// Keeps the addresses current. It uses the system's resolver, and never returns.
-    pub async fn follow(self, raft: Raft) {
+    /// Resolves the names periodically, and soon after the membership has changed. Never returns.
+    pub async fn follow(self, raft: Raft, transport: Arc<dyn Transport>) {
+        let current_membership = || raft.server_metrics().borrow_watched().membership_config.clone();
         loop {
-            let membership = raft.server_metrics().borrow_watched().membership_config.clone();
+            let membership = current_membership();
             let peer_addresses = membership.nodes().map(|(_, node)| node.peer_address.clone()).collect();
-            self.resolve(peer_addresses).await;
-            sleep(RESOLVE_INTERVAL).await;
+            self.resolve(&*transport, peer_addresses).await;
+
+            let changed = async {
+                while current_membership().log_id() == membership.log_id() {
+                    sleep(MEMBERSHIP_POLL_INTERVAL).await;
+                }
+            };
+            let _ = timeout(RESOLVE_INTERVAL, changed).await;
         }
     }
 
     /// Replaces the addresses. A name that can't be resolved is left out, and connecting to it reports that.
-    async fn resolve(&self, peer_addresses: Vec<String>) {
-        let look_up = |address: String| async { timeout(RESOLVE_TIMEOUT, lookup_host(address)).await? };
+    async fn resolve(&self, transport: &dyn Transport, peer_addresses: Vec<String>) {
+        let look_up = |address: String| async { timeout(RESOLVE_TIMEOUT, transport.resolve(address)).await? };
         let lookups = join_all(peer_addresses.into_iter().map(look_up)).await;
         let resolved = lookups.into_iter().filter_map(Result::ok).flatten();
         *self.0.lock().unwrap_or_else(poisoned) = resolved.map(|address| address.ip().to_canonical()).collect();
@@ -67,7 +76,7 @@ impl MemberAddresses {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_transport::{TcpTransport, Transport as _};
+    use jangbu_transport::TcpTransport;
 
     use super::*;
 
@@ -77,7 +86,7 @@ mod tests {
         let listener = TcpTransport.listen("127.0.0.1:0".into()).await.unwrap();
         let mut listener = members.clone().mark_connections(listener);
         for (member, is_expected) in [("localhost:7401", true), ("127.0.0.2:7401", false)] {
-            members.resolve(vec![member.into()]).await;
+            members.resolve(&TcpTransport, vec![member.into()]).await;
             let _client = TcpTransport.connect(listener.address.clone()).await.unwrap();
             let accepted = listener.incoming.next().await.unwrap();
             assert_eq!(accepted.info.is_expected(), is_expected, "{member}");

@@ -40,7 +40,7 @@ pub fn check_any_answer(nodes: &[Node]) -> Result<(), Failure> {
 pub fn no_answer<'a>(endpoints: impl Iterator<Item = &'a str>) -> Failure {
     let endpoints: Vec<&str> = endpoints.collect();
     Failure::new(Kind::Unavailable, format!("no node answers at {}", endpoints.join(", ")))
-        .advise("check the addresses, and that the nodes run")
+        .advise("check the addresses, and that the nodes run; on a slow network, raise --timeout")
 }
 
 /// Returns the first named node that has a quorum, or else a member that responds. Use it for calls that any member can

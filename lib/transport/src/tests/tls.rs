@@ -218,6 +218,19 @@ async fn ends(client: &Arc<TlsCredentials>, server: &Arc<TlsCredentials>) -> (Io
 }
 
 #[tokio::test]
+async fn a_client_connects_with_replaced_files_without_being_told_to_reload_them() {
+    let [old, new] = ["old", "new"].map(ca);
+    let issue = |issuer: &Ca| certificate(issuer, "127.0.0.1", 2020..2100);
+    let client_files = Files::new(&old.pem(), &issue(&old));
+    let client = client_files.open();
+
+    let (chain, key) = issue(&new);
+    client_files.put("ca", &new.pem());
+    client_files.put_own(&chain, &key);
+    ends(&client, &Files::new(&new.pem(), &issue(&new)).open()).await;
+}
+
+#[tokio::test]
 async fn the_key_exchange_is_post_quantum_if_the_client_offers_that() {
     let root = ca("root");
     let files = Files::new(&root.pem(), &certificate(&root, "127.0.0.1", 2020..2100));
