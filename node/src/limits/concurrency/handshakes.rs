@@ -9,10 +9,13 @@
 //!
 //! The window is the number of handshakes that may begin in one round.
 //!
-//! | threads are | the next round's window    | the token bucket                       |
-//! |-------------|----------------------------|----------------------------------------|
-//! | free        | two more than were begun   | applies only if calls show an overload |
-//! | short       | half as many as were begun | applies                                |
+//! | threads are | the next round's window    |
+//! |-------------|----------------------------|
+//! | free        | two more than were begun   |
+//! | short       | half as many as were begun |
+//!
+//! The token bucket applies only while calls show an overload. Its tokens are earned by calls, so after a failover it
+//! would lock out the clients that must connect before they can call.
 //!
 //! An election, a slow network and connections that stay silent delay no thread, so they don't shrink the window.
 //!
@@ -78,8 +81,7 @@ impl Handshakes {
         if *begun_count >= self.window {
             return false;
         }
-        let needs_token = is_overloaded || Instant::now() < self.threads_short_until;
-        if needs_token && !self.bucket.admit(from) {
+        if is_overloaded && !self.bucket.admit(from) {
             return false;
         }
         *begun_count += 1;
@@ -143,11 +145,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_bucket_applies_while_threads_are_short_and_no_burst_follows() {
+    async fn each_round_admits_a_handshake_while_threads_are_short_and_no_burst_follows() {
         let mut handshakes = Handshakes::new();
         let begun_counts = rounds(&mut handshakes, 400, Duration::from_millis(30)).await;
         let in_last_ten_seconds: usize = begun_counts[200..].iter().sum();
-        assert!((45..=55).contains(&in_last_ten_seconds), "{in_last_ten_seconds}");
+        assert_eq!(in_last_ten_seconds, 200);
 
         advance(SHORTAGE_MAX).await;
         assert_eq!(rounds(&mut handshakes, 3, Duration::ZERO).await, [1, 3, 5]);
