@@ -116,6 +116,10 @@ impl ClockSkew {
         }
     }
 
+    pub fn is_wrong(&self) -> bool {
+        *self.is_wrong.borrow()
+    }
+
     /// Returns a receiver whose value is true while this node's clock is wrong.
     pub fn watch(&self) -> watch::Receiver<bool> {
         self.is_wrong.subscribe()

@@ -212,6 +212,9 @@ pub enum Network {
     Continent,
 }
 
+/// The slowest sync of a log with which a cluster is guaranteed to stay available.
+pub(crate) const SLOW_SYNC: Duration = Duration::from_secs(1);
+
 /// The intervals and timeouts that follow from the distance between the nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timings {
@@ -229,7 +232,8 @@ pub struct Timings {
     pub keepalive_interval: Duration,
     /// How long a probe may be unanswered before its connection counts as dead.
     pub keepalive_timeout: Duration,
-    /// How long an append may be unanswered before its connection is replaced.
+    /// How long an append may be unanswered before its connection is replaced. Like `keepalive_timeout`, it is
+    /// prolonged on a slow link (`peers/link_health.rs`).
     pub progress_timeout: Duration,
     /// How long a snapshot transfer may make no progress before it is restarted; it resumes where it was.
     pub snapshot_progress_timeout: Duration,
@@ -249,6 +253,12 @@ impl Timings {
     /// Returns how long to wait for a read index. A leader that takes longer may be dead.
     pub fn read_index_max(&self) -> Duration {
         2 * self.election_max
+    }
+
+    /// Returns how long the response to a vote or a heartbeat is awaited. The peer may first have to sync two votes,
+    /// each behind an earlier sync. The keepalive detects a dead connection sooner.
+    pub fn response_max(&self) -> Duration {
+        self.election_max + 4 * SLOW_SYNC
     }
 
     /// Returns how long a disk may sync nothing before it counts as hung. A merely slow disk pauses for a second.

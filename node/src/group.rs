@@ -8,10 +8,14 @@
 pub mod administration;
 pub mod applied_index;
 pub mod backup_lag;
+pub mod campaigns;
+pub mod condition;
 pub mod digests;
 pub mod disk_space;
 pub mod expiry;
 pub mod fast_failover;
+pub mod lag;
+pub mod leader_check;
 pub mod leadership;
 pub mod log_readers;
 pub mod membership;
@@ -37,9 +41,12 @@ use crate::{
         administration::Administration,
         applied_index::AppliedIndex,
         backup_lag::BackupLag,
+        campaigns::Campaigns,
+        condition::Condition,
         digests::Digests,
         disk_space::DiskSpace,
         expiry::Expiry,
+        leader_check::LeaderCheck,
         leadership::Leadership,
         membership::Membership,
         quotas::QuotaCheck,
@@ -72,6 +79,7 @@ pub struct Group {
     pub fatal: Fatal,
     pub leadership: watch::Receiver<Leadership>,
     pub applied: AppliedIndex,
+    pub condition: Arc<Condition>,
     pub batcher: Batcher,
     pub reader: Arc<Reader>,
     pub quotas: Arc<QuotaCheck>,
@@ -142,7 +150,9 @@ impl Group {
             metrics: metrics.clone(),
             limit: peers.common.timings.snapshot_progress_timeout,
             one_at_a_time: Default::default(),
+            has_received_data: Default::default(),
         };
+        let condition = Arc::new(Condition::new(process.clone(), log_stats.clone()));
         let group = Self {
             raft,
             log,
@@ -151,6 +161,7 @@ impl Group {
             fatal,
             leadership,
             applied,
+            condition,
             batcher,
             reader,
             quotas,
@@ -163,6 +174,7 @@ impl Group {
             snapshot_reception: Arc::new(snapshot_reception),
         };
         group.start_upkeep(process, proposer, notices);
+        group.start_failover(process);
         Ok(group)
     }
 
@@ -194,31 +206,55 @@ impl Group {
             end: process.end.clone(),
             moved: false,
         };
-        let watchdog = Watchdog {
-            raft: self.raft.clone(),
-            log: self.log_stats.clone(),
-            reader: self.reader.clone(),
-            peers: peers.clone(),
-            is_unfit: watch::Sender::new(false),
-        };
-        let step_down = StepDown {
-            clock_is_wrong: process.clock_skew.watch(),
-            disk_hangs: watchdog.is_unfit.subscribe(),
-            draining: process.draining.subscribe(),
-            membership: self.membership.clone(),
-            leadership: self.leadership.clone(),
-        };
         background.spawn(expiry.run());
         background.spawn(digests.run());
         background.spawn(notice_handler.run());
-        background.spawn(step_down.run());
-        background.spawn(watchdog.run());
         background.spawn(self.membership.clone().finish_interrupted_changes());
         background.spawn(peers.clone().follow(self.raft.clone()));
         background.spawn(self.envelope_check.newcomers.clone().run(self.raft.clone(), peers.clone()));
         background.spawn(self.snapshots.clone().run());
         background.spawn(self.backup_lag.clone().run());
         background.spawn(write_commits(self.log.clone()));
+    }
+
+    /// Starts the tasks that replace a leader which has failed, or which holds the cluster back.
+    fn start_failover(&self, process: &Process) {
+        let Process { peers, background, .. } = process;
+        let watchdog = Watchdog {
+            raft: self.raft.clone(),
+            log: self.log_stats.clone(),
+            reader: self.reader.clone(),
+            peers: peers.clone(),
+            condition: self.condition.clone(),
+        };
+        let leader_check = LeaderCheck {
+            raft: self.raft.clone(),
+            peers: peers.clone(),
+            log: self.log_stats.clone(),
+            applied: self.applied.clone(),
+            condition: self.condition.clone(),
+            leadership: self.leadership.clone(),
+            should_step_down: watch::Sender::new(false),
+        };
+        let step_down = StepDown {
+            clock_is_wrong: process.clock_skew.watch(),
+            holds_cluster_back: leader_check.should_step_down.subscribe(),
+            draining: process.draining.subscribe(),
+            condition: self.condition.clone(),
+            membership: self.membership.clone(),
+            leadership: self.leadership.clone(),
+        };
+        let campaigns = Campaigns {
+            raft: self.raft.clone(),
+            log: self.log_stats.clone(),
+            condition: self.condition.clone(),
+            entropy: process.environment.entropy.clone(),
+            timings: peers.common.timings.clone(),
+        };
+        background.spawn(watchdog.run());
+        background.spawn(leader_check.run());
+        background.spawn(step_down.run());
+        background.spawn(campaigns.run());
         background.spawn(fast_failover::watch(self.raft.clone(), peers.clone()));
     }
 }

@@ -17,7 +17,7 @@ use openraft::{ServerState, async_runtime::WatchReceiver};
 use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
-    group::{Group, membership::lag_entries, read_index::STALENESS_MAX},
+    group::{Group, condition::list_nodes, membership::lag_entries, read_index::STALENESS_MAX},
     metrics::{self, Readings},
     process::Process,
     process_stats::ProcessStats,
@@ -74,22 +74,45 @@ impl Health {
         }
         match self.group.reader.staleness() {
             None => Some("it has yet to catch up since it started".into()),
-            Some(staleness) if staleness > STALENESS_MAX => Some(format!("its state is up to {staleness:.1?} old")),
+            Some(staleness) if staleness > STALENESS_MAX => {
+                let cause = self.stale_because().map(|cause| format!(": {cause}")).unwrap_or_default();
+                Some(format!("its state is up to {staleness:.1?} old{cause}"))
+            }
             Some(_) => None,
         }
     }
 
     /// Returns why payments through this node fail, or `None` if they got through at the last response of a quorum.
     pub fn payments_fail_because(&self) -> Option<String> {
-        let stalled = self.group.reader.commits_stalled();
-        let limit = self.process.peers.common.timings.takeover_max();
         if let Some(reason) = self.not_ready_because() {
             return Some(reason);
         }
-        if stalled > limit {
-            return Some(format!("commits have stalled for {stalled:.1?}"));
+        if self.group.leadership.borrow().is_here() {
+            return self.group.condition.writes_fail_because();
         }
-        None
+        self.group.reader.leader_fault().or_else(|| self.forwarding_fails_because())
+    }
+
+    /// Returns why this node's state is stale, if the node can tell.
+    fn stale_because(&self) -> Option<String> {
+        let findings = self.group.condition.findings();
+        let voters_count = self.group.raft.server_metrics().borrow_watched().membership_config.voter_ids().count();
+        let unreachable = &findings.unreachable_voters;
+        if findings.apply_lag > STALENESS_MAX / 2 {
+            Some(format!("it is {:.1?} behind in applying entries", findings.apply_lag))
+        } else if 2 * unreachable.len() >= voters_count {
+            Some(format!("it leads without a quorum, because it can't reach {}", list_nodes(unreachable)))
+        } else {
+            self.forwarding_fails_because()
+        }
+    }
+
+    fn forwarding_fails_because(&self) -> Option<String> {
+        let leader = self.group.leadership.borrow().leader_id()?;
+        if self.process.peers.reaches_leader(leader) {
+            return None;
+        }
+        Some(format!("its requests to the leader, node {leader}, fail"))
     }
 
     /// Returns why this node can't answer even reads that need no quorum, or `None` if it can.
@@ -106,6 +129,13 @@ impl Health {
         let mut warnings = Vec::new();
         if let Some(unsynced) = self.disk_hangs_for() {
             warnings.push(format!("its disk has stalled for {unsynced:.1?}"));
+        }
+        let election_sync = self.group.condition.findings().election_sync_max;
+        if election_sync > self.process.peers.common.timings.election_min / 2 && self.not_ready_because().is_some() {
+            warnings.push(format!("its disk took at least {election_sync:.0?} to sync, which slows the election"));
+        }
+        if self.process.clock_skew.is_wrong() {
+            warnings.push("its clock differs from those of a majority".to_owned());
         }
         if self.group.disk_space.is_low_here() {
             warnings.push("its disk is almost full".to_owned());

@@ -6,10 +6,11 @@
 //! snapshot_sender, _receiver   snapshots, for a replica that is too far behind for entries
 //! envelope                     checks both ends of each call
 //! convert, errors              openraft's types to messages and back, and its errors
+//! link_health                  longer timeouts on a slow link, and calls that a leader fails to serve
 //! lost_entries                 detects a follower whose disk went back in time
 //! read_replica                 checks the responses of a read replica, which isn't trusted
 //! newcomers                    whether an unknown caller may be a member
-//! member_addresses             which new connections the peer port prefers
+//! member_addresses             resolves the members' names in advance
 //! ```
 //!
 //! There are three connections per peer, so that a vote or a heartbeat never waits behind megabytes: `append` for
@@ -29,6 +30,7 @@ pub mod convert;
 pub mod envelope;
 pub mod errors;
 pub mod heartbeat;
+pub mod link_health;
 pub mod lost_entries;
 pub mod member_addresses;
 pub mod network;
@@ -67,7 +69,11 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use self::{lost_entries::FollowerLogs, snapshot_sender::OutgoingSnapshots};
+use self::{
+    link_health::{TimeoutBackoff, UnservedCalls},
+    lost_entries::FollowerLogs,
+    snapshot_sender::OutgoingSnapshots,
+};
 use crate::{config::Timings, environment::Environment, identity::Identity};
 
 /// The only Raft group at present. Every path, record and call names it already.
@@ -119,8 +125,6 @@ pub struct Common {
     /// Whether this leader has stopped sending entries, heartbeats and snapshots, so that another node is elected
     /// (`group/watchdog.rs`).
     pub is_silent: AtomicBool,
-    /// How long entries have waited without any being committed, while this node leads.
-    pub commits_stalled_ms: AtomicU64,
     /// This is notified whenever a connection to the peer port ends, which may mean that the leader's process ended.
     pub connection_ended: Arc<Notify>,
     /// The plain transport, without TLS.
@@ -168,7 +172,6 @@ impl Peers {
             outgoing_snapshots: Arc::default(),
             urgent_purge_index: AtomicU64::new(0),
             is_silent: AtomicBool::default(),
-            commits_stalled_ms: AtomicU64::default(),
             connection_ended: Arc::default(),
             network: environment.transport.clone(),
             to_nodes,
@@ -197,6 +200,13 @@ impl Peers {
         if let Some(link) = self.links.lock().unwrap_or_else(poisoned).get(&(id, Purpose::Append)) {
             link.commit_wanted.notify_one();
         }
+    }
+
+    /// Returns false if the forwarded writes or the read indexes that this node sends to a leader keep failing.
+    pub fn reaches_leader(&self, leader: u64) -> bool {
+        let links = self.links.lock().unwrap_or_else(poisoned);
+        let mut to_leader = links.values().filter(|link| link.id == leader);
+        to_leader.all(|link| link.unserved_calls().failing_for() < self.common.timings.takeover_max())
     }
 
     /// Returns a member's present addresses: where an operator has located it, or else `node` from the membership.
@@ -276,6 +286,8 @@ pub struct Link {
     read_indexes: CallStream<ReadIndexRequest, ReadIndexReply>,
     node: Mutex<NodeInfo>,
     channel: Mutex<Option<CachedChannel>>,
+    timeout_backoff: Mutex<TimeoutBackoff>,
+    unserved_calls: Mutex<UnservedCalls>,
     commit_wanted: Arc<Notify>,
     /// When a refusal by the peer was last logged.
     refused_at: Mutex<Option<Instant>>,
@@ -286,6 +298,7 @@ struct CachedChannel {
     channel: Channel,
     /// The expiry of the certificate that this node used when the channel was made, if the nodes use TLS.
     certificate_expires_at_s: Option<i64>,
+    keepalive_timeout: Duration,
 }
 
 /// A snapshot that the peer couldn't open.
@@ -307,6 +320,8 @@ impl Link {
             read_indexes: CallStream::default(),
             node: Mutex::new(node),
             channel: Mutex::default(),
+            timeout_backoff: Mutex::default(),
+            unserved_calls: Mutex::default(),
             commit_wanted: Arc::default(),
             refused_at: Mutex::default(),
             unusable_snapshot: Mutex::default(),
@@ -315,6 +330,14 @@ impl Link {
 
     fn known(&self) -> MutexGuard<'_, NodeInfo> {
         self.node.lock().unwrap_or_else(poisoned)
+    }
+
+    pub fn timeout_backoff(&self) -> MutexGuard<'_, TimeoutBackoff> {
+        self.timeout_backoff.lock().unwrap_or_else(poisoned)
+    }
+
+    pub fn unserved_calls(&self) -> MutexGuard<'_, UnservedCalls> {
+        self.unserved_calls.lock().unwrap_or_else(poisoned)
     }
 
     /// Updates what is known about the peer, and drops the connection if the peer's address has changed.
@@ -344,21 +367,24 @@ impl Link {
         self.channel().map(OperatorClient::new)
     }
 
-    /// Returns the cached channel. Makes a new one if there is none, or if this node's certificate was renewed.
+    /// Returns the cached channel. Makes a new one if there is none, or if its certificate or timeout has changed.
     fn channel(&self) -> Result<Channel, Status> {
         let mut kept = self.channel.lock().unwrap_or_else(poisoned);
         // A connection keeps the certificate of its handshake, and the peer refuses its calls once that has expired.
         let expiry = self.common.to_nodes.as_ref().and_then(TlsTransport::expires_at_s);
+        let keepalive_timeout = self.common.settings.keepalive_timeout * self.timeout_backoff().factor();
         if let Some(cached) = &*kept
+            && cached.keepalive_timeout == keepalive_timeout
             && cached.certificate_expires_at_s == expiry
         {
             return Ok(cached.channel.clone());
         }
 
         let transport = self.common.transport_to(Some((self.id, &self.known())));
-        let channel = channel(transport, &self.known().peer_address, &self.common.settings)
+        let settings = Http2Settings { keepalive_timeout, ..self.common.settings.clone() };
+        let channel = channel(transport, &self.known().peer_address, &settings)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        *kept = Some(CachedChannel { channel: channel.clone(), certificate_expires_at_s: expiry });
+        *kept = Some(CachedChannel { channel: channel.clone(), certificate_expires_at_s: expiry, keepalive_timeout });
         Ok(channel)
     }
 

@@ -116,7 +116,9 @@ async fn a_removed_node_is_refused_on_every_call_and_on_every_open_stream() {
     appended.message().await.expect("a member may");
 
     cluster.remove_member(gone).await;
-    until("the follower knows", async || (cluster.status(follower).await.members.len() == 2).then_some(())).await;
+    let removed_at = cluster.status(leader).await.applied_index;
+    let has_applied = async || (cluster.status(follower).await.applied_index >= removed_at).then_some(());
+    until("the follower knows that the removal is committed", has_applied).await;
     creations.send(token("late")).expect("it is open");
     drop(creations);
     reads.send(read).expect("it is open");

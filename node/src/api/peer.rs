@@ -8,19 +8,15 @@
 //!
 //! Not here: the calling side (`peers`), who may become a member (`group/membership.rs`).
 
-use std::{
-    future::ready,
-    sync::{Arc, atomic::Ordering},
-    task::Poll,
-};
+use std::{future::ready, sync::Arc, task::Poll};
 
 use futures_util::{StreamExt, TryStreamExt as _, stream, stream::BoxStream};
 use jangbu_proto::{
     batch::{Batch, RepliesBuilder},
     cluster::v1::{
-        Accepted, AppendReply, AppendRequest, AuditRecord, DigestAt, DigestsReply, DigestsRequest, ForwardReply,
-        ForwardRequest, ReadIndexReply, ReadIndexRequest, RecordRequest, SnapshotMessage, SnapshotReply,
-        TransferLeaderReply, TransferLeaderRequest, VoteReply, VoteRequest, peer_server::Peer,
+        Accepted, AppendReply, AppendRequest, AuditRecord, ConditionReply, ConditionRequest, DigestAt, DigestsReply,
+        DigestsRequest, ForwardReply, ForwardRequest, ReadIndexReply, ReadIndexRequest, RecordRequest, SnapshotMessage,
+        SnapshotReply, TransferLeaderReply, TransferLeaderRequest, VoteReply, VoteRequest, peer_server::Peer,
         transfer_leader_reply::Outcome as Transferred,
     },
     reason,
@@ -208,6 +204,20 @@ impl Peer for PeerApi {
         }))
     }
 
+    async fn condition(&self, request: Request<ConditionRequest>) -> Result<Response<ConditionReply>, Status> {
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
+        let from = self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        // A node whose Raft core is blocked must not look like a possible successor.
+        self.group.raft.with_raft_state(|_| ()).await.map_err(stopped)?;
+        Ok(Response::new(ConditionReply {
+            fitness: self.group.condition.fitness().into(),
+            applied_index: self.group.applied.get(),
+            reaches_leader: self.process.peers.reaches_leader(from),
+            is_restoring_snapshot: self.group.snapshot_reception.is_restoring(),
+        }))
+    }
+
     async fn record(&self, request: Request<RecordRequest>) -> Result<Response<AuditRecord>, Status> {
         let deadline = self.deadline(&request);
         let caller = peer_identity_of(&request);
@@ -261,8 +271,8 @@ impl PeerApi {
         let vote = convert::vote_from_wire(request.vote).ok();
         let confirmed = self.group.reader.confirm(from, vote, deadline).await.map_err(to_status)?;
         self.process.peers.send_commit(from);
-        let commits_stalled_ms = self.process.peers.common.commits_stalled_ms.load(Ordering::Relaxed);
-        Ok(ReadIndexReply { read_log_id: Some(convert::log_id_to_wire(&confirmed)), commits_stalled_ms })
+        let writes_fail_because = self.group.condition.writes_fail_because();
+        Ok(ReadIndexReply { read_log_id: Some(convert::log_id_to_wire(&confirmed)), writes_fail_because })
     }
 
     /// Proposes the requests that a member has forwarded, and returns their results. Blocks on a quorum.

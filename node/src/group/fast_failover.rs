@@ -80,7 +80,8 @@ impl LeaderProbe {
         let turn = self.peers.common.timings.heartbeat;
         sleep(turn * term.turn).await;
         for _ in 0..ATTEMPTS_MAX {
-            if self.leader_term().is_none_or(|now| now.vote != term.vote) {
+            // The metrics show a new vote only after its sync, and a further attempt would interrupt that election.
+            if self.raft.with_raft_state(|state| *state.vote_ref()).await? != term.vote {
                 break;
             }
             self.raft.trigger().elect(true).await?;

@@ -28,6 +28,7 @@
 //! (`removal_notice.rs`).
 
 mod answering;
+mod successor;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -104,12 +105,6 @@ struct IdentifiedMember {
     known: NodeInfo,
     /// What the member reports about itself now.
     reported: NodeInfo,
-}
-
-/// A voter that could take over the leadership.
-struct Successor {
-    id: u64,
-    lag_entries: u64,
 }
 
 impl Membership {
@@ -281,8 +276,8 @@ impl Membership {
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await
     }
 
-    /// Transfers the leadership to the voter `to`. If no voter is named, chooses the most
-    /// up-to-date voter that answers. Returns the new leader's id and term. Blocks on the election.
+    /// Transfers the leadership to the voter `to`. If no voter is named, chooses the fittest voter that responds.
+    /// Returns the new leader's id and term. Blocks on the election.
     pub async fn move_leader(&self, to: Option<u64>, deadline: Instant) -> Result<(u64, u64), CallError> {
         let metrics = self.metrics();
         let this = self.identity.node_id;
@@ -294,11 +289,11 @@ impl Membership {
         let to = match to {
             None => tokio::select! {
                 biased;
-                // A transfer may be in progress already. It suspends the heartbeats that `successor` waits for.
+                // A transfer may be in progress already.
                 Ok(now) = leadership.wait_for(has_moved).map_ok(|now| now.clone()) => {
                     return Ok((now.leader_id().unwrap_or_default(), now.term));
                 }
-                successor = self.successor(deadline) => successor?,
+                successor = self.successor(deadline) => successor?.id,
             },
             Some(to) if metrics.membership_config.voter_ids().any(|id| id == to) => to,
             Some(to) => return Err(CallError::precondition(reason::UNKNOWN_NODE, format!("node {to} isn't a voter"))),
@@ -317,29 +312,6 @@ impl Membership {
         match timeout_at(deadline, leadership.wait_for(has_moved)).await {
             Ok(Ok(now)) => Ok((now.leader_id().unwrap_or_default(), now.term)),
             _ => Err(CallError::unavailable(reason::NO_LEADER, format!("node {to} did not take over in time"))),
-        }
-    }
-
-    /// Waits for the next heartbeats, and returns the best voter among those that answer them. Earlier answers prove
-    /// nothing: nodes are often stopped within moments of each other.
-    async fn successor(&self, deadline: Instant) -> Result<u64, CallError> {
-        let no_successor = || {
-            CallError::precondition(reason::UNKNOWN_NODE, "no quorum of voters responds, or there is no other voter")
-        };
-        if self.metrics().membership_config.voter_ids().all(|id| id == self.identity.node_id) {
-            return Err(no_successor());
-        }
-        let since = Instant::now();
-        let limit = deadline.saturating_duration_since(since).min(self.peers.common.timings.election_max * 2);
-        let is_fit = |metrics: &RaftMetrics<TypeConfig>| {
-            furthest_voter(metrics, since).is_some_and(|voter| voter.lag_entries <= LAG_ENTRIES_MAX)
-        };
-        let wait = self.raft.wait(Some(limit));
-        // If no voter catches up in time, the best one is returned, and the caller reports its lag.
-        let metrics = wait.metrics(is_fit, "a voter can take over").await.unwrap_or_else(|_| self.metrics());
-        match furthest_voter(&metrics, since) {
-            Some(voter) => Ok(voter.id),
-            None => Err(no_successor()),
         }
     }
 
@@ -718,20 +690,6 @@ pub fn answered_since(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> BTre
         }
     }
     answering
-}
-
-/// Returns the most up-to-date other voter that has answered a request sent after `since`.
-/// Returns `None` if the voters that have answered are not a quorum, and so couldn't elect it.
-fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> Option<Successor> {
-    let answering = answered_since(metrics, since);
-    let answers = |id: &u64| *id == metrics.id || answering.contains(id);
-    let is_quorum = |voters: &BTreeSet<u64>| voters.iter().filter(|id| answers(id)).count() > voters.len() / 2;
-    if !metrics.membership_config.membership().get_joint_config().iter().all(is_quorum) {
-        return None;
-    }
-    let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id && answers(id));
-    let successors = others.filter_map(|id| Some(Successor { id, lag_entries: lag_entries(metrics, id)? }));
-    successors.min_by_key(|voter| (voter.lag_entries, voter.id))
 }
 
 type Changed<T> = Result<Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>, tokio::time::error::Elapsed>;

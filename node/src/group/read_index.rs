@@ -33,7 +33,7 @@ mod read_confirmer;
 use std::{
     collections::BTreeSet,
     iter,
-    sync::{Arc, Mutex, atomic::Ordering},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -110,8 +110,6 @@ struct Confirmed {
     asked: Instant,
     /// A log id that includes everything committed before the round started.
     read_log_id: LogId,
-    /// How long entries had waited at the leader without any being committed.
-    commits_stalled: Duration,
 }
 
 struct Waiter {
@@ -148,6 +146,7 @@ impl Reader {
             peers,
             leadership: leadership.clone(),
             read_confirmer: Default::default(),
+            leader_fault: Mutex::default(),
         });
         tasks.spawn(run_rounds(client.clone(), waiters, tasks.clone(), process.concurrency.clone()));
         let reader = Arc::new(Self {
@@ -228,9 +227,9 @@ impl Reader {
         in_ns(self.staleness())
     }
 
-    /// Returns how long entries had waited at the leader without any being committed, as of the last round.
-    pub fn commits_stalled(&self) -> Duration {
-        self.fresh().map_or(Duration::ZERO, |fresh| fresh.commits_stalled)
+    /// Returns why the leader on another node completes no writes, as it reported in the last round.
+    pub fn leader_fault(&self) -> Option<String> {
+        self.client.leader_fault.lock().unwrap_or_else(poisoned).clone()
     }
 
     /// Returns a log id that includes everything committed before `peer` read its `vote`. Without a vote, it includes
@@ -397,6 +396,7 @@ struct ReadIndexClient {
     leadership: watch::Receiver<Leadership>,
     /// The follower that confirms this leader's reads. While one round holds the lock, other rounds ask all followers.
     read_confirmer: tokio::sync::Mutex<ReadConfirmer>,
+    leader_fault: Mutex<Option<String>>,
 }
 
 impl ReadIndexClient {
@@ -419,13 +419,13 @@ impl ReadIndexClient {
             let route = leadership::known(&mut leadership, deadline).await?;
             let asked = Instant::now();
             let answer = match route {
-                Route::Here => self.ask_here().await.map(|id| (id, self.stalled_here())),
+                Route::Here => self.ask_here().await,
                 Route::There(id, node) => self.ask_there(id, &node, deadline).await,
                 Route::Unknown => None,
             };
             match answer {
-                Some((read_log_id, commits_stalled)) => {
-                    return Some(Confirmed { asked, read_log_id, commits_stalled });
+                Some(read_log_id) => {
+                    return Some(Confirmed { asked, read_log_id });
                 }
                 None => sleep(RETRY_PAUSE).await,
             }
@@ -493,20 +493,19 @@ impl ReadIndexClient {
         }
     }
 
-    fn stalled_here(&self) -> Duration {
-        Duration::from_millis(self.peers.common.commits_stalled_ms.load(Ordering::Relaxed))
-    }
-
-    /// Asks the leader on another node. Returns the log id to read at, and how long its commits have been stalled.
-    async fn ask_there(&self, id: u64, node: &NodeInfo, deadline: Instant) -> Option<(LogId, Duration)> {
+    /// Asks the leader on another node. Returns the log id to read at.
+    async fn ask_there(&self, id: u64, node: &NodeInfo, deadline: Instant) -> Option<LogId> {
         let link = self.peers.link(id, node, Purpose::Control);
         // A leader that doesn't answer may be dead: look for another before the deadline has passed.
         let limit = deadline.saturating_duration_since(Instant::now()).min(self.peers.common.timings.read_index_max());
         // Not from the metrics, which may lag behind a vote that was granted.
         let vote = self.log.vote().as_ref().map(convert::vote_to_wire);
         let request = ReadIndexRequest { envelope: Some(link.envelope()), vote };
+        link.unserved_calls().note_attempt();
         let reply = tokio::time::timeout(limit, link.read_index(request)).await.ok()?.ok()?;
-        Some((convert::log_id_from_wire(reply.read_log_id?), Duration::from_millis(reply.commits_stalled_ms)))
+        link.unserved_calls().note_served();
+        *self.leader_fault.lock().unwrap_or_else(poisoned) = reply.writes_fail_because;
+        reply.read_log_id.map(convert::log_id_from_wire)
     }
 }
 
@@ -520,11 +519,8 @@ mod tests {
     #[test]
     fn a_read_reports_the_staleness_of_the_state_it_read() {
         let now = Instant::now();
-        let confirmed = |ago_ms, index| Confirmed {
-            asked: now - Duration::from_millis(ago_ms),
-            read_log_id: log_id(1, 1, index),
-            commits_stalled: Duration::ZERO,
-        };
+        let confirmed =
+            |ago_ms, index| Confirmed { asked: now - Duration::from_millis(ago_ms), read_log_id: log_id(1, 1, index) };
         let asked = |last, at_admission, log_index| newest_covered(last, at_admission, log_index).map(|it| it.asked);
         let older = confirmed(90, 2_550);
         let newer = confirmed(6, 2_562);

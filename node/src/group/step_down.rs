@@ -1,21 +1,29 @@
-//! Transfers the leadership to another voter while this node is being drained, its clock is wrong or its disk hangs.
+//! Transfers the leadership to a fitter voter while this node is draining, has a wrong clock, or holds the cluster
+//! back.
 //!
 //! Such a node can still win an election, because it may be the only available node that has all committed entries. It
 //! then transfers the leadership again, once another voter has caught up.
 //!
-//! Not here: detecting a wrong clock (`clock_skew.rs`) or a hanging disk (`watchdog.rs`), the transfer of the
+//! Invariants
+//! * The successor is fitter than this node, so two unfit nodes never pass the leadership back and forth.
+//!
+//! Not here: detecting a wrong clock (`clock_skew.rs`) or a slow leader (`leader_check.rs`), the transfer of the
 //! leadership at shutdown (`node.rs`).
 
 use std::{sync::Arc, time::Duration};
 
+use jangbu_proto::cluster::v1::Fitness;
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 
-use crate::group::{leadership::Leadership, membership::Membership};
+use crate::{
+    error::CallError,
+    group::{condition::Condition, leadership::Leadership, membership::Membership},
+};
 
-/// The pause between attempts. An attempt fails while no other voter is known to have caught up.
+/// The pause between attempts. An attempt fails while no fitter voter is known to have caught up.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The time limit of one attempt.
@@ -23,8 +31,9 @@ const ATTEMPT_LIMIT: Duration = Duration::from_secs(2);
 
 pub struct StepDown {
     pub clock_is_wrong: watch::Receiver<bool>,
-    pub disk_hangs: watch::Receiver<bool>,
+    pub holds_cluster_back: watch::Receiver<bool>,
     pub draining: watch::Receiver<bool>,
+    pub condition: Arc<Condition>,
     pub membership: Arc<Membership>,
     pub leadership: watch::Receiver<Leadership>,
 }
@@ -33,36 +42,42 @@ impl StepDown {
     /// Tries to step down whenever there is a reason, until the node stops. Each change cancels the current attempt.
     pub async fn run(self) {
         let mut wrong = self.clock_is_wrong.clone();
-        let mut hangs = self.disk_hangs.clone();
+        let mut holds_back = self.holds_cluster_back.clone();
         let mut draining = self.draining.clone();
         let mut leadership = self.leadership.clone();
-        let mut attempted_at = None;
         loop {
             tokio::select! {
                 biased;
                 changed = wrong.changed() => if changed.is_err() { return },
-                changed = hangs.changed() => if changed.is_err() { return },
+                changed = holds_back.changed() => if changed.is_err() { return },
                 changed = draining.changed() => if changed.is_err() { return },
                 changed = leadership.changed() => if changed.is_err() { return },
-                () = self.transfer_leadership(&mut attempted_at) => {}
+                () = self.step_down_if_unfit() => {}
             }
         }
     }
 
-    /// Makes one attempt to transfer the leadership. Never returns if this node needn't step down.
-    async fn transfer_leadership(&self, attempted_at: &mut Option<Instant>) {
-        let unfit = [&self.clock_is_wrong, &self.disk_hangs, &self.draining].iter().any(|reason| *reason.borrow());
-        if !(unfit && self.leadership.borrow().is_here()) {
+    /// Makes one attempt to transfer the leadership, and pauses. Never returns if this node needn't step down.
+    async fn step_down_if_unfit(&self) {
+        let is_unfit = *self.clock_is_wrong.borrow() || *self.holds_cluster_back.borrow();
+        let has_reason = is_unfit || *self.draining.borrow();
+        if !(has_reason && self.leadership.borrow().is_here()) {
             return std::future::pending().await;
         }
-        // The pause also follows a successful attempt. Otherwise two unfit nodes would pass the leadership back and
-        // forth, with no time for writes.
-        if attempted_at.is_some_and(|at| at.elapsed() < 2 * ATTEMPT_LIMIT) {
-            sleep(RETRY_PAUSE).await;
-        }
-        *attempted_at = Some(Instant::now());
-        if let Err(error) = self.membership.move_leader(None, Instant::now() + ATTEMPT_LIMIT).await {
+        let own_fitness = if is_unfit { Fitness::Unfit } else { Fitness::Draining };
+        if let Err(error) = self.transfer_to_fitter_voter(own_fitness).await {
             tracing::debug!(%error, "the leadership can't be transferred yet");
         }
+        sleep(RETRY_PAUSE).await;
+    }
+
+    async fn transfer_to_fitter_voter(&self, own_fitness: Fitness) -> Result<(), CallError> {
+        let deadline = Instant::now() + ATTEMPT_LIMIT;
+        let successor = self.membership.successor(deadline).await?;
+        if successor.fitness < own_fitness && !successor.is_lagging {
+            self.condition.findings().stepped_down_at = Some(Instant::now());
+            self.membership.move_leader(Some(successor.id), deadline).await?;
+        }
+        Ok(())
     }
 }

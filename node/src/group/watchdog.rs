@@ -5,19 +5,22 @@
 //! while heartbeats still arrive: a path that loses large packets, a firewall that blocks new connections, or an
 //! expired certificate. Raft would then keep a leader that can't commit.
 //!
-//! If entries wait and a quorum answers heartbeats, but nothing commits within a timeout, the leader becomes *silent*.
-//! It sends neither entries nor heartbeats ([`Common::is_silent`]), so that the followers start an election. If they
-//! elect no other node in time, the leader resumes with twice the timeout, up to a limit. A commit resets the timeout.
+//! **A lost quorum.** With five voters, a leader without a quorum may still reach a follower. Its heartbeats renew that
+//! follower's lease, so the follower refuses the vote that a healthy majority needs.
+//!
+//! In both cases, a leader that makes no progress within a timeout becomes *silent*. It sends neither entries nor
+//! heartbeats ([`Common::is_silent`]), so that the followers start an election. If they elect no other node in time,
+//! the leader resumes with twice the timeout, up to a limit. Progress resets the timeout. It means that an entry is
+//! committed, or that a follower which the quorum needs is catching up.
 //!
 //! openraft's leadership transfer isn't used for this, because it can't be cancelled. After a failed transfer, the
 //! leader would refuse writes until the next election.
 //!
-//! **A hanging disk.** If the leader's own disk hangs while the followers still commit, the leader does transfer the
-//! leadership (`step_down.rs`), because one more failure could stop all commits.
-//!
 //! Invariants
 //! * Safety never depends on silence. To the other nodes it looks like a lost connection.
 //! * One slow voter or a high load doesn't silence a leader, because every commit restarts the timeout.
+//!
+//! Not here: a leader that commits, but is slow or unreachable for requests (`leader_check.rs`).
 //!
 //! [`Common::is_silent`]: crate::peers::Common
 
@@ -28,25 +31,25 @@ use std::{
     time::Duration,
 };
 
-use jangbu_raft_store::{LogStats, Raft, TypeConfig};
+use jangbu_raft_store::{LogId, LogStats, Raft, TypeConfig};
 use openraft::{Instant as _, RaftMetrics, ServerState, async_runtime::WatchReceiver};
-use tokio::{
-    sync::watch,
-    time::{Instant, MissedTickBehavior, interval},
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use crate::{
+    config::{SLOW_SYNC, Timings},
+    group::{condition::Condition, lag::Lag, read_index::Reader},
+    peers::Peers,
 };
 
-use crate::{config::Timings, group::read_index::Reader, peers::Peers};
-
-/// The timeout for entries that don't commit doubles up to this multiple of its first value.
-const STALL_TIMEOUT_FACTOR_MAX: u32 = 64;
+/// The limit up to which the stall timeout doubles. A majority that becomes healthy may have to wait this long.
+const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 pub struct Watchdog {
     pub raft: Raft,
     pub log: LogStats,
     pub reader: Arc<Reader>,
     pub peers: Arc<Peers>,
-    /// Whether this node's disk hangs while entries commit without it. A leader then steps down.
-    pub is_unfit: watch::Sender<bool>,
+    pub condition: Arc<Condition>,
 }
 
 impl Watchdog {
@@ -54,6 +57,7 @@ impl Watchdog {
     pub async fn run(self) {
         let timings = self.peers.common.timings.clone();
         let mut commits = Commits::new(&timings, Instant::now());
+        let mut apply_lag = Lag::default();
         let mut silent_peers = BTreeSet::new();
         let mut is_cut_off = false;
         let mut disk_hangs = false;
@@ -64,13 +68,22 @@ impl Watchdog {
             self.watch_disk(&timings, &mut disk_hangs);
             self.watch_quorum(&timings, &mut is_cut_off);
             let metrics = self.raft.metrics().borrow_watched().clone();
-            watch_peers(&metrics, &timings, &mut silent_peers);
-            let is_silent = commits.observe(Instant::now(), Observation::of(&metrics, &timings));
+            // A silent leader gets no responses, which says nothing about its peers.
+            if !self.peers.common.is_silent() {
+                watch_peers(&metrics, &timings, &mut silent_peers);
+            }
+
+            let mut findings = self.condition.findings();
+            let seen = Observation::of(&metrics, &timings, &findings.restoring_voters);
+            let is_silent = commits.observe(Instant::now(), seen);
             self.peers.common.is_silent.store(is_silent, Ordering::Relaxed);
-            let stalled = commits.waiting_since.elapsed();
-            self.peers.common.commits_stalled_ms.store(stalled.as_millis() as u64, Ordering::Relaxed);
-            let is_unfit = disk_hangs && stalled < timings.takeover_max();
-            self.is_unfit.send_if_modified(|before| mem::replace(before, is_unfit) != is_unfit);
+
+            let committed_index = index_of(metrics.local_committed);
+            let is_lagging = |id: &u64| !silent_peers.contains(id) && matched_index(&metrics, *id) < committed_index;
+            findings.commits_stalled = commits.waiting_since.elapsed();
+            findings.apply_lag = apply_lag.observe(index_of(metrics.last_applied), committed_index);
+            findings.lagging_voters = other_voters(&metrics).filter(is_lagging).collect();
+            findings.unreachable_voters = silent_peers.iter().copied().collect();
         }
     }
 
@@ -101,17 +114,12 @@ impl Watchdog {
 
 /// Logs which voters stop or start to answer this leader.
 fn watch_peers(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, silent_before: &mut BTreeSet<u64>) {
-    let Some(heartbeats) = &metrics.heartbeat else {
-        // This node doesn't lead.
+    if metrics.state != ServerState::Leader {
         silent_before.clear();
         return;
-    };
+    }
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-    let answers = |id: &u64| {
-        let answered = heartbeats.get(id).copied().flatten();
-        *id == metrics.id || answered.is_some_and(|at| at.elapsed() < timings.takeover_max())
-    };
-    let silent: BTreeSet<u64> = voters.iter().copied().filter(|id| !answers(id)).collect();
+    let silent: BTreeSet<u64> = voters.iter().copied().filter(|id| !responds(metrics, timings, *id)).collect();
     let may_fail = (voters.len() as i64 - 1) / 2 - silent.len() as i64;
     let consequence = match may_fail {
         1.. => "writes continue",
@@ -127,25 +135,65 @@ fn watch_peers(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, silent_befo
     *silent_before = silent;
 }
 
+/// Returns whether a voter is this leader, or has recently responded to it.
+fn responds(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, id: u64) -> bool {
+    let responded_at = metrics.heartbeat.as_ref().and_then(|heartbeats| *heartbeats.get(&id)?);
+    id == metrics.id || responded_at.is_some_and(|at| at.elapsed() < timings.takeover_max())
+}
+
+fn index_of(log_id: Option<LogId>) -> u64 {
+    log_id.map_or(0, |id| id.index)
+}
+
+fn other_voters(metrics: &RaftMetrics<TypeConfig>) -> impl Iterator<Item = u64> {
+    metrics.membership_config.voter_ids().filter(|id| *id != metrics.id)
+}
+
+/// Returns the index up to which this leader knows that a voter has synced its log.
+fn matched_index(metrics: &RaftMetrics<TypeConfig>, id: u64) -> u64 {
+    index_of(metrics.replication.as_ref().and_then(|matched| *matched.get(&id)?))
+}
+
+/// Returns the highest index that a majority of each configuration has reached, given the index of each voter.
+fn quorum_index(metrics: &RaftMetrics<TypeConfig>, index_of_voter: impl Fn(u64) -> u64) -> u64 {
+    let of_majority = |voters: &BTreeSet<u64>| {
+        let mut indexes: Vec<u64> = voters.iter().copied().map(&index_of_voter).collect();
+        indexes.sort_unstable();
+        indexes.into_iter().rev().nth(voters.len() / 2).unwrap_or(0)
+    };
+    metrics.membership_config.get_joint_config().iter().map(of_majority).min().unwrap_or(0)
+}
+
 /// What a node sees of its own leadership.
 #[derive(Debug, Clone, Copy)]
 struct Observation {
     /// The last entry that a quorum has synced.
     committed: Option<u64>,
+    /// The index that a quorum of responding voters has reached. It grows without a commit while one catches up.
+    replicated_index: u64,
+    /// Whether commits can resume as soon as some voters have installed the snapshots that they are receiving.
+    awaits_snapshot: bool,
     entries_wait: bool,
     leads: bool,
     /// Whether a quorum has answered this leader within the longest election timeout.
     is_followed: bool,
+    /// Whether any other voter responds, and so may be refusing its vote to a candidate.
+    renews_leases: bool,
 }
 
 impl Observation {
-    fn of(metrics: &RaftMetrics<TypeConfig>, timings: &Timings) -> Self {
+    fn of(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, restoring_voters: &[u64]) -> Self {
         let committed = metrics.cluster_committed.as_ref().map(|id| id.index);
+        let present_index = |id| if responds(metrics, timings, id) { matched_index(metrics, id) } else { 0 };
+        let restored_index = |id| if restoring_voters.contains(&id) { u64::MAX } else { present_index(id) };
         Self {
             committed,
+            replicated_index: quorum_index(metrics, present_index),
+            awaits_snapshot: !restoring_voters.is_empty() && Some(quorum_index(metrics, restored_index)) > committed,
             entries_wait: metrics.last_log_index > committed,
             leads: metrics.state == ServerState::Leader,
             is_followed: metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < timings.election_max),
+            renews_leases: other_voters(metrics).any(|id| responds(metrics, timings, id)),
         }
     }
 }
@@ -153,9 +201,10 @@ impl Observation {
 /// Decides when a leader is silent.
 struct Commits {
     committed: Option<u64>,
+    replicated_index: u64,
     /// The time since which entries have waited without any being committed.
     waiting_since: Instant,
-    /// The time since which entries have waited although this node leads, sends, and is followed by a quorum.
+    /// The time since which this leader has renewed leases without making progress.
     since: Instant,
     /// How long commits may stall before this leader becomes silent.
     stall_timeout: Duration,
@@ -171,6 +220,7 @@ impl Commits {
         let stall_timeout_min = timings.progress_timeout + 2 * timings.election_max;
         Self {
             committed: None,
+            replicated_index: 0,
             waiting_since: now,
             since: now,
             stall_timeout: stall_timeout_min,
@@ -180,14 +230,19 @@ impl Commits {
         }
     }
 
-    /// Takes the next observation, and returns whether this node is silent from now on. A silence begins when commits
-    /// have stalled for the timeout. It ends with a commit, with the loss of the leadership, or when its time is up.
+    /// Takes the next observation, and returns whether this node is silent from now on. A silence begins after the
+    /// timeout without progress. It ends with progress, with the loss of the leadership, or when its time is up.
     fn observe(&mut self, now: Instant, seen: Observation) -> bool {
         if seen.committed > self.committed || !seen.entries_wait {
             self.waiting_since = now;
         }
-        if seen.committed > self.committed {
-            self.committed = seen.committed;
+        // Without a quorum the replicated index is 0, and a quorum that merely returns has made no progress.
+        let index_before = mem::replace(&mut self.replicated_index, seen.replicated_index);
+        let is_catching_up = seen.awaits_snapshot || (index_before > 0 && seen.replicated_index > index_before);
+        let is_stuck = seen.entries_wait || !seen.is_followed;
+
+        if seen.committed > self.committed || is_catching_up {
+            self.committed = self.committed.max(seen.committed);
             self.since = now;
             self.stall_timeout = self.stall_timeout_min;
             self.silent_until = None;
@@ -198,15 +253,23 @@ impl Commits {
             self.silent_until = None;
             self.since = now;
             tracing::info!(leads = seen.leads, "this node has resumed its heartbeats");
-        } else if !(seen.leads && seen.entries_wait && seen.is_followed) {
+        } else if !(seen.leads && is_stuck && seen.renews_leases) {
             self.since = now;
         } else if now - self.since >= self.stall_timeout {
-            self.silent_until = Some(now + self.silence);
-            self.stall_timeout = (self.stall_timeout * 2).min(self.stall_timeout_min * STALL_TIMEOUT_FACTOR_MAX);
+            // An earlier silence may have ended while a candidate was still syncing its vote.
+            let is_repeated = self.stall_timeout > self.stall_timeout_min;
+            let silence = if is_repeated { self.silence + 2 * SLOW_SYNC } else { self.silence };
+            self.silent_until = Some(now + silence);
+            self.stall_timeout = (self.stall_timeout * 2).min(STALL_TIMEOUT_MAX);
+
+            let cause = if seen.is_followed {
+                "commits have stalled although a quorum is reachable"
+            } else {
+                "no quorum responds in time"
+            };
             tracing::error!(
                 waited = ?now - self.since,
-                "commits have stalled although a quorum is reachable: this leader suspends its heartbeats for {:?} to force an election",
-                self.silence
+                "{cause}: this leader suspends its heartbeats for {silence:?} to force an election"
             );
         }
         self.silent_until.is_some()
@@ -218,7 +281,15 @@ mod tests {
     use super::*;
     use crate::config::Network;
 
-    const STALLED: Observation = Observation { committed: Some(7), entries_wait: true, leads: true, is_followed: true };
+    const STALLED: Observation = Observation {
+        committed: Some(7),
+        replicated_index: 7,
+        awaits_snapshot: false,
+        entries_wait: true,
+        leads: true,
+        is_followed: true,
+        renews_leases: true,
+    };
 
     /// How long the leader was silent in `seconds`, and how often it began to be.
     fn silence(commits: &mut Commits, start: Instant, seconds: u32, seen: impl Fn(u32) -> Observation) -> (u32, u32) {
@@ -244,7 +315,7 @@ mod tests {
     fn step_down_backs_off_while_commits_stall() {
         let start = Instant::now();
         let (silent_seconds, silences) = silence(&mut commits(start), start, 60, |_| STALLED);
-        assert!((4..=6).contains(&silences) && silent_seconds <= 6, "{silences} times, {silent_seconds} s");
+        assert!((4..=6).contains(&silences) && silent_seconds <= 15, "{silences} times, {silent_seconds} s");
     }
 
     #[test]
@@ -252,10 +323,26 @@ mod tests {
         let start = Instant::now();
         let slow = |tick| Observation { committed: Some(8 + u64::from(tick) / 100), ..STALLED };
         let idle = |_| Observation { entries_wait: false, ..STALLED };
-        let alone = |_| Observation { is_followed: false, ..STALLED };
+        let alone = |_| Observation { is_followed: false, renews_leases: false, ..STALLED };
         assert_eq!(silence(&mut commits(start), start, 60, slow), (0, 0));
         assert_eq!(silence(&mut commits(start), start, 60, idle), (0, 0));
         assert_eq!(silence(&mut commits(start), start, 60, alone), (0, 0));
+    }
+
+    #[test]
+    fn an_idle_leader_without_a_quorum_stops_renewing_leases() {
+        let start = Instant::now();
+        let in_minority = |_| Observation { entries_wait: false, is_followed: false, ..STALLED };
+        assert_eq!(silence(&mut commits(start), start, 3, in_minority).1, 1);
+    }
+
+    #[test]
+    fn a_follower_that_catches_up_counts_as_progress() {
+        let start = Instant::now();
+        let from_log = |tick| Observation { replicated_index: 1 + u64::from(tick) / 100, ..STALLED };
+        let from_snapshot = |_| Observation { awaits_snapshot: true, ..STALLED };
+        assert_eq!(silence(&mut commits(start), start, 6, from_log), (0, 0));
+        assert_eq!(silence(&mut commits(start), start, 60, from_snapshot), (0, 0));
     }
 
     #[test]

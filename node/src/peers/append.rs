@@ -2,6 +2,7 @@
 //!
 //! A stream may idle for hours, so there is no deadline on the call; but a request that was sent must be answered in
 //! time, or the stream and its connection are dropped. (A dead connection can look alive for a quarter of an hour.)
+//! If much data was in flight, the link may only be slow, so the next stream gets more time (`link_health.rs`).
 //!
 //! Invariants
 //! * Responses arrive in the order of the requests; the peer ends its stream when the requests end.
@@ -35,7 +36,7 @@ use tokio::{
     sync::Notify,
     time::{Instant, sleep, sleep_until},
 };
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
 use super::{
     Link, convert,
@@ -64,15 +65,27 @@ where
     let progress = Arc::new(Progress::default());
     let baseline = link.common.follower_logs.baseline(link.id, first.vote.leader_id);
     let requests = requests(&link, first, input, progress.clone());
-    let failed = |status| rpc_error(&link, status);
-    let mut client = link.client().map_err(failed)?;
-    let limit = link.common.timings.progress_timeout;
-    let answers = tokio::select! {
-        biased;
-        answers = client.append(requests) => answers.map_err(failed)?.into_inner(),
-        () = progress.stalled(limit) => return Err(stalled(&link, limit)),
-    };
+    let mut client = link.client().map_err(|status| rpc_error(&link, status))?;
+    let answers = unless_stalled(&link, &progress, client.append(requests)).await?.into_inner();
     Ok(answers_of(link, baseline, answers, progress))
+}
+
+/// Waits for the peer's next response. Fails and drops the connection if a request stays unanswered for too long.
+async fn unless_stalled<T>(
+    link: &Link,
+    progress: &Progress,
+    response: impl Future<Output = Result<T, Status>>,
+) -> Result<T, RPCError<TypeConfig>> {
+    let limit = link.common.timings.progress_timeout * link.timeout_backoff().factor();
+    let response = tokio::select! {
+        biased;
+        response = response => response.map_err(|status| rpc_error(link, status)),
+        () = progress.stalled(limit) => Err(stalled(link, limit)),
+    };
+    if response.is_err() {
+        link.timeout_backoff().note_interruption(progress.bytes_in_flight());
+    }
+    response
 }
 
 /// Returns whether the entries follow `prev_log_id` and one another without a gap.
@@ -95,7 +108,7 @@ where
     let rest = piggyback_commits(rest, link.commit_wanted.clone());
     let rest = rest.map(|request| (SentRange::of(&request), to_wire(request)));
     stream::iter([first]).chain(rest).map(move |(sent, request)| {
-        progress.asked(sent);
+        progress.asked(sent, request.entries.iter().map(Bytes::len).sum());
         request
     })
 }
@@ -132,15 +145,9 @@ fn answers_of<'s>(
     answers: Streaming<AppendReply>,
     progress: Arc<Progress>,
 ) -> BoxStream<'s, Answer> {
-    let limit = link.common.timings.progress_timeout;
     let unfolded = stream::unfold(Some((answers, progress, link)), move |state| async move {
         let (mut answers, progress, link) = state?;
-        let answer = tokio::select! {
-            biased;
-            answer = answers.message() => answer.map_err(|status| rpc_error(&link, status)),
-            () = progress.stalled(limit) => Err(stalled(&link, limit)),
-        };
-        match answer {
+        match unless_stalled(&link, &progress, answers.message()).await {
             Ok(Some(reply)) => {
                 let sent = progress.answered();
                 let answer = answer_of(&link, baseline, sent, reply);
@@ -180,15 +187,16 @@ struct Progress(Mutex<Unanswered>);
 
 #[derive(Default)]
 struct Unanswered {
-    requests: VecDeque<SentRange>,
+    /// Each request, with the bytes of its entries.
+    requests: VecDeque<(SentRange, usize)>,
     /// When the oldest unanswered request was sent, or the last response arrived, whichever was later.
     since: Option<Instant>,
 }
 
 impl Progress {
-    fn asked(&self, sent: SentRange) {
+    fn asked(&self, sent: SentRange, bytes: usize) {
         let mut state = self.state();
-        state.requests.push_back(sent);
+        state.requests.push_back((sent, bytes));
         if state.requests.len() == 1 {
             state.since = Some(Instant::now());
         }
@@ -197,9 +205,13 @@ impl Progress {
     /// Removes the oldest unanswered request, and returns it.
     fn answered(&self) -> Option<SentRange> {
         let mut state = self.state();
-        let sent = state.requests.pop_front();
+        let sent = state.requests.pop_front().map(|(sent, _bytes)| sent);
         state.since = if state.requests.is_empty() { None } else { Some(Instant::now()) };
         sent
+    }
+
+    fn bytes_in_flight(&self) -> usize {
+        self.state().requests.iter().map(|(_, bytes)| bytes).sum()
     }
 
     /// Returns once a request has been unanswered for `limit`.
@@ -310,7 +322,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stream_that_idles_is_not_stalled() {
         let progress = Progress::default();
-        progress.asked(SentRange::of(&request(None, &[])));
+        progress.asked(SentRange::of(&request(None, &[])), 0);
         progress.answered();
         assert!(tokio::time::timeout(LIMIT * 3_600, progress.stalled(LIMIT)).await.is_err());
     }
@@ -318,7 +330,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_without_a_response_stalls_the_stream() {
         let progress = Progress::default();
-        progress.asked(SentRange::of(&request(None, &[])));
+        progress.asked(SentRange::of(&request(None, &[])), 0);
         let before = Instant::now();
         progress.stalled(LIMIT).await;
         assert_eq!(before.elapsed(), LIMIT);
@@ -327,8 +339,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_response_resets_the_timeout() {
         let progress = Progress::default();
-        progress.asked(SentRange::of(&request(None, &[])));
-        progress.asked(SentRange::of(&request(None, &[])));
+        progress.asked(SentRange::of(&request(None, &[])), 0);
+        progress.asked(SentRange::of(&request(None, &[])), 0);
         tokio::time::advance(LIMIT / 2).await;
         progress.answered();
         let before = Instant::now();

@@ -11,10 +11,13 @@
 //! the caller is                                           Raft's calls, Digests, Identify    all others
 //! in the newest membership here                           served                             served
 //! the leader that this node follows, joining or leaving   served                             refused
+//! removed by an entry that isn't committed yet            served                             refused
 //! removed                                                 refused                            refused
 //! unknown, and this node may have missed a membership     served (`newcomers.rs`)            refused
 //! unknown otherwise                                       refused                            refused
 //! ```
+//!
+//! `Condition` counts among Raft's calls.
 //!
 //! A read replica is served only while it is in the newest membership here, and only a few calls
 //! (`api/authentication.rs`).
@@ -186,6 +189,8 @@ impl EnvelopeCheck {
             (metrics.membership_config.clone(), metrics.current_leader)
         };
         let may_call = membership.membership().get_node(&node).is_some()
+            // A removal that isn't committed may yet be discarded, even by the removed node as the next leader.
+            || self.committed_incarnation_of(node).is_some()
             // A leader that removes itself commits that, and then transfers the leadership.
             || leader == Some(node)
             // This node is being added, and has received nothing yet.
@@ -244,7 +249,8 @@ impl EnvelopeCheck {
     }
 
     fn check_incarnation(&self, node: u64, incarnation: &[u8]) -> Result<(), CallError> {
-        if self.incarnation_of(node).is_some_and(|known| known[..] != *incarnation) {
+        let known = self.incarnation_of(node).or_else(|| self.committed_incarnation_of(node));
+        if known.is_some_and(|known| known[..] != *incarnation) {
             let message = format!("node {node} has a data directory that the cluster doesn't know");
             return Err(CallError::denied(reason::WRONG_INCARNATION, message));
         }
@@ -255,6 +261,12 @@ impl EnvelopeCheck {
     fn incarnation_of(&self, node: u64) -> Option<[u8; 16]> {
         let metrics = self.raft.server_metrics();
         metrics.borrow_watched().membership_config.membership().get_node(&node).map(|node| node.incarnation)
+    }
+
+    /// Returns a node's incarnation in the newest membership that this node knows to be committed.
+    fn committed_incarnation_of(&self, node: u64) -> Option<[u8; 16]> {
+        let metrics = self.raft.server_metrics();
+        metrics.borrow_watched().committed_membership_config.membership().get_node(&node).map(|node| node.incarnation)
     }
 
     /// Returns the error for a caller that isn't a member. If the caller's removal is committed, the error includes the

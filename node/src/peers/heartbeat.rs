@@ -3,19 +3,16 @@
 //! openraft asks for a new stream for each heartbeat, and every round of linearizable reads sends a heartbeat. A gRPC
 //! call costs both nodes several times as much as a message on an open stream.
 //!
-//! After a heartbeat without a response, the next heartbeat opens a new stream. A peer accepts a stream at once, even
-//! while its responses wait for its disk. The peer gets no further heartbeat until it has accepted the stream.
-//! Otherwise a leader that can send but not receive would keep its followers from electing another leader.
+//! A peer gets no further heartbeat until it has responded, or until a timeout that exceeds its lease. So a leader that
+//! can send but not receive doesn't keep its followers from electing another leader.
 //!
 //! Invariants
 //! * A response always belongs to the heartbeat that was just sent, never to an earlier one, because it confirms reads.
 
-use futures_util::future::BoxFuture;
 use jangbu_proto::cluster::v1::{AppendReply, AppendRequest};
 use jangbu_raft_store::TypeConfig;
 use jangbu_transport::OpenStream;
 use openraft::raft::AppendEntriesRequest;
-use tonic::Status;
 
 use super::{
     Link,
@@ -30,8 +27,6 @@ type Stream = OpenStream<AppendRequest, AppendReply>;
 pub struct Heartbeats {
     /// The open stream, between two heartbeats. The peer has accepted every heartbeat on it.
     idle: Option<Stream>,
-    /// A stream that the peer hasn't accepted yet. It is kept here so that it outlives a heartbeat's timeout.
-    opening: Option<BoxFuture<'static, Result<Stream, Status>>>,
 }
 
 impl Heartbeats {
@@ -45,16 +40,9 @@ impl Heartbeats {
     /// Sends a heartbeat, and waits for the peer without a limit. A caller that drops this future also drops an
     /// unanswered stream.
     pub async fn send(&mut self, link: &Link, heartbeat: AppendEntriesRequest<TypeConfig>) -> Answer {
-        let limit = link.common.timings.takeover_max();
+        let limit = link.common.timings.response_max();
         let failed = |status| rpc_error(link, status);
 
-        // The heartbeat that began to open this stream has timed out, so the stream is awaited and then ended.
-        if let Some(earlier) = &mut self.opening {
-            if let Ok(stream) = earlier.await {
-                stream.end();
-            }
-            self.opening = None;
-        }
         if link.common.is_silent() {
             return Err(silent());
         }
@@ -66,9 +54,7 @@ impl Heartbeats {
                 let first = first_to_wire(link, heartbeat);
                 let mut peer = link.client().map_err(failed)?;
                 let opening = Stream::open(Some(first), |requests| async move { peer.append(requests).await }, limit);
-                let opened = self.opening.insert(opening).await;
-                self.opening = None;
-                let mut stream = opened.map_err(failed)?;
+                let mut stream = opening.await.map_err(failed)?;
                 (stream.reply().await, stream)
             }
         };

@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //! * Every call has a deadline, and a stream that makes no progress is dropped together with its connection.
+//! * Late responses to votes and heartbeats count. openraft's own time limits are too short for a slow disk.
 //! * A peer that refuses this node's envelope is `Unreachable` for openraft, which then waits before it retries.
 //!
 //! Not here: the receiving side (`api/peer.rs`).
@@ -100,7 +101,7 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<
         's,
         Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
@@ -117,9 +118,8 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
             let opening = append::stream(self.bulk.clone(), input);
             return Box::pin(opening.map_ok(move |answers: BoxStream<'s, append::Answer>| answers.map(check).boxed()));
         }
-        // The limit is the heartbeat interval. openraft sends no further heartbeat to this peer until this one has
-        // ended.
-        let limit = option.hard_ttl();
+        // openraft sends no further heartbeat to this peer meanwhile. It would only queue on the same connection.
+        let limit = self.bulk.common.timings.response_max();
         let answers = stream::unfold((self, input), move |(this, mut input)| async move {
             let heartbeat = input.next().await?;
             let sending = this.heartbeats.get_mut().send(&this.bulk, heartbeat);
@@ -144,17 +144,17 @@ impl NetVote<TypeConfig> for PeerNetwork {
     async fn vote(
         &mut self,
         asked: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_for_vote(asked, option, async |mut peer, request| peer.vote(request).await).await
+        self.ask_for_vote(asked, async |mut peer, request| peer.vote(request).await).await
     }
 
     async fn pre_vote(
         &mut self,
         asked: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_for_vote(asked, option, async |mut peer, request| peer.pre_vote(request).await).await
+        self.ask_for_vote(asked, async |mut peer, request| peer.pre_vote(request).await).await
     }
 }
 
@@ -162,12 +162,11 @@ impl PeerNetwork {
     async fn ask_for_vote(
         &self,
         asked: VoteRequest<TypeConfig>,
-        option: RPCOption,
         ask: impl AsyncFnOnce(PeerClient<Channel>, wire::VoteRequest) -> Result<Response<wire::VoteReply>, Status>,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = convert::vote_request_to_wire(&asked, self.control.envelope());
         let client = self.control.client().map_err(|status| rpc_error(&self.control, status))?;
-        let reply = within(&self.control, option.hard_ttl(), ask(client, request)).await?;
+        let reply = within(&self.control, ask(client, request)).await?;
         convert::vote_reply_from_wire(reply.into_inner()).map_err(|error| network_error(error.to_string()))
     }
 }
@@ -176,11 +175,11 @@ impl NetTransferLeader<TypeConfig> for PeerNetwork {
     async fn transfer_leader(
         &mut self,
         asked: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = convert::transfer_to_wire(&asked, self.control.envelope());
         let mut client = self.control.client().map_err(|status| rpc_error(&self.control, status))?;
-        let reply = within(&self.control, option.hard_ttl(), client.transfer_leader(request)).await?.into_inner();
+        let reply = within(&self.control, client.transfer_leader(request)).await?.into_inner();
         transfer_reply(&asked, reply)
     }
 }
@@ -228,12 +227,9 @@ impl NetSnapshot<TypeConfig> for PeerNetwork {
     }
 }
 
-/// Waits up to `limit` for a call to a peer, and converts a failure to openraft's error.
-async fn within<T>(
-    link: &Link,
-    limit: Duration,
-    call: impl Future<Output = Result<T, Status>>,
-) -> Result<T, RPCError<TypeConfig>> {
+/// Waits a limited time for a call to a peer, and converts a failure to openraft's error.
+async fn within<T>(link: &Link, call: impl Future<Output = Result<T, Status>>) -> Result<T, RPCError<TypeConfig>> {
+    let limit = link.common.timings.response_max();
     match timeout(limit, call).await {
         Ok(reply) => reply.map_err(|status| rpc_error(link, status)),
         Err(_) => Err(no_response(limit)),

@@ -152,7 +152,10 @@ pub async fn send(
     let _turn = if link.is_read_replica { Some(outgoing.take_read_replica_turn().await) } else { None };
     let sent = Transfer::open(link.clone(), vote, &snapshot).await;
     let sent = match sent {
-        Ok(transfer) => transfer.run(&snapshot).await,
+        Ok(mut transfer) => {
+            let result = transfer.run(&snapshot).await;
+            result.inspect_err(|_| link.timeout_backoff().note_interruption(transfer.sent_bytes))
+        }
         Err(error) => Err(error),
     };
     if sent.is_err() {
@@ -179,6 +182,7 @@ struct Transfer {
     manifest: Bytes,
     /// How long the transfer may go without progress.
     limit: Duration,
+    sent_bytes: usize,
 }
 
 impl Transfer {
@@ -196,11 +200,11 @@ impl Transfer {
         let failed = |status| rpc_error(&link, status);
         let mut client = link.client().map_err(failed)?;
         let replies = timeout(limit, client.install_snapshot(outgoing)).await.map_err(late)?.map_err(failed)?;
-        Ok(Self { link, requests, replies: replies.into_inner(), manifest: snapshot.manifest(), limit })
+        Ok(Self { link, requests, replies: replies.into_inner(), manifest: snapshot.manifest(), limit, sent_bytes: 0 })
     }
 
     /// Sends the files that the receiver asks for, and waits until the receiver has installed the snapshot.
-    async fn run(mut self, snapshot: &SnapshotData) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
+    async fn run(&mut self, snapshot: &SnapshotData) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
         let outgoing = self.link.common.outgoing_snapshots.clone();
         let verifying = verification_limit(snapshot.description().files.iter().map(|file| file.bytes).sum());
         // The receiver first verifies the files of an interrupted attempt.
@@ -243,6 +247,7 @@ impl Transfer {
                 return Ok(());
             }
             let bytes = data.len() as u64;
+            self.sent_bytes += data.len();
             self.push(Sent::Chunk(SnapshotChunk { file: want.file.clone(), offset, data })).await?;
             offset += bytes;
         }

@@ -1,5 +1,7 @@
 //! Administrative actions: their audit trail on every node, and the cluster version that gates them.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use jangbu_proto::audit_chain;
 use jangbu_proto::cluster::v1::{
@@ -13,7 +15,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use crate::harness::{CREATED, Cluster, PATIENCE, pay_once, reason, slow_elections, until};
+use crate::harness::{CREATED, Cluster, PATIENCE, long_leases, pay_once, reason, slow_elections, until};
 
 async fn trail(cluster: &Cluster, id: u64) -> Vec<AuditRecord> {
     let reply = cluster.operator(id).await.audit(AuditRequest { from_number: 1, limit: 1_000 }).await.unwrap();
@@ -217,15 +219,17 @@ async fn a_leader_drains_without_errors_and_can_lead_after_an_undrain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drained_nodes_pause_before_they_pass_the_leadership_on_again() {
-    let cluster = Cluster::of(3).await;
-    for id in 1..=3 {
-        cluster.operator(id).await.drain(DrainRequest { undrain: false }).await.ok();
+async fn drained_nodes_do_not_pass_the_leadership_to_each_other() {
+    let cluster = Cluster::adjusted(3, long_leases).await;
+    let leader = cluster.leader(1).await;
+    for id in (1..=3).filter(|id| *id != leader) {
+        cluster.operator(id).await.drain(DrainRequest { undrain: false }).await.unwrap();
     }
-    let began = tokio::time::Instant::now();
-    let term = cluster.status(1).await.unwrap().term;
-    cluster.until(1, "it was passed on ten times", |status| status.term >= term + 10).await;
-    assert!(began.elapsed().as_millis() >= 1_000, "at least five pauses: {:?}", began.elapsed());
+    let term = cluster.status(leader).await.unwrap().term;
+    let mut drain = tonic::Request::new(DrainRequest { undrain: false });
+    drain.set_timeout(Duration::from_secs(2));
+    cluster.operator(leader).await.drain(drain).await.expect_err("no voter is fitter");
+    assert_eq!(cluster.status(leader).await.unwrap().term, term);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,8 +3,8 @@ use std::{fs, time::Duration};
 use jangbu_node::NodeError;
 use jangbu_proto::{
     cluster::v1::{
-        AppendRequest, DigestsRequest, Envelope, ForwardRequest, IdentifyRequest, ReadIndexRequest, RecordRequest,
-        TransferLeaderRequest, Vote, VoteRequest, peer_client::PeerClient,
+        AppendRequest, ConditionRequest, DigestsRequest, Envelope, ForwardRequest, IdentifyRequest, ReadIndexRequest,
+        RecordRequest, TransferLeaderRequest, Vote, VoteRequest, peer_client::PeerClient,
     },
     reason::details,
 };
@@ -15,7 +15,7 @@ use crate::harness::{Cluster, PATIENCE, channel, long_leases, reason, until};
 
 impl Cluster {
     /// What node `from` would say to node `to`.
-    async fn envelope(&self, from: u64, to: u64) -> Envelope {
+    pub async fn envelope(&self, from: u64, to: u64) -> Envelope {
         let identify = async |id: u64| self.operator(id).await.identify(IdentifyRequest {}).await.unwrap().into_inner();
         let sender = identify(from).await;
         let receiver = identify(to).await;
@@ -29,7 +29,7 @@ impl Cluster {
         }
     }
 
-    async fn digests(&self, to: u64, envelope: Option<Envelope>) -> Result<(), Status> {
+    pub async fn digests(&self, to: u64, envelope: Option<Envelope>) -> Result<(), Status> {
         let mut peer = PeerClient::new(channel(&self.nodes[&to].peer_address));
         peer.digests(DigestsRequest { envelope }).await.map(|_| ())
     }
@@ -78,6 +78,7 @@ async fn every_peer_call_requires_a_valid_envelope() {
         peer.transfer_leader(transfer).await.map(|_| ()),
         peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(|_| ()),
         peer.forward(ForwardRequest { envelope: envelope.clone(), ..ForwardRequest::default() }).await.map(|_| ()),
+        peer.condition(ConditionRequest { envelope: envelope.clone() }).await.map(|_| ()),
         peer.digests(DigestsRequest { envelope }).await.map(|_| ()),
     ];
     for (call, answer) in answers.into_iter().enumerate() {

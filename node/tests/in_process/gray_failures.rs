@@ -12,7 +12,10 @@ use std::{
 use futures_util::future::BoxFuture;
 use jangbu_node::{Environment, NodeConfig};
 use jangbu_proto::{
-    cluster::v1::{AddMemberRequest, InitializeRequest, MoveLeaderRequest, PromoteMemberRequest, TakeSnapshotRequest},
+    cluster::v1::{
+        AddMemberRequest, DrainRequest, InitializeRequest, MoveLeaderRequest, PromoteMemberRequest,
+        RemoveMemberRequest, TakeSnapshotRequest,
+    },
     jangbu::v1::CreateTransfersRequest,
     reason,
 };
@@ -322,6 +325,64 @@ async fn a_leader_with_a_stalled_disk_reports_it_and_steps_down() {
     cluster.until_equal().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_no_follower_can_connect_to_steps_down() {
+    let (cluster, faults) = cluster().await;
+    let sick = cluster.leader(1).await;
+    for id in others(sick) {
+        *faults[id as usize - 1].unreachable.lock().unwrap() = Some(cluster.nodes[&sick].peer_address.clone());
+    }
+    let healthy = others(sick)[0];
+    cluster.until(healthy, "another leads", |status| ![0, sick].contains(&status.leader_id)).await;
+    cluster.pay(healthy, 1, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_draining_voter_is_the_last_choice_although_it_responds_first() {
+    let (cluster, faults) = adjusted(long_leases).await;
+    let leader = cluster.leader(1).await;
+    let [draining, fit] = others(leader)[..] else { unreachable!() };
+    cluster.operator(draining).await.drain(DrainRequest { undrain: false }).await.unwrap();
+
+    let delayed_peers = &faults[leader as usize - 1].delayed;
+    delayed_peers.send_replace(vec![cluster.nodes[&fit].peer_address.clone()]);
+    let response_arrives = async {
+        sleep(Duration::from_millis(500)).await;
+        delayed_peers.send_replace(Vec::new());
+    };
+    let mut operator = cluster.operator(leader).await;
+    let (moved, ()) = tokio::join!(operator.move_leader(MoveLeaderRequest { node_id: 0 }), response_arrives);
+    assert_eq!(moved.unwrap().into_inner().leader_id, fit);
+}
+
+/// The others may elect that voter, which then has to replace the removal in the old leader's log.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_whose_removal_is_not_committed_may_still_make_rafts_calls() {
+    let (cluster, faults) = adjusted(|config| {
+        long_leases(config);
+        // In later versions, a removal first commits an audit record.
+        config.limits.cluster_version_max = 1;
+    })
+    .await;
+    let leader = cluster.leader(1).await;
+    let [removed, remaining] = others(leader)[..] else { unreachable!() };
+    let envelope = cluster.envelope(removed, leader).await;
+
+    // The remaining follower acknowledges the joint configuration, but never receives the final one.
+    let leader_faults = &faults[leader as usize - 1];
+    let remaining_faults = &faults[remaining as usize - 1];
+    remaining_faults.let_disk_hang(true);
+    let mut operator = cluster.operator(leader).await;
+    let before = cluster.status(leader).await.expect("it runs").last_log_index;
+    tokio::spawn(async move { operator.remove_member(RemoveMemberRequest { node_id: removed, force: false }).await });
+    cluster.until(remaining, "it has the joint configuration", |status| status.last_log_index > before).await;
+    leader_faults.is_unheard.store(true, Ordering::Relaxed);
+    remaining_faults.let_disk_hang(false);
+    cluster.until(leader, "its log has the removal", |status| status.members.len() == 2).await;
+
+    cluster.digests(leader, Some(envelope)).await.expect("the removal may yet be discarded");
+}
+
 /// What is forwarded to the old leader during the election must go back to its node, which waits for that leader only
 /// briefly.
 #[tokio::test(flavor = "multi_thread")]
@@ -404,7 +465,7 @@ async fn an_operator_moves_a_leader_that_commits_nothing_and_its_followers_keep_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_slow_to_apply_reports_overload_instead_of_no_quorum() {
+async fn a_leader_that_is_slow_to_apply_reports_overload_and_then_steps_down() {
     let (cluster, faults) = adjusted(slow_elections).await;
     let leader = cluster.leader(1).await;
     cluster.pay(leader, 1, 1).await;
@@ -429,6 +490,11 @@ async fn a_leader_that_is_slow_to_apply_reports_overload_instead_of_no_quorum() 
         error = early_error(&cluster, leader, 1) => panic!("the entry in flight has ended with {error}"),
         status = refusal => assert_eq!(reason_of(&status), reason::OVERLOADED, "{status:?}"),
     }
+
+    let healthy = others(leader)[0];
+    cluster.until(healthy, "another leads", |status| ![0, leader].contains(&status.leader_id)).await;
+    cluster.pay(healthy, 2, 1).await;
+    cluster.until(leader, "it names the cause", |status| status.not_ready_because.contains("applying entries")).await;
     faults.let_disk_hang(false);
 }
 

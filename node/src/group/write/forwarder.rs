@@ -60,10 +60,15 @@ impl Forwarder {
             Ok(client) => client,
             Err(_) => return ProposalOutcome::NotProposed,
         };
-        match link.forward(client, request).await {
+        link.unserved_calls().note_attempt();
+        let outcome = match link.forward(client, request).await {
             Ok(reply) => applied(reply, requests_count),
             Err(status) => failed(&status),
+        };
+        if matches!(outcome, ProposalOutcome::Applied(_) | ProposalOutcome::Refused(CallError::Overloaded { .. })) {
+            link.unserved_calls().note_served();
         }
+        outcome
     }
 }
 

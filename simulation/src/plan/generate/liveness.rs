@@ -22,7 +22,7 @@ const NODE_FAULTS: &[&str] = &[
 ];
 
 /// The share of the suitable plans that get a liveness phase.
-const PLANS_PERCENT: u64 = 0;
+const PLANS_PERCENT: u64 = 75;
 
 /// The time for the first steps of a situation, which is added to the load.
 const PREPARATION_MS: u64 = 2_000;

@@ -1,0 +1,86 @@
+//! Measures in time how far one log index trails another.
+//!
+//! A lag in entries says little: an idle node can be stuck one entry behind, and a busy node is always far behind.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Remembers one value of the leading index, until the trailing index has reached it.
+pub struct Lag {
+    milestone: u64,
+    set_at: Instant,
+}
+
+impl Default for Lag {
+    fn default() -> Self {
+        Self { milestone: 0, set_at: Instant::now() }
+    }
+}
+
+impl Lag {
+    /// Takes the current indexes, and returns a lower bound of the time since `leading` passed `trailing`.
+    pub fn observe(&mut self, trailing: u64, leading: u64) -> Duration {
+        if trailing >= self.milestone {
+            *self = Self { milestone: leading, set_at: Instant::now() };
+            return Duration::ZERO;
+        }
+        self.set_at.elapsed()
+    }
+}
+
+/// Adds up the time in which an index lags, and subtracts the time in which it keeps up. So a series of delays counts
+/// like one long delay.
+#[derive(Default)]
+pub struct Deficit {
+    lag: Lag,
+    total: Duration,
+    observed_at: Option<Instant>,
+}
+
+/// The limit of a deficit, so that a long stall is soon forgotten. It exceeds every threshold.
+const DEFICIT_MAX: Duration = Duration::from_secs(15);
+
+impl Deficit {
+    /// Takes the current indexes, and returns the deficit.
+    pub fn observe(&mut self, trailing: u64, leading: u64) -> Duration {
+        let elapsed = self.observed_at.replace(Instant::now()).map_or(Duration::ZERO, |at| at.elapsed());
+        let keeps_up = self.lag.observe(trailing, leading).is_zero();
+        self.total = if keeps_up { self.total.saturating_sub(elapsed) } else { DEFICIT_MAX.min(self.total + elapsed) };
+        self.total
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the longest lag in ten seconds, in which the leading index grows by 100 a second.
+    async fn longest_lag_s(trailing_at: fn(second: u64) -> u64) -> u64 {
+        let mut lag = Lag::default();
+        let mut longest = Duration::ZERO;
+        for second in 0..=10 {
+            longest = longest.max(lag.observe(trailing_at(second), 100 * (second + 1)));
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        longest.as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_index_has_no_lag_but_a_crawling_one_has() {
+        assert_eq!(longest_lag_s(|second| 100 * second).await, 0);
+        assert_eq!(longest_lag_s(|second| second).await, 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn delays_add_up_only_if_they_take_most_of_the_time() {
+        for (catches_up_every_s, expected_s) in [(2, 0), (4, 10)] {
+            let mut deficit = Deficit::default();
+            for second in 0..=20 {
+                deficit.observe(second - second % catches_up_every_s, second + 1);
+                tokio::time::advance(Duration::from_secs(1)).await;
+            }
+            assert_eq!(deficit.total.as_secs(), expected_s);
+        }
+    }
+}

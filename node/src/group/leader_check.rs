@@ -1,0 +1,117 @@
+//! Detects a leader that holds the cluster back, whatever the cause, by comparing it with the other voters.
+//!
+//! The leader asks the voters for their conditions once in each election timeout. It should step down in two cases:
+//!
+//! * It stays behind: in most rounds, it has yet to sync or apply what another voter had applied in an earlier round.
+//! * A majority of the voters can't forward requests to it, although the leader itself has no backlog.
+//!
+//! Invariants
+//! * A delay that all voters share is no reason to step down. Overload and large entries cause such delays.
+//!
+//! Not here: a leader that can't commit (`watchdog.rs`), the transfer of the leadership (`step_down.rs`).
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures_util::StreamExt as _;
+use jangbu_proto::cluster::v1::ConditionReply;
+use jangbu_raft_store::{LogStats, Raft, type_config::StoredMembership};
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::{
+    sync::watch,
+    time::{MissedTickBehavior, interval},
+};
+
+use crate::{
+    group::{
+        applied_index::AppliedIndex,
+        condition::{Condition, ask_voters},
+        lag::Deficit,
+        leadership::Leadership,
+    },
+    peers::Peers,
+};
+
+/// In how many consecutive rounds forwarding must fail. After a stall, the voters need a moment to notice its end.
+const FAILED_ROUNDS_MIN: u32 = 3;
+
+type Reports = BTreeMap<u64, ConditionReply>;
+
+pub struct LeaderCheck {
+    pub raft: Raft,
+    pub peers: Arc<Peers>,
+    pub log: LogStats,
+    pub applied: AppliedIndex,
+    pub condition: Arc<Condition>,
+    pub leadership: watch::Receiver<Leadership>,
+    /// Whether this node leads, and should step down.
+    pub should_step_down: watch::Sender<bool>,
+}
+
+impl LeaderCheck {
+    /// Checks this node in each term in which it leads, until the node stops.
+    pub async fn run(self) {
+        let mut leadership = self.leadership.clone();
+        while leadership.wait_for(Leadership::is_here).await.is_ok() {
+            tokio::select! {
+                biased;
+                changed = leadership.changed() => if changed.is_err() { return },
+                () = self.check_periodically() => {}
+            }
+            self.publish(None);
+        }
+    }
+
+    async fn check_periodically(&self) {
+        let timings = &self.peers.common.timings;
+        let mut deficit = Deficit::default();
+        let mut failed_rounds = 0;
+        let mut ticks = interval(timings.election_max);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+            let reports: Reports = ask_voters(&self.peers, &membership, timings.read_index_max()).collect().await;
+            let restoring = reports.iter().filter(|(_, report)| report.is_restoring_snapshot);
+            self.condition.findings().restoring_voters = restoring.map(|(id, _)| *id).collect();
+
+            let furthest_index = reports.values().map(|report| report.applied_index).max().unwrap_or(0);
+            let is_behind = deficit.observe(self.synced_and_applied_index(), furthest_index) > timings.disk_hang();
+            failed_rounds = if self.is_forwarding_failing(&membership, &reports) { failed_rounds + 1 } else { 0 };
+
+            if is_behind {
+                self.publish(Some("it is far behind another voter in syncing or applying entries"));
+            } else if failed_rounds >= FAILED_ROUNDS_MIN {
+                self.publish(Some("a majority of the voters can't forward requests to it"));
+            } else {
+                self.publish(None);
+            }
+        }
+    }
+
+    fn synced_and_applied_index(&self) -> u64 {
+        let synced_index = self.log.last_durable_index().max(self.log.purged_index());
+        self.applied.get().min(synced_index.unwrap_or(0))
+    }
+
+    /// Returns whether a majority can't forward requests, for another reason than a backlog or a lost quorum here.
+    fn is_forwarding_failing(&self, membership: &StoredMembership, reports: &Reports) -> bool {
+        let findings = self.condition.findings();
+        let has_backlog = findings.commits_stalled.max(findings.apply_lag) > self.peers.common.timings.takeover_max();
+
+        // The leader counts itself as responding, and as served.
+        let voters_count = membership.voter_ids().count();
+        let has_quorum = 1 + reports.len() > voters_count / 2;
+        let served_count = 1 + reports.values().filter(|report| report.reaches_leader).count();
+        has_quorum && !has_backlog && served_count <= voters_count / 2
+    }
+
+    fn publish(&self, reason: Option<&str>) {
+        if *self.should_step_down.borrow() == reason.is_some() {
+            return;
+        }
+        if let Some(reason) = reason {
+            tracing::warn!("this leader is stepping down, because {reason}");
+        }
+        self.should_step_down.send_replace(reason.is_some());
+    }
+}
