@@ -49,7 +49,7 @@ impl Health {
 
         let with_lost_entries: BTreeSet<u64> =
             statuses(nodes).flat_map(|status| status.members_with_lost_entries.iter().copied()).collect();
-        let mut problems: Vec<String> = with_lost_entries.into_iter().map(lost_entries_problem).collect();
+        let mut problems: Vec<String> = with_lost_entries.iter().copied().map(lost_entries_problem).collect();
         problems.extend(absence_problems(nodes));
         problems.extend(reported_problems(nodes, newest));
         if leader_id.is_none() {
@@ -61,7 +61,11 @@ impl Health {
         let voters_serving =
             statuses(nodes).filter(|status| status.serves() && voters.contains(&status.node_id)).count();
         let majority = voters.len() / 2 + 1;
-        let mut quorum_margin = voters_serving as i64 - majority as i64;
+        // Without a leader no voter serves, but each one that responds can help to elect a leader.
+        let can_vote = |id: &u64| voters.contains(id) && !with_lost_entries.contains(id);
+        let voters_responding = statuses(nodes).map(|status| status.node_id).filter(can_vote).count();
+        let voters_available = if leader_id.is_some() { voters_serving } else { voters_responding };
+        let mut quorum_margin = voters_available as i64 - majority as i64;
         // A ready node proves that a quorum exists, even if this command can't reach all of its voters.
         if statuses(nodes).any(|status| status.ready) {
             quorum_margin = quorum_margin.max(0);
@@ -104,13 +108,28 @@ impl Health {
         }
         if self.leader_id.is_none() {
             return Err(Failure::new(Kind::Unavailable, "no leader: writes fail, local reads continue")
-                .advise(nodes::NO_QUORUM));
+                .advise(no_leader_advice(self.quorum_margin)));
         }
         if self.healthy != Some(true) {
             return Err(Failure::new(Kind::Unhealthy, format!("{} problem(s)", self.problems.len()))
                 .advise("see each node: jangbu cluster status"));
         }
         Ok(())
+    }
+}
+
+/// Returns what an operator should do about a cluster without a leader, given its quorum margin.
+pub fn no_leader_advice(quorum_margin: Option<i64>) -> String {
+    match quorum_margin {
+        None => nodes::NO_QUORUM.into(),
+        Some(0..) => "a majority of the voters is running, so an election should complete within a minute; otherwise \
+                      check the network between them, their disks and their logs"
+            .into(),
+        Some(margin) => format!(
+            "start or reconnect {} more voter(s), and writes resume without loss; if that is impossible, see \
+             docs/operating/recovery.md",
+            -margin
+        ),
     }
 }
 
@@ -183,7 +202,7 @@ pub fn health_text(health: &Health) -> String {
             ("reads available at", format!("{} of {} nodes", health.nodes_readable, health.nodes_count)),
             ("leader", health.leader_id.map_or_else(|| "none".into(), |id| format!("node {id}"))),
             ("voters serving", format!("{} of {}", health.voters_serving, health.voters)),
-            ("quorum margin", if health.uninitialized { "-".into() } else { margin_text(margin) }),
+            ("quorum margin", if health.uninitialized { "-".into() } else { margin_text(margin, health.leader_id) }),
         ]),
         _ => output::pairs([("healthy", "unknown: no node is reachable".into())]),
     }];
@@ -196,8 +215,9 @@ pub fn health_text(health: &Health) -> String {
     lines.join("\n")
 }
 
-fn margin_text(quorum_margin: i64) -> String {
+fn margin_text(quorum_margin: i64, leader_id: Option<u64>) -> String {
     match quorum_margin {
+        0.. if leader_id.is_none() => "a majority is running, but has no leader".into(),
         margin @ 0.. => margin.to_string(),
         missing => format!("none: {} more must serve before writes continue", -missing),
     }
@@ -236,6 +256,18 @@ mod tests {
         let health = Health::of(&nodes);
         assert_eq!((health.nodes_writable, health.nodes_readable, health.healthy), (0, 3, Some(false)));
         assert!(health.problems.contains(&"node 1: its disk has stalled for 3 s".into()), "{health:?}");
+    }
+
+    #[test]
+    fn without_a_leader_the_advice_counts_the_voters_that_respond() {
+        let survivor = |id| {
+            let mut survivor = node(id, "Follower", 7);
+            survivor.status.as_mut().unwrap().ready = false;
+            survivor
+        };
+        let advice = |nodes: &[Node]| Health::of(nodes).verdict().unwrap_err().advice.unwrap();
+        assert!(advice(&[survivor(1)]).starts_with("start or reconnect 1 more"));
+        assert!(advice(&[survivor(1), survivor(2)]).starts_with("a majority of the voters is running"));
     }
 
     #[test]

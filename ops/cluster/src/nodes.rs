@@ -24,8 +24,7 @@ use tokio::{
 use crate::connection::GlobalOptions;
 
 /// The advice for an error that occurs because too few voters are ready.
-pub const NO_QUORUM: &str = "start nodes until more than half of the voters are ready; if too many are lost for good, \
-                             continue with a survivor: jangbu recover --help";
+pub const NO_QUORUM: &str = "more than half of the voters must be running and connected: see jangbu cluster health";
 
 /// Fails if no node has returned its status: then nothing is known of the cluster.
 pub fn check_any_answer(nodes: &[Node]) -> Result<(), Failure> {

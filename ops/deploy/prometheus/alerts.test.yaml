@@ -71,7 +71,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
-              summary: "jangbu has a leader whose entries don't commit: no payments are possible, balances can be read"
+              summary: "jangbu has a leader that completes no writes: no payments are possible, balances can be read"
               runbook_url: docs/operating/runbook/JangbuPaymentsStalled.md
 
   - name: a disk that hangs fires, one that pauses doesn't

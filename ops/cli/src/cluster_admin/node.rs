@@ -445,7 +445,7 @@ mod tests {
             let refusal = plan.check(force).unwrap_err();
 
             let advice = refusal.advice.expect("the refusal says what to do");
-            assert!(advice.contains("jangbu recover"), "{advice}");
+            assert!(advice.contains("jangbu cluster health"), "{advice}");
         }
     }
 

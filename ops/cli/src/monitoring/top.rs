@@ -14,7 +14,7 @@ use std::{io::IsTerminal as _, time::Duration};
 
 use clap::Args;
 use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
-use jangbu_cluster::{connection::GlobalOptions, nodes, sample::Sample, view::View};
+use jangbu_cluster::{connection::GlobalOptions, health, nodes, sample::Sample, view::View};
 use jangbu_program::{
     failure::{Failure, Kind},
     interruption::until_signal,
@@ -76,7 +76,8 @@ impl Arguments {
         output::show(output, &view, screen::text)?;
         nodes::check_any_answer(&now.to_nodes())?;
         match (view.leader_id, view.problems.len()) {
-            (None, _) => Err(Failure::new(Kind::Unavailable, "there is no leader").advise(nodes::NO_QUORUM)),
+            (None, _) => Err(Failure::new(Kind::Unavailable, "there is no leader")
+                .advise(health::no_leader_advice(view.quorum_margin))),
             (Some(_), 0) => Ok(()),
             (Some(_), count) => Err(Failure::new(Kind::Unhealthy, format!("{count} problem(s)"))),
         }

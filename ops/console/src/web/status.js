@@ -79,14 +79,9 @@ function verdict(status) {
 }
 
 /** Returns the sentence that says how many more voters may fail, or how many are missing for a quorum. */
-function margin({ quorum_margin: margin, leader_id: leader, voters, nodes: all }) {
+function margin({ quorum_margin: margin, leader_id: leader, voters }) {
   if (margin === null) return "";
-  if (!leader) {
-    const quorum = Math.floor(voters / 2) + 1;
-    const reachable = all.filter((node) => !node.error).length;
-    const missing = quorum - reachable;
-    return missing > 0 ? t("margin.missing", { count: missing }) : t("margin.electing");
-  }
+  if (!leader) return margin < 0 ? t("margin.missing", { count: -margin }) : t("margin.electing");
   if (margin <= 0) return t("margin.none");
   return t(margin === 1 ? "margin.one" : "margin.more", { count: margin, voters });
 }

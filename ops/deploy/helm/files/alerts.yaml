@@ -39,7 +39,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} has a leader whose entries don't commit: no payments are possible, balances can be read"
+          summary: "{{ $labels.job }} has a leader that completes no writes: no payments are possible, balances can be read"
           runbook_url: docs/operating/runbook/JangbuPaymentsStalled.md
 
       - alert: JangbuQuorumMarginZero

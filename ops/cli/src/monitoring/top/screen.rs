@@ -94,6 +94,7 @@ fn cluster_summary(view: &View) -> Line<'_> {
     };
     let serving = format!("{} of {} voters serving", view.voters_serving, view.voters);
     let margin = match view.quorum_margin.unwrap_or_default() {
+        0.. if view.leader_id.is_none() => Span::styled("a majority is running", WORRYING),
         margin @ 1.. => Span::styled(format!("{margin} more may fail"), WELL),
         0 => Span::styled("none may fail", WORRYING),
         missing => Span::styled(format!("{} more must serve", -missing), BAD),
