@@ -55,6 +55,7 @@ budget      spare     6        1      bench/budget ledger proto raft-store
 checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
 fuzz        spare     1        8      tests/fuzz proto ops/formats
+liveness    spare     4        1      node/src/group node/src/peers lib/transport bench/lab/src/faults
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
 soak        due       4        3      bench/lab
 upgrade     manual    2        10     tests/upgrade"
@@ -120,6 +121,13 @@ suite_cluster() {
     if $full; then
         stage "recovery times after each fault" bench/lab/run.sh faults
     fi
+}
+
+suite_liveness() {
+    requires root is_root || return 0
+    need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime
+    build_for "all programs" --bins
+    stage "payments continue while a majority is healthy" "$binaries/jangbu-lab" faults --times 1 liveness
 }
 
 suite_python() { test_library python; }

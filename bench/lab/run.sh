@@ -32,7 +32,7 @@ case " $* " in
     *" --help "* | *" -h "*) ;;
     *" compare "*) use_postgres ;;
     *" rush "*) need python3 node:nodejs npm javac:default-jdk-headless; use_go; launcher=as_root_with_path ;;
-    *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; launcher=as_root ;;
+    *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime; launcher=as_root ;;
     *" soak "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; use_postgres; launcher=as_root_with_path ;;
     *" drill "*) [ "$(id -u)" -ne 0 ] || need ip:iproute2 nft:nftables ;;
 esac

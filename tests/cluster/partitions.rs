@@ -10,7 +10,7 @@ const CANNOT_RUN: i32 = 77;
 #[test]
 fn payments_go_on_through_partitions_and_hanging_disks() {
     let mut faults = Command::new(jangbu_lab());
-    faults.args(["faults", "--network", "loopback", "--times", "1"]);
+    faults.args(["faults", "--network", "loopback", "--times", "1", "--hold", "0s"]);
     faults.args(["leader stopped", "leader isolated", "cut from", "doesn't hear", "large packets", "frozen"]);
     let output = faults.output().expect("it starts");
     let table = String::from_utf8_lossy(&output.stdout);

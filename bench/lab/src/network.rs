@@ -59,6 +59,14 @@ pub(crate) fn has_left_the_host() -> bool {
     env::var(ENTERED).is_ok_and(|id| id == std::process::id().to_string())
 }
 
+/// Runs `mount` so that only this program and its children see the result.
+pub(crate) fn mount_privately(arguments: &[&str]) {
+    assert!(has_left_the_host(), "the host's mounts must stay as they are");
+    // Otherwise what is mounted in this namespace would be mounted outside, too.
+    run("mount", &["--make-rprivate", "/"], "");
+    run("mount", arguments, "");
+}
+
 /// The network, for as long as this program runs.
 pub(crate) struct Network {
     /// Of the nodes 1, 2, …
@@ -126,7 +134,23 @@ impl Network {
         ip(&format!("link set node-{id} master far"));
     }
 
-    /// Loses and delays nothing any more.
+    /// Limits the rate at which a node receives data.
+    pub(crate) fn limit_bandwidth(&self, id: u64, mbit_per_s: u32) {
+        tc(&format!("qdisc add dev node-{id} root tbf rate {mbit_per_s}mbit burst 32kb latency 100ms"));
+    }
+
+    /// Returns whether a node's bandwidth limit has delayed any packet.
+    pub(crate) fn has_throttled(&self, id: u64) -> bool {
+        let json = tc(&format!("-s -j qdisc show dev node-{id}"));
+        let queues: serde_json::Value = serde_json::from_str(&json).expect("tc prints JSON");
+        queues[0]["overlimits"].as_u64().is_some_and(|count| count > 0)
+    }
+
+    pub(crate) fn remove_bandwidth_limit(&self, id: u64) {
+        tc(&format!("qdisc del dev node-{id} root"));
+    }
+
+    /// Undoes [`Network::lose`] and [`Network::move_away`].
     pub(crate) fn repair(&self) {
         nft("");
         for id in 1..=self.namespaces.len() {
@@ -239,13 +263,18 @@ fn ip(commands: &str) {
     run("ip", &["-batch", "-"], commands);
 }
 
+fn tc(command: &str) -> String {
+    let arguments: Vec<&str> = command.split(' ').collect();
+    run("tc", &arguments, "")
+}
+
 /// Replaces all rules at once. The first line makes the second one work where there is no table yet.
 fn nft(rules: &str) {
     run("nft", &["-f", "-"], &format!("table bridge faults\ndelete table bridge faults\n{rules}\n"));
 }
 
-/// Runs a program to its end, and panics if it fails.
-pub(crate) fn run(program: &str, arguments: &[&str], input: &str) {
+/// Runs a program to its end, and returns its output. Panics if it fails.
+pub(crate) fn run(program: &str, arguments: &[&str], input: &str) -> String {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| {
@@ -256,6 +285,7 @@ pub(crate) fn run(program: &str, arguments: &[&str], input: &str) {
     let output = child.wait_with_output().expect("a child can be waited for");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "`{program} {}` failed: {errors}{input}", arguments.join(" "));
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn done(result: libc::c_int) -> io::Result<()> {

@@ -18,9 +18,6 @@ use tokio::{task::JoinSet, time::sleep};
 /// its own deadline.
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// Of a payment. Many times what one takes in a healthy cluster.
-const DEADLINE: Duration = Duration::from_millis(500);
-
 /// Running clients.
 pub(crate) struct PlainClients {
     answer_times: BTreeMap<u64, Arc<AnswerTimes>>,
@@ -31,14 +28,16 @@ pub(crate) struct PlainClients {
 #[derive(Clone)]
 struct Shared {
     history: Arc<History>,
+    /// The deadline of a payment.
+    deadline: Duration,
     newest: Arc<Mutex<Option<TransferId>>>,
 }
 
 impl PlainClients {
-    pub(crate) fn start(cluster: &Cluster, history: &Arc<History>) -> PlainClients {
-        let shared = Shared { history: history.clone(), newest: Arc::default() };
+    pub(crate) fn start(cluster: &Cluster, nodes: &[u64], deadline: Duration, history: &Arc<History>) -> PlainClients {
+        let shared = Shared { history: history.clone(), deadline, newest: Arc::default() };
         let mut clients = PlainClients { answer_times: BTreeMap::new(), tasks: JoinSet::new() };
-        for id in cluster.ids() {
+        for &id in nodes {
             let client = cluster.client(id);
             let answer_times = Arc::<AnswerTimes>::default();
             clients.tasks.spawn(shared.clone().pay(client.clone(), answer_times.clone()));
@@ -78,7 +77,7 @@ impl Shared {
         let transfer = payment(1);
         self.history.asked(&transfer);
         let sent_at = Instant::now();
-        let Ok(reply) = client.create_transfers(std::slice::from_ref(&transfer), DEADLINE).await else {
+        let Ok(reply) = client.create_transfers(std::slice::from_ref(&transfer), self.deadline).await else {
             return Outcome::failed("outcome_unknown");
         };
         answer_times.add(sent_at);

@@ -8,7 +8,7 @@ use std::{
 use jangbu_tests::{Addresses, Cluster, Settings, Signal, Sizes, until};
 
 use super::disk::{self, FrozenDisk, StoppedThread};
-use crate::network::{CLIENTS, Network, Packets, Path, address, around, between};
+use crate::network::{CLIENTS, Network, Packets, Path, address, around, between, run};
 
 /// A fault, and how soon clients are served in spite of it.
 #[derive(Clone, Copy)]
@@ -101,11 +101,11 @@ pub(crate) const FAULTS: [Fault; 17] = [
 /// How long a certificate is valid that is to expire: enough for a node to start with it and to connect to its peers.
 const CERTIFICATE_VALID: Duration = Duration::from_secs(8);
 
-/// Three nodes, each with a network and a disk that can fail.
+/// A cluster in which each node has a network and a disk that can fail.
 pub(crate) struct FaultyCluster<'a> {
     /// Dropped before the nodes, which can't end before.
     frozen: Option<FrozenDisk>,
-    stopped: Option<StoppedThread>,
+    pub(super) stopped: Option<StoppedThread>,
     pub(crate) nodes: Cluster,
     network: &'a Network,
     distance: &'static str,
@@ -118,7 +118,18 @@ pub(crate) struct FaultyCluster<'a> {
 impl<'a> FaultyCluster<'a> {
     /// Returns when the nodes serve.
     pub(crate) async fn start(network: &'a Network, distance: &'static str, disks: Vec<File>) -> FaultyCluster<'a> {
-        let mut nodes = Cluster::not_started(Settings { sizes: Sizes::Shipped, tls: true, ..Settings::default() });
+        FaultyCluster::start_with(network, distance, disks, |_| String::new()).await
+    }
+
+    /// Starts a node for each disk. `settings` returns additional TOML for the configuration of the node with this id.
+    pub(super) async fn start_with(
+        network: &'a Network,
+        distance: &'static str,
+        disks: Vec<File>,
+        settings: impl Fn(u64) -> String,
+    ) -> FaultyCluster<'a> {
+        let nodes_count = disks.len() as u64;
+        let mut nodes = Cluster::not_started(Settings { nodes_count, sizes: Sizes::Shipped, tls: true });
         for (id, disk) in nodes.ids().into_iter().zip(&disks) {
             renew_certificate(&nodes, id);
             let [client, peer, metrics, api] = [7400, 7401, 7402, 7403].map(|port| format!("{}:{port}", address(id)));
@@ -128,6 +139,7 @@ impl<'a> FaultyCluster<'a> {
             node.client = node_client;
             node.addresses = Addresses { client, peer, metrics, api };
             node.configure(Sizes::Shipped);
+            node.adjust(&settings(id));
         }
         let (frozen, stopped, killed, expired) = Default::default();
         let mut cluster = FaultyCluster { frozen, stopped, nodes, network, distance, killed, expired, _disks: disks };
@@ -137,12 +149,26 @@ impl<'a> FaultyCluster<'a> {
         cluster
     }
 
-    fn start_node(&mut self, id: u64) {
-        let distance = [("JANGBU__NETWORK", self.distance.to_owned())];
-        self.network.at_node(id, || self.nodes.node_mut(id).start_in(&distance, None));
+    /// Kills the nodes and frees their disks, which would otherwise stay mounted until this program exits.
+    pub(super) fn remove(mut self) {
+        self.nodes.kill_all();
+        for id in self.nodes.ids() {
+            run("umount", &[&self.nodes.node(id).data.display().to_string()], "");
+        }
     }
 
-    fn restart(&mut self, ids: &[u64]) {
+    pub(super) fn start_node(&mut self, id: u64) {
+        self.start_node_in(id, &[]);
+    }
+
+    /// Starts a node with additional environment variables.
+    pub(super) fn start_node_in(&mut self, id: u64, environment: &[(&str, String)]) {
+        let mut environment = environment.to_vec();
+        environment.push(("JANGBU__NETWORK", self.distance.to_owned()));
+        self.network.at_node(id, || self.nodes.node_mut(id).start_in(&environment, None));
+    }
+
+    pub(super) fn restart(&mut self, ids: &[u64]) {
         ids.iter().for_each(|id| self.nodes.node_mut(*id).kill());
         ids.iter().for_each(|id| self.start_node(*id));
     }
@@ -176,7 +202,7 @@ impl<'a> FaultyCluster<'a> {
                 leader
             }
             Kind::LeaderLogThreadStopped => {
-                self.stopped = Some(StoppedThread::of_log(self.nodes.node(leader).pid()));
+                self.stopped = Some(StoppedThread::named(self.nodes.node(leader).pid(), "-log"));
                 leader
             }
             Kind::LeaderLosesLargePackets => lose(leader, Packets::Large, &[Path { from: vec![leader], to: peers }]),
@@ -204,7 +230,7 @@ impl<'a> FaultyCluster<'a> {
         ids.into_iter().filter(|id| *id != ill).collect()
     }
 
-    fn kill(&mut self, id: u64) -> u64 {
+    pub(super) fn kill(&mut self, id: u64) -> u64 {
         // Without waiting for its end, which would be part of what clients feel.
         self.nodes.node(id).signal(Signal::Kill);
         self.killed = Some(id);

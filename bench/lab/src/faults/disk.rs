@@ -1,5 +1,4 @@
-//! A file system for each node, which can hang like a network disk whose other end is gone; and a log thread that
-//! hangs.
+//! A file system for each node, and its faults: a frozen disk, slow syncs, and a storage thread that hangs.
 
 use std::{
     fs::{self, DirEntry, File},
@@ -8,11 +7,12 @@ use std::{
     os::{fd::AsRawFd as _, unix::process::CommandExt as _},
     path::Path,
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
-use jangbu_tests::scratch_dir;
+use jangbu_tests::{Node, Process, scratch_dir, until_ok};
 
-use crate::network::run;
+use crate::network::{mount_privately, run};
 
 /// Room for the log and the state. Takes on the real disk what is written.
 const BYTES: u64 = 8 << 30;
@@ -27,9 +27,7 @@ pub(crate) fn make(count: usize) -> Vec<File> {
         file
     };
     let disks = (0..count).map(disk).collect();
-    // Otherwise what is mounted in this namespace would be mounted outside, too.
-    run("mount", &["--make-rprivate", "/"], "");
-    run("mount", &["-t", "tmpfs", "tmpfs", &directory.display().to_string()], "");
+    mount_privately(&["-t", "tmpfs", "tmpfs", &directory.display().to_string()]);
     disks
 }
 
@@ -71,7 +69,32 @@ impl Drop for FrozenDisk {
     }
 }
 
-/// The thread that writes a node's log, stopped as by a debugger. Dropping it lets it go on.
+/// A delay that `strace` adds to every sync of a node. Dropping it removes the delay.
+pub(crate) struct SlowDisk {
+    strace: Process,
+}
+
+impl SlowDisk {
+    /// Returns when a sync has been delayed, so the node must be under load.
+    pub(crate) async fn attach(node: &Node, delay: Duration) -> SlowDisk {
+        let inject = format!("inject=fsync,fdatasync:delay_exit={}ms", delay.as_millis());
+        let pid = node.pid().to_string();
+        let arguments = ["-f", "-e", "trace=fsync,fdatasync", "-e", inject.as_str(), "-p", pid.as_str()];
+        let strace = Process::start(Path::new("strace"), &arguments, &node.config.with_extension("strace"));
+        until_ok(format!("strace delays a sync of node {}", node.id), async || {
+            let output = strace.output();
+            if output.contains("(DELAYED)") { Ok(()) } else { Err(output) }
+        })
+        .await;
+        SlowDisk { strace }
+    }
+
+    pub(crate) fn is_attached(&mut self) -> bool {
+        self.strace.exit_status().is_none()
+    }
+}
+
+/// One thread of a node, stopped as by a debugger. Dropping it lets it go on.
 pub(crate) struct StoppedThread {
     id: libc::pid_t,
     /// Only the thread that has stopped it can release it.
@@ -79,13 +102,14 @@ pub(crate) struct StoppedThread {
 }
 
 impl StoppedThread {
-    pub(crate) fn of_log(pid: u32) -> StoppedThread {
+    /// Stops the thread whose name ends with `suffix`.
+    pub(crate) fn named(pid: u32, suffix: &str) -> StoppedThread {
         let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the node runs");
-        let is_log = |thread: &DirEntry| {
-            fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.ends_with("-log\n"))
+        let has_name = |thread: &DirEntry| {
+            fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.trim_end().ends_with(suffix))
         };
-        let log = threads.flatten().find(is_log).expect("a node has a thread for its log");
-        let id: libc::pid_t = log.file_name().to_string_lossy().parse().expect("threads have numbers");
+        let thread = threads.flatten().find(has_name).expect("the node has a thread with this name");
+        let id: libc::pid_t = thread.file_name().to_string_lossy().parse().expect("threads have numbers");
         // SAFETY: these requests take numbers only, and touch no memory of this process.
         let is_stopped = unsafe {
             libc::ptrace(libc::PTRACE_SEIZE, id, 0usize, 0usize) == 0

@@ -2,8 +2,6 @@
 
 use jangbu_program::output;
 
-use super::cluster::Fault;
-
 /// From this many waits on, their median is judged. Of fewer, only those that didn't end.
 const JUDGED_COUNT: usize = 5;
 
@@ -11,17 +9,23 @@ const JUDGED_COUNT: usize = 5;
 /// clients at healthy nodes, and the longest of those with the client library. Infinite: as long as the fault lasted.
 pub(crate) type Waits = [f64; 2];
 
+/// Returns the longer wait for each kind of client.
+pub(crate) fn longer(left: Waits, right: Waits) -> Waits {
+    [left[0].max(right[0]), left[1].max(right[1])]
+}
+
 /// A row for each fault at each distance.
 #[derive(Default)]
 pub(crate) struct Table {
-    rows: Vec<[String; 5]>,
+    rows: Vec<[String; 6]>,
     pub(crate) has_broken_bounds: bool,
 }
 
 impl Table {
     /// Adds the waits of all repetitions of a fault, of which there is at least one.
-    pub(crate) fn add(&mut self, fault: &Fault, distance: &str, waits: &[Waits]) {
-        let bound_ms = fault.recovery.bound_ms(distance);
+    ///
+    /// `longest` has the longest waits at any time while the fault lasted.
+    pub(crate) fn add(&mut self, name: &str, distance: &str, bound_ms: f64, waits: &[Waits], longest: Waits) {
         let [plain, library] = [0, 1].map(|clients: usize| {
             let mut sorted: Vec<f64> = waits.iter().map(|waits| waits[clients]).collect();
             sorted.sort_by(f64::total_cmp);
@@ -33,14 +37,20 @@ impl Table {
             self.has_broken_bounds |= is_broken;
             format!("{median:.0} / {worst:.0}{}", if is_broken { " TOO LONG" } else { "" })
         });
-        self.rows.push([distance.into(), fault.name.into(), plain, library, bound_ms.to_string()]);
+        let longest_ms = longest[0].max(longest[1]);
+        self.has_broken_bounds |= longest_ms.is_infinite();
+        let pause = if longest_ms.is_infinite() { "TOO LONG".to_owned() } else { format!("{longest_ms:.0}") };
+        self.rows.push([distance.into(), name.into(), plain, library, bound_ms.to_string(), pause]);
     }
 
     pub(crate) fn text(&self) -> String {
         format!(
             "{}\nMilliseconds from the fault to the next acknowledged payment, median / worst. The bound is for the \
-             median; the worst may be twice that.",
-            output::table(&["network", "fault", "plain gRPC", "client library", "bound"], self.rows.clone())
+             median; the worst may be twice that. The longest pause covers the whole time that the fault lasted.",
+            output::table(
+                &["network", "fault", "plain gRPC", "client library", "bound", "longest pause"],
+                self.rows.clone()
+            )
         )
     }
 }
