@@ -17,6 +17,7 @@ import os
 import re
 import secrets
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
@@ -81,6 +82,20 @@ def own_address():
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.connect(("kubernetes.default.svc", 443))  # selects a route, and sends nothing
         return probe.getsockname()[0]
+
+
+@contextlib.contextmanager
+def paused_dns():
+    """Pauses CoreDNS, so that every lookup times out, also in the tests. Needs the Kubernetes of run.sh."""
+    pid = int((Path(os.environ["STATE"]) / "dns.pid").read_text())
+    lookup = ["env", "RES_OPTIONS=timeout:1 attempts:1", "getent", "ahostsv4", "kubernetes.default.svc.cluster.local."]
+    wait_for("a successful lookup", lambda: run(*lookup))
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        run(*lookup, code=None)  # must fail
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
 
 
 def wait_for(what, condition, patience_s=PATIENCE_S):

@@ -1,6 +1,7 @@
 """A release of `helm install --wait` in everyday operation: payments, upgrades, a lost volume and renewals."""
 
 import json
+import socket
 import time
 import unittest
 
@@ -13,12 +14,15 @@ from kube import (
     is_ready,
     metrics,
     needs_own_cluster,
+    paused_dns,
     pay_from_another_namespace,
     wait_for,
 )
 
 CERTIFICATE_LIFETIME_S = 180
 UPGRADE_PAUSE_S_MAX = 2
+#: The guaranteed time within which payments resume while a majority is healthy.
+FAILOVER_PAUSE_S_MAX = 60
 
 
 class Operations(unittest.TestCase):
@@ -62,6 +66,31 @@ class Operations(unittest.TestCase):
             release.lose_volumes(pods.pop(leader))
             expected = {node_id: True for node_id in [*pods, state["highest_node_id"] + 1]}
             wait_for("the replacement", lambda: release.members() == expected)
+
+    @needs_own_cluster("the test pauses the CoreDNS process")
+    def test_payments_resume_when_the_leader_crashes_while_dns_is_down(self):
+        release = self.release
+        with release.under_load("the leader's crash while DNS is down", is_outage=True):
+            leader = release.jangbu("leader", "show")["leader_id"]
+            followers = {voter["node_id"]: pod for pod, voter in release.controller_state()["voters"].items()}
+            leader_pod = followers.pop(leader)
+            # A former leader still has all its connections, and so could take over without a lookup.
+            for pod in followers.values():
+                release.evict(pod)
+                release.wait_until_healthy()
+            payment = self.payment_without_dns(followers.values())
+            run(*payment)
+            self.assertEqual(release.jangbu("leader", "show")["leader_id"], leader)
+
+            with paused_dns():
+                release.kill_container(leader_pod, "jangbud")
+                killed_at = time.monotonic()
+                run(*payment)
+                print(f"\n  without DNS, payments resumed after {time.monotonic() - killed_at:.2f} s", flush=True)
+                # Payments must continue while the kubelet restarts the former leader, which can't resolve its peers.
+                deadline = time.monotonic() + 15
+                while time.monotonic() < deadline:
+                    run(*payment)
 
     @needs_own_cluster("another cluster may enforce the NetworkPolicy of the enrolment port")
     def test_only_a_nodes_token_enrols(self):
@@ -109,6 +138,19 @@ class Operations(unittest.TestCase):
     def test_enrolment_refuses_tls_1_2(self):
         url = f"https://jangbu-controller.{self.release.name}.svc:7410/v1/enroll"
         self.assertIn("protocol version", run("curl", "--insecure", "--tls-max", "1.2", url, code=None).stderr)
+
+    def payment_without_dns(self, pods):
+        """Returns a command that makes a new payment through these voters, with a hosts file of its own."""
+        release = self.release
+        names = [f"{pod}.{release.name}.svc" for pod in pods]
+        hosts = release.directory / "hosts"
+        hosts.write_text("".join(f"{socket.gethostbyname(name)} {name}\n" for name in names))
+        with_hosts = ["unshare", "--mount", "sh", "-ec", 'mount --bind "$0" /etc/hosts; exec "$@"', hosts]
+        endpoints = ",".join(f"{name}:7400" for name in names)
+        access = ["--endpoints", endpoints, "--ca", release.directory / "ca.crt", "--token-file", release.token()]
+        payer, payee = (release.toolbox("account", "create", "--ledger=801", "--code=1")["id"] for _ in range(2))
+        transfer = ["--from", payer, "--to", payee, "--amount=1", "--ledger=801", "--code=1"]
+        return [*with_hosts, "jangbu", *access, f"--timeout={FAILOVER_PAUSE_S_MAX}s", "transfer", "create", *transfer]
 
     def ready_voters(self):
         return [pod for pod in self.release.pods("voter") if is_ready(pod)]

@@ -80,6 +80,7 @@ cluster.local {
 }
 END
     coredns -conf Corefile >log/dns 2>&1 &
+    echo "$!" >dns.pid # for the test that pauses CoreDNS
     printf '%s\n' "nameserver $CONTROL_PLANE" "search cluster.local" "options ndots:5" >resolv.conf
     mount --bind resolv.conf /etc/resolv.conf
 }
