@@ -124,9 +124,10 @@ suite_cluster() {
 }
 
 suite_liveness() {
+    build_for "all programs" --bins
+    stage "all topologies of cut links" "$binaries/jangbu-sim" run --scenario cut-links --seeds 0..74
     requires root is_root || return 0
     need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime
-    build_for "all programs" --bins
     stage "payments continue while a majority is healthy" "$binaries/jangbu-lab" faults --times 1 liveness
 }
 
