@@ -150,7 +150,6 @@ impl Group {
             metrics: metrics.clone(),
             limit: peers.common.timings.snapshot_progress_timeout,
             one_at_a_time: Default::default(),
-            has_received_data: Default::default(),
         };
         let condition = Arc::new(Condition::new(process.clone(), log_stats.clone()));
         let group = Self {

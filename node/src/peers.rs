@@ -44,7 +44,7 @@ use std::{
     collections::BTreeMap,
     io,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -202,6 +202,14 @@ impl Peers {
         }
     }
 
+    /// Returns the time that the entries which are on their way to a peer may need on a slow link.
+    pub fn transfer_time(&self, id: u64) -> Duration {
+        let links = self.links.lock().unwrap_or_else(poisoned);
+        let link = links.get(&(id, Purpose::Append));
+        let progress = link.and_then(|link| link.append_progress.lock().unwrap_or_else(poisoned).upgrade());
+        progress.map_or(Duration::ZERO, |progress| progress.transfer_time())
+    }
+
     /// Returns false if the forwarded writes or the read indexes that this node sends to a leader keep failing.
     pub fn reaches_leader(&self, leader: u64) -> bool {
         let links = self.links.lock().unwrap_or_else(poisoned);
@@ -286,6 +294,8 @@ pub struct Link {
     read_indexes: CallStream<ReadIndexRequest, ReadIndexReply>,
     node: Mutex<NodeInfo>,
     channel: Mutex<Option<CachedChannel>>,
+    /// The unanswered requests of the open stream of entries, if there is one.
+    append_progress: Mutex<Weak<append::Progress>>,
     timeout_backoff: Mutex<TimeoutBackoff>,
     unserved_calls: Mutex<UnservedCalls>,
     commit_wanted: Arc<Notify>,
@@ -320,6 +330,7 @@ impl Link {
             read_indexes: CallStream::default(),
             node: Mutex::new(node),
             channel: Mutex::default(),
+            append_progress: Mutex::default(),
             timeout_backoff: Mutex::default(),
             unserved_calls: Mutex::default(),
             commit_wanted: Arc::default(),

@@ -111,6 +111,10 @@ impl Peer for PeerApi {
         let request = request.into_inner();
         self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::vote_request_from_wire(request).map_err(malformed)?;
+        if self.group.condition.findings().is_restoring_quorum {
+            let message = "this leader is bringing a voter up to date, which another leader would have to begin again";
+            return Err(to_status(CallError::unavailable(reason::LAGGING, message)));
+        }
         let reply = self.group.raft.pre_vote(asked).await.map_err(stopped)?;
         Ok(Response::new(convert::vote_reply_to_wire(&reply)))
     }
@@ -214,7 +218,7 @@ impl Peer for PeerApi {
             fitness: self.group.condition.fitness().into(),
             applied_index: self.group.applied.get(),
             reaches_leader: self.process.peers.reaches_leader(from),
-            is_restoring_snapshot: self.group.snapshot_reception.is_restoring(),
+            is_restoring_snapshot: self.group.snapshot_reception.is_in_progress(),
         }))
     }
 

@@ -45,6 +45,8 @@ pub struct Findings {
     pub lagging_voters: Vec<u64>,
     /// The voters that have told this leader that they are receiving or installing a snapshot.
     pub restoring_voters: Vec<u64>,
+    /// Whether this node leads, and commits have stalled until a voter has caught up.
+    pub is_restoring_quorum: bool,
     /// The longest sync of the log during the current election.
     pub election_sync_max: Duration,
     /// When this node last began to transfer the leadership because it wasn't fit to lead.

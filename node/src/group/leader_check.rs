@@ -18,7 +18,7 @@ use jangbu_raft_store::{LogStats, Raft, type_config::StoredMembership};
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval},
+    time::{Instant, MissedTickBehavior, interval},
 };
 
 use crate::{
@@ -28,7 +28,7 @@ use crate::{
         lag::Deficit,
         leadership::Leadership,
     },
-    peers::Peers,
+    peers::{Peers, link_health::FAILURES_MEMORY},
 };
 
 /// In how many consecutive rounds forwarding must fail. After a stall, the voters need a moment to notice its end.
@@ -65,6 +65,7 @@ impl LeaderCheck {
         let timings = &self.peers.common.timings;
         let mut deficit = Deficit::default();
         let mut failed_rounds = 0;
+        let mut excused_until = Instant::now();
         let mut ticks = interval(timings.election_max);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -76,7 +77,13 @@ impl LeaderCheck {
 
             let furthest_index = reports.values().map(|report| report.applied_index).max().unwrap_or(0);
             let is_behind = deficit.observe(self.synced_and_applied_index(), furthest_index) > timings.disk_hang();
-            failed_rounds = if self.is_forwarding_failing(&membership, &reports) { failed_rounds + 1 } else { 0 };
+
+            // A backlog makes forwarded requests time out too, and the voters remember that for a while.
+            if self.has_backlog() {
+                excused_until = Instant::now() + FAILURES_MEMORY;
+            }
+            let has_failed = is_forwarding_failing(&membership, &reports) && Instant::now() >= excused_until;
+            failed_rounds = if has_failed { failed_rounds + 1 } else { 0 };
 
             if is_behind {
                 self.publish(Some("it is far behind another voter in syncing or applying entries"));
@@ -93,16 +100,9 @@ impl LeaderCheck {
         self.applied.get().min(synced_index.unwrap_or(0))
     }
 
-    /// Returns whether a majority can't forward requests, for another reason than a backlog or a lost quorum here.
-    fn is_forwarding_failing(&self, membership: &StoredMembership, reports: &Reports) -> bool {
+    fn has_backlog(&self) -> bool {
         let findings = self.condition.findings();
-        let has_backlog = findings.commits_stalled.max(findings.apply_lag) > self.peers.common.timings.takeover_max();
-
-        // The leader counts itself as responding, and as served.
-        let voters_count = membership.voter_ids().count();
-        let has_quorum = 1 + reports.len() > voters_count / 2;
-        let served_count = 1 + reports.values().filter(|report| report.reaches_leader).count();
-        has_quorum && !has_backlog && served_count <= voters_count / 2
+        findings.commits_stalled.max(findings.apply_lag) > self.peers.common.timings.takeover_max()
     }
 
     fn publish(&self, reason: Option<&str>) {
@@ -114,4 +114,13 @@ impl LeaderCheck {
         }
         self.should_step_down.send_replace(reason.is_some());
     }
+}
+
+/// Returns whether a quorum responds to the leader, but no majority can forward requests to it.
+fn is_forwarding_failing(membership: &StoredMembership, reports: &Reports) -> bool {
+    // The leader counts itself as responding, and as served.
+    let voters_count = membership.voter_ids().count();
+    let has_quorum = 1 + reports.len() > voters_count / 2;
+    let served_count = 1 + reports.values().filter(|report| report.reaches_leader).count();
+    has_quorum && served_count <= voters_count / 2
 }

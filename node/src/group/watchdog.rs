@@ -10,8 +10,11 @@
 //!
 //! In both cases, a leader that makes no progress within a timeout becomes *silent*. It sends neither entries nor
 //! heartbeats ([`Common::is_silent`]), so that the followers start an election. If they elect no other node in time,
-//! the leader resumes with twice the timeout, up to a limit. Progress resets the timeout. It means that an entry is
-//! committed, or that a follower which the quorum needs is catching up.
+//! the leader resumes with twice the timeout, up to a limit. A commit resets the timeout.
+//!
+//! **A voter that catches up.** If the quorum needs that voter, its progress postpones the silence. But a majority
+//! that needs no copying may exist out of the leader's sight, so the silence is postponed only for a limited time. The
+//! leader refuses pre-votes meanwhile, so that only a majority without it can interrupt the copying.
 //!
 //! openraft's leadership transfer isn't used for this, because it can't be cancelled. After a failed transfer, the
 //! leader would refuse writes until the next election.
@@ -44,6 +47,9 @@ use crate::{
 /// The limit up to which the stall timeout doubles. A majority that becomes healthy may have to wait this long.
 const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
+/// How long a voter that catches up postpones a silence at first.
+const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(20);
+
 pub struct Watchdog {
     pub raft: Raft,
     pub log: LogStats,
@@ -74,12 +80,13 @@ impl Watchdog {
             }
 
             let mut findings = self.condition.findings();
-            let seen = Observation::of(&metrics, &timings, &findings.restoring_voters);
+            let seen = Observation::of(&metrics, &self.peers, &findings.restoring_voters);
             let is_silent = commits.observe(Instant::now(), seen);
             self.peers.common.is_silent.store(is_silent, Ordering::Relaxed);
 
             let committed_index = index_of(metrics.local_committed);
             let is_lagging = |id: &u64| !silent_peers.contains(id) && matched_index(&metrics, *id) < committed_index;
+            findings.is_restoring_quorum = commits.is_restoring_quorum(Instant::now());
             findings.commits_stalled = commits.waiting_since.elapsed();
             findings.apply_lag = apply_lag.observe(index_of(metrics.last_applied), committed_index);
             findings.lagging_voters = other_voters(&metrics).filter(is_lagging).collect();
@@ -173,6 +180,8 @@ struct Observation {
     replicated_index: u64,
     /// Whether commits can resume as soon as some voters have installed the snapshots that they are receiving.
     awaits_snapshot: bool,
+    /// The time that the largest message on its way to a voter may need on a slow link.
+    transfer_time: Duration,
     entries_wait: bool,
     leads: bool,
     /// Whether a quorum has answered this leader within the longest election timeout.
@@ -182,7 +191,8 @@ struct Observation {
 }
 
 impl Observation {
-    fn of(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, restoring_voters: &[u64]) -> Self {
+    fn of(metrics: &RaftMetrics<TypeConfig>, peers: &Peers, restoring_voters: &[u64]) -> Self {
+        let timings = &peers.common.timings;
         let committed = metrics.cluster_committed.as_ref().map(|id| id.index);
         let present_index = |id| if responds(metrics, timings, id) { matched_index(metrics, id) } else { 0 };
         let restored_index = |id| if restoring_voters.contains(&id) { u64::MAX } else { present_index(id) };
@@ -190,6 +200,7 @@ impl Observation {
             committed,
             replicated_index: quorum_index(metrics, present_index),
             awaits_snapshot: !restoring_voters.is_empty() && Some(quorum_index(metrics, restored_index)) > committed,
+            transfer_time: other_voters(metrics).map(|id| peers.transfer_time(id)).max().unwrap_or_default(),
             entries_wait: metrics.last_log_index > committed,
             leads: metrics.state == ServerState::Leader,
             is_followed: metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < timings.election_max),
@@ -204,8 +215,12 @@ struct Commits {
     replicated_index: u64,
     /// The time since which entries have waited without any being committed.
     waiting_since: Instant,
-    /// The time since which this leader has renewed leases without making progress.
+    /// The time since which this leader has renewed leases without a commit.
     since: Instant,
+    /// When a voter that the quorum needs was last seen catching up, during this stall.
+    catching_up_at: Option<Instant>,
+    /// How long such a voter postpones a silence.
+    catch_up_timeout: Duration,
     /// How long commits may stall before this leader becomes silent.
     stall_timeout: Duration,
     stall_timeout_min: Duration,
@@ -223,6 +238,8 @@ impl Commits {
             replicated_index: 0,
             waiting_since: now,
             since: now,
+            catching_up_at: None,
+            catch_up_timeout: CATCH_UP_TIMEOUT_MIN,
             stall_timeout: stall_timeout_min,
             stall_timeout_min,
             silence: timings.takeover_max(),
@@ -231,18 +248,18 @@ impl Commits {
     }
 
     /// Takes the next observation, and returns whether this node is silent from now on. A silence begins after the
-    /// timeout without progress. It ends with progress, with the loss of the leadership, or when its time is up.
+    /// timeout without progress. It ends with a commit, with the loss of the leadership, or when its time is up.
     fn observe(&mut self, now: Instant, seen: Observation) -> bool {
         if seen.committed > self.committed || !seen.entries_wait {
             self.waiting_since = now;
         }
-        // Without a quorum the replicated index is 0, and a quorum that merely returns has made no progress.
-        let index_before = mem::replace(&mut self.replicated_index, seen.replicated_index);
-        let is_catching_up = seen.awaits_snapshot || (index_before > 0 && seen.replicated_index > index_before);
+        self.observe_catching_up(now, seen);
         let is_stuck = seen.entries_wait || !seen.is_followed;
 
-        if seen.committed > self.committed || is_catching_up {
-            self.committed = self.committed.max(seen.committed);
+        if seen.committed > self.committed {
+            self.committed = seen.committed;
+            self.catching_up_at = None;
+            self.catch_up_timeout = CATCH_UP_TIMEOUT_MIN;
             self.since = now;
             self.stall_timeout = self.stall_timeout_min;
             self.silent_until = None;
@@ -255,7 +272,7 @@ impl Commits {
             tracing::info!(leads = seen.leads, "this node has resumed its heartbeats");
         } else if !(seen.leads && is_stuck && seen.renews_leases) {
             self.since = now;
-        } else if now - self.since >= self.stall_timeout {
+        } else if now >= self.silence_due_at(seen.transfer_time) {
             // An earlier silence may have ended while a candidate was still syncing its vote.
             let is_repeated = self.stall_timeout > self.stall_timeout_min;
             let silence = if is_repeated { self.silence + 2 * SLOW_SYNC } else { self.silence };
@@ -274,6 +291,28 @@ impl Commits {
         }
         self.silent_until.is_some()
     }
+
+    fn observe_catching_up(&mut self, now: Instant, seen: Observation) {
+        // Without a quorum the replicated index is 0, and a quorum that merely returns has made no progress.
+        let index_before = mem::replace(&mut self.replicated_index, seen.replicated_index);
+        let has_copied_entries = index_before > 0 && seen.replicated_index > index_before;
+        if seen.leads && seen.entries_wait && (has_copied_entries || seen.awaits_snapshot) {
+            self.catching_up_at = Some(now);
+        } else if !seen.leads && self.catching_up_at.take().is_some() {
+            // If no leader does better, one must eventually get the time to send a whole snapshot.
+            self.catch_up_timeout = self.catch_up_timeout.saturating_mul(2);
+        }
+    }
+
+    fn silence_due_at(&self, transfer_time: Duration) -> Instant {
+        let progress_at = self.catching_up_at.map_or(self.since, |at| at.max(self.since));
+        let postponed = progress_at - self.since + self.stall_timeout + transfer_time;
+        self.since + postponed.min(self.catch_up_timeout)
+    }
+
+    fn is_restoring_quorum(&self, now: Instant) -> bool {
+        self.catching_up_at.is_some_and(|at| now - at < self.stall_timeout)
+    }
 }
 
 #[cfg(test)]
@@ -285,6 +324,7 @@ mod tests {
         committed: Some(7),
         replicated_index: 7,
         awaits_snapshot: false,
+        transfer_time: Duration::ZERO,
         entries_wait: true,
         leads: true,
         is_followed: true,
@@ -342,7 +382,30 @@ mod tests {
         let from_log = |tick| Observation { replicated_index: 1 + u64::from(tick) / 100, ..STALLED };
         let from_snapshot = |_| Observation { awaits_snapshot: true, ..STALLED };
         assert_eq!(silence(&mut commits(start), start, 6, from_log), (0, 0));
-        assert_eq!(silence(&mut commits(start), start, 60, from_snapshot), (0, 0));
+        assert_eq!(silence(&mut commits(start), start, 19, from_snapshot), (0, 0));
+    }
+
+    #[test]
+    fn a_catch_up_postpones_the_silence_for_a_time_that_doubles_when_it_is_interrupted() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let restoring = Observation { awaits_snapshot: true, ..STALLED };
+        let mut commits = commits(start);
+        assert!(commits.observe(at(20), restoring));
+        assert!(commits.is_restoring_quorum(at(20)));
+
+        assert!(!commits.observe(at(21), Observation { leads: false, ..restoring }));
+        assert!(!commits.is_restoring_quorum(at(21)));
+        assert!(!commits.observe(at(60), restoring));
+        assert!(commits.observe(at(61), restoring));
+    }
+
+    #[test]
+    fn a_large_message_gets_the_time_to_cross_a_slow_link() {
+        let start = Instant::now();
+        let sending = |_| Observation { transfer_time: Duration::from_secs(4), ..STALLED };
+        assert_eq!(silence(&mut commits(start), start, 5, sending).1, 0);
+        assert_eq!(silence(&mut commits(start), start, 6, sending).1, 1);
     }
 
     #[test]

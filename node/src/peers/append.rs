@@ -49,6 +49,9 @@ use super::{
 /// requests by then.
 const NOTICE_DELAY: Duration = Duration::from_millis(2);
 
+/// The extra time for each byte of a request. It allows for a link of 5 Mbit/s that two transfers share.
+const TIME_PER_BYTE: Duration = Duration::from_micros(4);
+
 pub type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Sends the requests of `input`, and returns the responses.
@@ -63,6 +66,7 @@ where
         return if link.common.is_silent() { Err(silent()) } else { Ok(Box::pin(stream::empty())) };
     };
     let progress = Arc::new(Progress::default());
+    *link.append_progress.lock().unwrap_or_else(poisoned) = Arc::downgrade(&progress);
     let baseline = link.common.follower_logs.baseline(link.id, first.vote.leader_id);
     let requests = requests(&link, first, input, progress.clone());
     let mut client = link.client().map_err(|status| rpc_error(&link, status))?;
@@ -183,7 +187,7 @@ fn stalled(link: &Link, limit: Duration) -> RPCError<TypeConfig> {
 
 /// Requests that were sent and not answered yet.
 #[derive(Default)]
-struct Progress(Mutex<Unanswered>);
+pub(super) struct Progress(Mutex<Unanswered>);
 
 #[derive(Default)]
 struct Unanswered {
@@ -214,15 +218,21 @@ impl Progress {
         self.state().requests.iter().map(|(_, bytes)| bytes).sum()
     }
 
-    /// Returns once a request has been unanswered for `limit`.
+    /// Returns the time that the oldest unanswered request may need on a slow link.
+    pub(super) fn transfer_time(&self) -> Duration {
+        self.state().requests.front().map_or(Duration::ZERO, |(_, bytes)| TIME_PER_BYTE * *bytes as u32)
+    }
+
+    /// Returns once a request has been unanswered for `limit`, beyond its transfer time.
     async fn stalled(&self, limit: Duration) {
         loop {
             let since = self.state().since;
+            let allowed = limit + self.transfer_time();
             match since {
                 // A request that is sent during this sleep can't be overdue before the sleep ends.
                 None => sleep(limit).await,
-                Some(since) if since.elapsed() >= limit => return,
-                Some(since) => sleep_until(since + limit).await,
+                Some(since) if since.elapsed() >= allowed => return,
+                Some(since) => sleep_until(since + allowed).await,
             }
         }
     }

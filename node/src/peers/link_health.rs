@@ -14,7 +14,7 @@ const FACTOR_MAX: u32 = 16;
 const PROLONGED_FOR: Duration = Duration::from_mins(5);
 
 /// How long failed calls are remembered after the last attempt.
-const FAILURES_MEMORY: Duration = Duration::from_secs(5);
+pub const FAILURES_MEMORY: Duration = Duration::from_secs(5);
 
 /// Doubles a connection's timeouts after each interrupted bulk transfer, so that a retry has more time.
 #[derive(Default)]

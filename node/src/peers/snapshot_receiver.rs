@@ -7,13 +7,7 @@
 //!
 //! Not here: the messages and the sending side (`snapshot_sender.rs`), how files become the state (`raft-store`).
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use jangbu_proto::{
     Malformed,
@@ -46,8 +40,6 @@ pub struct SnapshotReception {
     /// How long a transfer may wait for its turn, or for its next message.
     pub limit: Duration,
     pub one_at_a_time: Mutex<()>,
-    /// Whether the latest transfer has delivered anything after its offer.
-    pub has_received_data: AtomicBool,
 }
 
 impl SnapshotReception {
@@ -66,7 +58,6 @@ impl SnapshotReception {
         let from = self.envelope_check.replica(caller, offer.envelope.as_ref()).await?;
         let vote = convert::vote_from_wire(offer.vote)?;
         let _turn = timeout(self.limit, self.one_at_a_time.lock()).await.map_err(|_| stuck())?;
-        self.has_received_data.store(false, Ordering::Relaxed);
         self.envelope_check.check_replica(from)?;
         let mut incoming = match self.receiver.begin(offer.manifest).await.map_err(receive_error)? {
             OfferResponse::Wanted(incoming) => incoming,
@@ -103,11 +94,6 @@ impl SnapshotReception {
         self.one_at_a_time.try_lock().is_err()
     }
 
-    /// Returns whether a transfer is in progress, and its data gets through.
-    pub fn is_restoring(&self) -> bool {
-        self.is_in_progress() && self.has_received_data.load(Ordering::Relaxed)
-    }
-
     /// Tells the leader that the snapshot is installed, once the log is synced. The sync matters because Raft skips a
     /// snapshot whose entries are committed here already, and those entries may not be on this disk yet.
     async fn acknowledge(
@@ -130,7 +116,6 @@ impl SnapshotReception {
         loop {
             let message = self.next(messages).await?;
             self.envelope_check.check_replica(from)?;
-            self.has_received_data.store(true, Ordering::Relaxed);
             match message {
                 Sent::Chunk(chunk) => {
                     incoming.write(&chunk.file, chunk.offset, chunk.data).await.map_err(receive_error)?;
