@@ -94,7 +94,7 @@ impl SlowDisk {
     }
 }
 
-/// One thread of a node, stopped as by a debugger. Dropping it lets it go on.
+/// One thread of a node, stopped as by a debugger. Dropping this value resumes the thread.
 pub(crate) struct StoppedThread {
     id: libc::pid_t,
     /// Only the thread that has stopped it can release it.
