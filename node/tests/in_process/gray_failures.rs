@@ -368,19 +368,16 @@ async fn a_voter_whose_removal_is_not_committed_may_still_make_rafts_calls() {
     let [removed, remaining] = others(leader)[..] else { unreachable!() };
     let envelope = cluster.envelope(removed, leader).await;
 
-    // The remaining follower acknowledges the joint configuration, but never receives the final one.
-    let leader_faults = &faults[leader as usize - 1];
+    // The removal of one voter is a single entry, which can't be committed until the remaining follower has synced it.
     let remaining_faults = &faults[remaining as usize - 1];
     remaining_faults.let_disk_hang(true);
     let mut operator = cluster.operator(leader).await;
-    let before = cluster.status(leader).await.expect("it runs").last_log_index;
     tokio::spawn(async move { operator.remove_member(RemoveMemberRequest { node_id: removed, force: false }).await });
-    cluster.until(remaining, "it has the joint configuration", |status| status.last_log_index > before).await;
-    leader_faults.is_unheard.store(true, Ordering::Relaxed);
-    remaining_faults.let_disk_hang(false);
     cluster.until(leader, "its log has the removal", |status| status.members.len() == 2).await;
 
-    cluster.digests(leader, Some(envelope)).await.expect("the removal may yet be discarded");
+    let response = cluster.digests(leader, Some(envelope)).await;
+    remaining_faults.let_disk_hang(false);
+    response.expect("the removal may yet be discarded");
 }
 
 /// What is forwarded to the old leader during the election must go back to its node, which waits for that leader only
