@@ -671,7 +671,7 @@ pub fn lag_entries(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<u64> {
 
 /// Returns how long ago this leader sent the last request that a member has answered. Returns `None` if this node
 /// doesn't lead, or if the member hasn't answered it yet.
-fn last_contact_age(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<Duration> {
+pub(super) fn last_contact_age(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<Duration> {
     let heartbeats = metrics.heartbeat.as_ref()?;
     if id == metrics.id {
         return Some(Duration::ZERO);

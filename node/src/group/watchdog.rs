@@ -40,7 +40,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::{
     config::{SLOW_SYNC, Timings},
-    group::{condition::Condition, lag::Lag, read_index::Reader},
+    group::{condition::Condition, lag::Lag, membership::last_contact_age, read_index::Reader},
     peers::Peers,
 };
 
@@ -144,8 +144,7 @@ fn watch_peers(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, silent_befo
 
 /// Returns whether a voter is this leader, or has recently responded to it.
 fn responds(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, id: u64) -> bool {
-    let responded_at = metrics.heartbeat.as_ref().and_then(|heartbeats| *heartbeats.get(&id)?);
-    id == metrics.id || responded_at.is_some_and(|at| at.elapsed() < timings.takeover_max())
+    id == metrics.id || last_contact_age(metrics, id).is_some_and(|age| age < timings.takeover_max())
 }
 
 fn index_of(log_id: Option<LogId>) -> u64 {
