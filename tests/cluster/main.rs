@@ -25,6 +25,7 @@
 //!     time                   log time decides what expires, and never runs backwards
 //!     cli                    the operator's command reports the truth, in its output and its exit code
 //!     verify                 replicas are compared while the log moves, without a false alarm
+//!     slow_handshakes        a command succeeds if its handshakes fit into its timeout
 //!     conventions            all programs have the same exit codes, errors and signals
 //!     quick_start            the first commands of a new user, as they are typed
 //!     interrupted_commands   an interrupted command ends at once, leaves nothing half-made, and can be repeated
@@ -84,6 +85,7 @@ mod scaling;
 mod service_manager;
 mod shutdown;
 mod skip_entry;
+mod slow_handshakes;
 mod streams;
 mod tenants;
 mod time;

@@ -4,7 +4,7 @@
 //!
 //! Not here: which nodes there are (`ops/cluster/src/nodes.rs`).
 
-use std::{error::Error as _, iter, time::Duration};
+use std::{error::Error as _, io, iter, time::Duration};
 
 use futures_util::Stream;
 use jangbu_proto::{
@@ -26,6 +26,26 @@ use crate::{
 /// The size limit of a reply. It is enough for the list of all tokens, and a page of the largest audit records.
 const REPLY_BYTES_MAX: usize = 32 << 20;
 
+/// How much of its timeout a call may spend on connecting, including the TLS handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectLimit {
+    /// A quarter of the timeout. Use it to leave a silent node quickly if another node can serve the caller.
+    Short,
+    /// The whole timeout.
+    Full,
+}
+
+impl ConnectLimit {
+    /// Returns the time limit for connecting. It has an upper bound because a verification's timeout may be hours,
+    /// while a node abandons a handshake after 10 s.
+    pub fn duration(self, timeout: Duration) -> Duration {
+        match self {
+            ConnectLimit::Short => (timeout / 4).clamp(Duration::from_secs(1), Duration::from_secs(10)),
+            ConnectLimit::Full => timeout.clamp(Duration::from_secs(1), Duration::from_secs(30)),
+        }
+    }
+}
+
 /// Client of the operator API of one node.
 #[derive(Clone)]
 pub struct Operator {
@@ -39,12 +59,22 @@ pub struct Operator {
 impl Operator {
     /// Creates a client, which connects when its first call is made.
     pub fn new(transport: &SharedTransport, address: &str, timeout: Duration) -> Result<Operator, Failure> {
+        Operator::with_connect_limit(transport, address, timeout, ConnectLimit::Full)
+    }
+
+    /// Creates a client like [`Operator::new`], with the given limit for connecting.
+    pub fn with_connect_limit(
+        transport: &SharedTransport,
+        address: &str,
+        timeout: Duration,
+        limit: ConnectLimit,
+    ) -> Result<Operator, Failure> {
         let settings = Http2Settings {
             // Commands that wait for a restarted node should notice it soon.
             connect_backoff_max: Duration::from_millis(50),
             // These calls aren't retried, so their only attempt must allow for a slow lookup and a slow handshake.
             lookup_timeout: Some(timeout),
-            connect_timeout: (timeout / 4).clamp(Duration::from_secs(1), Duration::from_secs(10)),
+            connect_timeout: limit.duration(timeout),
             ..Http2Settings::default()
         };
         let channel = jangbu_transport::channel(transport.clone(), address, &settings)
@@ -275,6 +305,21 @@ fn change_failure(address: &str, status: &Status) -> Failure {
 const CHECK_THE_OUTCOME: &str =
     "it may have been done: check with `jangbu cluster status` or `jangbu audit list`; repeating it is safe";
 
+/// The advice for a call that was never sent because connecting timed out.
+const CONNECT_TIMEOUT_ADVICE: &str = "check the address, and that the node is running; if DNS lookups or TLS handshakes are slow, use a longer --timeout";
+
+/// Returns whether a call was never sent because connecting timed out.
+pub fn is_connect_timeout(failure: &Failure) -> bool {
+    failure.advice.as_deref() == Some(CONNECT_TIMEOUT_ADVICE)
+}
+
+fn timed_out_connecting(status: &Status) -> bool {
+    iter::successors(status.source(), |&error| error.source())
+        .skip_while(|error| !error.is::<ConnectError>())
+        .filter_map(|error| error.downcast_ref::<io::Error>())
+        .any(|error| error.kind() == io::ErrorKind::TimedOut)
+}
+
 /// Converts a gRPC status to a failure with advice and an exit code.
 pub fn failure(address: &str, status: &Status) -> Failure {
     let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
@@ -282,6 +327,7 @@ pub fn failure(address: &str, status: &Status) -> Failure {
     match (status.code(), reason.as_str()) {
         // The message says what to do.
         _ if HandshakeRefused::caused(status) => Failure::new(Kind::Denied, message),
+        _ if timed_out_connecting(status) => Failure::new(Kind::Unavailable, message).advise(CONNECT_TIMEOUT_ADVICE),
         (_, "OUTCOME_UNKNOWN") => Failure::new(Kind::OutcomeUnknown, message).advise(CHECK_THE_OUTCOME),
         (Code::Unavailable, _) => {
             Failure::new(Kind::Unavailable, message).advise("see which nodes are reachable: jangbu cluster health")
@@ -304,7 +350,37 @@ pub fn failure(address: &str, status: &Status) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use std::{future::pending, sync::Arc};
+
+    use futures_util::future::BoxFuture;
+    use jangbu_transport::{Io, Transport};
+    use tokio::time::Instant;
+
     use super::*;
+
+    /// A network on which no handshake completes.
+    struct Silent;
+
+    impl Transport for Silent {
+        fn connect(&self, _: String) -> BoxFuture<'static, io::Result<Io>> {
+            Box::pin(pending())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_waits_for_a_connection_up_to_its_limit_and_then_has_done_nothing() {
+        let transport: SharedTransport = Arc::new(Silent);
+        for (limit, seconds) in [(ConnectLimit::Short, 5), (ConnectLimit::Full, 20)] {
+            let operator = Operator::with_connect_limit(&transport, "n1:7400", Duration::from_secs(20), limit).unwrap();
+            let began = Instant::now();
+            let status = operator.client().drain(operator.request(DrainRequest { undrain: false })).await.unwrap_err();
+            assert_eq!(began.elapsed().as_secs(), seconds);
+
+            let failure = change_failure(&operator.address, &status);
+            assert_eq!(failure.kind, Kind::Unavailable);
+            assert!(is_connect_timeout(&failure), "{status:?}");
+        }
+    }
 
     #[test]
     fn the_outcome_of_a_change_is_unknown_unless_the_error_proves_otherwise() {

@@ -8,7 +8,7 @@ pub use jangbu_program::connection::{client, failure, is_denial};
 use jangbu_program::{
     credentials::{self, Credentials, SharedTransport},
     failure::{Failure, Kind},
-    operator::Operator,
+    operator::{ConnectLimit, Operator},
     output::Output,
     text,
 };
@@ -116,7 +116,12 @@ impl GlobalOptions {
 
     /// Returns a client of one node's operator API.
     pub fn operator(&self, endpoint: &str) -> Result<Operator, Failure> {
-        let operator = Operator::new(&self.transport()?, endpoint, self.timeout)?;
+        self.operator_with(endpoint, ConnectLimit::Full)
+    }
+
+    /// Returns a client of one node's operator API, with the given limit for connecting.
+    pub(crate) fn operator_with(&self, endpoint: &str, limit: ConnectLimit) -> Result<Operator, Failure> {
+        let operator = Operator::with_connect_limit(&self.transport()?, endpoint, self.timeout, limit)?;
         Ok(operator.keeping_to(self.cluster_id))
     }
 }

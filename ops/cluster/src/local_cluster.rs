@@ -30,7 +30,7 @@ use jangbu_program::{
     credentials::{self, Credentials, SharedTransport},
     failure::{Failure, IoContext as _, Kind},
     issuer::{self, Files},
-    operator::Operator,
+    operator::{ConnectLimit, Operator},
 };
 use jangbu_proto::identity::Grant;
 use serde::{Deserialize, Serialize};
@@ -302,7 +302,8 @@ impl LocalCluster {
 
     /// Returns a client of one node's operator API.
     pub fn operator(&self, node: &Node, timeout: Duration) -> Result<Operator, Failure> {
-        Operator::new(&self.transport()?, &node.client, timeout)
+        // Handshakes on loopback are fast, so a node that doesn't complete one is paused.
+        Operator::with_connect_limit(&self.transport()?, &node.client, timeout, ConnectLimit::Short)
     }
 
     /// Returns the node's process, if it is running.

@@ -1,5 +1,8 @@
 //! Asks nodes for their status: all of them, any of them, or the leader.
 //!
+//! A slow handshake is indistinguishable from a silent node. So each node first gets a short time to connect. If no
+//! node responds, the nodes that timed out are asked again, concurrently and with the full timeout.
+//!
 //! A read replica is never asked, because it would see the caller's token. The leader's status says how it is doing.
 
 use std::{
@@ -8,10 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use jangbu_program::{
     failure::{Failure, Kind},
-    operator::{Operator, USE_A_CERTIFICATE},
+    operator::{ConnectLimit, Operator, USE_A_CERTIFICATE, is_connect_timeout},
     output, text,
 };
 use jangbu_proto::cluster::v1::{MemberStatus, NodeInfo, StatusReply};
@@ -39,7 +42,7 @@ pub fn check_any_answer(nodes: &[Node]) -> Result<(), Failure> {
 pub fn no_answer<'a>(endpoints: impl Iterator<Item = &'a str>) -> Failure {
     let endpoints: Vec<&str> = endpoints.collect();
     Failure::new(Kind::Unavailable, format!("no node answers at {}", endpoints.join(", ")))
-        .advise("check the addresses, and that the nodes run; on a slow network, raise --timeout")
+        .advise("check the addresses, and that the nodes run; if DNS or TLS is slow, use a longer --timeout")
 }
 
 /// Returns the first named node that has a quorum, or else a member that responds. Use it for calls that any member can
@@ -63,28 +66,87 @@ async fn choose(global: &GlobalOptions) -> Result<(Operator, Result<StatusReply,
     // The note about a stale node is printed only once, because some commands call this in a loop.
     static NOTED: Once = Once::new();
     let endpoints = global.endpoints()?;
-    let mut last_failure = no_answer(endpoints.iter().map(String::as_str));
-    let mut first_stale = None;
-    let mut last_denying = None;
-    for endpoint in endpoints {
-        let operator = global.operator(&endpoint)?;
-        match confirmed_status(&operator).await {
-            Ok(status) if has_quorum(&status) => {
-                check_same_cluster(global, &endpoint, &status).await?;
-                return Ok((operator, Ok(status)));
-            }
-            Ok(status) if status.cluster_id.is_empty() => last_failure = in_no_cluster(&endpoint),
-            Ok(status) => first_stale = first_stale.or(Some((operator, status))),
-            Err(failure) if failure.kind == Kind::Denied => last_denying = Some((operator, Err(failure))),
-            Err(failure) => last_failure = failure,
-        }
+    let last_failure = no_answer(endpoints.iter().map(String::as_str));
+    let mut fallbacks = Fallbacks { first_stale: None, last_denying: None, last_failure };
+    if let Some((operator, status)) = find_quorum(global, endpoints, &mut fallbacks).await? {
+        check_same_cluster(global, &operator.address, &status).await?;
+        return Ok((operator, Ok(status)));
     }
+
+    let Fallbacks { first_stale, last_denying, last_failure } = fallbacks;
     let Some((operator, status)) = first_stale else { return last_denying.ok_or(last_failure) };
     check_same_cluster(global, &operator.address, &status).await?;
     NOTED.call_once(|| {
         output::note(format!("no named node has a quorum: asking {}, whose state may be stale", operator.address))
     });
     Ok((operator, Ok(status)))
+}
+
+/// Returns the first node that has a quorum, and records the other nodes' responses in `fallbacks`.
+async fn find_quorum(
+    global: &GlobalOptions,
+    endpoints: Vec<String>,
+    fallbacks: &mut Fallbacks,
+) -> Result<Option<(Operator, StatusReply)>, Failure> {
+    let mut timed_out = Vec::new();
+    for endpoint in endpoints {
+        let operator = global.operator_with(&endpoint, ConnectLimit::Short)?;
+        let answer = confirmed_status(&operator).await;
+        if needs_more_time(global, &answer) {
+            timed_out.push(endpoint);
+        }
+        match answer {
+            Ok(status) if has_quorum(&status) => return Ok(Some((operator, status))),
+            answer => fallbacks.record(operator, answer),
+        }
+    }
+    if fallbacks.first_stale.is_some() || fallbacks.last_denying.is_some() {
+        return Ok(None);
+    }
+
+    let mut asking = FuturesUnordered::new();
+    for endpoint in timed_out {
+        let operator = global.operator(&endpoint)?;
+        asking.push(async move {
+            let answer = confirmed_status(&operator).await;
+            (operator, answer)
+        });
+    }
+    while let Some((operator, answer)) = asking.next().await {
+        match answer {
+            Ok(status) if has_quorum(&status) => return Ok(Some((operator, status))),
+            answer => fallbacks.record(operator, answer),
+        }
+    }
+    Ok(None)
+}
+
+/// What [`choose`] returns if no node has a quorum, in order of preference.
+struct Fallbacks {
+    first_stale: Option<(Operator, StatusReply)>,
+    last_denying: Option<Answer>,
+    last_failure: Failure,
+}
+
+/// A node's client, with the node's status or the error of the request for it.
+type Answer = (Operator, Result<StatusReply, Failure>);
+
+impl Fallbacks {
+    fn record(&mut self, operator: Operator, answer: Result<StatusReply, Failure>) {
+        match answer {
+            Ok(status) if status.cluster_id.is_empty() => self.last_failure = in_no_cluster(&operator.address),
+            Ok(status) if self.first_stale.is_none() => self.first_stale = Some((operator, status)),
+            Ok(_) => {}
+            Err(failure) if failure.kind == Kind::Denied => self.last_denying = Some((operator, Err(failure))),
+            Err(failure) => self.last_failure = failure,
+        }
+    }
+}
+
+/// Returns whether a call ran into the short limit for connecting, and `--timeout` allows a longer attempt.
+fn needs_more_time(global: &GlobalOptions, answer: &Result<StatusReply, Failure>) -> bool {
+    let is_more_allowed = ConnectLimit::Full.duration(global.timeout) > ConnectLimit::Short.duration(global.timeout);
+    is_more_allowed && answer.as_ref().is_err_and(is_connect_timeout)
 }
 
 /// Returns the error for a node that is in no cluster, and whose empty state therefore says nothing about one.
@@ -415,24 +477,60 @@ pub async fn ask_all(global: &GlobalOptions) -> Result<Vec<Node>, Failure> {
 /// further round asks the members that the replies have revealed.
 async fn collect_statuses(global: &GlobalOptions) -> Result<BTreeMap<String, Result<StatusReply, Failure>>, Failure> {
     let mut answers: BTreeMap<String, Result<StatusReply, Failure>> = BTreeMap::new();
-    let mut to_ask: BTreeSet<String> = global.endpoints()?.into_iter().collect();
+    let (mut round, limit) = ask_named(global).await?;
     let mut cluster_id = None;
-    while !to_ask.is_empty() {
-        let mut asking = JoinSet::new();
-        for endpoint in std::mem::take(&mut to_ask) {
-            let operator = global.operator(&endpoint)?;
-            asking.spawn(async move { (endpoint, operator.status().await) });
-        }
-        for (endpoint, answer) in asking.join_all().await {
+    while !round.is_empty() {
+        for (operator, answer) in round {
+            let endpoint = operator.address;
             let answer = answer.and_then(|status| of_cluster(cluster_id.as_deref(), &endpoint, status));
             answers.insert(endpoint, answer);
         }
         cluster_id = common_cluster_id(&answers)?;
-        let members = answers.values().flatten().flat_map(full_members);
-        let known = members.filter_map(|member| Some(member.node.as_ref()?.client_address.clone()));
-        to_ask.extend(known.filter(|address| !answers.contains_key(address)));
+        let to_ask = members_to_ask(&answers);
+        round = ask_each(global, &to_ask, limit).await?;
     }
     Ok(answers)
+}
+
+/// Returns the client addresses of the members that the statuses list, and that haven't been asked yet.
+fn members_to_ask(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> BTreeSet<String> {
+    let members = answers.values().flatten().flat_map(full_members);
+    let known = members.filter_map(|member| Some(member.node.as_ref()?.client_address.clone()));
+    known.filter(|address| !answers.contains_key(address)).collect()
+}
+
+/// Returns clients of the named nodes that return their status.
+pub async fn responding(global: &GlobalOptions) -> Result<Vec<Operator>, Failure> {
+    let (answers, _limit) = ask_named(global).await?;
+    Ok(answers.into_iter().filter(|(_, answer)| answer.is_ok()).map(|(operator, _)| operator).collect())
+}
+
+/// Asks the named nodes concurrently. Also returns the limit for connecting that this network turned out to need.
+async fn ask_named(global: &GlobalOptions) -> Result<(Vec<Answer>, ConnectLimit), Failure> {
+    let endpoints = BTreeSet::from_iter(global.endpoints()?);
+    let answers = ask_each(global, &endpoints, ConnectLimit::Short).await?;
+    let has_response = answers.iter().any(|(_, answer)| answer.is_ok() || answer.as_ref().is_err_and(is_refusal));
+    let has_timeout = answers.iter().any(|(_, answer)| needs_more_time(global, answer));
+    if has_response || !has_timeout {
+        return Ok((answers, ConnectLimit::Short));
+    }
+    Ok((ask_each(global, &endpoints, ConnectLimit::Full).await?, ConnectLimit::Full))
+}
+
+async fn ask_each(
+    global: &GlobalOptions,
+    endpoints: &BTreeSet<String>,
+    limit: ConnectLimit,
+) -> Result<Vec<Answer>, Failure> {
+    let mut asking = JoinSet::new();
+    for endpoint in endpoints {
+        let operator = global.operator_with(endpoint, limit)?;
+        asking.spawn(async move {
+            let answer = operator.status().await;
+            (operator, answer)
+        });
+    }
+    Ok(asking.join_all().await)
 }
 
 /// Returns the id of the nodes' cluster, or `None` if no node is in a cluster. Fails if there are two clusters: their

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use futures_util::future::join_all;
 use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -144,15 +143,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tells all named nodes that answer where the members are now, and waits until they have a leader.
 async fn elect_at_new_addresses(global: &GlobalOptions, peers: &[String]) -> Result<Operator, Failure> {
-    let endpoints = global.endpoints()?;
-    let named: Vec<Operator> = endpoints.iter().map(|endpoint| global.operator(endpoint)).collect::<Result<_, _>>()?;
-    let statuses = join_all(named.iter().map(Operator::status)).await;
-    let mut nodes = Vec::new();
-    for (node, status) in named.into_iter().zip(statuses) {
-        if status.is_ok() {
-            nodes.push(node);
-        }
-    }
+    let nodes = nodes::responding(global).await?;
     for node in &nodes {
         node.locate_members(peers.to_vec()).await?;
     }
