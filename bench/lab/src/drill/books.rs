@@ -48,6 +48,7 @@ impl Books {
                     redemptions.push([transfer.user_data_128, credit_account.user_data_128, transfer.amount.0]);
                 }
             }
+            Ok(())
         };
         events::read_all(client, each_page).await?;
         Ok(Books { notes: Notes::compare(offers, &redemptions), ..comparison.finish() })

@@ -131,12 +131,15 @@ impl Arguments {
     }
 }
 
-/// Passes all events up to now to `each_page`, in order.
-pub async fn read_all(client: &Client, mut each_page: impl FnMut(&[ChangeEvent])) -> Result<(), Failure> {
+/// Passes all events up to now to `each_page`, in order. Stops at the first error.
+pub async fn read_all(
+    client: &Client,
+    mut each_page: impl FnMut(&[ChangeEvent]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let mut reader = client.follow(ChangeEventsFilter::after(Cursor::START));
     loop {
         let page = reader.next_page().await.map_err(connection::failure)?;
-        each_page(&page.events);
+        each_page(&page.events)?;
         if !page.has_more {
             return Ok(());
         }

@@ -5,6 +5,7 @@
 //!     replicas      every node recounts at one log index: digests equal, debits equal credits, limits kept
 //!     replay        with --acknowledged or --audit: checks all events against the balances, limits, freezes,
 //!                   refunds, steps, closed periods and a load's ack log
+//!     transfer_ids  the replay's checks of ids and refunds, in bounded memory
 //!     stored_data   with --deep: every node reads everything that it has stored
 //! ```
 //!
@@ -14,8 +15,9 @@
 
 pub mod replay;
 pub mod stored_data;
+pub mod transfer_ids;
 
-use std::path::PathBuf;
+use std::{env, io, path::PathBuf};
 
 use clap::Args;
 use jangbu_client::Client;
@@ -49,7 +51,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     pub acknowledged: Option<PathBuf>,
     /// Read all change events, and recompute the balances in them. Implied by --acknowledged. Needs up to 0.5 GiB of
-    /// memory, besides accounts and that log; reads all events again for every 12 million of them.
+    /// memory, besides accounts and that log. Beyond 7 million transfers, it also needs disk space in TMPDIR.
     #[arg(long)]
     pub audit: bool,
     /// Make each node read everything that it has stored, one after the other. A node that finds damage reports it and
@@ -119,8 +121,7 @@ impl Arguments {
                 Some(path) => ack_log::read(path)?,
                 None => Vec::new(),
             };
-            let events = replicas.replicas.iter().map(|replica| replica.events).max().unwrap_or(0);
-            Some(audited(&global.client()?, acknowledged, events).await?)
+            Some(audited(&global.client()?, acknowledged).await?)
         } else {
             None
         };
@@ -132,26 +133,23 @@ impl Arguments {
     }
 }
 
-/// Replays all change events up to now, and reports the problems. `events` is their approximate number, which decides
-/// how many passes are needed.
-async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> Result<AuditReport, Failure> {
+/// Replays all change events up to now, and reports the problems.
+async fn audited(client: &Client, acknowledged: Vec<Transfer>) -> Result<AuditReport, Failure> {
     let acknowledged_count = acknowledged.len() as u64;
-    let passes = events.div_ceil(replay::IDS_AT_ONCE).max(1);
-    let mut audit = Replay::new(acknowledged, true, passes);
-    audit.reserve(events);
+    let mut audit = Replay::new(acknowledged, true);
     let bar = progress::spinner("checking all events");
-    loop {
-        events::read_all(client, |events| {
-            for event in events {
-                audit.event(event);
-            }
-            bar.set_message(format!("{} events checked", text::grouped(audit.events_count)));
-        })
-        .await?;
-        if !audit.finish_pass() {
-            break;
+    events::read_all(client, |events| {
+        for event in events {
+            audit.event(event).map_err(temporary_file_failure)?;
         }
-    }
+        bar.set_message(format!("{} events checked", text::grouped(audit.events_count)));
+        Ok(())
+    })
+    .await?;
+
+    bar.set_message("checking transfer ids and refunds");
+    let finished = tokio::task::spawn_blocking(move || audit.finish()).await.map_err(io::Error::other)?;
+    let audit = finished.map_err(temporary_file_failure)?;
     bar.finish_and_clear();
     let examples = audit.lost.iter().chain(&audit.duplicated).chain(&audit.altered).chain(&audit.over_refunded);
     let examples =
@@ -175,6 +173,14 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
         out_of_order: audit.out_of_order_count,
         examples: examples.chain(accounts).take(EXAMPLES_MAX).collect(),
     })
+}
+
+fn temporary_file_failure(error: io::Error) -> Failure {
+    Failure::general(format!(
+        "failed to keep transfer ids in a temporary file in {}: {error}",
+        env::temp_dir().display()
+    ))
+    .advise("set TMPDIR to a writable directory with enough free space: see docs/operating/capacity.md")
 }
 
 const EXAMPLES_MAX: usize = 10;

@@ -1,11 +1,9 @@
 //! Replays all change events, and checks that every transfer moved money once, and as acknowledged.
 //!
-//! Pure: events in, problems out. An independent check from what any client can read: it shares no code with the
-//! ledger's rules.
+//! This is an independent check from what any client can read: it shares no code with the ledger's rules.
 //!
-//! To detect an id that moves money twice, ids must be kept in memory: 0.5 GiB at a time. With more ids, all events are
-//! read again for each further share. Memory also holds the accounts, open pending transfers, and the acknowledged
-//! transfers.
+//! Each event is read once. Memory holds the accounts, open pending transfers, the acknowledged transfers, and a
+//! bounded number of transfer ids. Further ids go to temporary files (`transfer_ids.rs`).
 //!
 //! It checks that
 //! * events are in strictly increasing time;
@@ -21,10 +19,15 @@
 //!
 //! Not here: reading the events (`verify.rs`).
 
-use std::collections::{HashMap, HashSet, hash_map::Entry};
+use std::{
+    collections::{HashMap, HashSet},
+    io, mem,
+};
 
 use jangbu_client::ChangeEvent;
 use jangbu_ledger::{Account, AccountFlags, AccountId, EventKind, StepKey, Transfer, TransferFlags, TransferId};
+
+use super::transfer_ids::{Record, TransferIds};
 
 /// An account's pending debits, posted debits, pending credits and posted credits, or changes to these sums. Changes
 /// are added modulo 2^128, because an amount may take all 128 bits.
@@ -32,15 +35,11 @@ type Sums = [u128; 4];
 
 #[derive(Default)]
 pub struct Replay {
+    /// The acknowledged transfers that have had no event so far.
     acknowledged: HashMap<TransferId, Transfer>,
     /// How often each acknowledged step was booked in the events so far.
     step_bookings: HashMap<StepKey, u64>,
-    /// Ids of the current share, each with the amount that can still be refunded of it.
-    seen: HashMap<TransferId, u128>,
-    /// The number of the current pass, from 0. Its share is the ids that leave this remainder when divided by `shares`.
-    share: u64,
-    /// The number of passes over all events.
-    shares: u64,
+    ids: TransferIds,
     balances: HashMap<AccountId, Sums>,
     /// Whether the first event is included, so that every account begins at zero.
     from_the_start: bool,
@@ -76,15 +75,10 @@ pub struct Replay {
     pub out_of_order_count: u64,
 }
 
-/// The number of ids that are in memory at a time. They take about 0.5 GiB.
-pub const IDS_AT_ONCE: u64 = 12 << 20;
-
 impl Replay {
-    /// Creates a replay to which the caller passes all events `shares` times. `from_the_start` says whether the events
-    /// begin with the cluster's first event.
-    pub fn new(acknowledged: Vec<Transfer>, from_the_start: bool, shares: u64) -> Replay {
-        assert!(shares > 0, "there is at least one pass");
-        let mut replay = Replay { from_the_start, shares, ..Replay::default() };
+    /// Creates a replay. `from_the_start` says whether the events begin with the cluster's first event.
+    pub fn new(acknowledged: Vec<Transfer>, from_the_start: bool) -> Replay {
+        let mut replay = Replay { from_the_start, ..Replay::default() };
         replay.acknowledged.reserve(acknowledged.len());
         for transfer in acknowledged {
             replay.add_acknowledged(transfer);
@@ -109,73 +103,50 @@ impl Replay {
         self.step_bookings.len() as u64
     }
 
-    /// Allocates the table of ids for about so many events: a table that grows needs half as much memory again.
-    pub fn reserve(&mut self, events_count: u64) {
-        let ids_count = events_count / self.shares;
-        self.seen.reserve((ids_count + ids_count / 8) as usize);
+    /// Checks the next event. Fails only if a temporary file can't be written.
+    pub fn event(&mut self, event: &ChangeEvent) -> io::Result<()> {
+        self.events_count += 1;
+        self.out_of_order_count += u64::from(event.timestamp <= self.last_timestamp);
+        self.last_timestamp = event.timestamp;
+        if event.kind != EventKind::Expired {
+            self.transfer(&event.transfer, event.kind)?;
+        }
+        if self.from_the_start {
+            self.refund(&event.transfer)?;
+            self.freezes(event);
+            self.limits(event);
+            self.steps(event);
+            self.periods(event);
+        }
+        self.count_booking(event);
+        self.balances(event);
+        Ok(())
     }
 
-    /// Checks the next event. Ids and refunds are checked in the pass of their share, all else in the first pass.
-    pub fn event(&mut self, event: &ChangeEvent) {
-        let transfer = &event.transfer;
-        if event.kind != EventKind::Expired && self.is_of_share(transfer.id) {
-            self.transfer(transfer, event.kind);
-        }
-        if self.from_the_start
-            && let Some(original_id) = transfer.original_id()
-            && self.is_of_share(original_id)
-        {
-            self.refund(transfer, original_id);
-        }
-        if self.share == 0 {
-            self.events_count += 1;
-            self.out_of_order_count += u64::from(event.timestamp <= self.last_timestamp);
-            self.last_timestamp = event.timestamp;
-            if self.from_the_start {
-                self.freezes(event);
-                self.limits(event);
-                self.steps(event);
-                self.periods(event);
-            }
-            self.count_booking(event);
-            self.balances(event);
-        }
-    }
-
-    /// Ends a pass, and records the acknowledged transfers that it missed. Returns whether another pass is needed.
-    pub fn finish_pass(&mut self) -> bool {
-        let lost = self.acknowledged.keys().filter(|id| self.is_of_share(**id) && !self.seen.contains_key(id));
-        let lost: Vec<TransferId> = lost.copied().collect();
-        self.lost.extend(lost);
+    /// Completes the findings after the last event. Blocks while it reads the temporary files.
+    pub fn finish(mut self) -> io::Result<Replay> {
+        self.lost = self.acknowledged.keys().copied().collect();
         self.lost.sort_unstable();
         self.step_violations.extend(self.unfinished_step.take().map(|event| event.transfer.id));
-        self.seen.clear();
-        self.share += 1;
-        self.share < self.shares
+        let findings = mem::take(&mut self.ids).finish()?;
+        self.duplicated.extend(findings.duplicated);
+        self.over_refunded = findings.over_refunded;
+        Ok(self)
     }
 
-    fn is_of_share(&self, id: TransferId) -> bool {
-        id.0 % u128::from(self.shares) == u128::from(self.share)
-    }
-
-    fn transfer(&mut self, transfer: &Transfer, kind: EventKind) {
-        let Entry::Vacant(entry) = self.seen.entry(transfer.id) else {
-            self.duplicated.push(transfer.id);
-            return;
-        };
-        let is_original = matches!(kind, EventKind::SinglePhase | EventKind::Posted)
-            && !transfer.flags.contains(TransferFlags::REFUND);
-        entry.insert(if is_original { transfer.amount.0 } else { 0 });
-        if self.acknowledged.get(&transfer.id).is_some_and(|acknowledged| acknowledged != transfer) {
+    fn transfer(&mut self, transfer: &Transfer, kind: EventKind) -> io::Result<()> {
+        if self.acknowledged.remove(&transfer.id).is_some_and(|acknowledged| acknowledged != *transfer) {
             self.altered.push(transfer.id);
         }
+        let is_original = matches!(kind, EventKind::SinglePhase | EventKind::Posted)
+            && !transfer.flags.contains(TransferFlags::REFUND);
+        let refundable = if is_original { transfer.amount.0 } else { 0 };
+        self.ids.add(Record::Transfer { id: transfer.id, refundable })
     }
 
-    fn refund(&mut self, refund: &Transfer, original_id: TransferId) {
-        match self.seen.get_mut(&original_id) {
-            Some(rest) if *rest >= refund.amount.0 => *rest -= refund.amount.0,
-            _ => self.over_refunded.push(refund.id),
-        }
+    fn refund(&mut self, transfer: &Transfer) -> io::Result<()> {
+        let Some(original_id) = transfer.original_id() else { return Ok(()) };
+        self.ids.add(Record::Refund { original_id, amount: transfer.amount.0, refund_id: transfer.id })
     }
 
     /// Tracks freezes, and records the accounts that break one. Call it before `balances`, which replaces the earlier
@@ -361,22 +332,11 @@ mod tests {
     }
 
     fn audited(acknowledged: &[Transfer], events: &[ChangeEvent]) -> Replay {
-        let [at_once, in_shares] = [1, 3].map(|shares| {
-            let mut audit = Replay::new(acknowledged.to_vec(), true, shares);
-            for _ in 0..shares {
-                events.iter().for_each(|event| audit.event(event));
-                audit.finish_pass();
-            }
-            audit
-        });
-        let findings = |audit: &Replay| (audit.lost.clone(), audit.duplicated.clone(), audit.altered.clone());
-        assert_eq!(findings(&at_once), findings(&in_shares), "several passes find the same");
-        assert_eq!(
-            (&at_once.balance_mismatches, at_once.events_count),
-            (&in_shares.balance_mismatches, in_shares.events_count)
-        );
-        assert_eq!(at_once.over_refunded, in_shares.over_refunded);
-        at_once
+        let mut audit = Replay::new(acknowledged.to_vec(), true);
+        for event in events {
+            audit.event(event).unwrap();
+        }
+        audit.finish().unwrap()
     }
 
     fn payment() -> ChangeEvent {
@@ -570,8 +530,8 @@ mod tests {
 
     #[test]
     fn a_replay_that_begins_later_accepts_the_first_balance() {
-        let mut audit = Replay::new(Vec::new(), false, 1);
-        audit.event(&event(EventKind::SinglePhase, transfer(10, 5), [0, 105, 0, 0], [0, 0, 0, 205]));
+        let mut audit = Replay::new(Vec::new(), false);
+        audit.event(&event(EventKind::SinglePhase, transfer(10, 5), [0, 105, 0, 0], [0, 0, 0, 205])).unwrap();
         assert!(audit.balance_mismatches.is_empty());
     }
 }
