@@ -826,6 +826,31 @@ async fn a_full_backup_replaces_stored_pieces_that_are_not_those_of_their_file()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_run_reports_expired_objects_after_it_has_stored_a_complete_backup() {
+    let bank = Bank::backed_up().await;
+    let location = bank.location();
+    let run = ["backup", "run", &location];
+    let run_reports = |loss: &str| {
+        let output = exits(UNHEALTHY, &bank.cluster, &run);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains(loss) && said.contains("the new backup is complete"), "{said}");
+    };
+
+    fs::remove_file(bank.location.join("jangbu-backup")).expect("the marker exists");
+    let (_, said) = exits_standalone(UNHEALTHY, &["backup", "list", &location]);
+    assert!(said.contains("jangbu-backup is missing"), "{said}");
+    run_reports("jangbu-backup is missing");
+    exits_standalone(SUCCESS, &["backup", "verify", &location]);
+
+    fs::remove_dir_all(bank.location.join("files")).expect("the pieces exist");
+    assert!(bank.list()["faults"].to_string().contains("piece(s)"));
+    run_reports("piece(s)");
+    exits_standalone(SUCCESS, &["backup", "prune", &location, "--keep", "1"]);
+    exits_standalone(SUCCESS, &["backup", "verify", &location]);
+    exits(SUCCESS, &bank.cluster, &run);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
     let bank = Bank::backed_up().await;
     let location = bank.location();

@@ -48,6 +48,7 @@ pub enum Command {
   jangbu backup run s3://bank-backup/main --key-file k --follow
 
 Reads from a follower, if possible. Needs the role operator for all ledgers.
+Exit code 3 if objects of earlier full backups have vanished, even though the new backup is stored.
 A backup location belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT.")]
     Run(run::Arguments),
     /// List full backups, and how far the archived log continues each of them.
@@ -132,7 +133,7 @@ struct Listed {
     location: String,
     cluster_id: String,
     backups: Vec<Backup>,
-    /// The messages about damaged records of full backups, and missing log segments.
+    /// The messages about damaged records of full backups, missing pieces, and missing log segments.
     faults: Vec<String>,
 }
 
@@ -154,6 +155,8 @@ struct Backup {
 async fn list(arguments: &LocationArguments, global: &GlobalOptions) -> Result<(), Failure> {
     let repository = arguments.existing(global).await?;
     let catalog = Catalog::read(&repository).await?;
+    let mut faults = catalog.faults();
+    faults.extend(catalog.incomplete_fulls(&repository).await?);
     let backup = |full: &catalog::FullBackup| Backup {
         log_index: full.last.index,
         time: text::timestamp_text(full.timestamp),
@@ -167,7 +170,7 @@ async fn list(arguments: &LocationArguments, global: &GlobalOptions) -> Result<(
         location: repository.location().to_owned(),
         cluster_id: repository.cluster_id().to_owned(),
         backups: catalog.fulls.iter().map(backup).collect(),
-        faults: catalog.faults(),
+        faults,
     };
     output::show(global.output, &listed, list_text)
 }

@@ -112,6 +112,11 @@ spec:
       # The deadline also ends a Job whose pod never starts, which would otherwise block all later Jobs.
       activeDeadlineSeconds: {{ $.Values.backup.activeDeadlineSeconds | default 43200 | int64 }}
       backoffLimit: 2
+      # Exit code 3 reports missing or damaged objects. A retry could succeed after their repair, and hide the loss.
+      podFailurePolicy:
+        rules:
+          - action: FailJob
+            onExitCodes: { operator: In, values: [3] }
       # A retry waits until the previous pod has ended.
       podReplacementPolicy: Failed
       template:

@@ -57,7 +57,7 @@ impl Location {
         Ok(Location(Repository::over(Storage::at(location)?, key, location)))
     }
 
-    /// Reads the marker, and returns the repository, or `None` if there are no backups here. Refuses another format,
+    /// Reads the marker, and returns the repository, or `None` if there is no marker. Refuses another format,
     /// and a key other than the repository's.
     pub async fn open(&self) -> Result<Option<Repository>, Failure> {
         let Location(unopened) = self;
@@ -100,13 +100,27 @@ impl Location {
 
     /// Opens a repository that must exist.
     pub async fn existing(&self) -> Result<Repository, Failure> {
-        self.open().await?.ok_or_else(|| {
-            Failure::usage(format!("{}: there are no backups here", self.0.location))
-                .advise("make one: jangbu backup run LOCATION")
+        if let Some(repository) = self.open().await? {
+            return Ok(repository);
+        }
+        Err(match self.lost_marker().await? {
+            Some(loss) => Failure::new(Kind::Unhealthy, loss).advise(LOST_MARKER_ADVICE),
+            None => Failure::usage(format!("{}: there are no backups here", self.0.location))
+                .advise("make one: jangbu backup run LOCATION"),
         })
     }
 
-    /// Creates the repository of a cluster, or opens it if it is this cluster's.
+    /// Returns a message if the location has full backups, but no marker.
+    pub async fn lost_marker(&self) -> Result<Option<String>, Failure> {
+        let Location(unopened) = self;
+        // The marker is read last, because a concurrent first backup writes it first.
+        if unopened.list("full").await?.is_empty() || unopened.read(MARKER).await?.is_some() {
+            return Ok(None);
+        }
+        Ok(Some(format!("{} is missing, although the location has full backups", unopened.named(MARKER))))
+    }
+
+    /// Creates the repository of a cluster, or opens it if it is this cluster's. Replaces a lost marker.
     pub async fn claim(&self, cluster_id: &str) -> Result<Repository, Failure> {
         let Location(unopened) = self;
         if let Some(repository) = self.open().await? {
@@ -115,11 +129,33 @@ impl Location {
         }
 
         unopened.storage.create().await.map_err(|error| unusable(&unopened.location, error))?;
+        self.check_owner(cluster_id).await?;
         let marker =
             Marker { format: FORMAT, cluster_id: cluster_id.to_owned(), key_fingerprint: self.key_fingerprint() };
         let json = serde_json::to_vec(&marker).map_err(std::io::Error::other)?;
         unopened.write(MARKER, encryption::seal(None, MARKER, &json)).await?;
         Ok(self.of_cluster(marker.cluster_id))
+    }
+
+    /// Fails if the location has full backups, and none was written with this cluster id and key. A marker with
+    /// another id or key would make those backups unreadable.
+    async fn check_owner(&self, cluster_id: &str) -> Result<(), Failure> {
+        let repository = self.of_cluster(cluster_id.to_owned());
+        let records = repository.list("full").await?;
+        if records.is_empty() {
+            return Ok(());
+        }
+        for name in records.keys() {
+            match repository.get(name).await {
+                Err(failure) if failure.kind == Kind::Unhealthy => {}
+                read => return read.map(drop),
+            }
+        }
+        let why = format!(
+            "{} is missing, and the location's full backups are damaged, or belong to another cluster or key",
+            repository.named(MARKER)
+        );
+        Err(Failure::new(Kind::Conflict, why).advise("check --key-file, or use another location for this cluster"))
     }
 
     fn key_fingerprint(&self) -> String {
@@ -297,6 +333,8 @@ const STORAGE_ADVICE: &str =
     "check that the storage is reachable, then repeat the command: it continues where it stopped";
 
 const DENIED_ADVICE: &str = "check the permissions (for a bucket AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY), then repeat the command: it continues where it stopped";
+
+const LOST_MARKER_ADVICE: &str = "check whether a lifecycle rule expires objects; `jangbu backup run` recreates this object: see \"Objects have vanished\" in docs/operating/backup.md";
 
 const DAMAGE_ADVICE: &str = "restore from another location, or from an older full backup and its log: see \"A damaged backup\" in docs/operating/recovery.md";
 
@@ -490,6 +528,27 @@ mod tests {
         assert_eq!(repository.check_marker().await.unwrap_err().kind, Kind::Unhealthy);
         location.claim("bb").await.unwrap();
         assert_eq!(repository.check_marker().await.unwrap_err().kind, Kind::Conflict);
+    }
+
+    #[tokio::test]
+    async fn a_lost_marker_is_reported_and_replaced_only_for_the_same_cluster_and_key() {
+        let directory = tempfile_directory("lost-marker");
+        let location = |digit| location_in(&directory, "repository", digit);
+        let own = location(Some("a"));
+        assert_eq!(own.lost_marker().await.unwrap(), None);
+        let repository = own.claim("aa").await.unwrap();
+        repository.put("full/1", b"money").await.unwrap();
+        repository.remove(MARKER).await.unwrap();
+
+        let failure = own.existing().await.err().unwrap();
+        assert_eq!(failure.kind, Kind::Unhealthy);
+        assert!(failure.message.contains("jangbu-backup is missing"), "{failure}");
+        for (key, cluster_id) in [(Some("a"), "bb"), (Some("b"), "aa"), (None, "aa")] {
+            assert_eq!(location(key).claim(cluster_id).await.err().unwrap().kind, Kind::Conflict);
+        }
+        own.claim("aa").await.unwrap();
+        assert_eq!(own.existing().await.unwrap().get("full/1").await.unwrap(), b"money");
+        std::fs::remove_dir_all(directory).unwrap();
     }
 
     #[tokio::test]

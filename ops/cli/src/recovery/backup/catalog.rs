@@ -183,6 +183,27 @@ impl Catalog {
         Ok(Catalog { fulls, spans, damaged })
     }
 
+    /// Returns a message for each full backup with a piece that is missing or has the wrong size. Reads no piece.
+    pub async fn incomplete_fulls(&self, repository: &Repository) -> Result<Vec<String>, Failure> {
+        let stored_pieces = repository.list("files").await?;
+        // A concurrent `prune` removes a record before its pieces, so this later listing omits the pruned backups.
+        let records = repository.list("full").await?;
+        let mut messages = Vec::new();
+        for full in self.fulls.iter().filter(|full| records.contains_key(&full.name())) {
+            let mut missing = full.pieces()?;
+            missing.retain(|(name, bytes)| stored_pieces.get(name) != Some(bytes));
+            if let Some((name, _)) = missing.first() {
+                messages.push(format!(
+                    "the full backup of entry {} is missing {} piece(s), such as {}",
+                    full.last.index,
+                    missing.len(),
+                    repository.named(name)
+                ));
+            }
+        }
+        Ok(messages)
+    }
+
     /// Prints the damaged records, for a command that goes on without them.
     pub fn warn_of_damage(&self) {
         for record in &self.damaged {

@@ -9,6 +9,7 @@
 //!   log continues after a new full backup.
 //! * A file's last piece is stored only when the file has the checksum that the node gave for it.
 //! * A piece that is stored already is read and checked before a new full backup relies on it.
+//! * A lost marker or piece is reported. Without --follow, the command then fails, but only after its backup is stored.
 //! * A segment is stored, and progress is recorded in the cluster, only while the location has this cluster's marker.
 //! * Nothing of another cluster is stored, though one may come to answer at the same address; and nothing after a
 //!   recovery.
@@ -138,6 +139,7 @@ impl Arguments {
     async fn back_up(&self, global: &GlobalOptions, token_wait: &mut TokenWait) -> Result<(), Failure> {
         let location = self.location.location()?;
         let mut source = SnapshotSource::choose(global, previous_source_node(&location).await?).await?;
+        let lost_marker = location.lost_marker().await?;
         let repository = location.claim(&source.status.cluster_id).await?;
         interruption::progress(format!("what is stored in {} stays, and isn't copied again", repository.location()));
         let mut archiver = LogArchiver {
@@ -156,7 +158,13 @@ impl Arguments {
             began_after: None,
         };
         let mut shutdown = interruption::graceful_shutdown("storing the log entries that were read");
-        archiver.resume(&source, &mut shutdown).await?;
+        let catalog = shutdown.or(Catalog::read(&repository)).await?;
+        let mut losses = Vec::from_iter(lost_marker);
+        losses.extend(shutdown.or(catalog.incomplete_fulls(&repository)).await?);
+        for loss in &losses {
+            archiver.spinner.suspend(|| output::note(format!("warning: {loss}")));
+        }
+        archiver.resume(catalog, &source, &mut shutdown).await?;
         let mut report = shutdown.or(self.make_full_backup(&repository, &source, &mut archiver)).await?;
         archiver.follow = self.follow;
         archiver.show_progress(report.timestamp)?;
@@ -210,7 +218,8 @@ impl Arguments {
             shutdown.check()?;
         }
         report.restorable_to = archiver.archived_to();
-        output::show(global.output, &report, text_of)
+        output::show(global.output, &report, text_of)?;
+        if self.follow || losses.is_empty() { Ok(()) } else { Err(objects_vanished(&repository)) }
     }
 
     /// Makes a full backup. The log continues from it, unless the archived log already reaches further.
@@ -323,6 +332,14 @@ fn text_of(report: &Report) -> String {
         ),
         ("log", format!("to entry {}", text::grouped(report.restorable_to))),
     ])
+}
+
+fn objects_vanished(repository: &Repository) -> Failure {
+    let location = repository.location();
+    let message = format!("the new backup is complete, but objects of earlier backups had vanished from {location}");
+    Failure::new(Kind::Unhealthy, message).advise(
+        "check whether a lifecycle rule expires objects: see \"Objects have vanished\" in docs/operating/backup.md",
+    )
 }
 
 /// Returns the node that was read for the newest full backup.
@@ -504,8 +521,12 @@ struct LogArchiver<'a> {
 
 impl LogArchiver<'_> {
     /// Continues where the archived log ends, if the node still has the next entries.
-    async fn resume(&mut self, source: &SnapshotSource, shutdown: &mut Shutdown) -> Result<(), Failure> {
-        let catalog = shutdown.or(Catalog::read(self.repository)).await?;
+    async fn resume(
+        &mut self,
+        catalog: Catalog,
+        source: &SnapshotSource,
+        shutdown: &mut Shutdown,
+    ) -> Result<(), Failure> {
         self.spinner.suspend(|| catalog.warn_of_damage());
         // The audit trail knows a location by its name, which another disk may have had meanwhile.
         if shutdown.or(is_abandoned(&source.operator, &catalog)).await? {
