@@ -2,8 +2,12 @@
 //!
 //! The node has a temporary directory, and listens on loopback only. Other users of the machine can reach that, so it
 //! accepts only certificates that are made for this run.
+//!
+//! A run holds a lock on its directory. An unlocked directory was left by a killed run, and the next run removes it.
 
 use std::{
+    fs::{self, File},
+    io,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -43,6 +47,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The cluster's name in the test node's certificates.
 const CLUSTER: &str = "test-restore";
 
+/// The name of a run's directory is this prefix and a random number of 16 hexadecimal digits.
+const DIRECTORY_PREFIX: &str = "jangbu-test-restore-";
+
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
@@ -80,7 +87,7 @@ impl Arguments {
         let parent = self.dir.unwrap_or_else(std::env::temp_dir);
         // The test node runs in another directory.
         let parent = std::path::absolute(&parent).during(|| parent.display().to_string())?;
-        let directory = create_temporary_directory(&parent)?;
+        let directory = WorkDirectory::create(&parent)?;
         let began = Instant::now();
 
         let ports = free_ports(2).during(|| "looking for free ports".into())?;
@@ -94,7 +101,8 @@ impl Arguments {
         // This id is above all ids that the cluster has used.
         let node_id = u64::MAX >> 1;
         let data = directory.path().join("data");
-        let restored = restore(&repository, Moment::End, &data, node_id, node).await?;
+        let restored = restore(&repository, Moment::End, &data, node_id, node).await;
+        let restored = restored.map_err(|failure| directory.correct_advice(failure))?;
 
         let (tls, credentials) = make_certificates(&directory.path().join("certs"), node_id)?;
         let config = format!(
@@ -174,10 +182,77 @@ fn text_of(report: &Report) -> String {
     ])
 }
 
-fn create_temporary_directory(parent: &Path) -> Result<TemporaryDirectory, Failure> {
-    let path = parent.join(format!("jangbu-test-restore-{:016x}", rand::random::<u64>()));
-    private_directory::create(&path).map_err(|failure| failure.advise("name another directory with --dir"))?;
-    Ok(TemporaryDirectory::new(path))
+/// The directory of one run. It is locked until it is removed on drop.
+struct WorkDirectory {
+    directory: TemporaryDirectory,
+    _lock: File,
+}
+
+impl WorkDirectory {
+    /// Removes the directories that killed runs have left in `parent`, and creates a new directory there.
+    fn create(parent: &Path) -> Result<WorkDirectory, Failure> {
+        remove_abandoned_directories(parent);
+        let path = parent.join(format!("{DIRECTORY_PREFIX}{:016x}", rand::random::<u64>()));
+        private_directory::create(&path).map_err(|failure| failure.advise("name another directory with --dir"))?;
+        let directory = TemporaryDirectory::new(path);
+        let locking = || format!("locking {}", directory.path().display());
+        let lock = File::open(directory.path()).during(locking)?;
+        lock.lock().during(locking)?;
+        Ok(WorkDirectory { directory, _lock: lock })
+    }
+
+    fn path(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Replaces a restore's advice to continue in this directory or to keep it, because the directory will be removed.
+    fn correct_advice(&self, failure: Failure) -> Failure {
+        let Some(advice) = failure.advice.clone() else { return failure };
+        if !advice.contains(&self.path().display().to_string()) {
+            return failure.advise(advice.trim_end_matches(": it continues where it stopped"));
+        }
+        match failure.kind {
+            Kind::Unhealthy => {
+                failure.advise("make another full backup now; to analyse this one, use jangbu backup restore")
+            }
+            _ => failure
+                .advise("check the free disk space, or choose another directory with --dir; then repeat the command"),
+        }
+    }
+}
+
+/// Removes this user's directories of killed runs. An error is only reported, because the test can still succeed.
+fn remove_abandoned_directories(parent: &Path) {
+    let Ok(entries) = fs::read_dir(parent) else { return };
+    for entry in entries.flatten() {
+        let path = entry.path();
+        if !is_work_directory_name(&entry.file_name().to_string_lossy()) || private_directory::check(&path).is_err() {
+            continue;
+        }
+        if let Err(error) = remove_if_abandoned(&path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            output::note(format!("warning: failed to remove {}: {error}", path.display()));
+        }
+    }
+}
+
+fn is_work_directory_name(name: &str) -> bool {
+    let Some(number) = name.strip_prefix(DIRECTORY_PREFIX) else { return false };
+    number.len() == 16 && number.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+fn remove_if_abandoned(path: &Path) -> io::Result<()> {
+    // An empty directory may belong to a run that is about to lock it.
+    if fs::read_dir(path)?.next().is_none() {
+        return Ok(());
+    }
+    let lock = File::open(path)?;
+    if lock.try_lock().is_ok() {
+        fs::remove_dir_all(path)?;
+        output::note(format!("removed {}, which an earlier run left behind", path.display()));
+    }
+    Ok(())
 }
 
 /// Issues certificates for the test node. Returns the `tls` section of its configuration, and the credentials of its
@@ -209,7 +284,7 @@ impl TestNode {
     fn start(jangbud: &Path, directory: &Path, config: &str) -> Result<TestNode, Failure> {
         let path = directory.join("node.toml");
         let log = directory.join("node.log");
-        std::fs::write(&path, config).during(|| path.display().to_string())?;
+        fs::write(&path, config).during(|| path.display().to_string())?;
         let mut command = std::process::Command::new(jangbud);
         command.arg("--config").arg(path).current_dir(directory);
         let process =
@@ -241,5 +316,39 @@ impl TestNode {
 impl Drop for TestNode {
     fn drop(&mut self) {
         let _ = self.process.kill(); // it usually has ended
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_removes_the_directories_of_killed_runs_and_nothing_else() {
+        let parent = tempfile::tempdir().unwrap();
+        let running = WorkDirectory::create(parent.path()).unwrap();
+        let [abandoned, link, unrelated] = ["0123456789abcdef", "fedcba9876543210", "notes"]
+            .map(|suffix| parent.path().join(format!("{DIRECTORY_PREFIX}{suffix}")));
+        for directory in [running.path(), abandoned.as_path(), unrelated.as_path()] {
+            private_directory::create(directory).unwrap();
+            fs::write(directory.join("data"), "books").unwrap();
+        }
+        std::os::unix::fs::symlink(&unrelated, &link).unwrap();
+
+        let _next = WorkDirectory::create(parent.path()).unwrap();
+        assert!(!abandoned.exists());
+        for kept in [running.path(), link.as_path(), unrelated.as_path()] {
+            assert!(kept.join("data").exists(), "{}", kept.display());
+        }
+    }
+
+    #[test]
+    fn no_advice_refers_to_the_removed_directory() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = WorkDirectory::create(parent.path()).unwrap();
+        let corrected = |advice: &str| directory.correct_advice(Failure::general("").advise(advice)).advice.unwrap();
+        let advice = corrected(&format!("remove {}/data.restoring to start again", directory.path().display()));
+        assert!(advice.contains("--dir") && !advice.contains(DIRECTORY_PREFIX), "{advice}");
+        assert_eq!(corrected("repeat the command: it continues where it stopped"), "repeat the command");
     }
 }
