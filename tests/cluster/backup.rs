@@ -474,6 +474,10 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     assert!(told.contains("s3://elsewhere/bank") && told.contains("->"), "{told}");
     let (_, told) = ask(USAGE, &[("AWS_ALLOW_HTTP", "false")], &run);
     assert!(told.contains("set AWS_ALLOW_HTTP=true"), "{told}");
+    // Only one upload fails, so a retry would let the command succeed.
+    storage.inject([StorageFault::NotImplemented]);
+    let (_, told) = ask(USAGE, &[], &run);
+    assert!(told.contains("AWS_REQUEST_CHECKSUM_CALCULATION=when_required"), "{told}");
     assert_eq!(storage.objects_count(), 0, "nothing was put");
 
     // Killed half-way, and again: what is there already isn't sent again, whatever happens to the rest on its way.

@@ -27,6 +27,8 @@ pub enum StorageFault {
     Busy,
     /// Half of the object is stored, and success is reported.
     Halved,
+    /// 501, the response of a service that doesn't support the checksum header.
+    NotImplemented,
 }
 
 /// The server. It ends with the runtime that it was started on.
@@ -191,6 +193,7 @@ impl Bucket {
     fn put(&mut self, key: &str, mut object: Vec<u8>) -> Response {
         match self.faults.pop_front() {
             Some(StorageFault::Busy) => return Response::error("503 Service Unavailable", "SlowDown"),
+            Some(StorageFault::NotImplemented) => return Response::error("501 Not Implemented", "NotImplemented"),
             Some(StorageFault::Halved) => object.truncate(object.len() / 2),
             Some(StorageFault::CutOff) | None => {}
         }

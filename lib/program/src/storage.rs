@@ -13,7 +13,8 @@ mod directory;
 mod s3;
 
 use std::{
-    io,
+    error::Error as _,
+    io, iter,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -53,6 +54,11 @@ impl From<io::Error> for StorageError {
 }
 
 impl StorageError {
+    /// Returns whether the service doesn't implement uploads as they are configured, so that no retry can succeed.
+    pub fn is_unsupported(&self) -> bool {
+        iter::successors(self.source(), |&error| error.source()).any(|error| error.is::<s3::UnsupportedUpload>())
+    }
+
     pub fn is_denied(&self) -> bool {
         use object_store::Error::{PermissionDenied, Unauthenticated};
         match self {

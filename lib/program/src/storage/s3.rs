@@ -15,7 +15,7 @@ mod variables;
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::Uri;
+use http::{StatusCode, Uri};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use object_store::{
     ClientOptions,
@@ -41,6 +41,16 @@ const RESPONSE_BYTES_MAX: usize = 65 << 20;
 
 /// The most bytes of an error's body that a message quotes.
 const QUOTED_BYTES_MAX: usize = 1_024;
+
+const CHECKSUM_HEADER: &str = "x-amz-checksum-sha256";
+
+/// The error for an upload with a checksum that the service doesn't implement. It holds the response's body.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "501 Not Implemented: {0}; if the service doesn't support checksums, set \
+     AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
+)]
+pub(super) struct UnsupportedUpload(String);
 
 /// Returns the storage at `bucket_path`, which is BUCKET or BUCKET/PREFIX. Doesn't connect yet.
 pub(super) fn bucket(bucket_path: &str) -> Result<Storage, Failure> {
@@ -114,6 +124,7 @@ impl HttpService for Clients {
         let authority = request.uri().authority();
         let is_local = self.credential_endpoints.iter().any(|endpoint| endpoint.authority() == authority);
         let client = if is_local { &self.direct } else { &self.external };
+        let has_checksum = request.headers().contains_key(CHECKSUM_HEADER);
         let response = HttpService::call(client, request).await.map_err(|error| explained(error.kind(), &error))?;
 
         let (head, body) = response.into_parts();
@@ -124,6 +135,11 @@ impl HttpService for Clients {
             Err(error) if error.is::<LengthLimitError>() => return Err(explained(HttpErrorKind::Decode, &*error)),
             Err(error) => return Err(explained(HttpErrorKind::Interrupted, &*error)),
         };
+        // `object_store` would retry this response like any other server error.
+        if has_checksum && head.status == StatusCode::NOT_IMPLEMENTED {
+            let error = UnsupportedUpload(String::from_utf8_lossy(&body).into_owned());
+            return Err(HttpError::new(HttpErrorKind::Unknown, error));
+        }
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 }

@@ -277,12 +277,12 @@ impl Repository {
         self.retry(|| self.write_once(name, object.clone())).await
     }
 
-    /// Tries `call` up to `ATTEMPTS_MAX` times, with exponential backoff. A denied call isn't retried.
+    /// Tries `call` up to `ATTEMPTS_MAX` times, with exponential backoff. A denied or unsupported call isn't retried.
     async fn retry<F: Future<Output = Result<(), Failure>>>(&self, call: impl Fn() -> F) -> Result<(), Failure> {
         let mut attempt = 1;
         loop {
             match call().await {
-                Err(failure) if attempt < ATTEMPTS_MAX && failure.kind != Kind::Denied => {
+                Err(failure) if attempt < ATTEMPTS_MAX && !matches!(failure.kind, Kind::Denied | Kind::Usage) => {
                     tokio::time::sleep(self.backoff_base * 2u32.pow(attempt)).await;
                 }
                 result => return result,
@@ -323,6 +323,8 @@ impl Repository {
         let message = format!("{doing} {}: {error}", self.named(name));
         if error.is_denied() {
             Failure::new(Kind::Denied, message).advise(DENIED_ADVICE)
+        } else if error.is_unsupported() {
+            Failure::usage(message).advise("correct the AWS_ variables: see \"S3\" in docs/operating/backup.md")
         } else {
             Failure::new(Kind::General, message).advise(STORAGE_ADVICE)
         }
