@@ -437,6 +437,9 @@ impl Limits {
     }
 }
 
+/// The default of `storage.absent_voter_log_bytes`. A start reads the whole log, so this bounds the time of a restart.
+const ABSENT_VOTER_LOG_BYTES: u64 = 8 << 30;
+
 /// Sizes on disk, and when snapshots and flushes happen.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -448,6 +451,9 @@ pub struct Storage {
     pub log_retention_bytes: u64,
     /// The most entries that are kept behind a snapshot. 0 to 10,000,000.
     pub log_retention_entries: u64,
+    /// The most bytes of log that are kept for a voter that is down or behind, so that it needs no snapshot. The free
+    /// disk space and 64 times `snapshot_after_log_bytes` also limit that log. 0 to 1 TiB; 0 keeps no extra log.
+    pub absent_voter_log_bytes: u64,
     /// Milliseconds between comparisons of the replicas' digests, clocks and disk space. 100 to 3,600,000.
     pub digest_interval_ms: u64,
     /// Events after which the working set is written to the state's disk. 1 to 10,000,000.
@@ -478,6 +484,7 @@ impl Default for Storage {
             snapshot_after_log_bytes: 128 << 20,
             log_retention_bytes: 64 << 20,
             log_retention_entries: 1_000_000,
+            absent_voter_log_bytes: ABSENT_VOTER_LOG_BYTES,
             digest_interval_ms: 5_000,
             flush_events: None,
             log_segment_bytes: None,
@@ -691,6 +698,7 @@ impl NodeConfig {
         within("storage.snapshot_after_log_bytes", storage.snapshot_after_log_bytes, 4 << 10, 1 << 40)?;
         within("storage.log_retention_bytes", storage.log_retention_bytes, 0, 1 << 40)?;
         within("storage.log_retention_entries", storage.log_retention_entries, 0, 10_000_000)?;
+        within("storage.absent_voter_log_bytes", storage.absent_voter_log_bytes, 0, 1 << 40)?;
         within("storage.digest_interval_ms", storage.digest_interval_ms, 100, 3_600_000)?;
         if let Some(events) = storage.flush_events {
             within("storage.flush_events", events as u64, 1, 10_000_000)?;

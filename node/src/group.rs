@@ -25,6 +25,7 @@ pub mod removal_notice;
 pub mod snapshot_schedule;
 pub mod step_down;
 pub mod verification;
+pub mod voter_positions;
 pub mod watchdog;
 pub mod write;
 
@@ -195,6 +196,7 @@ impl Group {
             clock_skew: process.clock_skew.clone(),
             metrics: metrics.clone(),
             disk_space: self.disk_space.clone(),
+            voter_positions: self.snapshots.voter_positions.clone(),
             every: Duration::from_millis(config.storage.digest_interval_ms),
         };
         let notice_handler = NoticeHandler {

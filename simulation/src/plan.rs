@@ -151,6 +151,9 @@ pub struct Tuning {
     pub cache_bytes: u64,
     pub snapshot_after_log_bytes: u64,
     pub log_retention_entries: u64,
+    /// The most log that is kept for an absent voter. With 0, a short absence can cause a snapshot transfer.
+    #[serde(default)]
+    pub absent_voter_log_bytes: u64,
     pub flush_events: usize,
     pub deadline_ms: u64,
     /// How many accounts with a small balance the clients pay from.
@@ -315,6 +318,7 @@ impl Plan {
                 cache_bytes: 256 << 10,
                 snapshot_after_log_bytes: 64 << 20,
                 log_retention_entries: 10,
+                absent_voter_log_bytes: 0,
                 flush_events: 300,
                 deadline_ms: 2_000,
                 wallets: 12,

@@ -47,6 +47,7 @@ flush_events = 1000
 log_segment_bytes = 1048576
 snapshot_after_log_bytes = 1048576
 log_retention_entries = 100
+absent_voter_log_bytes = 0
 digest_interval_ms = 500
 ";
 

@@ -27,7 +27,11 @@ NEW = Build("new", Path(os.environ["BINARIES"]), load_ledger=702)
 
 NODES = [1, 2, 3]
 #: The log is long enough for a brief restart, and so short that a node which stays away soon needs a snapshot.
-SHORT_LOG = ["--set=storage.snapshot_after_log_bytes=1048576", "--set=storage.log_retention_entries=3000"]
+SHORT_LOG = [
+    "--set=storage.snapshot_after_log_bytes=1048576",
+    "--set=storage.log_retention_entries=3000",
+    "--set=storage.absent_voter_log_bytes=0",
+]
 #: How many entries each leader must replicate to all nodes.
 ENTRIES_PER_LEADER = 100
 #: The default deadline of a library's call. Applications would see a longer pause as an outage.

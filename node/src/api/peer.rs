@@ -205,6 +205,7 @@ impl Peer for PeerApi {
             is_disk_low: disk.is_low,
             pendings_max: disk.pendings_max,
             events_max: disk.events_max,
+            durable_index: self.group.snapshots.durable_index(),
         }))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Each replica records a digest of its state at the same log indexes. This node periodically asks the other voters for
 //! their digests, and compares them at the newest index that it shares with any of them. The replies also carry each
-//! voter's clock and disk space, which this task passes on.
+//! voter's clock, disk space and log position, which this task passes on.
 //!
 //! Invariants
 //! * A replica *fences* itself if a majority of the voters agrees on a digest that differs from its own. Its process
@@ -25,7 +25,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     clock_skew::ClockSkew,
-    group::disk_space::{DiskReport, DiskSpace},
+    group::{
+        disk_space::{DiskReport, DiskSpace},
+        voter_positions::VoterPositions,
+    },
     identity::hex,
     metrics::Metrics,
     peers::{Peers, Purpose},
@@ -42,6 +45,7 @@ pub struct Digests {
     pub clock_skew: Arc<ClockSkew>,
     pub metrics: Arc<Metrics>,
     pub disk_space: Arc<DiskSpace>,
+    pub voter_positions: Arc<VoterPositions>,
     pub every: Duration,
 }
 
@@ -68,6 +72,7 @@ impl Digests {
                 if let Some(offset) = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed()) {
                     offsets.insert(*id, offset);
                 }
+                self.voter_positions.record(*id, reply.durable_index);
                 let DigestsReply { is_disk_low, pendings_max, events_max, .. } = reply;
                 disks.insert(*id, DiskReport { is_low: is_disk_low, pendings_max, events_max });
                 if let Some(digests) = digests_of(reply) {

@@ -9,13 +9,15 @@
 //!
 //! A peer that receives a snapshot then needs the entries that follow it. If a newer snapshot purged those entries, the
 //! peer would need that snapshot too, and under load might never catch up. So the next snapshot is postponed while a
-//! peer or a backup reads one. A purge also spares the entries that a backup hasn't read yet (`log_readers.rs`).
+//! peer or a backup reads one. A purge also spares the entries that a backup hasn't read yet (`log_readers.rs`),
+//! and those that another voter is missing (`voter_positions.rs`).
 //!
 //! Invariants
 //! * The log is no longer kept for a peer or a backup once it has reached `LOG_GROWTH_FACTOR_MAX` times the configured
 //!   size between two snapshots.
 //! * Nor is the log kept beyond that configured size once it is as large as the room left on the disk
 //!   (`disk_space.rs`). So the extra entries are purged before the disk is low.
+//! * The limits apply to each voter and backup separately, so an absent voter doesn't cause a gap in a backup.
 //!
 //! Not here: the contents of a snapshot (`raft-store`), sending it (`peers/snapshot_sender.rs`).
 
@@ -27,9 +29,12 @@ use std::{
 use futures_util::FutureExt;
 use jangbu_proto::reason;
 use jangbu_raft_store::{LogStats, Raft};
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
-use super::{applied_index::AppliedIndex, disk_space::DiskSpace, log_readers::LogReaders};
+use super::{
+    applied_index::AppliedIndex, disk_space::DiskSpace, log_readers::LogReaders, voter_positions::VoterPositions,
+};
 use crate::{
     config::Storage,
     error::CallError,
@@ -53,9 +58,12 @@ pub struct SnapshotSchedule {
     log_retention_entries: u64,
     /// The most bytes that stay in the log behind a snapshot.
     log_retention_bytes: u64,
+    /// The most bytes of log that are kept for another voter.
+    absent_voter_log_bytes: u64,
     disk_space: Arc<DiskSpace>,
     peers: Arc<Common>,
     pub log_readers: LogReaders,
+    pub voter_positions: Arc<VoterPositions>,
 }
 
 impl SnapshotSchedule {
@@ -74,9 +82,11 @@ impl SnapshotSchedule {
             after_log_bytes: storage.snapshot_after_log_bytes,
             log_retention_entries: storage.log_retention_entries,
             log_retention_bytes: storage.log_retention_bytes,
+            absent_voter_log_bytes: storage.absent_voter_log_bytes,
             disk_space,
             peers: peers.common.clone(),
             log_readers: LogReaders::default(),
+            voter_positions: Arc::default(),
         }
     }
 
@@ -120,8 +130,8 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Purges the log after each snapshot. Also checks periodically, because more can be purged when a backup has read
-    /// further or the disk has filled. Runs until Raft stops.
+    /// Purges the log after each snapshot. Also checks periodically, because more can be purged when a backup or a
+    /// voter has advanced, or the disk has filled. Runs until Raft stops.
     async fn purge_behind_them(&self) {
         let mut taken = self.raft.watch_snapshot_progress();
         loop {
@@ -146,21 +156,62 @@ impl SnapshotSchedule {
     fn last_to_purge(&self, snapshot_index: u64) -> Option<u64> {
         let upto = self.log.last_to_purge(snapshot_index, self.log_retention_entries, self.log_retention_bytes)?;
         let purged_index = self.log.purged_index().unwrap_or(0);
-        let read_index = self.log_readers.slowest(purged_index).unwrap_or(upto);
-        if read_index >= upto {
-            return Some(upto);
+        let spared = self.spare_voters(upto, purged_index).min(self.spare_readers(upto, purged_index));
+        if spared == upto || spared > purged_index { Some(spared) } else { None }
+    }
+
+    /// Lowers `upto` to the position of the slowest reader whose unread entries are within the limits.
+    fn spare_readers(&self, upto: u64, purged_index: u64) -> u64 {
+        let lowest_index = self.lowest_position_within(self.retained_bytes_max()).unwrap_or(purged_index);
+        let upto = self.log_readers.slowest(lowest_index).unwrap_or(upto).min(upto);
+        if let Some(read_index) = self.log_readers.slowest(purged_index).filter(|index| *index < upto) {
+            tracing::warn!(
+                read_index,
+                upto,
+                log_bytes = self.log.bytes_unpurged(),
+                "purging entries that a backup hasn't read, because the log is too large or the disk is filling; the backup will have a gap"
+            );
         }
-        let log_bytes = self.log.bytes_unpurged();
-        if log_bytes < self.retained_bytes_max() {
-            return if read_index > purged_index { Some(read_index) } else { None };
+        upto
+    }
+
+    /// Lowers `upto` to the position of the slowest other voter whose missing entries are within the limits.
+    fn spare_voters(&self, mut upto: u64, purged_index: u64) -> u64 {
+        let own_id = self.peers.identity.node_id;
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let voters: Vec<u64> = membership.membership().voter_ids().collect();
+        if self.absent_voter_log_bytes == 0 || !voters.contains(&own_id) {
+            return upto;
         }
-        tracing::warn!(
-            read_index,
-            upto,
-            log_bytes,
-            "purging entries that a backup hasn't read, because the log is too large or the disk is filling; the backup will have a gap"
-        );
-        Some(upto)
+
+        let bytes_max = self.absent_voter_log_bytes.min(self.retained_bytes_max());
+        let lowest_index = self.lowest_position_within(bytes_max).unwrap_or(purged_index);
+        for voter in voters.into_iter().filter(|voter| *voter != own_id) {
+            let index = self.voter_positions.get_or_assume(voter, purged_index);
+            if index >= lowest_index {
+                upto = upto.min(index);
+            } else if (purged_index..upto).contains(&index) {
+                tracing::warn!(
+                    voter,
+                    index,
+                    bytes_max,
+                    "no longer keeping the log for a voter; it may need a snapshot"
+                );
+            }
+        }
+        upto
+    }
+
+    /// Returns the lowest index that is followed by at most `bytes_max` of log, or `None` if the whole log is smaller.
+    fn lowest_position_within(&self, bytes_max: u64) -> Option<u64> {
+        self.log.last_to_purge(self.log.last_durable_index()?, u64::MAX, bytes_max)
+    }
+
+    /// Returns the position that this node reports to the other voters: the last entry that is applied and durable.
+    /// Neither a power failure nor a new leader can remove the entries up to it.
+    pub fn durable_index(&self) -> u64 {
+        let stored_index = self.log.last_durable_index().max(self.log.purged_index());
+        self.applied.get().min(stored_index.unwrap_or(0))
     }
 
     /// How large the log may be while a peer or a backup needs it. The room on the disk shrinks as the log grows, so

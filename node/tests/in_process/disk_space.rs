@@ -1,5 +1,5 @@
-//! The use of a disk that fills: space is reserved for open holds, and the log that is kept for a backup is purged in
-//! time.
+//! The use of a disk that fills: space is reserved for open holds, and the log that is kept for a backup or an absent
+//! voter is purged in time.
 
 use std::{
     io,
@@ -122,13 +122,18 @@ fn frequent_snapshots(config: &mut NodeConfig) {
 
 /// Starts one node on this disk, with accounts 1 and 2.
 async fn node_on(disk: &Arc<Disk>, adjust: fn(&mut NodeConfig)) -> Cluster {
+    nodes_on(1, disk, adjust).await
+}
+
+/// Starts a cluster whose nodes all have this disk's free space, with accounts 1 and 2.
+async fn nodes_on(count: u64, disk: &Arc<Disk>, adjust: fn(&mut NodeConfig)) -> Cluster {
     let disk = disk.clone();
     let world = move |_id: u64| {
         let mut environment = Environment::production();
         environment.store.log_vfs = disk.clone();
         environment
     };
-    let cluster = Cluster::in_environments(1, adjust, world).await;
+    let cluster = Cluster::in_environments(count, adjust, world).await;
     cluster.open_accounts().await;
     cluster
 }
@@ -355,4 +360,67 @@ async fn the_log_of_a_stalled_backup_is_purged_before_the_disk_is_low_and_the_ba
     assert_eq!(cluster.transfers(1, &[payment(1, 1)]).await.unwrap(), ["created"]);
     let gap = read_to(&mut log, snapshot_index).await.unwrap_err();
     assert_eq!(reason(&gap), GONE_BY);
+}
+
+fn log_only_for_absent_voters(config: &mut NodeConfig) {
+    config.storage.disk_free_bytes_min = Some(MARGIN_BYTES);
+    config.storage.digest_interval_ms = 100;
+    config.storage.log_retention_entries = 0;
+}
+
+/// Kills a node, books 10 payments, and takes a snapshot on the two other nodes. Returns each of those nodes with the
+/// index of its snapshot.
+async fn snapshots_without(cluster: &mut Cluster, away: u64) -> Vec<(u64, u64)> {
+    cluster.kill(away).await;
+    let others: Vec<u64> = (1..=3).filter(|id| *id != away).collect();
+    for id in 1..=10 {
+        cluster.pay(others[0], id, 1).await;
+    }
+    let mut snapshots = Vec::new();
+    for id in others {
+        cluster.until(id, "it has the payments", |status| status.events_count == 10).await;
+        let taken = cluster.operator(id).await.take_snapshot(TakeSnapshotRequest {}).await.unwrap().into_inner();
+        snapshots.push((id, taken.log_index));
+    }
+    snapshots
+}
+
+async fn until_purged(cluster: &Cluster, snapshots: &[(u64, u64)]) {
+    for (id, snapshot_index) in snapshots {
+        cluster.until(*id, "its log is purged", |status| status.purged_index >= *snapshot_index).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_leader_catches_up_from_the_log_although_the_other_voters_have_restarted() {
+    let mut cluster = nodes_on(3, &Disk::with_room(1 << 30), log_only_for_absent_voters).await;
+    let away = cluster.leader(1).await;
+    let snapshots = snapshots_without(&mut cluster, away).await;
+    for (id, _) in &snapshots {
+        cluster.kill(*id).await;
+        cluster.start(*id).await;
+    }
+    // A new snapshot makes each restarted node decide what to purge.
+    cluster.pay(snapshots[0].0, 11, 1).await;
+    for (id, _) in &snapshots {
+        cluster.until(*id, "it has the payment", |status| status.events_count == 11).await;
+        cluster.operator(*id).await.take_snapshot(TakeSnapshotRequest {}).await.unwrap();
+    }
+
+    cluster.start(away).await;
+    cluster.until(away, "it has caught up", |status| status.events_count == 11).await;
+    until_purged(&cluster, &snapshots).await;
+    assert_eq!(cluster.status(away).await.expect("it responds").snapshot_index, 0, "it has installed no snapshot");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_for_an_absent_voter_is_purged_beyond_its_limit() {
+    let mut cluster = nodes_on(3, &Disk::with_room(1 << 30), |config| {
+        log_only_for_absent_voters(config);
+        config.storage.absent_voter_log_bytes = 512;
+    })
+    .await;
+    let away = cluster.a_follower().await;
+    let snapshots = snapshots_without(&mut cluster, away).await;
+    until_purged(&cluster, &snapshots).await;
 }

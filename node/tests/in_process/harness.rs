@@ -121,6 +121,12 @@ pub fn long_leases(config: &mut NodeConfig) {
     config.network = Network::Continent;
 }
 
+/// Makes each snapshot purge the whole log behind it, so that a node that was away needs the snapshot.
+pub fn no_log_retention(config: &mut NodeConfig) {
+    config.storage.log_retention_entries = 0;
+    config.storage.absent_voter_log_bytes = 0;
+}
+
 impl Cluster {
     /// Starts a cluster of nodes 1 to `count`, and waits until they are ready.
     pub async fn of(count: u64) -> Self {

@@ -15,11 +15,11 @@ use jangbu_raft_store::{
 };
 use tokio::sync::mpsc;
 
-use crate::harness::{Cluster, intercepted, payment};
+use crate::harness::{Cluster, intercepted, no_log_retention, payment};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_behind_the_purged_log_catches_up_by_snapshot() {
-    let mut cluster = Cluster::adjusted(3, |config| config.storage.log_retention_entries = 0).await;
+    let mut cluster = Cluster::adjusted(3, no_log_retention).await;
     cluster.open_accounts().await;
     let away = cluster.a_follower().await;
     cluster.kill(away).await;
@@ -63,7 +63,7 @@ async fn a_node_is_alive_at_each_step_of_loading_a_snapshot() {
             })
         }
     };
-    let mut cluster = Cluster::in_environments(1, |config| config.storage.log_retention_entries = 0, world).await;
+    let mut cluster = Cluster::in_environments(1, no_log_retention, world).await;
     cluster.open_accounts().await;
     let mut operator = cluster.operator(1).await;
     operator.take_snapshot(TakeSnapshotRequest {}).await.unwrap();
@@ -142,7 +142,7 @@ async fn a_snapshot_requested_during_another_is_taken_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_that_no_receiver_can_open_is_refused_and_replaced_by_its_sender() {
-    let mut cluster = Cluster::adjusted(3, |config| config.storage.log_retention_entries = 0).await;
+    let mut cluster = Cluster::adjusted(3, no_log_retention).await;
     cluster.open_accounts().await;
     let away = cluster.a_follower().await;
     cluster.kill(away).await;

@@ -291,6 +291,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             log_retention_entries: tuning.log_retention_entries,
             // Small segments, so that in some seeds the bytes decide, and in others the entries.
             log_retention_bytes: 2 * tuning.segment_bytes,
+            absent_voter_log_bytes: tuning.absent_voter_log_bytes,
             digest_interval_ms: 1_000,
             flush_events: Some(tuning.flush_events),
             log_segment_bytes: Some(tuning.segment_bytes),

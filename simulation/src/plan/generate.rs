@@ -37,6 +37,7 @@ impl Plan {
     pub fn of_seed(seed: u64) -> Plan {
         let mut plan = Plan::draw_basis(seed);
         // The order matters, because a step looks at what the earlier steps have added.
+        plan.keep_log_for_absent_voters();
         plan.add_complete_upgrade();
         plan.add_read_replicas();
         plan.add_backup();
@@ -82,6 +83,17 @@ impl Plan {
     fn insert_fault(&mut self, fault: Fault) {
         self.faults.push(fault);
         self.faults.sort_by_key(|fault| fault.at_ms);
+    }
+
+    /// Keeps the log for absent voters in some seeds, unless a fault needs a snapshot transfer.
+    fn keep_log_for_absent_voters(&mut self) {
+        let mut rng = Rng::new(self.seed, "absent voters");
+        let needs_transfer = self.faults.iter().any(|fault| {
+            matches!(fault.kind, Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign)
+        });
+        if !needs_transfer && rng.percent(25) {
+            self.tuning.absent_voter_log_bytes = *rng.pick(&[64 << 10, 1 << 30]);
+        }
     }
 
     /// Replaces the drawn faults about versions by a complete upgrade, in some seeds. The newer version is requested
@@ -342,6 +354,7 @@ fn draw_tuning(seed: u64, rng: &mut Rng) -> Tuning {
         cache_bytes: *rng.pick(&[8 << 10, 256 << 10, 8 << 20]),
         snapshot_after_log_bytes: *rng.pick(&[64 << 10, 512 << 10, 64 << 20]),
         log_retention_entries: *rng.pick(&[0, 10, 1_000]),
+        absent_voter_log_bytes: 0,
         flush_events: *rng.pick(&[1, 20, 300, 100_000]),
         deadline_ms: *rng.pick(&[500, 2_000, 5_000]),
         wallets: *rng.pick(&[3, 12, 60]),

@@ -296,6 +296,7 @@ fn validate_tuning(tuning: &Tuning) -> Result<()> {
     within("cache_bytes", tuning.cache_bytes, 4 << 10..=1 << 30)?;
     within("snapshot_after_log_bytes", tuning.snapshot_after_log_bytes, 4 << 10..=1 << 40)?;
     within("log_retention_entries", tuning.log_retention_entries, 0..=1_000_000)?;
+    within("absent_voter_log_bytes", tuning.absent_voter_log_bytes, 0..=1 << 40)?;
     within("flush_events", tuning.flush_events, 1..=10_000_000)?;
     within("deadline_ms", tuning.deadline_ms, 10..=60_000)?;
     // The ids of more wallets would be those of the merchants.

@@ -116,6 +116,7 @@ impl Plan {
 
     /// Keeps a node down until a follower that has purged its log leads. The node then needs a snapshot.
     pub(super) fn force_snapshot_install(&mut self, node_index: usize, at_ms: u64) {
+        self.tuning.absent_voter_log_bytes = 0;
         let kind = Kind::PowerOff { node: Target::Node(node_index) };
         self.insert_fault(Fault { at_ms, for_ms: DOWN_FOR_SNAPSHOT_MS, kind });
 
