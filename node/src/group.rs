@@ -148,7 +148,7 @@ impl Group {
             envelope_check: envelope_check.clone(),
             receiver: incoming,
             log: log.clone(),
-            metrics: metrics.clone(),
+            process: process.clone(),
             limit: peers.common.timings.snapshot_progress_timeout,
             one_at_a_time: Default::default(),
         };

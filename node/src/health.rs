@@ -226,6 +226,8 @@ impl Health {
         let index = |id: &Option<jangbu_raft_store::LogId>| id.as_ref().map_or(0, |id| id.index);
         let head = self.group.state.head();
         let filters = self.group.state.filter_usage();
+        let snapshot = self.group.snapshot_reception.receiver.newest();
+        let snapshot_files = snapshot.as_ref().map(|newest| newest.description().files.as_slice()).unwrap_or_default();
         // A read replica's lag endangers no quorum, and its own staleness shows it.
         let members = raft.membership_config.membership().nodes();
         let peers = members.filter(|(id, node)| **id != raft.id && !node.read_replica).map(|(id, _)| *id);
@@ -259,6 +261,8 @@ impl Health {
             transfers_refused: self.group.state.refusals_count(),
             pendings_open: head.pendings_open,
             disk_reserved_bytes: self.group.disk_space.reserved_bytes(),
+            snapshot_bytes: snapshot_files.iter().map(|file| file.bytes).sum(),
+            snapshot_files_count: snapshot_files.len() as u64,
             quota_ratios: self.group.quotas.ratios(),
             author_ratios: self.group.quotas.author_ratios(),
             filter_bytes: filters.total_bytes,

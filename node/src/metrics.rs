@@ -200,6 +200,8 @@ struct RaftGauges {
     transfers_refused: Counter,
     pendings_open: Gauge,
     disk_reserved: Gauge,
+    snapshot_size: Gauge,
+    snapshot_files: Gauge,
     quota_ratios: Family<QuotaLabels, FloatGauge>,
     author_ratios: Family<ProviderLabels, FloatGauge>,
     filter_bytes: Gauge,
@@ -256,6 +258,9 @@ pub struct Readings {
     pub pendings_open: u64,
     /// The disk space that the open pending transfers will still need.
     pub disk_reserved_bytes: u64,
+    /// The size of the newest snapshot, or 0 if there is none.
+    pub snapshot_bytes: u64,
+    pub snapshot_files_count: u64,
     /// The used part of each quota, by resource and scope.
     pub quota_ratios: BTreeMap<(&'static str, &'static str), f64>,
     /// The used part of each OIDC provider's limit on authors.
@@ -574,6 +579,13 @@ impl RaftGauges {
             Unit::Bytes,
             self.disk_reserved.clone(),
         );
+        registry.register_with_unit(
+            "snapshot_size",
+            "Size of the newest snapshot",
+            Unit::Bytes,
+            self.snapshot_size.clone(),
+        );
+        registry.register("snapshot_files", "Files in the newest snapshot", self.snapshot_files.clone());
         registry.register(
             "quota_usage_ratio",
             "Quota usage of the cluster, or of the fullest ledger",
@@ -665,6 +677,8 @@ impl RaftGauges {
         self.transfers_refused.inner().store(now.transfers_refused, Ordering::Relaxed);
         self.pendings_open.set(now.pendings_open as i64);
         self.disk_reserved.set(now.disk_reserved_bytes as i64);
+        self.snapshot_size.set(now.snapshot_bytes as i64);
+        self.snapshot_files.set(now.snapshot_files_count as i64);
         for ((resource, scope), ratio) in now.quota_ratios {
             self.quota_ratios.get_or_create(&QuotaLabels { resource, scope }).set(ratio);
         }

@@ -2,7 +2,7 @@
 //!
 //! Not here: what belongs to one group (`group.rs`), starting and stopping (`node.rs`).
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU64};
 
 use jangbu_raft_store::panics::critical_task;
 use tokio::{
@@ -41,6 +41,8 @@ pub struct Process {
     /// The limit on long polls, which gRPC and HTTP share.
     pub long_polls: Arc<IdentityLimit>,
     pub clock_skew: Arc<ClockSkew>,
+    /// How much more free space the last refused snapshot needed, or 0. The next purge of the log resets it.
+    pub snapshot_shortfall_bytes: Arc<AtomicU64>,
     /// While true, this node reports that it isn't ready and transfers its leadership away.
     pub draining: watch::Sender<bool>,
     /// An error that is sent to this channel ends the process.
@@ -76,6 +78,7 @@ impl Process {
             tenant_reads: Arc::new(TenantReads::new(limits.reads_max, metrics.clone())),
             long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "long polls of this identity")),
             clock_skew: Arc::new(ClockSkew::new(clock, metrics.clone(), limits.clock_skew_max())),
+            snapshot_shortfall_bytes: Arc::default(),
             draining: watch::Sender::new(false),
             end,
             background: Tasks::default(),

@@ -135,7 +135,11 @@ async fn a_full_disk_stops_the_node_with_a_clear_error_until_space_is_freed() {
         eprintln!("SKIPPED: only root may mount a small disk. A full disk was NOT tested.");
         return;
     };
-    cluster.start_all();
+    // The log must fill the disk. If the node fell behind a purge, it would refuse the snapshot and keep running.
+    let keep_log = [("JANGBU__STORAGE__ABSENT_VOTER_LOG_BYTES", (64_u64 << 20).to_string())];
+    for id in cluster.ids() {
+        cluster.node_mut(id).start_in(&keep_log, None);
+    }
     cluster.initialize().await;
     cluster.until_serving().await;
     let full_speed = Payments { callers_count: 2, batch_count: 2_000, ..Payments::default() };

@@ -1,4 +1,4 @@
-//! Tracks whether a quorum of the voters has disk space left.
+//! Tracks whether a quorum of the voters has disk space left, and checks whether a snapshot fits on this node's disk.
 //!
 //! Each node measures its own disk, and reports the result to the peers that ask for its state digests.
 //!
@@ -36,13 +36,14 @@ use std::{
     },
 };
 
+use jangbu_proto::reason;
 use jangbu_raft_store::{
     StateReader,
     panics::poisoned,
     vfs::{Space, Vfs},
 };
 
-use crate::process::Process;
+use crate::{error::CallError, process::Process};
 
 /// The default margin. It is several times the space that the log and a flush need, and covers the seconds of peak load
 /// between two reports.
@@ -80,6 +81,7 @@ pub struct DiskSpace {
     splits_in_flight: AtomicU64,
     /// The length of the journal when this node's disk last had space. The margin covers the flush of those events.
     events_before_low: AtomicU64,
+    snapshot_shortfall_bytes: Arc<AtomicU64>,
 }
 
 /// What a node reports about its disk. The default stands for a disk that sets no limit.
@@ -100,7 +102,7 @@ pub struct Reservation<'a> {
 }
 
 impl DiskSpace {
-    pub fn new(Process { config, environment, .. }: &Process, state: StateReader) -> Self {
+    pub fn new(Process { config, environment, snapshot_shortfall_bytes, .. }: &Process, state: StateReader) -> Self {
         Self {
             node_id: config.node_id,
             vfs: environment.store.log_vfs.clone(),
@@ -114,6 +116,7 @@ impl DiskSpace {
             events_max: AtomicU64::new(u64::MAX),
             splits_in_flight: AtomicU64::new(0),
             events_before_low: AtomicU64::new(0),
+            snapshot_shortfall_bytes: snapshot_shortfall_bytes.clone(),
         }
     }
 
@@ -178,6 +181,12 @@ impl DiskSpace {
         above_margin.saturating_sub(self.reserved_bytes())
     }
 
+    /// Returns how much more free space a snapshot needed, if one was refused since the last call.
+    pub fn take_snapshot_shortfall_bytes(&self) -> Option<u64> {
+        let bytes = self.snapshot_shortfall_bytes.swap(0, Ordering::Relaxed);
+        if bytes > 0 { Some(bytes) } else { None }
+    }
+
     /// Records a round of other nodes' reports, and decides whether a quorum has space. `configs` holds the set of
     /// voters, or two sets while the voters change.
     pub fn judge(&self, reported: BTreeMap<u64, DiskReport>, configs: &[BTreeSet<u64>]) {
@@ -209,6 +218,28 @@ impl Drop for Reservation<'_> {
             self.in_flight.fetch_sub(self.count, Ordering::SeqCst);
         }
     }
+}
+
+/// Checks that the disk has space for the `missing_bytes` of a snapshot that this node is about to receive.
+///
+/// After a refusal, a running node purges the log that it keeps for absent voters, if that can free enough space. So
+/// the caller should retry. A disk that can't be measured counts as having space.
+pub fn check_snapshot_fits(process: &Process, missing_bytes: u64) -> Result<(), CallError> {
+    let Process { config, environment, snapshot_shortfall_bytes, .. } = process;
+    let Some(space) = environment.store.log_vfs.space(&config.data_dir) else { return Ok(()) };
+    // A snapshot may use most of a large margin, because its installation frees the old state.
+    let headroom_bytes = margin_bytes(space, config.storage.disk_free_bytes_min).min(FREE_BYTES_FLOOR);
+    let shortfall_bytes = missing_bytes.saturating_add(headroom_bytes).saturating_sub(space.free_bytes);
+    snapshot_shortfall_bytes.store(shortfall_bytes, Ordering::Relaxed);
+    if shortfall_bytes == 0 {
+        return Ok(());
+    }
+    let message = format!(
+        "the snapshot doesn't fit on the disk of node {}: it needs {missing_bytes} bytes and {headroom_bytes} bytes of \
+         headroom, but {} bytes are free; add at least {shortfall_bytes} bytes of disk space",
+        config.node_id, space.free_bytes,
+    );
+    Err(CallError::precondition(reason::LOW_DISK_SPACE, message))
 }
 
 /// Returns the report of a disk on which the first `covered_count` events of the journal need no further space.

@@ -184,7 +184,7 @@ impl SnapshotSchedule {
             return upto;
         }
 
-        let bytes_max = self.absent_voter_log_bytes.min(self.retained_bytes_max());
+        let bytes_max = self.voter_log_bytes_max();
         let lowest_index = self.lowest_position_within(bytes_max).unwrap_or(purged_index);
         for voter in voters.into_iter().filter(|voter| *voter != own_id) {
             let index = self.voter_positions.get_or_assume(voter, purged_index);
@@ -200,6 +200,14 @@ impl SnapshotSchedule {
             }
         }
         upto
+    }
+
+    /// Returns how much log may be kept for a voter now. None is kept if a refused snapshot could fit without the log.
+    fn voter_log_bytes_max(&self) -> u64 {
+        match self.disk_space.take_snapshot_shortfall_bytes() {
+            Some(shortfall_bytes) if shortfall_bytes <= self.log.bytes_unpurged() => 0,
+            _ => self.absent_voter_log_bytes.min(self.retained_bytes_max()),
+        }
     }
 
     /// Returns the lowest index that is followed by at most `bytes_max` of log, or `None` if the whole log is smaller.

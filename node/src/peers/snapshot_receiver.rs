@@ -4,6 +4,7 @@
 //! * Everything is verified against the manifest, and opened, before it replaces any state.
 //! * A transfer without progress ends after `snapshot_progress_timeout`.
 //! * One transfer is received at a time.
+//! * A snapshot that doesn't fit on the disk is refused before any file is requested.
 //!
 //! Not here: the messages and the sending side (`snapshot_sender.rs`), how files become the state (`raft-store`).
 
@@ -29,14 +30,14 @@ use super::{
     convert,
     envelope::{EnvelopeCheck, PeerIdentity},
 };
-use crate::{error::CallError, loading::log_while_loading, metrics::Metrics};
+use crate::{error::CallError, group::disk_space::check_snapshot_fits, loading::log_while_loading, process::Process};
 
 pub struct SnapshotReception {
     pub raft: Raft,
     pub envelope_check: Arc<EnvelopeCheck>,
     pub receiver: SnapshotReceiver,
     pub log: LogStore,
-    pub metrics: Arc<Metrics>,
+    pub process: Arc<Process>,
     /// How long a transfer may wait for its turn, or for its next message.
     pub limit: Duration,
     pub one_at_a_time: Mutex<()>,
@@ -68,6 +69,7 @@ impl SnapshotReception {
                 return self.acknowledge(&vote, replies).await;
             }
         };
+        check_snapshot_fits(&self.process, incoming.missing_bytes())?;
 
         let files: Vec<FileWant> =
             incoming.wants().into_iter().map(|(file, from_offset)| FileWant { file, from_offset }).collect();
@@ -77,7 +79,7 @@ impl SnapshotReception {
 
         let finished = log_while_loading("the snapshot to verify it", incoming.finish()).await;
         if matches!(finished, Err(ReceiveError::Unusable(_))) {
-            self.metrics.snapshots_refused.inc();
+            self.process.metrics.snapshots_refused.inc();
         }
         let snapshot = finished.map_err(receive_error)?;
 

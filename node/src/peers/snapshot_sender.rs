@@ -41,7 +41,7 @@ use openraft::{
 };
 use tokio::{
     sync::{Notify, mpsc, watch},
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tonic::{Code, Streaming};
 
@@ -69,6 +69,10 @@ const SLOW: Duration = Duration::from_secs(1);
 /// How long a snapshot that its receiver couldn't open isn't offered again: the cause may have been temporary, but
 /// megabytes must not be sent in a loop.
 const OFFER_AGAIN_AFTER: Duration = Duration::from_secs(60);
+
+/// The pause after a receiver had no disk space. It gives the receiver time to purge its log, and limits how often a
+/// large manifest is sent.
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(3);
 
 /// How long the log is kept after a transfer, so that the peer can read the entries that follow the snapshot.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
@@ -154,6 +158,9 @@ pub async fn send(
     let sent = match sent {
         Ok(mut transfer) => {
             let result = transfer.run(&snapshot).await;
+            if transfer.is_receiver_full {
+                sleep(NO_SPACE_PAUSE).await;
+            }
             result.inspect_err(|_| link.timeout_backoff().note_interruption(transfer.sent_bytes))
         }
         Err(error) => Err(error),
@@ -183,6 +190,8 @@ struct Transfer {
     /// How long the transfer may go without progress.
     limit: Duration,
     sent_bytes: usize,
+    /// Whether the receiver has refused the snapshot for lack of disk space.
+    is_receiver_full: bool,
 }
 
 impl Transfer {
@@ -200,7 +209,15 @@ impl Transfer {
         let failed = |status| rpc_error(&link, status);
         let mut client = link.client().map_err(failed)?;
         let replies = timeout(limit, client.install_snapshot(outgoing)).await.map_err(late)?.map_err(failed)?;
-        Ok(Self { link, requests, replies: replies.into_inner(), manifest: snapshot.manifest(), limit, sent_bytes: 0 })
+        Ok(Self {
+            link,
+            requests,
+            replies: replies.into_inner(),
+            manifest: snapshot.manifest(),
+            limit,
+            sent_bytes: 0,
+            is_receiver_full: false,
+        })
     }
 
     /// Sends the files that the receiver asks for, and waits until the receiver has installed the snapshot.
@@ -270,6 +287,7 @@ impl Transfer {
         let reply = match reply {
             Ok(reply) => reply,
             Err(status) => {
+                self.is_receiver_full = reason::details(&status).reason == reason::LOW_DISK_SPACE;
                 self.note_refusal(&status);
                 return Err(rpc_error(&self.link, status));
             }
@@ -329,7 +347,7 @@ mod tests {
     async fn the_log_is_retained_during_slow_work_only() {
         let snapshots = OutgoingSnapshots::default();
         let is_retained_after = async |time| {
-            tokio::time::sleep(time).await;
+            sleep(time).await;
             snapshots.need_log(Instant::now())
         };
         assert!(!snapshots.retain_log_if_slow(is_retained_after(SLOW / 2)).await);

@@ -1,8 +1,8 @@
 //! The use of a disk that fills: space is reserved for open holds, and the log that is kept for a backup or an absent
-//! voter is purged in time.
+//! voter is purged in time. A snapshot that doesn't fit is refused.
 
 use std::{
-    io,
+    fs, io,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -17,17 +17,23 @@ use jangbu_node::{
     service::LedgerService,
 };
 use jangbu_proto::{
-    cluster::v1::{EntryId, ReadLogReply, ReadLogRequest, ReadSnapshotRequest, TakeSnapshotRequest},
+    cluster::v1::{
+        EntryId, ReadLogReply, ReadLogRequest, ReadSnapshotRequest, SnapshotMessage, SnapshotOffer,
+        TakeSnapshotRequest, Vote, peer_client::PeerClient, snapshot_message::Message,
+    },
     jangbu::v1::Transfer,
     reason::{GONE_BY, LOW_DISK_SPACE},
 };
-use jangbu_raft_store::vfs::{OpenMode, Space, StdVfs, Vfs, VfsFile};
+use jangbu_raft_store::{
+    manifest::{FILE_NAME, Manifest},
+    vfs::{OpenMode, Space, StdVfs, Vfs, VfsFile},
+};
 use serde_json::json;
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use crate::{
-    harness::{Cluster, PATIENCE, payment, reason, slow_elections, until},
+    harness::{Cluster, PATIENCE, channel, no_log_retention, payment, reason, slow_elections, until},
     quotas::{Outcome, hold, post},
     service::{call, group_with, open_accounts},
     transactions::{legs_of_one, linked, step},
@@ -423,4 +429,60 @@ async fn the_log_for_an_absent_voter_is_purged_beyond_its_limit() {
     let away = cluster.a_follower().await;
     let snapshots = snapshots_without(&mut cluster, away).await;
     until_purged(&cluster, &snapshots).await;
+}
+
+/// Returns the directories in a node's `snapshots` or `incoming` directory.
+fn snapshot_directories(cluster: &Cluster, id: u64, parent: &str) -> Vec<PathBuf> {
+    StdVfs.list(&cluster.data_dir(id).join("group-0").join(parent)).expect("the directory exists")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_does_not_fit_is_refused_and_frees_the_log_of_an_absent_voter() {
+    let room_bytes = 1 << 30;
+    let mut cluster = nodes_on(3, &Disk::with_room(room_bytes), log_only_for_absent_voters).await;
+    let away = cluster.a_follower().await;
+    let snapshots = snapshots_without(&mut cluster, away).await;
+    let (receiver, snapshot_index) = snapshots[0];
+    let (sender, _) = snapshots[1];
+
+    let path = snapshot_directories(&cluster, receiver, "snapshots")[0].join(FILE_NAME);
+    let mut manifest = Manifest::parse(&fs::read(path).unwrap()).unwrap();
+    let snapshot_bytes: u64 = manifest.files.iter().map(|file| file.bytes).sum();
+    assert_eq!(cluster.metric(receiver, "jangbu_snapshot_size_bytes").await, snapshot_bytes);
+    assert_eq!(cluster.metric(receiver, "jangbu_snapshot_files").await, manifest.files.len() as u64);
+    assert!(cluster.status(receiver).await.expect("it responds").purged_index < snapshot_index);
+
+    // The offered snapshot is newer than the receiver's state, and 7 bytes too large.
+    manifest.last_log_id.as_mut().expect("it has entries").index += 1_000;
+    manifest.files[0].bytes += room_bytes - snapshot_bytes + 7;
+    let envelope = Some(cluster.envelope(sender, receiver).await);
+    let offer = SnapshotOffer { envelope, vote: Some(Vote::default()), manifest: manifest.encode() };
+    let messages = tokio_stream::iter([SnapshotMessage { message: Some(Message::Offer(offer)) }]);
+    let mut peer = PeerClient::new(channel(&cluster.nodes[&receiver].peer_address));
+    let mut replies = peer.install_snapshot(messages).await.unwrap().into_inner();
+
+    let refusal = replies.message().await.unwrap_err();
+    assert_eq!(reason(&refusal), LOW_DISK_SPACE);
+    assert!(refusal.message().contains("add at least 7 bytes"), "{refusal:?}");
+    until_purged(&cluster, &[(receiver, snapshot_index)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_same_snapshot_is_installed_once_its_receiver_has_space() {
+    let disk = Disk::with_room(4 << 30);
+    let mut cluster = nodes_on(3, &disk, no_log_retention).await;
+    let away = cluster.a_follower().await;
+    let snapshots = snapshots_without(&mut cluster, away).await;
+    until_purged(&cluster, &snapshots).await;
+    let leader = cluster.leader(snapshots[0].0).await;
+    let offered = snapshot_directories(&cluster, leader, "snapshots");
+
+    disk.set_room(0);
+    cluster.start(away).await;
+    until(async || snapshot_directories(&cluster, away, "incoming").len(), |count: &usize| *count > 0).await;
+    assert_eq!(cluster.status(away).await.expect("it responds").snapshot_index, 0);
+
+    disk.set_room(4 << 30);
+    cluster.until(away, "it has installed the snapshot", |status| status.events_count == 10).await;
+    assert_eq!(snapshot_directories(&cluster, leader, "snapshots"), offered, "the sender has taken no other snapshot");
 }

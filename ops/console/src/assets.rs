@@ -67,11 +67,11 @@ const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "JangbuDiskSlow" "JangbuDiskStalled" "JangbuFileDescriptorsHigh" "JangbuFraudBehind" "JangbuFraudBudgetExhausted"
     "JangbuFraudFreezeOverdue" "JangbuIdFiltersFilling" "JangbuInternalErrors" "JangbuLeaderChanges"
     "JangbuLimitReached" "JangbuLogLinesLost" "JangbuLogNotPurged" "JangbuLogTimeAhead" "JangbuMemoryHigh"
-    "JangbuNearCapacity" "JangbuNoLeader" "JangbuNodeDown" "JangbuNodeNotReady" "JangbuOidcAuthorsFilling"
-    "JangbuOidcKeysStale" "JangbuPaymentsSlow" "JangbuPaymentsStalled" "JangbuPublisherBehind" "JangbuQuorumMarginZero"
-    "JangbuQuotaFilling" "JangbuReplicaBehind" "JangbuReplicasDiverged" "JangbuRestarts" "JangbuSheddingPayments"
-    "JangbuSheddingReadsOrImports" "JangbuSnapshotRefused" "JangbuTlogBehind" "JangbuUnknownOutcomes"
-    "JangbuUpgradeStalled"
+    "JangbuNearCapacity" "JangbuNoLeader" "JangbuNoSpaceForSnapshot" "JangbuNodeDown" "JangbuNodeNotReady"
+    "JangbuOidcAuthorsFilling" "JangbuOidcKeysStale" "JangbuPaymentsSlow" "JangbuPaymentsStalled"
+    "JangbuPublisherBehind" "JangbuQuorumMarginZero" "JangbuQuotaFilling" "JangbuReplicaBehind" "JangbuReplicasDiverged"
+    "JangbuRestarts" "JangbuSheddingPayments" "JangbuSheddingReadsOrImports" "JangbuSnapshotFilesHigh"
+    "JangbuSnapshotRefused" "JangbuTlogBehind" "JangbuUnknownOutcomes" "JangbuUpgradeStalled"
 };
 
 static ASSETS: LazyLock<BTreeMap<&str, Asset>> = LazyLock::new(|| {

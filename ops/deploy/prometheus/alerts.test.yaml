@@ -592,6 +592,37 @@ tests:
               summary: "node 1 of jangbu has 30% of its disk left, and stops when it is full"
               runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
 
+  - name: a node without space for another node's snapshot fires
+    interval: 30s
+    input_series:
+      - { series: 'jangbu_snapshot_size_bytes{job="jangbu",node="1"}', values: '8589934592x60' }
+      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '1e10x60' }
+      - { series: 'jangbu_snapshot_size_bytes{job="jangbu",node="2"}', values: '0x60' }
+      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="2"}', values: '8589934592x60' }
+    alert_rule_test:
+      - { alertname: JangbuNoSpaceForSnapshot, eval_time: 10m, exp_alerts: [] }
+      - alertname: JangbuNoSpaceForSnapshot
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu, node: "2" }
+            exp_annotations:
+              summary: "node 2 of jangbu has 8GiB free, too little to receive a snapshot"
+              runbook_url: docs/operating/runbook/JangbuNoSpaceForSnapshot.md
+
+  - name: a snapshot with more than half of the most files fires
+    interval: 30s
+    input_series:
+      - { series: 'jangbu_snapshot_files{job="jangbu",node="1"}', values: '340000x40 360000x40' }
+    alert_rule_test:
+      - { alertname: JangbuSnapshotFilesHigh, eval_time: 20m, exp_alerts: [] }
+      - alertname: JangbuSnapshotFilesHigh
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu }
+            exp_annotations:
+              summary: "a snapshot of jangbu has 360000 files; the limit is about 700000"
+              runbook_url: docs/operating/runbook/JangbuSnapshotFilesHigh.md
+
   - name: a log that is not purged fires, one that soon will be does not
     interval: 30s
     input_series:

@@ -80,6 +80,11 @@ impl SnapshotReceiver {
         SnapshotReceiver { snapshots, shared, log, version_max, fatal }
     }
 
+    /// Returns this replica's newest snapshot, whether it was built here or received.
+    pub fn newest(&self) -> Option<SnapshotData> {
+        self.snapshots.newest().map(|newest| newest.snapshot)
+    }
+
     /// Handles the offer of a snapshot: validates its manifest, and begins or resumes receiving it, unless this replica
     /// has applied its entries already. Blocks on the disk.
     pub async fn begin(&self, offered: Bytes) -> Result<OfferResponse, ReceiveError> {
@@ -143,6 +148,14 @@ impl Incoming {
     /// The missing files, each with the offset from which on it is missing.
     pub fn wants(&self) -> Vec<(String, u64)> {
         self.wants.clone()
+    }
+
+    /// Returns how many bytes have yet to be received, or 0 if a write was cancelled.
+    pub fn missing_bytes(&self) -> u64 {
+        let Some(reception) = &self.reception else { return 0 };
+        let missing =
+            |info: &FileInfo| reception.partial.get(&info.name).map_or(0, |partial| info.bytes - partial.bytes);
+        reception.manifest.files.iter().map(missing).fold(0, u64::saturating_add)
     }
 
     /// Writes the next bytes of a file; each file's must be in order. Blocks on the disk.

@@ -317,6 +317,26 @@ groups:
           summary: "node {{ $labels.node }} of {{ $labels.job }} has {{ $value | humanizePercentage }} of its disk left, and stops when it is full"
           runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
 
+      - alert: JangbuNoSpaceForSnapshot
+        # The cluster's largest snapshot counts, because a new node has none. A receiver needs 256 MiB of headroom.
+        expr: |
+          jangbu_disk_free_bytes
+            < on (job) group_left () (max by (job) (jangbu_snapshot_size_bytes) + 256 * 2^20)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "node {{ $labels.node }} of {{ $labels.job }} has {{ $value | humanize1024 }}B free, too little to receive a snapshot"
+          runbook_url: docs/operating/runbook/JangbuNoSpaceForSnapshot.md
+
+      - alert: JangbuSnapshotFilesHigh
+        # Half of the limit, because moving ledgers to another cluster takes planning.
+        expr: max by (job) (jangbu_snapshot_files) > 350000
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "a snapshot of {{ $labels.job }} has {{ $value }} files; the limit is about 700000"
+          runbook_url: docs/operating/runbook/JangbuSnapshotFilesHigh.md
+
       - alert: JangbuQuotaFilling
         # Without `for`: one client can fill a quota within a minute.
         expr: max by (job, resource, scope) (jangbu_quota_usage_ratio) > 0.8
