@@ -4,12 +4,14 @@
 //!     reconnect     5,000 clients with TLS whose node is killed: until the last one is served again
 //!     history       sixty million transfers with random ids: their cost in each tenth;
 //!                   then restart, replacement, backup and restore
+//!     absence       the former leader returns after missing two million transfers, on a small and a large ledger
 //! ```
 //!
 //! Three nodes on loopback, every write synced. Only the CPU time of `history` has a bound.
 //!
 //! Not here: throughput (`compare`, `jangbu load`), failover (`faults`).
 
+mod absence;
 mod history;
 mod reconnect;
 
@@ -32,12 +34,15 @@ pub struct Arguments {
     /// The length of `history`. Below the default, the target for CPU time is reported but not checked.
     #[arg(long, default_value_t = history::TRANSFERS_COUNT, value_parser = clap::value_parser!(u64).range(100_000..))]
     transfers: u64,
+    #[command(flatten)]
+    absence: absence::Counts,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Measurement {
     Reconnect,
     History,
+    Absence,
 }
 
 /// A value, and its name with the unit last: `reconnect_wait_median_ms`.
@@ -64,6 +69,7 @@ impl Arguments {
             match measurement {
                 Measurement::Reconnect => report.add(reconnect::measure().await),
                 Measurement::History => history::measure(self.transfers, report).await?,
+                Measurement::Absence => absence::measure(&self.absence, report).await?,
             }
         }
         Ok(())

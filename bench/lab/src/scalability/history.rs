@@ -30,7 +30,7 @@ use crate::{results::short, usage};
 
 pub const TRANSFERS_COUNT: u64 = 60_000_000;
 const ACCOUNTS_COUNT: u64 = 1_000_000;
-const BATCH_COUNT: u64 = 8_000;
+pub(super) const BATCH_COUNT: u64 = 8_000;
 /// Transfers per request during the replacement: a load that leaves the new node CPU time to catch up, and doesn't fill
 /// the disk.
 const REPLACEMENT_BATCH_COUNT: u64 = 10;
@@ -39,11 +39,11 @@ const CLIENTS_COUNT: u32 = 4;
 /// The target: CPU time per transfer in any tenth, against the second. The first has no history, and is cheaper.
 const CPU_RATIO_MAX: f64 = 1.5;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Short against a tenth of the shortest run.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-const SETTINGS: Settings = Settings { nodes_count: 3, sizes: Sizes::Shipped, tls: false };
+pub(super) const SETTINGS: Settings = Settings { nodes_count: 3, sizes: Sizes::Shipped, tls: false };
 const REPLACEMENT_ID: u64 = 4;
 const RESTORED_ID: u64 = 5;
 
@@ -71,8 +71,8 @@ pub(super) async fn measure(transfers_count: u64, report: &mut Report) -> Result
         ("history_cpu_ratio_max", cpu_ratio),
         ("history_disk_log_bytes_per_transfer", log_bytes as f64 / acknowledged as f64),
         ("history_disk_state_bytes_per_transfer", state_bytes as f64 / acknowledged as f64),
-        ("history_start_after_kill_ms", restarted_ms(&mut cluster, Signal::Kill).await),
-        ("history_start_after_stop_ms", restarted_ms(&mut cluster, Signal::Terminate).await),
+        ("history_start_after_kill_ms", restarted_ms(&mut cluster, 1, Signal::Kill).await),
+        ("history_start_after_stop_ms", restarted_ms(&mut cluster, 1, Signal::Terminate).await),
         ("history_memory_after_start_mib", memory_mib(&cluster, 1)),
     ]);
 
@@ -99,7 +99,8 @@ pub(super) async fn measure(transfers_count: u64, report: &mut Report) -> Result
 async fn fill(cluster: &mut Cluster, accounts_count: u64, count: u64, report: &mut Report) -> Result<u64, Failure> {
     output::note(format!("creating {} accounts and {} transfers", text::grouped(accounts_count), text::grouped(count)));
     // In a short run, a tenth still has many requests.
-    let (run, workers) = begin_load(cluster, accounts_count, BATCH_COUNT.min(count / 200), Some(count)).await?;
+    let (run, workers) =
+        begin_load(cluster, &cluster.ids(), accounts_count, BATCH_COUNT.min(count / 200), Some(count)).await?;
     let sample = || {
         let cpu_seconds: f64 = cluster.ids().iter().filter_map(|id| usage::cpu_seconds(cluster.node(*id).pid())).sum();
         (Instant::now(), run.acknowledged(), cpu_seconds)
@@ -134,7 +135,7 @@ async fn replace(cluster: &mut Cluster, accounts_count: u64, report: &mut Report
     let leader = cluster.leader().await;
     let lost = cluster.other_than(&[leader]);
     output::note(format!("replacing node {lost} under load"));
-    let (run, workers) = begin_load(cluster, accounts_count, REPLACEMENT_BATCH_COUNT, None).await?;
+    let (run, workers) = begin_load(cluster, &cluster.ids(), accounts_count, REPLACEMENT_BATCH_COUNT, None).await?;
     until_acknowledged(&run, &workers, 1_000).await;
     cluster.node_mut(lost).kill();
     cluster.detach(lost).wipe();
@@ -221,13 +222,14 @@ async fn command(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> Result
 
 /// Creates the accounts and starts a closed loop with random ids, which ends after `count` transfers or when it is
 /// stopped.
-async fn begin_load(
+pub(super) async fn begin_load(
     cluster: &Cluster,
+    nodes: &[u64],
     accounts: u64,
     batch: u64,
     count: Option<u64>,
 ) -> Result<(Arc<Run>, Workers), Failure> {
-    let endpoints: Vec<String> = cluster.ids().iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
+    let endpoints: Vec<String> = nodes.iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
     let load = load::Arguments {
         duration: Duration::MAX,
         count,
@@ -252,7 +254,7 @@ async fn begin_load(
 
 /// Waits until so many transfers are acknowledged. If none is for twice the clients' retry timeout, it stops the load,
 /// which then reports why.
-async fn until_acknowledged(run: &Run, workers: &Workers, count: u64) {
+pub(super) async fn until_acknowledged(run: &Run, workers: &Workers, count: u64) {
     let mut last = run.acknowledged();
     let mut moved = Instant::now();
     while last < count && !workers.iter().all(|(_, worker)| worker.is_finished()) {
@@ -267,7 +269,7 @@ async fn until_acknowledged(run: &Run, workers: &Workers, count: u64) {
 }
 
 /// Returns the number of transfers of a load; fails unless all were acknowledged.
-fn all_acknowledged(load: &load::report::Report) -> Result<u64, Failure> {
+pub(super) fn all_acknowledged(load: &load::report::Report) -> Result<u64, Failure> {
     match load.total.all(|class| class.offered - class.answered) == 0 && load.transfers_refused.is_empty() {
         true => Ok(load.transfers_acknowledged),
         false => Err(Failure::general(format!("not all transfers were acknowledged:\n{}", load.text()))),
@@ -297,17 +299,17 @@ impl Tenth {
 }
 
 /// From the start of the process until it is ready to serve linearizable requests.
-async fn restarted_ms(cluster: &mut Cluster, by: Signal) -> f64 {
+pub(super) async fn restarted_ms(cluster: &mut Cluster, id: u64, by: Signal) -> f64 {
     match by {
-        Signal::Kill => cluster.node_mut(1).kill(),
+        Signal::Kill => cluster.node_mut(id).kill(),
         by => {
-            cluster.node(1).signal(by);
-            cluster.node_ended(1, "it was told to").await.assert_clean();
+            cluster.node(id).signal(by);
+            cluster.node_ended(id, "it was told to").await.assert_clean();
         }
     }
     let started = Instant::now();
-    cluster.node_mut(1).start();
-    until_ok("node 1 is ready", async || match cluster.client(1).status().await {
+    cluster.node_mut(id).start();
+    until_ok(format!("node {id} is ready"), async || match cluster.client(id).status().await {
         Ok(status) if status.ready => Ok(()),
         Ok(status) => Err(status.not_ready_because),
         Err(status) => Err(status.to_string()),
