@@ -203,6 +203,7 @@ async fn log_record(rounds: u64, body: impl Fn(u64) -> Bytes) {
         group: 0,
         config,
         must_exist: false,
+        snapshot_index: None,
         new_key: ChecksumKey::new([1; 16]),
     };
     let lanes = Arc::new(Lanes::new("budget"));

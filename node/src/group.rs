@@ -69,6 +69,7 @@ const APPEND_ENTRIES_MAX: u64 = 256;
 const WRITE_ENTRIES_MAX: u64 = 64;
 
 /// How long an idle log may lack a record of its last commit. Each such record costs a sync.
+/// The log's anchor is updated at the same interval.
 const WRITE_COMMITTED_EVERY: Duration = Duration::from_millis(250);
 
 pub struct Group {
@@ -261,10 +262,11 @@ impl Group {
 }
 
 /// Periodically writes the commit position to the log, so that it reaches the disk even if no further entries arrive.
-/// Runs until the store fails.
+/// Also updates the log's anchor. Runs until the store fails.
 async fn write_commits(log: LogStore) {
     loop {
         tokio::time::sleep(WRITE_COMMITTED_EVERY).await;
+        log.update_anchor();
         if log.write_committed().is_err() {
             return;
         }

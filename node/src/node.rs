@@ -46,6 +46,9 @@ use crate::{
 /// How long the last tasks may take to end once they are stopped.
 const TASKS_LIMIT: Duration = Duration::from_secs(2);
 
+/// How long a stopping node waits for the log's last sync and its anchor. A hung disk must not keep the process alive.
+const LOG_CLOSE_LIMIT: Duration = Duration::from_secs(5);
+
 /// How long the peer port stays open after the last write was answered. In this time the last responses leave, and
 /// nodes that still forward here learn that they shouldn't.
 const PEERS_NOTICE: Duration = Duration::from_millis(100);
@@ -261,6 +264,11 @@ impl Node {
         };
         if timeout(TASKS_LIMIT, ended).await.is_err() {
             tracing::warn!("some tasks did not end in time");
+        }
+        match timeout(LOG_CLOSE_LIMIT, self.group.log.close()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "the log was not closed cleanly"),
+            Err(_) => tracing::warn!("the log was not closed cleanly: the disk did not respond in time"),
         }
         tracing::info!("stopped");
     }

@@ -17,7 +17,7 @@ use crate::{
     CACHE_BYTES, DataDirectory, Identity, StoreError,
     engine::{Usage, rocks::RocksEngines},
     group_directory::GroupDirectory,
-    log::inspect_part,
+    log::{DamagedEntry, InspectedPart, LostEnd, RecoveryRules, inspect_part},
     manifest::{self, Manifest},
     state_header::StateHeader,
     type_config::{Command, Entry, LogId, Vote, encode_membership},
@@ -32,6 +32,7 @@ pub struct Inspector {
     vfs: Arc<dyn Vfs>,
     directory: DataDirectory,
     group: GroupDirectory,
+    accepts_lost_end: bool,
 }
 
 /// The log's contents, with some of its entries.
@@ -42,6 +43,8 @@ pub struct LogView {
     /// The indexes of all entries.
     pub held: Range<u64>,
     pub entries: Vec<EntryView>,
+    /// The loss that [`Inspector::accept_lost_end`] has allowed, if there is any.
+    pub lost_end: Option<LostEnd>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +65,7 @@ pub enum PayloadView {
     Expiry { time: u64 },
     /// An administrative action.
     Admin { time: u64, bytes: usize },
-    /// A command that this binary can't read, and why.
+    /// An entry that is damaged, or that this binary can't read, and why.
     Unreadable { bytes: usize, reason: String },
     /// Voters (two sets while they change) and all nodes with their peer addresses.
     Membership { configs: Vec<Vec<u64>>, nodes: Vec<(u64, String)> },
@@ -90,7 +93,17 @@ impl Inspector {
         let directory = DataDirectory::open_existing(vfs.clone(), data_dir)?;
         let engines = Arc::new(RocksEngines::new(CACHE_BYTES));
         let group = GroupDirectory::new(vfs.clone(), engines, data_dir.join(format!("group-{GROUP}")));
-        Ok(Self { vfs, directory, group })
+        Ok(Self { vfs, directory, group, accepts_lost_end: false })
+    }
+
+    /// Sets whether [`Self::log`] reads a log that ends before its anchor, or has no anchor. By default, it fails.
+    pub fn accept_lost_end(self, accepts_lost_end: bool) -> Self {
+        Self { accepts_lost_end, ..self }
+    }
+
+    /// Returns the last index that the node's newest snapshot covers.
+    pub(crate) fn snapshot_index(&self) -> Result<Option<u64>, StoreError> {
+        crate::snapshot::newest_index(&self.group)
     }
 
     pub fn identity(&self) -> Identity {
@@ -100,14 +113,24 @@ impl Inspector {
     /// Reads and verifies the whole log; returns the entries of `wanted`, at most `entries_max`.
     pub fn log(&self, wanted: Range<u64>, entries_max: usize) -> Result<LogView, StoreError> {
         let dir = self.group.log();
-        let must_exist = self.directory.is_initialized();
-        let (inspection, held) = inspect_part(&*self.vfs, &dir, GROUP, must_exist, wanted, entries_max)?;
+        let rules = RecoveryRules {
+            must_exist: self.directory.is_initialized(),
+            snapshot_index: self.snapshot_index()?,
+            accepts_lost_end: self.accepts_lost_end,
+        };
+        let InspectedPart { inspection, held, damaged, lost_end } =
+            inspect_part(&*self.vfs, &dir, GROUP, rules, wanted, entries_max)?;
+
+        let mut entries: Vec<_> = inspection.entries.into_iter().map(EntryView::of).collect();
+        entries.extend(damaged.into_iter().map(EntryView::of_damaged));
+        entries.sort_by_key(|entry| entry.log_id.index);
         Ok(LogView {
             vote: inspection.vote,
             committed: inspection.committed,
             purged: inspection.purged,
             held,
-            entries: inspection.entries.into_iter().map(EntryView::of).collect(),
+            entries,
+            lost_end,
         })
     }
 
@@ -155,6 +178,11 @@ impl EntryView {
             }
         };
         Self { log_id: entry.log_id, payload }
+    }
+
+    fn of_damaged(entry: DamagedEntry) -> Self {
+        let reason = format!("damaged in {} at byte {}; the snapshot covers it", entry.path.display(), entry.offset);
+        Self { log_id: entry.log_id, payload: PayloadView::Unreadable { bytes: entry.body_bytes as usize, reason } }
     }
 }
 

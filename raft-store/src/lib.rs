@@ -56,8 +56,8 @@ pub use engine::Scrubbed;
 pub use flushed_state::FilterUsage;
 pub use jangbu_control as control;
 pub use jangbu_raft_log::{
-    AppliedEntry, ChecksumKey, Command, DataDirectory, Entry, Fatal, Identity, LeaderId, LogConfig, LogId, LogSetup,
-    LogStats, LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, log, log_id, manifest, panics,
+    AppliedEntry, ChecksumKey, Command, DataDirectory, Entry, Fatal, Identity, LeaderId, LogConfig, LogId, LogScrub,
+    LogSetup, LogStats, LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, log, log_id, manifest, panics,
     responder, runtime, type_config, vfs,
 };
 pub use reader::{MissingStart, Page, Read, StateReader, VerifyReport};
@@ -177,6 +177,7 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
         group: config.group,
         config: config.log,
         must_exist: is_initialized,
+        snapshot_index: None,
         new_key: config.new_keys.log,
     };
     let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());

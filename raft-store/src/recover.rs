@@ -8,6 +8,8 @@
 //! * Nothing that the state lacks is removed from the log: a membership of this node alone, and an audit record, are
 //!   appended.
 //! * A directory that is in use, that was fenced, or whose node had no vote is refused.
+//! * A log that has lost its end is only accepted on request. It gets a new anchor last, so the node can't rejoin its
+//!   old cluster after an interruption.
 //!
 //! Not here: whether there is a better survivor, and whether the other nodes are really lost
 //! (`ops/cli/src/recovery/recover.rs`).
@@ -23,7 +25,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_log::{
     blocking::Lanes,
-    log::LogSetup,
+    log::{LogSetup, LostEnd},
     log_store::LogStore,
     type_config::{Command, LogId, StoredMembership},
     vfs::StdVfs,
@@ -40,9 +42,15 @@ use crate::{
 
 /// Makes the directory's node the only member of its cluster; returns the last entry that it keeps. Durable when it
 /// returns. Blocks on the disk.
-pub async fn make_only_member(data_dir: &Path, note: &AuditNote) -> Result<LogId, RestoreError> {
+///
+/// A log that ends before its anchor, or has no anchor, is an error unless `accepts_lost_end` is set.
+pub async fn make_only_member(
+    data_dir: &Path,
+    note: &AuditNote,
+    accepts_lost_end: bool,
+) -> Result<LogId, RestoreError> {
     // The inspector locks the directory until this function returns, so that no node can start meanwhile.
-    let inspector = Inspector::open(data_dir)?;
+    let inspector = Inspector::open(data_dir)?.accept_lost_end(accepts_lost_end);
     let node_id = inspector.identity().node_id;
     let refuse = |reason: String| StoreError::Refused { path: data_dir.to_owned(), reason };
     let state = inspector.state()?;
@@ -50,17 +58,34 @@ pub async fn make_only_member(data_dir: &Path, note: &AuditNote) -> Result<LogId
         return Err(refuse(format!("this replica was fenced: {reason}")).into());
     }
 
+    // This read fails on a loss that the caller hasn't accepted.
+    let applied_index = state.header.applied.map_or(0, |applied| applied.index);
+    let view = inspector.log(applied_index..applied_index + 1, 1)?;
+    if view.lost_end.is_some()
+        && let (Some(applied), Some(logged)) = (state.header.applied, view.entries.first())
+        && logged.log_id != applied
+    {
+        // The lost end held a truncation, so the remaining entries don't continue the state.
+        let reason = format!("its log and its state disagree on entry {applied_index}; restore a backup instead");
+        return Err(refuse(reason).into());
+    }
+
     let setup = LogSetup {
         dir: data_dir.join(format!("group-{GROUP}")).join("log"),
         group: GROUP,
         config: LogConfig::default(),
         must_exist: true,
+        snapshot_index: inspector.snapshot_index()?,
         new_key: Keys::random().log,
     };
-    let mut log = LogStore::open(setup, Arc::new(StdVfs), Arc::new(Lanes::new("recover")), Fatal::default()).await?;
+    let lanes = Arc::new(Lanes::new("recover"));
+    let mut log = match view.lost_end {
+        Some(_) => LogStore::open_accepting_lost_end(setup, Arc::new(StdVfs), lanes, Fatal::default()).await?,
+        None => LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await?,
+    };
     let logged = log.get_log_state().await?.last_log_id;
     // The state is ahead of the log if the node stopped between the installation of a snapshot and the purge that
-    // follows it.
+    // follows it, or if the log has lost its end.
     let ahead = state.header.applied.filter(|applied| logged.is_none_or(|logged| logged.index < applied.index));
     let last = ahead.or(logged).ok_or_else(|| refuse("its log is empty: there is nothing to recover".into()))?;
 
@@ -74,10 +99,17 @@ pub async fn make_only_member(data_dir: &Path, note: &AuditNote) -> Result<LogId
         }
     };
 
-    if ahead.is_some() {
-        log.purge(last).await?;
+    if let Some(applied) = state.header.applied
+        && (ahead.is_some() || view.lost_end.is_some())
+    {
+        log.purge(applied).await?;
+    }
+    if let Some(LostEnd::Short { vote: Some(vote), .. }) = view.lost_end {
+        // The new term must be higher than that of any lost entry.
+        log.save_vote(&vote).await?;
     }
     append_single_member(&mut log, last, node_id, node, version, note).await?;
+    log.close().await?;
     Ok(last)
 }
 

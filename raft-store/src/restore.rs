@@ -270,12 +270,13 @@ impl Restoring {
     }
 
     /// Makes this node the only member of its cluster, with an audit record. `at`: the last durable entry. Durable when
-    /// it returns.
+    /// it returns. Closes the log.
     pub async fn complete(&self, at: LogId, node: NodeInfo, note: &AuditNote) -> Result<(), RestoreError> {
         let mut log = self.store.log.clone();
         log.purge(at).await?;
         let version = self.store.reader.version();
         append_single_member(&mut log, at, self.identity().node_id, node, version, note).await?;
+        log.close().await?;
         Ok(())
     }
 }

@@ -136,6 +136,7 @@ async fn plant(data_dir: &Path, poison: &[Transfer]) -> u64 {
         group: 0,
         config: LogConfig::default(),
         must_exist: true,
+        snapshot_index: None,
         new_key: ChecksumKey::new([1; 16]),
     };
     let lanes = Arc::new(Lanes::new("plant"));

@@ -35,7 +35,7 @@ pub const READ_THREADS: usize = 4;
 pub enum Lane {
     /// Writes and syncs the log, and does nothing else, because each acknowledged payment waits for this lane.
     Log,
-    /// Prepares log segments before they are needed, and recycles purged segments.
+    /// Prepares log segments before they are needed, recycles purged segments, and updates the log's anchor.
     Spare,
     /// Flushes the state to disk.
     Flush,

@@ -10,6 +10,8 @@
 //! and the cluster refuses it under its old id. The identity is written last at the very first start, so where it
 //! exists, log and state were created before, and their absence is a loss.
 //!
+//! A log is only used once the identity exists. So a missing identity next to a log with records is a loss too.
+//!
 //! Invariants
 //! * One directory, one node id, one incarnation, at most one cluster, for ever.
 //! * Two processes never have the same directory open.
@@ -26,6 +28,7 @@ use bytes::{Buf, BufMut};
 
 use crate::{
     error::StoreError,
+    log::has_records,
     vfs::{Vfs, create_dir_durable, read_file, replace_file},
 };
 
@@ -33,7 +36,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
 /// The format of the whole directory. It is raised with the format of the log or the state, so that an older directory
 /// is refused before they are read. It is also raised when a rule changes, because an older log would be replayed with
 /// other results.
-const FORMAT_VERSION: u32 = 8;
+const FORMAT_VERSION: u32 = 9;
 /// The length of the identity file. It is checked before the version, so a format of another length counts as damage.
 const BYTES: usize = 60;
 /// The number of zeros between `has_cluster` and the cluster id.
@@ -64,7 +67,7 @@ struct Inner {
 
 impl DataDirectory {
     /// Locks the directory, creating it if needed, and reads its identity. Blocks on a disk. Fails if another process
-    /// has the directory open, or if it belongs to another node.
+    /// has the directory open, if it belongs to another node, or if it has lost its identity.
     pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, node_id: u64) -> Result<Self, StoreError> {
         create_dir_durable(&*vfs, dir).map_err(|error| StoreError::io("create the data directory", dir, error))?;
         let lock = vfs.lock(&dir.join("lock")).map_err(|error| match error.kind() {
@@ -73,7 +76,15 @@ impl DataDirectory {
         })?;
 
         let path = dir.join("identity");
-        let identity = if vfs.exists(&path) { Some(read(&*vfs, &path)?) } else { None };
+        let identity = if vfs.exists(&path) {
+            // The process that wrote the file may have crashed before its name was durable.
+            vfs.sync_dir(dir).map_err(|error| StoreError::io("sync", dir, error))?;
+            Some(read(&*vfs, &path)?)
+        } else if has_used_log(&*vfs, dir)? {
+            return Err(StoreError::damaged(path, 0, "the file is missing, but this directory has a node's log"));
+        } else {
+            None
+        };
         if let Some(Identity { node_id: other, .. }) = identity
             && other != node_id
         {
@@ -138,6 +149,20 @@ impl DataDirectory {
         *self.0.identity.lock().expect("only copies are made under this lock") = Some(identity);
         Ok(())
     }
+}
+
+/// Returns whether the log of any group in the data directory has records.
+fn has_used_log(vfs: &dyn Vfs, dir: &Path) -> Result<bool, StoreError> {
+    for path in vfs.list(dir).map_err(|error| StoreError::io("list", dir, error))? {
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        if let Some(digits) = name.strip_prefix("group-")
+            && let Ok(group) = digits.parse::<u32>()
+            && has_records(vfs, &path.join("log"), group)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn refused(path: &Path, reason: impl Into<String>) -> StoreError {

@@ -16,6 +16,8 @@
 //! index.rs      where each entry lies, and which leader proposed it
 //! cache.rs      the newest entries, in memory
 //! writer.rs     the queue, group commit, the next segment, reclaiming purged ones
+//! anchor.rs     the file that records the log's durable end
+//! scrub.rs      verifies stored entries in the background
 //! recovery.rs   reads the files at start-up: what is kept, cut off or refused as damage
 //! sync_times.rs histogram of sync durations
 //! ```
@@ -28,10 +30,12 @@
 //!
 //! Not here: openraft's storage traits (`log_store.rs`).
 
+mod anchor;
 mod cache;
 mod index;
 pub mod record;
 mod recovery;
+mod scrub;
 mod segment;
 mod sync_times;
 mod writer;
@@ -43,12 +47,17 @@ use std::{
     time::Duration,
 };
 
+use anchor::{Anchor, AnchorFile};
 use bytes::Bytes;
 use cache::Cache;
 use index::{EntryLocation, Index};
 pub use record::ChecksumKey;
 use record::{Body, Kind, LogIdOrVote};
-pub use recovery::{Inspection, inspect, inspect_part, replace_entry};
+pub(crate) use recovery::has_records;
+pub use recovery::{
+    DamagedEntry, InspectedPart, Inspection, LostEnd, RecoveryRules, inspect, inspect_part, replace_entry,
+};
+pub use scrub::LogScrub;
 use segment::Segment;
 pub use sync_times::SyncHistogram;
 use sync_times::SyncTimes;
@@ -85,12 +94,14 @@ impl Default for LogConfig {
 
 /// The parameters for opening a log.
 pub struct LogSetup {
-    /// The directory of the group's segments.
+    /// The directory of the group's segments. The anchor is the file `ANCHOR` next to this directory.
     pub dir: PathBuf,
     pub group: u32,
     pub config: LogConfig,
     /// Whether this node had a log before, so that an empty directory is a loss and not a first start.
     pub must_exist: bool,
+    /// The last index that the node's own snapshot covers. Entries up to it may have damaged bodies.
+    pub snapshot_index: Option<u64>,
     /// The key of the checksums, if the log is created now.
     pub new_key: ChecksumKey,
 }
@@ -108,6 +119,9 @@ pub(crate) struct Log {
     /// The writer of the current segment. Only the Log lane uses it, so its lock is never contended.
     writer: Mutex<SegmentWriter>,
     spares: Mutex<segment::Spares>,
+    /// The anchor's file, which only the Spare lane uses. A log whose lost end was accepted has none until it is
+    /// closed.
+    anchor_file: Mutex<Option<AnchorFile>>,
     sync_times: SyncTimes,
 }
 
@@ -120,6 +134,14 @@ pub(crate) struct LogMemory {
     /// The segments whose files exist, oldest first.
     segments: Vec<Arc<Segment>>,
     queue: Queue,
+    /// The point that the last sync has reached, and that the next update of the anchor records.
+    durable_end: Anchor,
+    /// Whether `durable_end` has advanced since the last update of the anchor was queued.
+    is_anchor_stale: bool,
+    /// The newest entry whose body recovery found damaged. It may have been purged since.
+    last_damaged: Option<LogId>,
+    /// Whether the log rejects entries and votes, because its final anchor wouldn't cover them.
+    is_closed: bool,
 }
 
 /// Entries to read: the first ones from the disk, the others already in memory.
@@ -128,7 +150,7 @@ pub(crate) struct Selection {
     in_memory: Vec<Entry>,
 }
 
-/// An entry that has left the cache. Holding its segment keeps the file from being reused.
+/// An entry to read from its file. Holding its segment keeps the file from being reused.
 struct EntryOnDisk {
     segment: Arc<Segment>,
     index: u64,
@@ -139,12 +161,13 @@ impl Log {
     /// Recovers the log, or creates it, on the Log lane. Blocks on a disk.
     pub(crate) async fn open(
         setup: LogSetup,
+        accepts_lost_end: bool,
         vfs: Arc<dyn Vfs>,
         blocking: Arc<dyn Blocking>,
         fatal: Fatal,
     ) -> Result<Arc<Self>, StoreError> {
         let lane = blocking.clone();
-        run_blocking(&*lane, Lane::Log, move || recovery::open(setup, vfs, blocking, fatal)).await
+        run_blocking(&*lane, Lane::Log, move || recovery::open(setup, accepts_lost_end, vfs, blocking, fatal)).await
     }
 
     pub(crate) fn memory(&self) -> MutexGuard<'_, LogMemory> {
@@ -153,7 +176,7 @@ impl Log {
 
     /// Queues `entries`; `done` is called once they are durable. They are readable when this returns.
     pub(crate) fn append(self: &Arc<Self>, entries: impl Iterator<Item = Entry>, done: OnDurable) -> io::Result<()> {
-        let mut memory = self.running_memory()?;
+        let mut memory = self.open_memory()?;
         let mut entries = entries.peekable();
         let mut done = Some(done);
         if entries.peek().is_none() {
@@ -180,7 +203,7 @@ impl Log {
 
     /// Queues `vote`; `done` is called once it is durable.
     pub(crate) fn save_vote(self: &Arc<Self>, vote: Vote, done: OnDurable) -> io::Result<()> {
-        let mut memory = self.running_memory()?;
+        let mut memory = self.open_memory()?;
         self.queue(&mut memory, Kind::Vote, vote.into(), Body::default(), Some(done));
         memory.vote = Some(vote);
         self.wake(memory);
@@ -198,6 +221,27 @@ impl Log {
         self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), Some(done));
         self.wake(memory);
         Ok(())
+    }
+
+    /// Rejects further entries and votes, and starts a last sync, which also covers the writer's unsynced mark.
+    pub(crate) fn begin_closing(self: &Arc<Self>) {
+        let Ok(mut memory) = self.open_memory() else { return };
+        memory.is_closed = true;
+        self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), None);
+        self.wake(memory);
+    }
+
+    /// Writes the final anchor, after the work that is queued on the log's lanes. Blocks on a disk.
+    pub(crate) async fn finish_closing(self: &Arc<Self>) -> Result<(), StoreError> {
+        self.wait_for_lanes().await;
+        let log = self.clone();
+        run_blocking(&*self.blocking, Lane::Spare, move || log.write_final_anchor()).await
+    }
+
+    /// Waits for the writer's current step, and for the recycling of segments that the step has queued.
+    pub(crate) async fn wait_for_lanes(&self) {
+        run_blocking(&*self.blocking, Lane::Log, || ()).await;
+        run_blocking(&*self.blocking, Lane::Spare, || ()).await;
     }
 
     /// Notes the last committed entry. It is written with the next record, or by [`Self::write_committed`].
@@ -250,12 +294,7 @@ impl Log {
         let end = memory.index.end_within(start, held_end, bytes_max).max(start);
 
         let cached_from = memory.cache.first().unwrap_or(end).clamp(start, end);
-        let on_disk = (start..cached_from)
-            .map(|index| {
-                let location = memory.index.location(index);
-                EntryOnDisk { segment: memory.segment_of(location.position), index, location }
-            })
-            .collect();
+        let on_disk = (start..cached_from).map(|index| memory.entry_on_disk(index)).collect();
         Ok(Selection { on_disk, in_memory: memory.cache.range(cached_from, end) })
     }
 
@@ -290,6 +329,15 @@ impl Log {
     fn running_memory(&self) -> io::Result<MutexGuard<'_, LogMemory>> {
         let memory = self.memory();
         self.fatal.check()?;
+        Ok(memory)
+    }
+
+    /// Locks the memory, or fails if the store has failed or the log is closed.
+    fn open_memory(&self) -> io::Result<MutexGuard<'_, LogMemory>> {
+        let memory = self.running_memory()?;
+        if memory.is_closed {
+            return Err(io::Error::other("the log is closed"));
+        }
         Ok(memory)
     }
 
@@ -334,6 +382,16 @@ impl LogMemory {
         }
         let is_held = (self.index.first()..self.index.next_or_first()).contains(&index);
         if is_held { Some(self.index.log_id(index)) } else { None }
+    }
+
+    /// Returns the newest unpurged entry whose body recovery found damaged.
+    pub(crate) fn last_damaged(&self) -> Option<LogId> {
+        self.last_damaged.filter(|damaged| damaged.index >= self.index.first())
+    }
+
+    fn entry_on_disk(&self, index: u64) -> EntryOnDisk {
+        let location = self.index.location(index);
+        EntryOnDisk { segment: self.segment_of(location.position), index, location }
     }
 
     /// Returns the header of a segment that begins now.

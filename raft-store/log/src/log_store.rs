@@ -29,7 +29,7 @@ use openraft::{
 use crate::{
     blocking::Blocking,
     error::{Fatal, StoreError},
-    log::{Log, LogSetup, LogStats},
+    log::{Log, LogScrub, LogSetup, LogStats},
     type_config::{Entry, LogId, TypeConfig, Vote, encode_entry},
     vfs::Vfs,
 };
@@ -41,15 +41,69 @@ pub struct LogStore(Arc<Log>);
 impl LogStore {
     /// Recovers the log: cuts off what was never acknowledged, fails on damage. Blocks on a disk.
     ///
-    /// If this process had the same log open before, that store's work in the Spare lane must be done, and `blocking`
-    /// must be the same: its Log lane finishes the earlier writes first. A node opens its log once.
+    /// If this process had the same log open before, that store must be [closed](Self::close), or its lanes idle.
     pub async fn open(
         setup: LogSetup,
         vfs: Arc<dyn Vfs>,
         blocking: Arc<dyn Blocking>,
         fatal: Fatal,
     ) -> Result<Self, StoreError> {
-        Ok(Self(Log::open(setup, vfs, blocking, fatal).await?))
+        Ok(Self(Log::open(setup, false, vfs, blocking, fatal).await?))
+    }
+
+    /// Opens the log like [`Self::open`], even if it ends before its anchor or has no anchor. Blocks on a disk.
+    ///
+    /// Such a log is left without an anchor until [`Self::close`], so that no node starts with it if the caller is
+    /// interrupted. The caller must purge it at least up to the snapshot, because the lost end may have held a purge.
+    pub async fn open_accepting_lost_end(
+        setup: LogSetup,
+        vfs: Arc<dyn Vfs>,
+        blocking: Arc<dyn Blocking>,
+        fatal: Fatal,
+    ) -> Result<Self, StoreError> {
+        Ok(Self(Log::open(setup, true, vfs, blocking, fatal).await?))
+    }
+
+    /// Syncs the log, and records its end in both slots of the anchor. Blocks on a disk. Afterwards, every clone
+    /// rejects entries and votes.
+    ///
+    /// If the store has failed, this still anchors what was synced, and then returns the failure.
+    pub async fn close(&self) -> Result<(), StoreError> {
+        self.0.begin_closing();
+        let synced = self.synced().await;
+        self.0.finish_closing().await?;
+        synced
+    }
+
+    /// Starts recording the log's durable end in the anchor, if that end has advanced. Returns immediately.
+    pub fn update_anchor(&self) {
+        self.0.update_anchor();
+    }
+
+    /// Returns the index of the newest unpurged entry whose body was found damaged when the log was opened.
+    pub fn last_damaged_index(&self) -> Option<u64> {
+        self.0.memory().last_damaged().map(|damaged| damaged.index)
+    }
+
+    /// Durably purges the log through [`Self::last_damaged_index`]. Blocks on a disk.
+    ///
+    /// Call this before Raft starts, and only if the durable state includes that entry.
+    pub async fn purge_damaged_entries(&self) -> Result<(), StoreError> {
+        let last_damaged = self.0.memory().last_damaged();
+        let Some(damaged) = last_damaged else { return Ok(()) };
+        tracing::warn!(index = damaged.index, "purging a damaged log entry that the snapshot covers; check the disk");
+        self.0.purge(damaged).map_err(|error| StoreError::Fenced(error.to_string()))?;
+        self.synced().await?;
+        self.0.wait_for_lanes().await;
+        Ok(())
+    }
+
+    /// Reads and verifies the durable, unpurged entries of `start..end`, bypassing the log's cache. Blocks on a disk.
+    ///
+    /// Reads as many bodies as fit into `bytes_max`, but at least one. Stops at the first entry that fails twice, and
+    /// reports it without stopping the store.
+    pub async fn scrub(&self, start: u64, end: u64, bytes_max: u64) -> LogScrub {
+        self.0.scrub(start, end, bytes_max).await
     }
 
     pub fn stats(&self) -> LogStats {
@@ -252,8 +306,14 @@ mod tests {
     /// Returns a log whose entries 0 to 9 are of term 1, and committed.
     async fn committed_log(disk: &CrashVfs, lanes: &ManualLanes) -> LogStore {
         let config = LogConfig { segment_bytes: 1 << 16, ..LogConfig::default() };
-        let setup =
-            LogSetup { dir: "/log".into(), group: 0, config, must_exist: false, new_key: ChecksumKey::new([1; 16]) };
+        let setup = LogSetup {
+            dir: "/log".into(),
+            group: 0,
+            config,
+            must_exist: false,
+            snapshot_index: None,
+            new_key: ChecksumKey::new([1; 16]),
+        };
         let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default());
         let mut log = lanes.finish(opening).await.unwrap();
         log.append((0..10).map(|index| Entry::new_blank(log_id(1, 1, index))), IOFlushed::noop()).await.unwrap();

@@ -110,7 +110,14 @@ async fn open(disk: &CrashVfs, lanes: &ManualLanes) -> Result<LogStore, StoreErr
 }
 
 async fn open_with(config: LogConfig, disk: &CrashVfs, lanes: &ManualLanes) -> Result<LogStore, StoreError> {
-    let setup = LogSetup { dir: DIR.into(), group: 0, config, must_exist: false, new_key: ChecksumKey::new([1; 16]) };
+    let setup = LogSetup {
+        dir: DIR.into(),
+        group: 0,
+        config,
+        must_exist: false,
+        snapshot_index: None,
+        new_key: ChecksumKey::new([1; 16]),
+    };
     let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default());
     lanes.finish(opening).await
 }
@@ -453,8 +460,14 @@ async fn a_missing_segment_is_refused() {
 #[tokio::test]
 async fn a_missing_log_is_not_recreated() {
     let lanes = ManualLanes::default();
-    let setup =
-        LogSetup { dir: DIR.into(), group: 0, config: config(), must_exist: true, new_key: ChecksumKey::new([1; 16]) };
+    let setup = LogSetup {
+        dir: DIR.into(),
+        group: 0,
+        config: config(),
+        must_exist: true,
+        snapshot_index: None,
+        new_key: ChecksumKey::new([1; 16]),
+    };
     let vfs = Arc::new(CrashVfs::default());
     let opened = lanes.finish(LogStore::open(setup, vfs, Arc::new(lanes.clone()), Fatal::default())).await;
     assert!(matches!(opened.err(), Some(StoreError::Damaged { .. })));
@@ -471,6 +484,7 @@ async fn after_the_first_failure_nothing_is_written_and_every_caller_gets_the_er
             group: 0,
             config: LogConfig { spares_max: 0, ..config() },
             must_exist: false,
+            snapshot_index: None,
             new_key: ChecksumKey::new([1; 16]),
         };
         let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), fatal.clone());
@@ -484,7 +498,8 @@ async fn after_the_first_failure_nothing_is_written_and_every_caller_gets_the_er
             let durable = accepted && matches!(durable.await, Ok(Ok(())));
             outcomes.push((accepted, durable));
         }
-        assert!(fatal.cause().expect("the failure is noticed").to_string().contains("log/00000000000"));
+        let cause = fatal.cause().expect("the failure is noticed").to_string();
+        assert!(cause.contains("log/00000000000") || cause.contains("ANCHOR"), "{cause}");
         let good = outcomes.iter().take_while(|(_, durable)| *durable).count();
         assert!(outcomes[good..].iter().all(|(_, durable)| !durable), "operation {fail_at}: {outcomes:?}");
         assert!(outcomes[good + 1..].iter().all(|(accepted, _)| !accepted), "operation {fail_at}: {outcomes:?}");

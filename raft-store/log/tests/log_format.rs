@@ -54,8 +54,14 @@ async fn write() -> CrashVfs {
     let disk = CrashVfs::default();
     let lanes = ManualLanes::default();
     let config = LogConfig { segment_bytes: 1024, cache_bytes: 0, append_bytes_max: 1, spares_max: 0 };
-    let setup =
-        LogSetup { dir: DIR.into(), group: GROUP, config, must_exist: false, new_key: ChecksumKey::new([1; 16]) };
+    let setup = LogSetup {
+        dir: DIR.into(),
+        group: GROUP,
+        config,
+        must_exist: false,
+        snapshot_index: None,
+        new_key: ChecksumKey::new([1; 16]),
+    };
     let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default());
     let mut log = lanes.finish(opening).await.unwrap();
     lanes.finish(log.clone().save_vote(&Vote::new_committed(1, 2))).await.unwrap();

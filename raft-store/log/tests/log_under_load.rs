@@ -28,8 +28,14 @@ fn entry(index: u64) -> Entry {
 
 async fn open(dir: &std::path::Path, lanes: &Arc<Lanes>) -> LogStore {
     let config = LogConfig { segment_bytes: 64 << 10, cache_bytes: 16 << 10, append_bytes_max: 8 << 10, spares_max: 2 };
-    let setup =
-        LogSetup { dir: dir.join("log"), group: 0, config, must_exist: false, new_key: ChecksumKey::new([1; 16]) };
+    let setup = LogSetup {
+        dir: dir.join("log"),
+        group: 0,
+        config,
+        must_exist: false,
+        snapshot_index: None,
+        new_key: ChecksumKey::new([1; 16]),
+    };
     LogStore::open(setup, Arc::new(StdVfs), lanes.clone(), Fatal::default()).await.unwrap()
 }
 

@@ -31,7 +31,7 @@ fn a_survivor_whose_state_is_ahead_of_its_log_continues_from_its_state() {
         durable.await.unwrap().unwrap();
         drop(store);
         let note = AuditNote { actor: "anna".into(), action: "recover".into(), detail: String::new(), time: SECOND };
-        make_only_member(dir, &note).await.unwrap()
+        make_only_member(dir, &note, false).await.unwrap()
     });
     assert_eq!(last, log_id(1, 1, 2));
     let log = Inspector::open(dir).unwrap().log(0..u64::MAX, 1).unwrap();

@@ -58,6 +58,9 @@ pub struct Arguments {
     /// The last entry, as shown by the first call: confirms that later transfers on the lost nodes are given up.
     #[arg(long, value_name = "INDEX")]
     pub accept_data_loss_after: Option<u64>,
+    /// Accept a log that has lost its end or its anchor file, and report the loss. Also applies to --compare.
+    #[arg(long)]
+    pub accept_short_log: bool,
 }
 
 /// The data of a surviving node.
@@ -74,6 +77,8 @@ struct Survivor {
     committed_index: u64,
     /// The time of the last log entry after the flushed state, RFC 3339.
     last_time: Option<String>,
+    /// What the node's own log has lost, if `--accept-short-log` was needed to read it.
+    log_loss: Option<String>,
     voters: Vec<u64>,
     /// The id and peer address of each other member.
     #[serde(skip)]
@@ -92,7 +97,7 @@ impl Arguments {
     /// option, it changes nothing, and fails with the command that confirms.
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         inspect::check_owner(&self.dir)?;
-        let survivor = Survivor::read(self.dir.clone())?;
+        let survivor = Survivor::read(self.dir.clone(), self.accept_short_log)?;
         global.check_cluster_id(self.dir.display(), &survivor.cluster_id)?;
         self.check(&survivor).await?;
         let last = survivor.last_index;
@@ -111,10 +116,14 @@ impl Arguments {
         if recovered {
             return Ok(());
         }
-        Err(Failure::new(Kind::Conflict, "nothing was changed: this needs a confirmation").advise(format!(
-            "to recover: jangbu recover {} --accept-data-loss-after {last}",
-            output::shell_word(self.dir.display())
-        )))
+        Err(Failure::new(Kind::Conflict, "nothing was changed: this needs a confirmation")
+            .advise(format!("to recover: {} --accept-data-loss-after {last}", self.preview_command())))
+    }
+
+    /// Returns the command that shows what the survivor has.
+    fn preview_command(&self) -> String {
+        let flag = if self.accept_short_log { " --accept-short-log" } else { "" };
+        format!("jangbu recover {}{flag}", output::shell_word(self.dir.display()))
     }
 
     /// Fails if this survivor must not be recovered: it is not a voter or is the only voter; a compared directory is of
@@ -122,7 +131,8 @@ impl Arguments {
     async fn check(&self, survivor: &Survivor) -> Result<(), Failure> {
         let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Conflict, why).advise(advice));
         let node_id = survivor.node_id;
-        if survivor.voters == [node_id] {
+        // A sole voter does need a recovery if its log is short, because it refuses to start.
+        if survivor.voters == [node_id] && survivor.log_loss.is_none() {
             return refuse(format!("node {node_id} is the only voter already"), "start it: it needs no other node");
         }
         if !survivor.voters.contains(&node_id) {
@@ -132,7 +142,7 @@ impl Arguments {
             );
         }
         for dir in &self.compare {
-            let other = Survivor::read(dir.clone())?;
+            let other = Survivor::read(dir.clone(), self.accept_short_log)?;
             if other.cluster_id != survivor.cluster_id {
                 return refuse(
                     format!(
@@ -184,18 +194,18 @@ impl Arguments {
     async fn make_only_member(&self, survivor: &Survivor) -> Result<(), Failure> {
         let lost: Vec<String> =
             survivor.voters.iter().filter(|id| **id != survivor.node_id).map(ToString::to_string).collect();
-        let record = AuditNote {
-            actor: super::operator_name(),
-            action: ACTION.into(),
-            detail: format!("single member after entry {}, without nodes {}", survivor.last_index, lost.join(", ")),
-            time: clock::now_ns(),
-        };
-        interruption::advise(format!(
-            "check whether it is done: jangbu recover {}",
-            output::shell_word(self.dir.display())
-        ));
+        let mut detail = format!("single member after entry {}", survivor.last_index);
+        if !lost.is_empty() {
+            detail = format!("{detail}, without nodes {}", lost.join(", "));
+        }
+        if let Some(loss) = &survivor.log_loss {
+            detail = format!("{detail}; {loss}");
+        }
+        let record = AuditNote { actor: super::operator_name(), action: ACTION.into(), detail, time: clock::now_ns() };
+        interruption::advise(format!("check whether it is done: {}", self.preview_command()));
         let recovery = async {
-            recover::make_only_member(&self.dir, &record).await.map(drop).map_err(|error| match error {
+            let recovered = recover::make_only_member(&self.dir, &record, self.accept_short_log).await;
+            recovered.map(drop).map_err(|error| match error {
                 RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string()),
                 error => Failure::new(Kind::Unhealthy, error.to_string())
                     .advise("recover another survivor, or restore a backup (jangbu backup restore)"),
@@ -220,8 +230,8 @@ impl Survivor {
 
     /// Reads the end of the log and the newest membership from a stopped node's directory. Fails if the replica is
     /// fenced, or has no entry.
-    fn read(directory: PathBuf) -> Result<Survivor, Failure> {
-        let inspector = inspect::open(&DataDir { dir: directory.clone() })?;
+    fn read(directory: PathBuf, accept_short_log: bool) -> Result<Survivor, Failure> {
+        let inspector = inspect::open(&DataDir { dir: directory.clone() })?.accept_lost_end(accept_short_log);
         let unreadable = |error: StoreError| {
             Failure::new(Kind::Unhealthy, error.to_string())
                 .advise("recover another survivor, or restore a backup (jangbu backup restore)")
@@ -257,6 +267,7 @@ impl Survivor {
             last_term: last.leader_id.term,
             committed_index: log.committed.map_or(0, |committed| committed.index),
             last_time: log.entries.iter().rev().find_map(time).map(text::timestamp_text),
+            log_loss: log.lost_end.map(|lost_end| lost_end.to_string()),
             voters,
             others,
             directory,
@@ -311,7 +322,11 @@ docs/operating/recovery.md has these steps."
     } else {
         "May be lost: payments that the other nodes acknowledged after that entry. Their number is unknown.\nKept: all entries up to it, also those that this node didn't know to be committed."
     };
-    format!("{pairs}\n\n{}", what.replace("{id}", &survivor.node_id.to_string()))
+    let warning = match &survivor.log_loss {
+        Some(loss) => format!("Warning: {loss}.\nPayments that this node acknowledged may be lost.\n\n"),
+        None => String::new(),
+    };
+    format!("{pairs}\n\n{warning}{}", what.replace("{id}", &survivor.node_id.to_string()))
 }
 
 #[cfg(test)]

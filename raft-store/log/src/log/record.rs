@@ -122,7 +122,7 @@ impl LogIdOrVote {
         id.map_or(Self::NONE, Self::from)
     }
 
-    fn of_vote(vote: Option<Vote>) -> Self {
+    pub(super) fn of_vote(vote: Option<Vote>) -> Self {
         vote.map_or(Self::NONE, Self::from)
     }
 
@@ -140,13 +140,13 @@ impl LogIdOrVote {
         Some(Vote { leader_id: LeaderId { term: self.term, node_id: self.node_id }, committed: self.index == 1 })
     }
 
-    fn put(self, bytes: &mut impl BufMut) {
+    pub(super) fn put(self, bytes: &mut impl BufMut) {
         bytes.put_u64_le(self.term);
         bytes.put_u64_le(self.node_id);
         bytes.put_u64_le(self.index);
     }
 
-    fn get(bytes: &mut &[u8]) -> Self {
+    pub(super) fn get(bytes: &mut &[u8]) -> Self {
         Self { term: bytes.get_u64_le(), node_id: bytes.get_u64_le(), index: bytes.get_u64_le() }
     }
 }

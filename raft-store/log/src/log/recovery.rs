@@ -9,7 +9,7 @@
 //! A crash may keep any part of what was not synced. So an invalid record followed by valid ones can be a harmless torn
 //! tail, of which nothing was acknowledged. But each record says up to which position the stream was durable when it
 //! was written. If a later record says that the invalid one was durable, acknowledged data is lost, and this replica
-//! must not go on.
+//! must not go on. If those later records are lost too, the anchor shows the loss (`anchor.rs`).
 //!
 //! A *position* counts bytes from the beginning of the log's stream, and an *offset* from the beginning of a segment.
 //!
@@ -22,15 +22,19 @@
 //! | a segment header of an unknown version                                                 | written by a later binary                   | fail                  |
 //! | the newest segment, or the first of a new log, has no valid header and nothing durable | crash while the segment was created         | remove it             |
 //! | any other segment without a valid header                                               | damage                                      | fail                  |
+//! | a durable entry with a damaged body, which is purged, truncated or in the snapshot     | damage to data that isn't needed            | skip the body         |
 //! | an invalid record, and a later segment exists                                          | damage: segments are synced before the next | fail                  |
 //! | an invalid record, and one behind it says that it was durable                          | damage                                      | fail                  |
+//! | the valid records end before the anchor                                                | the end of the log is lost                  | fail                  |
+//! | no valid anchor, in an initialized directory                                           | the end of the log is unknown               | fail                  |
 //! | an invalid record otherwise                                                            | the end of the log, or a torn tail          | cut off               |
 //! | a valid record that contradicts those before it                                        | damage                                      | fail                  |
 //! | a second read disagrees on what to remove or cut off                                   | the disk returns wrong data                 | fail                  |
 //!
 //! Invariants
-//! * What was acknowledged is recovered, or recovery fails. The exception is damage that no later record survives
-//!   (decision 0004).
+//! * What was acknowledged is recovered, or recovery fails. The exception is damage to records that a crash left
+//!   beyond the anchor, if no later record survives (decision 0051).
+//! * No file is changed until the whole log is accepted.
 //! * Nothing is cut off unless two reads agree on it, and nothing is written back that was not verified as it was read.
 //! * What was cut off never reappears: the records behind an invalid one are overwritten before anything new is written
 //!   there.
@@ -40,6 +44,7 @@
 //! * The cost is bounded by the log that was not purged.
 
 use std::{
+    fmt,
     ops::Range,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
@@ -49,6 +54,7 @@ use bytes::Bytes;
 
 use super::{
     Log, LogMemory, LogSetup,
+    anchor::{Anchor, AnchorFile, anchor_path},
     cache::Cache,
     index::{EntryLocation, Index},
     record::{
@@ -73,21 +79,35 @@ const COMPARED_BYTES: usize = 256 << 10;
 /// its records are still on the disk. So the byte isn't zero: the next recovery recognizes it, and writes it again.
 const ERASED: u8 = 0xe5;
 
+/// The advice to an operator whose log ends before its anchor, or has no anchor.
+const LOST_END_ADVICE: &str = "Keep the directory for analysis, and replace this node by one with a new node_id and \
+     an empty data_dir (jangbu node replace). If the other replicas have been lost too, restore a backup, or give up \
+     the missing records with jangbu recover --accept-short-log.";
+
 /// Recovers the log in `setup.dir`, or creates it at the first start, and returns it ready for writing. Blocks on a
 /// disk.
 ///
 /// Also removes or recycles the segments that were purged, and takes over the spare files.
 pub(super) fn open(
     setup: LogSetup,
+    accepts_lost_end: bool,
     vfs: Arc<dyn Vfs>,
     blocking: Arc<dyn Blocking>,
     fatal: Fatal,
 ) -> Result<Arc<Log>, StoreError> {
-    let LogSetup { dir, group, config, must_exist, new_key } = setup;
-    let directory = Directory { vfs: &*vfs, dir: &dir, group };
-    create_dir_durable(&*vfs, &dir).map_err(|error| StoreError::io("create the log's directory", &dir, error))?;
+    let LogSetup { dir, group, config, must_exist, snapshot_index, new_key } = setup;
+    let rules = RecoveryRules { must_exist, snapshot_index, accepts_lost_end };
+    let directory = Directory { vfs: &*vfs, dir: &dir, group, rules };
     let listing = directory.list()?;
-    let recovered = match directory.repair(directory.scan_and_confirm(&listing, must_exist)?)? {
+    let scan = directory.scan_and_confirm(&listing)?;
+
+    create_dir_durable(&*vfs, &dir).map_err(|error| StoreError::io("create the log's directory", &dir, error))?;
+    let has_lost_end = scan.lost_end.is_some();
+    if has_lost_end {
+        // New records could reach the old anchor, which would hide the loss.
+        AnchorFile::remove(&*vfs, &dir)?;
+    }
+    let recovered = match directory.repair(scan)? {
         Some(recovered) => recovered,
         None => directory.begin(new_key, config.segment_bytes)?,
     };
@@ -97,9 +117,23 @@ pub(super) fn open(
     let queue = Queue::new(last, recovered.end);
     let writer = SegmentWriter::new(last.clone(), recovered.end);
     let (ready, spare_number) = directory.adopt_spares(&listing, config.spares_max)?;
-    let Replay { vote, committed, index, .. } = recovered.replay;
+    let Replay { vote, committed, index, damaged, .. } = recovered.replay;
+    let durable_end = Anchor { segment: last.sequence, position: recovered.end, vote };
+    let anchor_file = if has_lost_end { None } else { Some(AnchorFile::create(&*vfs, &dir, durable_end)?) };
+
     let keep_from = index.first_position().unwrap_or(recovered.end);
-    let memory = LogMemory { vote, committed, index, cache: Cache::default(), segments: recovered.segments, queue };
+    let memory = LogMemory {
+        vote,
+        committed,
+        index,
+        cache: Cache::default(),
+        segments: recovered.segments,
+        queue,
+        durable_end,
+        is_anchor_stale: false,
+        last_damaged: damaged.last().map(|entry| entry.log_id),
+        is_closed: false,
+    };
     let log = Arc::new(Log {
         group,
         config,
@@ -109,6 +143,7 @@ pub(super) fn open(
         memory: Mutex::new(memory),
         writer: Mutex::new(writer),
         spares: Mutex::new(Spares::new(ready, spare_number)),
+        anchor_file: Mutex::new(anchor_file),
         sync_times: SyncTimes::default(),
         dir,
     });
@@ -125,30 +160,91 @@ pub struct Inspection {
     pub entries: Vec<Entry>,
 }
 
-/// Reads the log of a stopped node by the rules of recovery, and changes nothing. Blocks on a disk.
+/// A part of a stopped node's log, and the damage that the rules have tolerated.
+#[derive(Debug)]
+pub struct InspectedPart {
+    /// The log's contents, with the wanted entries that are intact.
+    pub inspection: Inspection,
+    /// The indexes of all entries that the log holds.
+    pub held: Range<u64>,
+    /// The wanted entries whose bodies are damaged.
+    pub damaged: Vec<DamagedEntry>,
+    pub lost_end: Option<LostEnd>,
+}
+
+/// What recovery requires of a log, and which damage it tolerates.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RecoveryRules {
+    /// Whether a missing log or anchor is damage, rather than a first start.
+    pub must_exist: bool,
+    /// The last index that the node's own snapshot covers. Entries up to it may have damaged bodies.
+    pub snapshot_index: Option<u64>,
+    /// Whether a [`LostEnd`] is reported instead of being an error.
+    pub accepts_lost_end: bool,
+}
+
+/// An entry whose record has an intact header and a damaged body.
+#[derive(Debug, Clone)]
+pub struct DamagedEntry {
+    pub log_id: LogId,
+    pub body_bytes: u32,
+    /// The path of the record's segment.
+    pub path: PathBuf,
+    /// The record's offset in its segment.
+    pub offset: u64,
+    position: u64,
+}
+
+/// The reason why a log may be missing records that its node has acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LostEnd {
+    /// The anchor is missing, or has no valid slot.
+    NoAnchor,
+    /// The log ends before its anchor. `vote` is the vote that the anchor records.
+    Short { missing_bytes: u64, vote: Option<Vote> },
+}
+
+impl fmt::Display for LostEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoAnchor => write!(f, "the log's anchor is missing or invalid, so the log may be incomplete"),
+            Self::Short { missing_bytes, .. } => {
+                write!(f, "the log ends before its anchor: at least {missing_bytes} synced bytes are missing")
+            }
+        }
+    }
+}
+
+/// Returns whether anything was written to the log in `dir` after its creation. Changes nothing. Blocks on a disk.
+pub(crate) fn has_records(vfs: &dyn Vfs, dir: &Path, group: u32) -> Result<bool, StoreError> {
+    let directory = Directory { vfs, dir, group, rules: RecoveryRules::default() };
+    let scan = directory.scan(&directory.list()?, &mut Vec::new())?;
+    Ok(scan.end > record_bytes(SegmentHeader::BYTES))
+}
+
+/// Reads the log of a stopped node by the default rules of recovery, and changes nothing. Blocks on a disk.
 pub fn inspect(vfs: &dyn Vfs, dir: &Path, group: u32) -> Result<Inspection, StoreError> {
-    inspect_part(vfs, dir, group, false, 0..u64::MAX, usize::MAX).map(|(inspection, _)| inspection)
+    inspect_part(vfs, dir, group, RecoveryRules::default(), 0..u64::MAX, usize::MAX).map(|part| part.inspection)
 }
 
 /// Reads the log of a stopped node like [`inspect`], but returns only the first `entries_max` entries within `wanted`.
-/// Also returns the range of all indexes that the log holds.
 ///
-/// Every record is still read and verified. Memory holds one segment at a time, and the returned entries. If
-/// `must_exist` is set, a missing log is damage.
+/// Every record is still read and verified. Memory holds one segment at a time, and the returned entries.
 pub fn inspect_part(
     vfs: &dyn Vfs,
     dir: &Path,
     group: u32,
-    must_exist: bool,
+    rules: RecoveryRules,
     wanted: Range<u64>,
     entries_max: usize,
-) -> Result<(Inspection, Range<u64>), StoreError> {
-    let directory = Directory { vfs, dir, group };
-    let Scan { files, replay: Replay { vote, committed, index, .. }, .. } =
-        directory.scan(&directory.list()?, must_exist, &mut Vec::new())?;
+) -> Result<InspectedPart, StoreError> {
+    let directory = Directory { vfs, dir, group, rules };
+    let Scan { files, replay, lost_end, .. } = directory.scan(&directory.list()?, &mut Vec::new())?;
+    let Replay { vote, committed, index, damaged: all_damaged, .. } = replay;
     let held = index.first()..index.next_or_first();
 
     let mut entries = Vec::new();
+    let mut damaged = Vec::new();
     let mut indexes = (held.start.max(wanted.start)..held.end.min(wanted.end)).take(entries_max).peekable();
     for (place, file) in files.iter().enumerate() {
         let end = files.get(place + 1).map_or(u64::MAX, SegmentFile::start);
@@ -158,21 +254,28 @@ pub fn inspect_part(
         }
         let image = directory.load(file, Vec::new())?;
         while let Some(at) = indexes.next_if(|at| index.location(*at).position < end) {
+            if let Some(entry) = all_damaged.iter().find(|entry| entry.log_id.index == at) {
+                damaged.push(entry.clone());
+                continue;
+            }
             let offset = index.location(at).position - file.start();
             let found = directory.parse(&image, offset).expect("the scan has just parsed it");
             let entry = type_config::decode_entry(Bytes::copy_from_slice(found.body()));
             entries.push(entry.map_err(|error| StoreError::damaged(&file.path, offset, error.to_string()))?);
         }
     }
-    Ok((Inspection { vote, committed, purged: index.purged(), entries }, held))
+    let inspection = Inspection { vote, committed, purged: index.purged(), entries };
+    Ok(InspectedPart { inspection, held, damaged, lost_end })
 }
 
 /// Replaces an entry of a stopped node's log by another one with the same log id and length. Blocks on a disk.
 ///
 /// The change is durable when this returns. After a crash, the log has either the old entry or the new one.
+/// No position changes, so the anchor stays valid. Damaged entries must have been purged.
 pub fn replace_entry(vfs: &dyn Vfs, dir: &Path, group: u32, entry: &Entry) -> Result<(), StoreError> {
-    let directory = Directory { vfs, dir, group };
-    let Scan { files, replay: Replay { index, .. }, .. } = directory.scan(&directory.list()?, true, &mut Vec::new())?;
+    let rules = RecoveryRules { must_exist: true, ..RecoveryRules::default() };
+    let directory = Directory { vfs, dir, group, rules };
+    let Scan { files, replay: Replay { index, .. }, .. } = directory.scan(&directory.list()?, &mut Vec::new())?;
     assert!((index.first()..index.next_or_first()).contains(&entry.log_id.index), "the caller has read this entry");
     let position = index.location(entry.log_id.index).position;
     let file = files.iter().rfind(|file| file.start() <= position).expect("an entry lies in a segment");
@@ -200,8 +303,10 @@ struct Replay {
     vote: Option<Vote>,
     committed: Option<LogId>,
     index: Index,
-    /// How far the stream was durable, as its records say.
+    /// How far the stream was durable, as its records and the anchor say.
     durable: u64,
+    /// The entries with damaged bodies, oldest first. A finished scan lists only those that the log still holds.
+    damaged: Vec<DamagedEntry>,
 }
 
 /// A log that is repaired or new, and whose segments are open for writing.
@@ -226,6 +331,8 @@ struct Scan {
     torn: bool,
     /// The last bytes before the end, of which no record says that they are durable.
     unconfirmed: Vec<u8>,
+    /// The loss that the rules have accepted, if any.
+    lost_end: Option<LostEnd>,
 }
 
 /// The files in the log's directory.
@@ -241,6 +348,7 @@ struct Directory<'a> {
     vfs: &'a dyn Vfs,
     dir: &'a Path,
     group: u32,
+    rules: RecoveryRules,
 }
 
 /// A segment's file, of which only the header was read.
@@ -277,8 +385,11 @@ struct Beyond {
 impl Directory<'_> {
     /// Lists the segments and the spares, and warns of any other file.
     fn list(&self) -> Result<Listing, StoreError> {
-        let paths = self.vfs.list(self.dir).map_err(|error| StoreError::io("list", self.dir, error))?;
         let mut listing = Listing { segments: Vec::new(), spares: Vec::new() };
+        if !self.vfs.exists(self.dir) {
+            return Ok(listing);
+        }
+        let paths = self.vfs.list(self.dir).map_err(|error| StoreError::io("list", self.dir, error))?;
         for path in paths {
             match Name::of(&path) {
                 Name::Segment(sequence) => listing.segments.push(sequence),
@@ -294,16 +405,16 @@ impl Directory<'_> {
 
     /// Scans the log. If something would be removed or cut off, confirms that by a second read, and fails if the two
     /// reads disagree.
-    fn scan_and_confirm(&self, listing: &Listing, must_exist: bool) -> Result<Scan, StoreError> {
+    fn scan_and_confirm(&self, listing: &Listing) -> Result<Scan, StoreError> {
         let mut buffer = Vec::new();
-        let scan = self.scan(listing, must_exist, &mut buffer)?;
+        let scan = self.scan(listing, &mut buffer)?;
         // A reused segment always has old records behind its end. So most starts find a tail, and comparing that tail
         // saves a second scan.
         if scan.headless.is_none() && (!scan.torn || self.is_tail_unchanged(&scan, &buffer)?) {
             return Ok(scan);
         }
 
-        let again = self.scan(listing, must_exist, &mut buffer)?;
+        let again = self.scan(listing, &mut buffer)?;
         if (again.end, again.headless.is_some()) == (scan.end, scan.headless.is_some()) {
             return Ok(again);
         }
@@ -334,14 +445,20 @@ impl Directory<'_> {
 
     /// Verifies and replays the segments in order, to find the end of the log and what lies behind it. Changes nothing
     /// on disk, and leaves the newest segment's bytes in `buffer`.
-    fn scan(&self, listing: &Listing, must_exist: bool, buffer: &mut Vec<u8>) -> Result<Scan, StoreError> {
+    fn scan(&self, listing: &Listing, buffer: &mut Vec<u8>) -> Result<Scan, StoreError> {
+        let anchor = Anchor::read(self.vfs, self.dir)?;
         let mut files = self.newest_run(&listing.segments)?;
-        let headless = self.split_headless(&mut files, must_exist)?;
-        if files.is_empty() && must_exist {
+        let headless = self.split_headless(&mut files)?;
+        if files.is_empty() && self.rules.must_exist {
             return Err(StoreError::damaged(self.dir, 0, "this node's log is missing: there is no segment"));
         }
 
-        let mut replay = Replay::default();
+        // If a loss is accepted, the log is cut where it would be cut without an anchor.
+        let durable = match anchor {
+            Some(anchor) if !self.rules.accepts_lost_end => anchor.position,
+            _ => 0,
+        };
+        let mut replay = Replay { durable, ..Replay::default() };
         let mut end = 0;
         let mut stale = 0;
         let mut torn = false;
@@ -363,10 +480,40 @@ impl Directory<'_> {
             *buffer = image.bytes;
         }
 
-        if let Some(oldest) = files.first() {
-            self.check_beginning(oldest, &replay.index)?;
+        if let Some(headless) = &headless {
+            self.check_never_synced(headless, end)?;
         }
-        Ok(Scan { files, headless, replay, end, stale, torn, unconfirmed })
+        let lost_end = self.check_end(anchor, files.last(), end)?;
+        if let Some(oldest) = files.first() {
+            self.check_beginning(oldest, &replay.index, lost_end)?;
+        }
+        replay.check_damaged_entries(self.rules.snapshot_index)?;
+        Ok(Scan { files, headless, replay, end, stale, torn, unconfirmed, lost_end })
+    }
+
+    /// Compares the end of the log with its anchor. A loss is an error, unless the rules accept it.
+    fn check_end(
+        &self,
+        anchor: Option<Anchor>,
+        newest: Option<&SegmentFile>,
+        end: u64,
+    ) -> Result<Option<LostEnd>, StoreError> {
+        let (lost_end, path, offset) = match anchor {
+            None if self.rules.must_exist => (LostEnd::NoAnchor, anchor_path(self.dir), 0),
+            Some(anchor) if end < anchor.position => {
+                let lost_end = LostEnd::Short { missing_bytes: anchor.position - end, vote: anchor.vote };
+                let offset = match newest {
+                    Some(newest) if newest.sequence == anchor.segment => end - newest.start(),
+                    _ => 0,
+                };
+                (lost_end, segment::segment_path(self.dir, anchor.segment), offset)
+            }
+            _ => return Ok(None),
+        };
+        if self.rules.accepts_lost_end {
+            return Ok(Some(lost_end));
+        }
+        Err(StoreError::Damaged { path, offset, reason: lost_end.to_string(), advice: LOST_END_ADVICE })
     }
 
     /// Removes or cuts off what was never acknowledged, and opens the segments for writing. Returns `None` if there
@@ -426,38 +573,38 @@ impl Directory<'_> {
     /// Takes the newest segment out of `files` and returns it, if it has no valid header. A crash then came between the
     /// segment's creation and the sync of its first write.
     ///
-    /// A missing header is damage in three cases: a newer segment exists; no older segment exists, and this isn't the
-    /// first start; or a record in the segment says that the header was durable.
-    fn split_headless(
-        &self,
-        files: &mut Vec<SegmentFile>,
-        must_exist: bool,
-    ) -> Result<Option<SegmentFile>, StoreError> {
+    /// A missing header is damage if a newer segment exists, or if no older segment exists and this isn't the first
+    /// start.
+    fn split_headless(&self, files: &mut Vec<SegmentFile>) -> Result<Option<SegmentFile>, StoreError> {
         let Some(place) = files.iter().position(|file| file.head.is_none()) else { return Ok(None) };
         let (older, headless) = files.split_at_mut(place);
         if let Some(before) = older.last() {
             // The key in an invalid header can't be trusted, and all segments of a log have the same key.
             headless[0].key = before.key;
         }
-        let beyond = self.look_beyond(&self.load(&headless[0], Vec::new())?, 0);
-        let durable_before = match older.last() {
-            Some(before) => before.start() + self.first_bad(&self.load(before, Vec::new())?),
-            None => 0,
-        };
-        let may_begin = place > 0 || (headless[0].sequence == 1 && !must_exist);
-        if headless.len() > 1 || !may_begin || beyond.durable > durable_before {
+        let may_begin = place > 0 || (headless[0].sequence == 1 && !self.rules.must_exist);
+        if headless.len() > 1 || !may_begin {
             return Err(StoreError::damaged(&headless[0].path, 0, "the segment's header is invalid"));
         }
         Ok(files.pop())
     }
 
-    /// Returns the offset of a segment's first invalid record.
-    fn first_bad(&self, image: &Image<'_>) -> u64 {
-        let mut offset = 0;
-        while let Ok(found) = self.parse(image, offset) {
-            offset = found.header.end() - image.file.start();
+    /// Fails if a record in a segment without a valid header says that the stream was durable beyond `end`.
+    fn check_never_synced(&self, headless: &SegmentFile, end: u64) -> Result<(), StoreError> {
+        let image = self.load(headless, Vec::new())?;
+        if self.look_beyond(&image, 0).durable > end {
+            return Err(StoreError::damaged(&headless.path, 0, "the segment's header is invalid"));
         }
-        offset
+        Ok(())
+    }
+
+    /// Returns the header of the record at `offset`, if it is a valid header of an entry that ends within the file.
+    fn entry_header(&self, image: &Image<'_>, offset: u64) -> Option<Header> {
+        let file = image.file;
+        let bytes = image.bytes.get(offset as usize..)?;
+        let header = parse_header(bytes, file.key, file.sequence, file.start() + offset, self.group).ok()?;
+        let is_within_file = record_bytes(header.body_bytes as usize) <= bytes.len() as u64;
+        if header.kind == Kind::Entry && is_within_file { Some(header) } else { None }
     }
 
     fn parse<'a>(&self, image: &'a Image<'_>, offset: u64) -> Result<ParsedRecord<'a>, RecordError> {
@@ -470,6 +617,8 @@ impl Directory<'_> {
     ///
     /// A segment with a `next` one must be valid up to that segment's start. The newest segment ends at its first
     /// invalid record, unless a later record proves that the invalid one was durable.
+    ///
+    /// A durable entry with a damaged body is only noted here, because a later record may purge it.
     fn replay(
         &self,
         image: &Image<'_>,
@@ -486,7 +635,7 @@ impl Directory<'_> {
             }
             let bad = match self.parse(image, offset) {
                 Ok(found) => {
-                    if let Err(reason) = replay.apply(&found, is_first && offset == 0) {
+                    if let Err(reason) = replay.apply(&found.header, found.body(), is_first && offset == 0) {
                         return damaged(offset, reason);
                     }
                     offset = found.header.end() - image.file.start();
@@ -494,6 +643,15 @@ impl Directory<'_> {
                 }
                 Err(bad) => bad,
             };
+            if let Some(header) = self.entry_header(image, offset)
+                && (next.is_some() || position < replay.durable || position < self.look_beyond(image, offset).durable)
+            {
+                if let Err(reason) = replay.apply_damaged_entry(&header, image.file) {
+                    return damaged(offset, reason);
+                }
+                offset = header.end() - image.file.start();
+                continue;
+            }
             return match next {
                 Some(next) => damaged(offset, format!("{bad}; segment {} proves that it was durable", next.sequence)),
                 None if self.look_beyond(image, offset).durable > position => {
@@ -536,8 +694,13 @@ impl Directory<'_> {
     }
 
     /// Fails if a segment before `first`, the oldest one, is missing and held entries that were not purged.
-    fn check_beginning(&self, first: &SegmentFile, index: &Index) -> Result<(), StoreError> {
-        let needed = index.purged().map_or(0, |purged| purged.index + 1);
+    fn check_beginning(&self, first: &SegmentFile, index: &Index, lost_end: Option<LostEnd>) -> Result<(), StoreError> {
+        let mut purged_index = index.purged().map(|purged| purged.index);
+        if lost_end.is_some() {
+            // The record of the last purge may be among the lost ones.
+            purged_index = purged_index.max(self.rules.snapshot_index);
+        }
+        let needed = purged_index.map_or(0, |purged_index| purged_index + 1);
         if first.sequence == 1 || index.first() <= needed {
             return Ok(());
         }
@@ -556,7 +719,9 @@ impl Directory<'_> {
         let offset = end - newest.start();
         let finish = || {
             let file = self.vfs.open(path, OpenMode::Write)?;
-            file.write_all_at(unconfirmed, offset - unconfirmed.len() as u64)?;
+            if !unconfirmed.is_empty() {
+                file.write_all_at(unconfirmed, offset - unconfirmed.len() as u64)?;
+            }
             if stale > 0 {
                 tracing::info!(path = %path.display(), offset, stale, "truncated a torn tail, which was never acknowledged");
                 file.write_all_at(&vec![ERASED; stale as usize], offset)?;
@@ -630,12 +795,12 @@ impl Directory<'_> {
 impl Replay {
     /// Applies a record. Fails with the reason if the record contradicts those before it. `is_first` says whether it is
     /// the first record of the oldest segment.
-    fn apply(&mut self, found: &ParsedRecord<'_>, is_first: bool) -> Result<(), String> {
-        let Header { kind, subject, position, body_bytes, committed, durable, .. } = found.header;
+    fn apply(&mut self, header: &Header, body: &[u8], is_first: bool) -> Result<(), String> {
+        let Header { kind, subject, position, body_bytes, committed, durable, .. } = *header;
         self.durable = self.durable.max(durable);
         self.committed = committed.log_id().or(self.committed);
         match kind {
-            Kind::SegmentHeader => return self.apply_segment_header(found.body(), is_first),
+            Kind::SegmentHeader => return self.apply_segment_header(body, is_first),
             Kind::Entry => {
                 let id = subject.log_id().ok_or("an entry without a log id")?;
                 self.index.check_next(id)?;
@@ -645,6 +810,40 @@ impl Replay {
             Kind::Truncate => self.index.truncate_after(subject.log_id().map(|id| id.index)),
             Kind::Purge => self.index.purge(subject.log_id().ok_or("a purge without a log id")?),
             Kind::Mark => {}
+        }
+        Ok(())
+    }
+
+    /// Applies an entry of which only the header is intact, and notes the damage.
+    fn apply_damaged_entry(&mut self, header: &Header, file: &SegmentFile) -> Result<(), String> {
+        self.apply(header, &[], false)?;
+        self.damaged.push(DamagedEntry {
+            log_id: header.subject.log_id().expect("an entry without a log id isn't applied"),
+            body_bytes: header.body_bytes,
+            path: file.path.clone(),
+            offset: header.position - file.start(),
+            position: header.position,
+        });
+        Ok(())
+    }
+
+    /// Forgets the damaged entries that were purged or truncated. Fails unless the snapshot covers all the others.
+    fn check_damaged_entries(&mut self, snapshot_index: Option<u64>) -> Result<(), StoreError> {
+        let held = self.index.first()..self.index.next_or_first();
+        for entry in std::mem::take(&mut self.damaged) {
+            let index = entry.log_id.index;
+            let is_held = held.contains(&index) && self.index.location(index).position == entry.position;
+            let is_needed = is_held && snapshot_index.is_none_or(|snapshot_index| index > snapshot_index);
+            // If only the torn tail proves that the entry was durable, erasing that tail would let a later recovery
+            // mistake the entry for the end of the log.
+            let is_unconfirmed = entry.position >= self.durable;
+            if is_needed || is_unconfirmed {
+                let reason = format!("{}; it holds entry {index}, which was durable", RecordError::Body);
+                return Err(StoreError::damaged(entry.path, entry.offset, reason));
+            }
+            if is_held {
+                self.damaged.push(entry);
+            }
         }
         Ok(())
     }

@@ -33,6 +33,7 @@ use tokio::time::Instant;
 
 use super::{
     Log, LogMemory,
+    anchor::Anchor,
     record::{ALIGNMENT, Body, HEADER_BYTES, Header, Kind, LogIdOrVote, SegmentHeader, record_bytes},
     segment::{self, Segment, Spares},
 };
@@ -271,15 +272,19 @@ impl Log {
 
     /// Writes everything that is queued, and then schedules its sync.
     fn write_step(self: &Arc<Self>) {
-        let round = self.memory().queue.take();
+        let mut memory = self.memory();
+        let round = memory.queue.take();
+        let round_end = Anchor { segment: memory.queue.sequence, position: round.end, vote: memory.vote };
+        drop(memory);
+
         if let Some(written) = self.write_round(round) {
-            self.next_step(move |log| log.sync_step(written));
+            self.next_step(move |log| log.sync_step(written, round_end));
         }
     }
 
     /// Syncs what was written, calls its callbacks in order, and reclaims purged segments. Then the writer starts again
     /// if more was queued meanwhile, or else writes a mark and becomes idle. A failed sync stops the log.
-    fn sync_step(self: &Arc<Self>, written: Written) {
+    fn sync_step(self: &Arc<Self>, written: Written, round_end: Anchor) {
         let began = Instant::now();
         let synced = self.writer().sync(written.end);
         self.sync_times.record(began.elapsed());
@@ -289,11 +294,17 @@ impl Log {
 
         let mut memory = self.memory();
         memory.queue.durable = written.end;
+        let previous_end = std::mem::replace(&mut memory.durable_end, round_end);
+        memory.is_anchor_stale = true;
         memory.queue.writing_since = Some(Instant::now());
         drop(memory);
 
         for done in written.callbacks {
             done.io_completed(Ok(()));
+        }
+        // Votes and new segments are rare, so they don't wait for the anchor's periodic update.
+        if round_end.vote != previous_end.vote || round_end.segment != previous_end.segment {
+            self.update_anchor();
         }
         self.reclaim(written.keep_from);
 
@@ -305,11 +316,11 @@ impl Log {
         }
     }
 
-    /// Writes a mark that says how far the stream is durable, unless a queued record is about to say so, or the segment
-    /// is full. Returns false if the write has failed and stopped the log.
+    /// Writes a mark that says how far the stream is durable, unless a queued record is about to say so, the segment is
+    /// full, or the log is closed. Returns false if the write has failed and stopped the log.
     fn mark(self: &Arc<Self>) -> bool {
         let mut memory = self.memory();
-        if !memory.queue.waiting.is_empty() || memory.queue.is_full(0, self.config.segment_bytes) {
+        if memory.is_closed || !memory.queue.waiting.is_empty() || memory.queue.is_full(0, self.config.segment_bytes) {
             return true;
         }
 

@@ -1,0 +1,170 @@
+//! The anchor: a small file outside the log's directory that records how far the log is durable.
+//!
+//! A log that has lost its end looks like a shorter log. Recovery detects the loss, because such a log ends before its
+//! anchor. The file has two slots in separate pages. Updates alternate between them, and the newest valid slot counts.
+//!
+//! ```text
+//! slot: { magic u32, segment u64, position u64, vote [u8; 24], checksum u32 }, then zeros to the end of the page
+//! ```
+//!
+//! Invariants
+//! * The anchor is never ahead of the synced log, and one slot is durable while the other is written. So a power
+//!   failure can't make an intact log look damaged.
+//! * Opening and closing the log write both slots, so either slot alone protects a closed log.
+//! * No append or vote waits for the anchor: updates run on the Spare lane.
+//!
+//! Not here: comparing the log with its anchor (`recovery.rs`), and the format version (`identity.rs`).
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, MutexGuard},
+};
+
+use bytes::{Buf, BufMut};
+
+use super::{Log, record::LogIdOrVote};
+use crate::{
+    blocking::Lane,
+    error::StoreError,
+    type_config::Vote,
+    vfs::{OpenMode, PAGE_BYTES, Vfs, VfsFile, read_file, replace_file},
+};
+
+const MAGIC: u32 = u32::from_le_bytes(*b"JBAN");
+
+const SLOTS_COUNT: usize = 2;
+
+/// The number of bytes that a slot uses, including its checksum.
+const SLOT_BYTES: usize = 48;
+
+/// A point up to which the log is synced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Anchor {
+    /// The number of the segment that holds the last synced record.
+    pub(super) segment: u64,
+    /// The position after the last synced record. Unlike a log index, it doesn't decrease when entries are truncated.
+    pub(super) position: u64,
+    /// The last vote before `position`.
+    pub(super) vote: Option<Vote>,
+}
+
+/// The anchor's file, open for updates.
+pub(super) struct AnchorFile {
+    path: PathBuf,
+    file: Box<dyn VfsFile>,
+    /// The anchor in the newest slot.
+    stored: Anchor,
+    /// The slot that the next update overwrites. The other slot is durable.
+    next_slot: usize,
+}
+
+/// Returns the path of the anchor of the log in `log_dir`.
+pub(super) fn anchor_path(log_dir: &Path) -> PathBuf {
+    log_dir.with_file_name("ANCHOR")
+}
+
+impl Anchor {
+    /// Reads the newest valid slot. Returns `None` if the file is missing or has no valid slot. Blocks on a disk.
+    pub(super) fn read(vfs: &dyn Vfs, log_dir: &Path) -> Result<Option<Self>, StoreError> {
+        let path = anchor_path(log_dir);
+        if !vfs.exists(&path) {
+            return Ok(None);
+        }
+        let bytes = read_file(vfs, &path).map_err(|error| StoreError::io("read", &path, error))?;
+        let valid_slots = bytes.chunks(PAGE_BYTES).filter_map(Self::parse);
+        Ok(valid_slots.max_by_key(|anchor| anchor.position))
+    }
+
+    fn parse(page: &[u8]) -> Option<Self> {
+        let (mut rest, checksum) = page.get(..SLOT_BYTES)?.split_last_chunk::<4>()?;
+        if crc32c::crc32c(rest) != u32::from_le_bytes(*checksum) || rest.get_u32_le() != MAGIC {
+            return None;
+        }
+        Some(Self { segment: rest.get_u64_le(), position: rest.get_u64_le(), vote: LogIdOrVote::get(&mut rest).vote() })
+    }
+
+    /// Encodes a slot as a whole page, which the kernel can write without reading it first.
+    fn encode(&self) -> Vec<u8> {
+        let mut page: Vec<u8> = Vec::with_capacity(PAGE_BYTES);
+        page.put_u32_le(MAGIC);
+        page.put_u64_le(self.segment);
+        page.put_u64_le(self.position);
+        LogIdOrVote::of_vote(self.vote).put(&mut page);
+        let checksum = crc32c::crc32c(&page);
+        page.put_u32_le(checksum);
+        page.resize(PAGE_BYTES, 0);
+        page
+    }
+}
+
+impl AnchorFile {
+    /// Atomically replaces the file by one that has `anchor` in both slots. Blocks on a disk.
+    ///
+    /// An existing file isn't reused: after a crash or a failed sync, a slot may be readable without being durable.
+    pub(super) fn create(vfs: &dyn Vfs, log_dir: &Path, anchor: Anchor) -> Result<Self, StoreError> {
+        let path = anchor_path(log_dir);
+        let replaced = replace_file(vfs, &path, &anchor.encode().repeat(SLOTS_COUNT));
+        replaced.map_err(|error| StoreError::io("write", &path, error))?;
+        let file = vfs.open(&path, OpenMode::Write).map_err(|error| StoreError::io("open", &path, error))?;
+        Ok(Self { path, file, stored: anchor, next_slot: 0 })
+    }
+
+    /// Durably removes the file, if it exists. Blocks on a disk.
+    pub(super) fn remove(vfs: &dyn Vfs, log_dir: &Path) -> Result<(), StoreError> {
+        let path = anchor_path(log_dir);
+        if vfs.exists(&path) {
+            vfs.remove_file(&path).map_err(|error| StoreError::io("remove", &path, error))?;
+        }
+        let dir = path.parent().expect("the path ends with a file name");
+        vfs.sync_dir(dir).map_err(|error| StoreError::io("sync", dir, error))
+    }
+
+    /// Overwrites the older slot, and syncs it.
+    fn write(&mut self, anchor: Anchor) -> Result<(), StoreError> {
+        let offset = (self.next_slot * PAGE_BYTES) as u64;
+        let written = self.file.write_all_at(&anchor.encode(), offset);
+        written.map_err(|error| StoreError::io("write", &self.path, error))?;
+        self.file.sync_data().map_err(|error| StoreError::io("sync", &self.path, error))?;
+        self.stored = anchor;
+        self.next_slot = (self.next_slot + 1) % SLOTS_COUNT;
+        Ok(())
+    }
+}
+
+impl Log {
+    /// Queues an update of the anchor, if the log was synced since the last update was queued.
+    pub(crate) fn update_anchor(self: &Arc<Self>) {
+        let is_stale = std::mem::take(&mut self.memory().is_anchor_stale);
+        if is_stale {
+            let log = self.clone();
+            drop(self.blocking.run(Lane::Spare, Box::new(move || log.write_anchor())));
+        }
+    }
+
+    /// Writes the log's durable end to one slot, unless an earlier update has done so. A failure stops the store.
+    fn write_anchor(&self) {
+        let mut guard = self.anchor_file();
+        let Some(file) = guard.as_mut() else { return };
+        let anchor = self.memory().durable_end;
+        if file.stored == anchor || self.fatal.cause().is_some() {
+            return;
+        }
+        if let Err(error) = file.write(anchor) {
+            self.fatal.raise(error);
+        }
+    }
+
+    /// Writes the log's durable end to both slots, one after the other. Blocks on a disk.
+    pub(super) fn write_final_anchor(&self) -> Result<(), StoreError> {
+        let mut guard = self.anchor_file();
+        let anchor = self.memory().durable_end;
+        match guard.as_mut() {
+            Some(file) => (0..SLOTS_COUNT).try_for_each(|_| file.write(anchor)),
+            None => AnchorFile::create(&*self.vfs, &self.dir, anchor).map(drop),
+        }
+    }
+
+    fn anchor_file(&self) -> MutexGuard<'_, Option<AnchorFile>> {
+        self.anchor_file.lock().expect("a panic on the Spare lane ends the process")
+    }
+}
