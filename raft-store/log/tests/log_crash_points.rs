@@ -18,7 +18,7 @@ use futures_util::{FutureExt, StreamExt};
 use jangbu_raft_log::{
     ChecksumKey, Command, Entry, Fatal, LogConfig, LogId, LogSetup, LogStore, StoreError, TypeConfig, Vote,
     blocking::Lane,
-    log::inspect,
+    log::{RecoveryRules, inspect_part},
     testing::{CrashVfs, Dice, GUESSED_KEY, ManualLanes, Survival, recover_hostile_bodies},
     type_config::log_id,
 };
@@ -168,7 +168,10 @@ impl Subject {
                 0 => self.save_vote(dice).await,
                 1 => self.truncate(dice).await,
                 2 | 3 => self.purge(dice).await,
-                4 => self.log.save_committed(self.now.last()).await.is_ok(),
+                4 => {
+                    self.log.update_anchor();
+                    self.log.save_committed(self.now.last()).await.is_ok()
+                }
                 _ => self.append(dice).await,
             };
             if !alive {
@@ -336,7 +339,9 @@ async fn reopen(crashed: &Subject, survival: Survival, story: &str) {
     let mut dice = Dice(crashed.disk.operations() ^ 0xfeed);
     let disk = crashed.disk.restart(survival);
     let lanes = ManualLanes::default();
-    let seen = inspect(&disk, Path::new(DIR), 0).expect(story);
+    // Unlike a first start, these rules require a valid anchor.
+    let rules = RecoveryRules { must_exist: true, ..RecoveryRules::default() };
+    let seen = inspect_part(&disk, Path::new(DIR), 0, rules, 0..u64::MAX, usize::MAX).expect(story).inspection;
     let log = open(&disk, &lanes).await.expect(story);
     let found = contents(&log, &lanes).await;
     let ids: Vec<LogId> = seen.entries.iter().map(|entry| entry.log_id).collect();
