@@ -456,6 +456,10 @@ pub struct Storage {
     pub absent_voter_log_bytes: u64,
     /// Milliseconds between comparisons of the replicas' digests, clocks and disk space. 100 to 3,600,000.
     pub digest_interval_ms: u64,
+    /// The average rate at which the scrubber verifies stored data. 64 KiB to 1 TiB.
+    pub scrub_bytes_per_second: u64,
+    /// Milliseconds before each pass of the scrubber. 1 to 2,592,000,000 (30 days).
+    pub scrub_pause_ms: u64,
     /// Events after which the working set is written to the state's disk. 1 to 10,000,000.
     pub flush_events: Option<usize>,
     /// Bytes of one log segment. 16 KiB to 1 GiB.
@@ -486,6 +490,8 @@ impl Default for Storage {
             log_retention_entries: 1_000_000,
             absent_voter_log_bytes: ABSENT_VOTER_LOG_BYTES,
             digest_interval_ms: 5_000,
+            scrub_bytes_per_second: 4 << 20,
+            scrub_pause_ms: 60_000,
             flush_events: None,
             log_segment_bytes: None,
             log_cache_bytes: None,
@@ -700,6 +706,8 @@ impl NodeConfig {
         within("storage.log_retention_entries", storage.log_retention_entries, 0, 10_000_000)?;
         within("storage.absent_voter_log_bytes", storage.absent_voter_log_bytes, 0, 1 << 40)?;
         within("storage.digest_interval_ms", storage.digest_interval_ms, 100, 3_600_000)?;
+        within("storage.scrub_bytes_per_second", storage.scrub_bytes_per_second, 64 << 10, 1 << 40)?;
+        within("storage.scrub_pause_ms", storage.scrub_pause_ms, 1, 2_592_000_000)?;
         if let Some(events) = storage.flush_events {
             within("storage.flush_events", events as u64, 1, 10_000_000)?;
         }

@@ -113,7 +113,12 @@ pub fn shutting_down() -> CallError {
 
 impl From<StoreError> for CallError {
     fn from(error: StoreError) -> Self {
-        Self::internal(error.to_string())
+        match error {
+            StoreError::Corrupt(_) => {
+                Self::unavailable(reason::NOT_READY, format!("{error}. This node is repairing itself; use another"))
+            }
+            _ => Self::internal(error.to_string()),
+        }
     }
 }
 
@@ -133,6 +138,14 @@ pub enum NodeError {
     /// The replica has stopped itself, because it can't be trusted any more.
     #[error("{0}")]
     Fenced(String),
+    /// The node must reopen its store for a repair. The process exits only if the store doesn't close in time.
+    #[error("the damaged state could not be closed in time; start this node again to continue its repair")]
+    MustReopen,
+    #[error(
+        "damaged state: {reason}. This node has repaired its state {repairs_count} times within {days} days, so its disk \
+         is failing. Replace it by a node with a new node_id on another disk (jangbu node replace)"
+    )]
+    FailingDisk { reason: String, repairs_count: usize, days: u64 },
     /// The cluster knows another data directory under this node's id.
     #[error("{0}")]
     Disowned(String),

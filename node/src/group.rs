@@ -22,6 +22,7 @@ pub mod membership;
 pub mod quotas;
 pub mod read_index;
 pub mod removal_notice;
+pub mod scrubber;
 pub mod snapshot_schedule;
 pub mod step_down;
 pub mod verification;
@@ -31,7 +32,7 @@ pub mod write;
 
 use std::{sync::Arc, time::Duration};
 
-use jangbu_raft_store::{Fatal, LogStats, LogStore, Raft, StateReader, Store};
+use jangbu_raft_store::{Fatal, LogStats, LogStore, Raft, Repair, StateReader, Store};
 use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{mpsc, watch};
 
@@ -77,6 +78,7 @@ pub struct Group {
     pub log: LogStore,
     pub log_stats: LogStats,
     pub state: StateReader,
+    pub repair: Repair,
     /// The signal that is raised when the store can't be trusted any more.
     pub fatal: Fatal,
     pub leadership: watch::Receiver<Leadership>,
@@ -101,7 +103,7 @@ impl Group {
         store: Store,
         notices: mpsc::Receiver<PeerNotice>,
     ) -> Result<Self, NodeError> {
-        let Store { log, state: state_machine, reader: state, log_stats, incoming, fatal, .. } = store;
+        let Store { log, state: state_machine, reader: state, log_stats, incoming, repair, fatal, .. } = store;
         let Process { config, environment, identity, peers, metrics, background, .. } = &**process;
         let network = Network { peers: peers.clone() };
         let raft_config = Arc::new(raft_config(&peers.common.timings)?);
@@ -153,12 +155,13 @@ impl Group {
             limit: peers.common.timings.snapshot_progress_timeout,
             one_at_a_time: Default::default(),
         };
-        let condition = Arc::new(Condition::new(process.clone(), log_stats.clone()));
+        let condition = Arc::new(Condition::new(process.clone(), log_stats.clone(), state.damage()));
         let group = Self {
             raft,
             log,
             log_stats,
             state,
+            repair,
             fatal,
             leadership,
             applied,
@@ -241,6 +244,7 @@ impl Group {
         let step_down = StepDown {
             clock_is_wrong: process.clock_skew.watch(),
             holds_cluster_back: leader_check.should_step_down.subscribe(),
+            damage: self.state.damage(),
             draining: process.draining.subscribe(),
             condition: self.condition.clone(),
             membership: self.membership.clone(),

@@ -21,6 +21,7 @@ use crate::{
     metrics::{self, Readings},
     process::Process,
     process_stats::ProcessStats,
+    repair::recent_repairs_count,
     tls,
 };
 
@@ -140,6 +141,9 @@ impl Health {
         if self.group.disk_space.is_low_here() {
             warnings.push("its disk is almost full".to_owned());
         }
+        if let Some(damage) = &*self.group.state.damage().borrow() {
+            warnings.push(format!("its state is damaged, and it is attempting a repair: {damage}"));
+        }
         warnings.extend(tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock));
         warnings
     }
@@ -237,6 +241,8 @@ impl Health {
         }
 
         Readings {
+            is_state_damaged: self.group.state.damage().borrow().is_some(),
+            recent_repairs_count: recent_repairs_count(&self.process, &self.group.repair),
             busy_seconds: busy_by_runtime,
             ready: self.not_ready_because().is_none(),
             is_leader: raft.state == ServerState::Leader,

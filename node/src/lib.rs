@@ -39,6 +39,7 @@ pub mod peers;
 pub mod ports;
 pub mod process;
 pub mod process_stats;
+pub mod repair;
 pub mod service;
 pub mod systemd;
 pub mod tls;

@@ -67,6 +67,7 @@ pub struct Metrics {
     pub clock_skew_exceeded: Gauge,
     /// Snapshots that other nodes sent and that couldn't be opened here. Must be 0.
     pub snapshots_refused: Counter,
+    pub integrity: Integrity,
     /// The number of continuous backups that follow this node's log.
     pub backups_following: Gauge,
     /// The number of expiry entries that this node has proposed.
@@ -234,6 +235,8 @@ struct ProcessGauges {
 /// The statistics that one scrape collects from other modules and from the operating system.
 #[derive(Debug, Default)]
 pub struct Readings {
+    pub is_state_damaged: bool,
+    pub recent_repairs_count: usize,
     /// The mean busy time per thread of each runtime, by the runtime's label.
     pub busy_seconds: Vec<(&'static str, f64)>,
     pub ready: bool,
@@ -306,6 +309,28 @@ impl EncodeMetric for LogSyncs {
     }
 }
 
+/// The metrics of the scrubber and of repairs.
+#[derive(Default)]
+pub struct Integrity {
+    pub scrub_bytes: Counter,
+    pub scrub_passes: Counter,
+    pub scrub_errors: Counter,
+    pub scrub_progress: FloatGauge,
+    state_damaged: Gauge,
+    recent_repairs: Gauge,
+}
+
+impl Integrity {
+    fn register(&self, registry: &mut Registry) {
+        registry.register("scrub_bytes", "Bytes that the scrubber has verified", self.scrub_bytes.clone());
+        registry.register("scrub_passes", "Complete passes of the scrubber", self.scrub_passes.clone());
+        registry.register("scrub_errors", "Damaged log entries and snapshot files found", self.scrub_errors.clone());
+        registry.register("scrub_progress_ratio", "Progress of the scrubber's pass", self.scrub_progress.clone());
+        registry.register("state_damaged", "1 while the state is known to be damaged", self.state_damaged.clone());
+        registry.register("state_repairs_recent", "Repairs of the state within 7 days", self.recent_repairs.clone());
+    }
+}
+
 impl Metrics {
     /// Creates and registers all metrics, labelled with the node's id.
     pub fn new(node_id: u64) -> Arc<Self> {
@@ -327,6 +352,7 @@ impl Metrics {
             digest_mismatches: Counter::default(),
             clock_skew_exceeded: Gauge::default(),
             snapshots_refused: Counter::default(),
+            integrity: Integrity::default(),
             backups_following: Gauge::default(),
             expiry_entries: Counter::default(),
             leader_changes: Counter::default(),
@@ -403,6 +429,7 @@ impl Metrics {
             "Snapshots from other nodes that can't be opened; must be 0",
             self.snapshots_refused.clone(),
         );
+        self.integrity.register(registry);
         registry.register(
             "backups_following",
             "Continuous backups that follow this node's log",
@@ -446,6 +473,8 @@ impl Metrics {
 
     /// Updates the metrics from the readings `now`, and returns all metrics as OpenMetrics text.
     pub fn encode(&self, now: Readings) -> String {
+        self.integrity.state_damaged.set(now.is_state_damaged.into());
+        self.integrity.recent_repairs.set(now.recent_repairs_count as i64);
         self.machine.set(&now.machine);
         self.raft.set(now);
         let mut exposition = String::new();

@@ -20,14 +20,14 @@
 use std::{
     fmt::Display,
     future::pending,
-    sync::{Arc, OnceLock},
+    sync::{Arc, RwLock},
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE};
-use jangbu_raft_store::panics::critical_task;
+use jangbu_raft_store::panics::{critical_task, poisoned};
 use jangbu_transport::{Handler, Http2Settings, Listener, RateLimiter, RequestBody, serve_http};
 use tokio::{
     sync::Mutex,
@@ -63,16 +63,16 @@ impl MonitoringPort {
         Self { address, monitoring, _server: AbortOnDropHandle::new(server) }
     }
 
-    /// Reports `health` from now on, instead of reporting that the node is loading.
-    pub fn report(&self, health: Arc<Health>) {
-        self.monitoring.health.get_or_init(|| health);
+    /// Reports `health` from now on, or that the node is loading its state if it is `None`.
+    pub fn report(&self, health: Option<Arc<Health>>) {
+        *self.monitoring.health.write().unwrap_or_else(poisoned) = health;
     }
 }
 
 #[derive(Default)]
 struct Monitoring {
-    /// The node's health, which is set once the node has loaded its state.
-    health: OnceLock<Arc<Health>>,
+    /// The node's health, or `None` while the node loads its state.
+    health: RwLock<Option<Arc<Health>>>,
     scrapes: Mutex<RateLimiter>,
 }
 
@@ -92,7 +92,8 @@ impl Monitoring {
         }
 
         let is_verbose = query.split('&').any(|parameter| parameter.split('=').next() == Some("verbose"));
-        let (status, text) = match (path, self.health.get()) {
+        let health = self.health.read().unwrap_or_else(poisoned).clone();
+        let (status, text) = match (path, &health) {
             ("/livez", _) => (StatusCode::OK, "ok\n".to_owned()),
             (_, None) => verdict("not ready", Some("it is loading its state")),
             ("/metrics", Some(health)) => return response(StatusCode::OK, METRICS_TYPE, self.scrape(health).await),

@@ -7,6 +7,9 @@
 //!
 //! Clients are served until the leadership has moved: their requests are forwarded to the new leader.
 //!
+//! To replace a damaged state, a node stops and starts again within the same process (`repair.rs`). Only the monitoring
+//! port stays open meanwhile.
+//!
 //! Invariants
 //! * The ports for clients are closed while the accounts are loaded, so clients turn to another node at once.
 //! * The peer port accepts connections from the start: `jangbu recover` and `jangbu skip-entry` tell by it that a
@@ -19,12 +22,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
+use futures_util::{FutureExt, future::BoxFuture};
 use jangbu_proto::entry::NodeInfo;
-use jangbu_raft_store::{Keys, Store, StoreConfig};
+use jangbu_raft_store::{DataDirectory, Fatal, Keys, Raft, Store, StoreConfig, StoreError, StoreLoader};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
@@ -33,13 +36,14 @@ use crate::{
     config::NodeConfig,
     environment::{Environment, draw_id},
     error::NodeError,
-    group::Group,
+    group::{Group, scrubber::Scrubber},
     identity::Identity,
     loading::log_while_loading,
     monitoring::MonitoringPort,
     peers::{GROUP, NOTICES_MAX},
     ports::{Listeners, bind_peer_port, close_connections, open_monitoring},
     process::Process,
+    repair,
     tls::TlsIdentity,
 };
 
@@ -60,6 +64,10 @@ const TRANSFER_LIMIT: Duration = Duration::from_secs(3);
 /// short, because the node forwards the requests that still arrive.
 const BALANCERS_NOTICE: Duration = Duration::from_millis(100);
 
+/// How long a node that reopens itself waits for the last users of its old store.
+const RELEASE_LIMIT: Duration = Duration::from_secs(60);
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Runs a node until `stop`; ends with an error when it can't go on.
 ///
 /// The futures here and in [`Node`] are boxed. The code of an async function is generated where it is awaited, so every
@@ -69,58 +77,105 @@ pub fn run(
     environment: Environment,
     stop: CancellationToken,
 ) -> BoxFuture<'static, Result<(), NodeError>> {
-    Node::start(config, environment).and_then(|node| node.serve(stop)).boxed()
+    let run = async move {
+        match stop.run_until_cancelled(Node::start(config, environment)).await {
+            Some(started) => started?.serve(stop).await,
+            None => Ok(()),
+        }
+    };
+    run.boxed()
 }
 
 /// A node whose ports are open.
 pub struct Node {
     process: Arc<Process>,
     group: Arc<Group>,
-    monitoring: Option<MonitoringPort>,
+    setup: Setup,
+    store: OpenStore,
     api_address: Option<String>,
     /// Errors that end the process.
     endings: mpsc::UnboundedReceiver<NodeError>,
 }
 
+/// What a node keeps when it reopens itself.
+struct Setup {
+    config: NodeConfig,
+    environment: Environment,
+    monitoring: Option<MonitoringPort>,
+    /// The running Raft instance, for the watchdog's probe.
+    raft: watch::Sender<Option<Raft>>,
+}
+
+/// Handles on a store that show whether any of its parts is still in use.
+struct OpenStore {
+    directory: DataDirectory,
+    fatal: Fatal,
+}
+
 impl Node {
-    /// Loads the state and opens the ports. Blocks on the disk, without a time limit.
+    /// Loads the state and opens the ports. Blocks on the disk, without a time limit. If the state is corrupt, also
+    /// blocks on its repair.
     pub fn start(config: NodeConfig, environment: Environment) -> BoxFuture<'static, Result<Self, NodeError>> {
-        log_while_loading("the state", Self::open(config, environment).boxed()).boxed()
+        let start = async move {
+            let monitoring = open_monitoring(&config, &environment).await?;
+            Self::load(Setup { config, environment, monitoring, raft: watch::Sender::new(None) }, None).await
+        };
+        start.boxed()
     }
 
     /// Serves until `stop`, then drains. Ends with an error when the node can't go on.
     pub fn serve(self, stop: CancellationToken) -> BoxFuture<'static, Result<(), NodeError>> {
-        self.serve_until(stop).boxed()
+        self.serve_and_reopen(stop).boxed()
+    }
+
+    /// Opens the node. `blocking_damage` describes damage that must be repaired before the state can be used.
+    fn load(setup: Setup, blocking_damage: Option<String>) -> BoxFuture<'static, Result<Self, NodeError>> {
+        log_while_loading("the state", Self::open(setup, blocking_damage).boxed()).boxed()
     }
 
     /// Starts a node in the order that the head of this file shows.
-    async fn open(config: NodeConfig, environment: Environment) -> Result<Self, NodeError> {
+    async fn open(mut setup: Setup, blocking_damage: Option<String>) -> Result<Self, NodeError> {
+        let config = setup.config.clone();
+        let environment = setup.environment.clone();
         let tls = TlsIdentity::open(&config)?.map(Arc::new);
-        let monitoring = open_monitoring(&config, &environment).await?;
         let mut peer_port = bind_peer_port(&config, &environment, tls.as_deref()).await?;
         // Peers can connect while the store loads, but their connections are closed at once.
         let store = tokio::select! {
             biased;
-            store = load_store(&config, &environment) => store?,
+            store = load_store(&config, &environment, tls.as_deref(), blocking_damage) => store?,
             never = close_connections(&mut peer_port) => match never {},
         };
+        let open_store = OpenStore { directory: store.directory.clone(), fatal: store.fatal.clone() };
 
         let listeners = Listeners::open(peer_port, &config, &environment, tls.as_deref()).await?;
-        let is_read_replica = match &tls {
-            Some(tls) => tls.is_read_replica,
-            None => environment.is_read_replica_without_tls,
+        listeners.keep_chosen_ports(&mut setup.config.listen);
+        let info = NodeInfo {
+            peer_address: config.advertise.peer.clone().unwrap_or_else(|| listeners.peer.address.clone()),
+            client_address: config.advertise.client.clone().unwrap_or_else(|| listeners.client.address.clone()),
+            ..info_without_addresses(&config, &environment, tls.as_deref(), &store.directory)
         };
-        let info = node_info(&config, &listeners, &store, is_read_replica);
         let identity = Identity::new(config.node_id, info, store.directory.clone(), environment.store.blocking.clone());
         let (end, endings) = mpsc::unbounded_channel();
         let (notify, notices) = mpsc::channel(NOTICES_MAX);
         let process = Arc::new(Process::new(config, environment, identity, tls.as_deref(), notify, end));
-        let group = Arc::new(Group::open(&process, store, notices).await?);
+        let group = match Group::open(&process, store, notices).await {
+            Ok(group) => Arc::new(group),
+            Err(error) => {
+                // Raft applies the committed entries when it starts, and one of them may need a damaged value.
+                let damage = open_store.corruption().ok_or(error)?;
+                drop((listeners, process));
+                open_store.close().await?;
+                return Self::load(setup, Some(damage)).await;
+            }
+        };
+        process.background.spawn(Scrubber { process: process.clone(), group: group.clone() }.run());
+        process.background.spawn(repair::repair_when_damaged(process.clone(), group.clone()));
+        process.background.spawn(repair::save_digests(group.clone()));
         if let Some(tls) = tls {
             process.background.spawn(tls.watch(process.environment.clock.clone(), process.metrics.clone()));
         }
 
-        let metrics_address = monitoring.as_ref().map(|port| port.address.clone());
+        let metrics_address = setup.monitoring.as_ref().map(|port| port.address.clone());
         let api_address = listeners.api.as_ref().map(|listener| listener.address.clone());
         tracing::info!(
             node_id = process.config.node_id,
@@ -130,9 +185,10 @@ impl Node {
             api = api_address,
             "serving"
         );
-        listeners.serve(&process, &group, monitoring.as_ref()).await?;
+        listeners.serve(&process, &group, setup.monitoring.as_ref()).await?;
         group.raft.run();
-        Ok(Self { process, group, monitoring, api_address, endings })
+        setup.raft.send_replace(Some(group.raft.clone()));
+        Ok(Self { process, group, setup, store: open_store, api_address, endings })
     }
 
     /// Returns the advertised address (host:port) of the client port.
@@ -147,7 +203,7 @@ impl Node {
 
     /// Returns the address (host:port) of the monitoring port, if there is one.
     pub fn metrics_address(&self) -> Option<&str> {
-        self.monitoring.as_ref().map(|port| port.address.as_str())
+        self.setup.monitoring.as_ref().map(|port| port.address.as_str())
     }
 
     /// Returns the address (host:port) of the HTTP API, if there is one.
@@ -160,25 +216,69 @@ impl Node {
     /// The probe ignores the quorum and the disk, because a restart fixes neither. It also completes if the core has
     /// stopped, because the node then ends by itself.
     pub fn core_answers(&self) -> impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static {
-        let raft = self.group.raft.clone();
+        let current = self.setup.raft.subscribe();
         move || {
-            let raft = raft.clone();
-            async move { drop(raft.with_raft_state(|_| ()).await) }.boxed()
+            let raft = current.borrow().clone();
+            let probe = async move {
+                if let Some(raft) = raft {
+                    drop(raft.with_raft_state(|_| ()).await);
+                }
+            };
+            probe.boxed()
         }
     }
 
+    /// Serves until `stop` or a fatal error, and reopens the node whenever a repair requires that.
+    async fn serve_and_reopen(mut self, stop: CancellationToken) -> Result<(), NodeError> {
+        loop {
+            let ended = self.serve_until(&stop).await;
+            if !matches!(ended, Err(NodeError::MustReopen)) {
+                return ended;
+            }
+            match stop.run_until_cancelled(self.reopen()).await {
+                Some(reopened) => self = reopened?,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Opens a node again that has been closed.
+    async fn reopen(self) -> Result<Self, NodeError> {
+        let Self { process, group, setup, store, .. } = self;
+        let mut blocking_damage = store.corruption();
+        // A compaction or a merge may have hit new damage. They are paused for a state that is marked as damaged, so
+        // that state may still be usable during its repair.
+        let is_marked = group.state.damage().borrow().is_some();
+        if !is_marked && let Some(damage) = blocking_damage.take() {
+            group.state.record_damage(damage).await;
+        }
+
+        if let Some(monitoring) = &setup.monitoring {
+            monitoring.report(None);
+        }
+        drop((process, group));
+        store.close().await?;
+        Self::load(setup, blocking_damage).await
+    }
+
     /// Waits for `stop` or a fatal error, drains if the node can still be trusted, and closes everything.
-    async fn serve_until(mut self, stop: CancellationToken) -> Result<(), NodeError> {
+    async fn serve_until(&mut self, stop: &CancellationToken) -> Result<(), NodeError> {
         let ended = tokio::select! {
             biased;
             cause = self.failed() => Err(cause),
             () = stop.cancelled() => Ok(()),
         };
-        if let Err(cause) = &ended {
-            tracing::error!(%cause, "fatal error: this node stops");
+        match &ended {
+            Ok(()) => {}
+            Err(NodeError::MustReopen) => tracing::warn!("this node is reopening its store to repair its state"),
+            Err(cause) => tracing::error!(%cause, "fatal error: this node stops"),
         }
-        // A removed node is intact, so it finishes its calls. If it was the leader, the removal itself is among them.
-        if matches!(ended, Ok(()) | Err(NodeError::Removed { .. })) {
+        // If Raft and the store still work, the node finishes its calls. A leader's own removal is among them.
+        let may_drain = matches!(
+            ended,
+            Ok(()) | Err(NodeError::Removed { .. } | NodeError::MustReopen | NodeError::FailingDisk { .. })
+        );
+        if may_drain && self.group.fatal.cause().is_none() {
             self.drain().await;
         }
         self.close().await;
@@ -202,10 +302,10 @@ impl Node {
         tokio::select! {
             biased;
             // The store's error comes first: it is the cause when both fail.
-            cause = fatal.raised() => NodeError::Fenced(cause.to_string()),
+            cause = fatal.raised() => store_failed(&cause),
             Some(cause) = self.endings.recv() => cause,
             cause = raft_stopped => match fatal.cause() {
-                Some(store) => NodeError::Fenced(store.to_string()),
+                Some(store) => store_failed(&store),
                 None => NodeError::RaftStopped(cause),
             },
         }
@@ -249,11 +349,12 @@ impl Node {
     }
 
     /// Stops Raft and all tasks without draining, and waits a bounded time for them to end.
-    async fn close(self) {
+    async fn close(&self) {
         let Process { write_capacity, clients, background, .. } = &*self.process;
         write_capacity.close();
         clients.stop.cancel();
         background.stop.cancel();
+        self.setup.raft.send_replace(None);
         // A Raft core that hangs must not keep the process.
         if timeout(TASKS_LIMIT, self.group.raft.shutdown()).await.is_err() {
             tracing::warn!("the Raft core did not stop in time");
@@ -270,15 +371,77 @@ impl Node {
             Ok(Err(error)) => tracing::warn!(%error, "the log was not closed cleanly"),
             Err(_) => tracing::warn!("the log was not closed cleanly: the disk did not respond in time"),
         }
+        // On a stalled disk, the digests that were saved earlier remain.
+        let _ = timeout(TASKS_LIMIT, self.group.repair.save_digests(self.group.state.digest_history())).await;
         tracing::info!("stopped");
     }
 }
 
-/// Opens the log and the state, and loads all accounts. Blocks on the disk.
-async fn load_store(config: &NodeConfig, environment: &Environment) -> Result<Store, NodeError> {
-    let mut store = jangbu_raft_store::open(store_config(config, environment), environment.store.clone()).await?;
+impl OpenStore {
+    /// Describes the corruption that has stopped the store, if that was the cause.
+    fn corruption(&self) -> Option<String> {
+        match &*self.fatal.cause()? {
+            StoreError::Corrupt(damage) => Some(damage.clone()),
+            _ => None,
+        }
+    }
+
+    /// Waits until no task or thread uses the store any more, and unlocks its directory.
+    async fn close(self) -> Result<(), NodeError> {
+        let released = async {
+            while self.fatal.has_clones() || self.directory.has_clones() {
+                sleep(RELEASE_POLL_INTERVAL).await;
+            }
+        };
+        timeout(RELEASE_LIMIT, released).await.map_err(|_| NodeError::MustReopen)
+    }
+}
+
+fn store_failed(cause: &StoreError) -> NodeError {
+    match cause {
+        StoreError::Corrupt(_) => NodeError::MustReopen,
+        _ => NodeError::Fenced(cause.to_string()),
+    }
+}
+
+/// Opens the log and the state, and loads all accounts. Repairs the state first if it can't be used. Blocks on the
+/// disk, and during a repair on the peers.
+async fn load_store(
+    config: &NodeConfig,
+    environment: &Environment,
+    tls: Option<&TlsIdentity>,
+    blocking_damage: Option<String>,
+) -> Result<Store, NodeError> {
+    let loader = StoreLoader::open(store_config(config, environment), environment.store.clone()).await?;
+    let mut loaded = match blocking_damage {
+        Some(damage) => Err(StoreError::Corrupt(damage)),
+        None => loader.load().await,
+    };
+    while let Err(StoreError::Corrupt(damage)) = loaded {
+        let process = process_for_repair(config, environment, tls, &loader.directory);
+        repair::repair_before_start(&process, &loader.repair, damage).await?;
+        loaded = loader.load().await;
+        if loaded.is_err() {
+            sleep(repair::RETRY_PAUSE).await;
+        }
+    }
+    let mut store = loaded?;
     store.ensure_snapshot_covers_purged_log().await?;
     Ok(store)
+}
+
+/// Returns the state of a process that calls its peers, but serves no port and handles no notice.
+fn process_for_repair(
+    config: &NodeConfig,
+    environment: &Environment,
+    tls: Option<&TlsIdentity>,
+    directory: &DataDirectory,
+) -> Process {
+    let info = info_without_addresses(config, environment, tls, directory);
+    let identity = Identity::new(config.node_id, info, directory.clone(), environment.store.blocking.clone());
+    let (notify, _) = mpsc::channel(NOTICES_MAX);
+    let (end, _) = mpsc::unbounded_channel();
+    Process::new(config.clone(), environment.clone(), identity, tls, notify, end)
 }
 
 fn store_config(config: &NodeConfig, environment: &Environment) -> StoreConfig {
@@ -293,14 +456,17 @@ fn store_config(config: &NodeConfig, environment: &Environment) -> StoreConfig {
     }
 }
 
-fn node_info(config: &NodeConfig, listeners: &Listeners, store: &Store, read_replica: bool) -> NodeInfo {
-    let identity = store.directory.identity();
+fn info_without_addresses(
+    config: &NodeConfig,
+    environment: &Environment,
+    tls: Option<&TlsIdentity>,
+    directory: &DataDirectory,
+) -> NodeInfo {
     NodeInfo {
-        peer_address: config.advertise.peer.clone().unwrap_or_else(|| listeners.peer.address.clone()),
-        client_address: config.advertise.client.clone().unwrap_or_else(|| listeners.client.address.clone()),
         data_center: config.data_center.clone(),
-        incarnation: identity.incarnation,
+        incarnation: directory.identity().incarnation,
         cluster_version_max: config.limits.cluster_version_max,
-        read_replica,
+        read_replica: tls.map_or(environment.is_read_replica_without_tls, |tls| tls.is_read_replica),
+        ..NodeInfo::default()
     }
 }

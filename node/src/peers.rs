@@ -87,8 +87,6 @@ pub const NOTICES_MAX: usize = 16;
 pub enum PeerNotice {
     /// This node was removed from the cluster, according to the peer `by`.
     Removed { by: u64, removal: Removal },
-    /// The peer `by` can't open this node's snapshot.
-    SnapshotUnusable { by: u64 },
 }
 
 /// What a connection is for.
@@ -461,7 +459,6 @@ impl Link {
         tracing::error!(peer = self.id, "a peer can't open the snapshot that this node sent, and keeps its old state");
         let unusable = UnusableSnapshot { manifest, offer_again_at: Instant::now() + pause };
         *self.unusable_snapshot.lock().unwrap_or_else(poisoned) = Some(unusable);
-        self.notify(PeerNotice::SnapshotUnusable { by: self.id });
     }
 
     /// Returns the manifest of the snapshot that must not be offered to this peer for now.
@@ -472,7 +469,7 @@ impl Link {
     }
 
     /// Passes on what the peer reports about this node. If the queue is full, the peer will report it again.
-    /// A read replica isn't believed, because a notice can stop this node or keep its disk busy.
+    /// A read replica isn't believed, because a notice can stop this node.
     pub fn notify(&self, notice: PeerNotice) {
         if !self.is_read_replica {
             let _ = self.common.notices.try_send(notice);

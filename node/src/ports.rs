@@ -25,7 +25,7 @@ use crate::{
         operator::OperatorApi, peer::PeerApi,
     },
     authorization::ClientAuthorizer,
-    config::NodeConfig,
+    config::{Listen, NodeConfig},
     credentials::{Credentials, ReplicaTokens},
     environment::Environment,
     error::NodeError,
@@ -107,6 +107,17 @@ impl Listeners {
         Ok(Self { client, peer, api: Some(api) })
     }
 
+    /// Replaces each address with port 0 by the one that was bound, so that a node that reopens keeps its ports.
+    pub fn keep_chosen_ports(&self, listen: &mut Listen) {
+        let api = listen.api.as_mut().zip(self.api.as_ref());
+        let required = [(&mut listen.client, &self.client), (&mut listen.peer, &self.peer)];
+        for (address, listener) in required.into_iter().chain(api) {
+            if port_of(address) == 0 {
+                address.clone_from(&listener.address);
+            }
+        }
+    }
+
     /// Serves these ports, each until its tasks are stopped, and lets the monitoring port report the node's health.
     pub async fn serve(
         self,
@@ -136,7 +147,7 @@ impl Listeners {
             spawn_api_port(process, api, listener);
         }
         if let Some(monitoring) = monitoring {
-            monitoring.report(health);
+            monitoring.report(Some(health));
         }
         Ok(())
     }
@@ -251,7 +262,8 @@ fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorSer
     let cluster = process.config.tls.accepted_cluster();
     let clock = process.environment.clock.clone();
     let authorizer = PeerAuthorizer { cluster, clock, envelope_check: group.envelope_check.clone() };
-    let peer = PeerServer::new(PeerApi { process: process.clone(), group: group.clone() })
+    let backup = BackupApi::new(process.clone(), group.clone());
+    let peer = PeerServer::new(PeerApi { process: process.clone(), group: group.clone(), backup })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
     Server::with_auth(Routes::new(peer).add_service(operator), Arc::new(authorizer))

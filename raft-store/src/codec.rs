@@ -30,11 +30,11 @@ pub fn add_checksum(family: Family, key: &[u8], mut payload: Vec<u8>) -> Vec<u8>
 /// Verifies a checksummed value and returns its payload.
 pub fn verify_checksum<'a>(family: Family, key: &[u8], value: &'a [u8]) -> Result<&'a [u8], StoreError> {
     let Some(payload_bytes) = value.len().checked_sub(TRAILER_BYTES) else {
-        return Err(corrupt(family, key, "is too short to have a checksum"));
+        return Err(StoreError::Corrupt(describe(family, key, "is too short to have a checksum")));
     };
     let (covered, checksum) = value.split_at(payload_bytes + 1);
     if xxh3_64_with_seed(covered, seed(family, key)).to_le_bytes() != checksum {
-        return Err(corrupt(family, key, "doesn't match its checksum"));
+        return Err(StoreError::Corrupt(describe(family, key, "doesn't match its checksum")));
     }
     if covered[payload_bytes] != FORMAT {
         return Err(corrupt(
@@ -46,10 +46,14 @@ pub fn verify_checksum<'a>(family: Family, key: &[u8], value: &'a [u8]) -> Resul
     Ok(&covered[..payload_bytes])
 }
 
-/// The error for a damaged value.
+/// Returns the error for a value that matches its checksum, but is invalid.
 pub fn corrupt(family: Family, key: &[u8], what: &str) -> StoreError {
+    StoreError::DamagedState(describe(family, key, what))
+}
+
+fn describe(family: Family, key: &[u8], what: &str) -> String {
     let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-    StoreError::DamagedState(format!("the value under {}/{key} {what}", family.name()))
+    format!("the value under {}/{key} {what}", family.name())
 }
 
 fn seed(family: Family, key: &[u8]) -> u64 {

@@ -36,6 +36,9 @@ pub type RowRef<'a> = (&'a [u8], &'a [u8]);
 /// The read-ahead of a scan: fewer and larger reads.
 const SCAN_AHEAD_BYTES: usize = 2 << 20;
 
+/// The file in an engine's directory that says that damage was found there.
+pub const DAMAGE_MARKER: &str = "DAMAGED";
+
 pub trait Engine: Send + Sync + 'static {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
@@ -91,6 +94,13 @@ pub trait Engine: Send + Sync + 'static {
     /// Reads every table and verifies the engine's own checksums.
     fn scrub(&self) -> Result<(), StoreError>;
 
+    /// Stops rewriting old tables in the background. A compaction that reads a damaged block fails all later writes.
+    fn pause_compaction(&self) {}
+
+    fn is_compaction_paused(&self) -> bool {
+        false
+    }
+
     /// Returns the bytes of memory and disk in use, for the metrics.
     fn usage(&self) -> Usage;
 }
@@ -118,9 +128,12 @@ pub struct Usage {
 /// Opens engines; the simulator's factory keeps their durable data over a simulated crash.
 pub trait EngineFactory: Send + Sync + 'static {
     /// Opens the engine in `dir`, creating an empty one if there is none.
+    fn create(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError>;
+
+    /// Opens the existing engine in `dir`. Compaction is paused if `dir` has a [`DAMAGE_MARKER`].
     fn open(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError>;
 
-    /// Opens a checkpoint without changing anything in it.
+    /// Opens an engine or a checkpoint without changing anything in it.
     fn open_read_only(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError>;
 
     /// Forgets the engine in `dir`, which is no longer open. The caller removes the directory's files.
@@ -191,7 +204,7 @@ pub fn get_checksummed(engine: &dyn Engine, family: Family, key: &[u8]) -> Resul
 }
 
 /// A key that sorts after every stored key.
-const AFTER_ALL_KEYS: &[u8] = &[0xff; 40];
+pub(crate) const AFTER_ALL_KEYS: &[u8] = &[0xff; 40];
 
 /// What was read and verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,16 +4,21 @@
 //! ```text
 //! group-0/CURRENT          names the state in use, with a checksum: "state-3 8bca2f31"
 //! group-0/state-3/         the engine's
+//! group-0/state-3/DAMAGED  describes damage that was found in this state
 //! group-0/snapshots/       snap-<index>-<term>[.<n>]/, complete ones only, and building/
 //! group-0/incoming/        a snapshot that is being received
+//! group-0/repair/          a snapshot that is being fetched to repair the state
+//! group-0/replacement/     that snapshot, once it is verified
+//! group-0/repairs          when each repair began
+//! group-0/digests          this replica's recent digests
 //! group-0/FENCED           this replica differed from the others: it must not start with this state
 //! ```
 //!
 //! Invariants
 //! * A directory becomes the state by one rename of `CURRENT`, after everything in it is durable: a crash leaves the
 //!   old state or the new one.
-//! * What `CURRENT` doesn't name, and what isn't complete, is removed at the next start; only `incoming` is kept, to be
-//!   resumed.
+//! * What `CURRENT` doesn't name, and what isn't complete, is removed once a start has loaded the state. Interrupted
+//!   transfers are kept, to be resumed.
 //!
 //! Not here: the log (`raft-store/log/src/log`), and which node the data directory belongs to
 //! (`raft-store/log/src/identity.rs`).
@@ -27,19 +32,22 @@ use jangbu_raft_log::{
     error::{REPLACE_ADVICE, StoreError},
     vfs::{Vfs, create_dir_durable, read_file, replace_file},
 };
+use tokio::sync::watch;
 
-use crate::engine::EngineFactory;
+use crate::engine::{DAMAGE_MARKER, EngineFactory};
 
 #[derive(Clone)]
 pub struct GroupDirectory {
     pub vfs: Arc<dyn Vfs>,
     pub engines: Arc<dyn EngineFactory>,
     dir: PathBuf,
+    /// A description of the damage that was found in the state in use, if any.
+    pub(crate) damage: watch::Sender<Option<String>>,
 }
 
 impl GroupDirectory {
     pub fn new(vfs: Arc<dyn Vfs>, engines: Arc<dyn EngineFactory>, dir: PathBuf) -> GroupDirectory {
-        GroupDirectory { vfs, engines, dir }
+        GroupDirectory { vfs, engines, dir, damage: watch::Sender::new(None) }
     }
 
     pub fn log(&self) -> PathBuf {
@@ -54,33 +62,68 @@ impl GroupDirectory {
         self.dir.join("incoming")
     }
 
+    pub fn repair(&self) -> PathBuf {
+        self.dir.join("repair")
+    }
+
+    pub fn replacement(&self) -> PathBuf {
+        self.dir.join("replacement")
+    }
+
+    pub fn repairs(&self) -> PathBuf {
+        self.dir.join("repairs")
+    }
+
+    pub fn digests(&self) -> PathBuf {
+        self.dir.join("digests")
+    }
+
     pub fn state(&self, number: u64) -> PathBuf {
         self.dir.join(format!("state-{number}"))
     }
 
-    /// Returns the number of the state in use, and removes others; creates the first state unless one `must_exist`.
+    /// Returns the number of the state in use. Creates the first state's directory unless one `must_exist`.
     /// Blocks on a disk.
     pub fn prepare(&self, must_exist: bool) -> Result<u64, StoreError> {
         self.refuse_if_fenced()?;
         for dir in [self.dir.clone(), self.snapshots(), self.incoming()] {
             self.io("making", &dir, create_dir_durable(&*self.vfs, &dir))?;
         }
-        let number = match self.current()? {
-            Some(number) if !self.vfs.exists(&self.state(number)) => {
-                return Err(StoreError::damaged(self.state(number), 0, "the directory of the state is missing"));
-            }
-            Some(number) => number,
+        match self.current()? {
+            Some(number) => Ok(number),
             None if must_exist => {
-                return Err(StoreError::damaged(self.pointer(), 0, "the pointer to the state's directory is missing"));
+                Err(StoreError::damaged(self.pointer(), 0, "the pointer to the state's directory is missing"))
             }
             None => {
                 self.make_state(0)?;
                 self.switch(0)?;
-                0
+                Ok(0)
             }
-        };
-        self.remove_other_states(number)?;
-        Ok(number)
+        }
+    }
+
+    /// Marks a state as damaged for later starts. A failure is only logged, because the damage will be found again.
+    pub(crate) fn write_damage(&self, number: u64, reason: &str) {
+        if let Err(error) = replace_file(&*self.vfs, &self.state(number).join(DAMAGE_MARKER), reason.as_bytes()) {
+            tracing::warn!(%error, "failed to mark the state as damaged");
+        }
+    }
+
+    /// Publishes the damage that was found in a state before this start, if any.
+    pub(crate) fn load_damage(&self, number: u64) {
+        let marker = self.state(number).join(DAMAGE_MARKER);
+        if self.vfs.exists(&marker) {
+            let reason = read_file(&*self.vfs, &marker).unwrap_or_default();
+            let reason = format!("{} (found before this start)", String::from_utf8_lossy(&reason));
+            self.damage.send_replace(Some(reason));
+        }
+    }
+
+    /// Renames a verified snapshot's directory to `replacement`. Durable when it returns.
+    pub(crate) fn make_replacement(&self, verified: &Path) -> Result<(), StoreError> {
+        self.remove(&self.replacement())?;
+        self.io("renaming", verified, self.vfs.rename(verified, &self.replacement()))?;
+        self.io("syncing", &self.dir, self.vfs.sync_dir(&self.dir))
     }
 
     /// Creates an empty directory for a state, durable; removes an earlier one of that number.
@@ -152,7 +195,12 @@ impl GroupDirectory {
         number.map(Some).ok_or_else(|| StoreError::damaged(&pointer, 0, "it names no state, or its checksum is wrong"))
     }
 
-    fn remove_other_states(&self, current: u64) -> Result<(), StoreError> {
+    /// Removes all states but the one in use, and what a finished repair has left.
+    pub(crate) fn remove_other_states(&self, current: u64) -> Result<(), StoreError> {
+        self.remove(&self.replacement())?;
+        if self.damage.borrow().is_none() {
+            self.remove(&self.repair())?;
+        }
         let in_use = self.state(current);
         for path in self.io("listing", &self.dir, self.vfs.list(&self.dir))? {
             let is_state =

@@ -13,7 +13,7 @@
 //! * Everything of a group lies in its directory, and every path, record and snapshot names the group.
 //! * No state is durable before the log that it follows from is, on the same disk: after a crash the log reaches at
 //!   least as far as the state.
-//! * What this replica can't trust stops it ([`Fatal`]).
+//! * Damaged data is never served. A corrupt state is replaced ([`Repair`]); other faults stop the replica ([`Fatal`]).
 //!
 //! Not here: the rules of money (`ledger`), connections between replicas (`node`), the encoding of entries (`proto`).
 
@@ -26,6 +26,7 @@ pub mod flushed_state;
 pub mod group_directory;
 pub mod inspect;
 pub mod journal;
+mod loader;
 pub mod reader;
 pub mod recover;
 pub mod refusals;
@@ -42,14 +43,11 @@ pub mod testing;
 
 use std::{path::PathBuf, sync::Arc};
 
-use futures_util::future::join;
 use jangbu_ledger::HashKey;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
-use blocking::{Blocking, Lane, Lanes, run_blocking};
+use blocking::{Blocking, Lanes};
 use engine::{EngineFactory, rocks::RocksEngines};
-use group_directory::GroupDirectory;
-use snapshot::Snapshots;
 use vfs::{StdVfs, Vfs};
 
 pub use engine::Scrubbed;
@@ -60,12 +58,14 @@ pub use jangbu_raft_log::{
     LogSetup, LogStats, LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, log, log_id, manifest, panics,
     responder, runtime, type_config, vfs,
 };
-pub use reader::{MissingStart, Page, Read, StateReader, VerifyReport};
+pub use loader::StoreLoader;
+pub use reader::{MissingStart, Page, Read, ScrubPass, ScrubStep, StateReader, VerifyReport};
 pub use snapshot::{
     SnapshotData,
     receive::{Incoming, OfferResponse, ReceiveError, SnapshotReceiver},
+    repair::Repair,
 };
-pub use state::{AppliedPoint, StateConfig, StateMark};
+pub use state::{AppliedPoint, DigestHistory, StateConfig, StateMark};
 pub use state_machine::StateMachine;
 
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -138,6 +138,7 @@ pub struct Store {
     pub state: StateMachine,
     pub reader: StateReader,
     pub incoming: SnapshotReceiver,
+    pub repair: Repair,
     pub fatal: Fatal,
 }
 
@@ -163,76 +164,5 @@ impl Store {
 /// Opens a group's log and state, or creates them in an empty directory. Blocks on the disk for as long as it takes to
 /// read all accounts and the tail of the log.
 pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreError> {
-    let fatal = Fatal::default();
-    let vfs = env.log_vfs.clone();
-    let data_dir = config.data_dir.clone();
-    let opening =
-        run_blocking(&*env.blocking, Lane::Snapshot, move || DataDirectory::open(vfs, &data_dir, config.node_id));
-    let directory = opening.await?;
-    let is_initialized = directory.is_initialized();
-
-    let group_dir = config.data_dir.join(format!("group-{}", config.group));
-    let log_setup = LogSetup {
-        dir: group_dir.join("log"),
-        group: config.group,
-        config: config.log,
-        must_exist: is_initialized,
-        snapshot_index: None,
-        new_key: config.new_keys.log,
-    };
-    let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());
-
-    let group_directory = GroupDirectory::new(env.state_vfs, env.engines, group_dir);
-    let StateConfig { id_filter_bytes, page_text_bytes_max, .. } = config.state;
-    let new_key = Some(config.new_keys.state);
-    let open_state = move || {
-        let number = group_directory.prepare(is_initialized)?;
-        let (state, flusher) = snapshot::install::open_state(&group_directory, number, id_filter_bytes, new_key)?;
-        Ok::<_, StoreError>((group_directory, number, state, flusher))
-    };
-    let state = async { run_blocking(&*env.blocking, Lane::Snapshot, open_state).await };
-    // An existing log and state are opened concurrently. A new state is created only after its log.
-    let (log, state) = if is_initialized { join(log, state).await } else { (Ok(log.await?), state.await) };
-    let log = log?;
-    let (group_directory, number, state, flusher) = state?;
-
-    let data_directory = directory.clone();
-    let blocking = env.blocking.clone();
-    let applied_index = state.point().log_index;
-    let opening = run_blocking(&*env.blocking, Lane::Snapshot, move || {
-        let snapshots =
-            Snapshots::open(group_directory, data_directory.clone(), config.group, number, applied_index, blocking)?;
-        if !is_initialized {
-            data_directory.initialize(config.new_incarnation)?;
-        }
-        Ok::<_, StoreError>(snapshots)
-    });
-    let snapshots = opening.await?;
-
-    let version = state.control.version();
-    let version_max = config.state.version_max;
-    if version > version_max {
-        return Err(StoreError::TooNew { version, version_max });
-    }
-
-    let state = StateMachine::new(
-        state,
-        flusher,
-        snapshots.clone(),
-        log.clone(),
-        config.state,
-        env.blocking.clone(),
-        fatal.clone(),
-    );
-    let node_id = directory.identity().node_id;
-    let reader = StateReader::new(
-        state.shared.clone(),
-        node_id,
-        env.blocking,
-        snapshots.clone(),
-        fatal.clone(),
-        page_text_bytes_max,
-    );
-    let incoming = SnapshotReceiver::new(snapshots, state.shared.clone(), log.stats(), version_max, fatal.clone());
-    Ok(Store { directory, log_stats: log.stats(), log, state, reader, incoming, fatal })
+    StoreLoader::open(config, env).await?.load().await
 }

@@ -20,6 +20,7 @@
 
 mod references;
 mod scan;
+mod scrub;
 mod transactions;
 mod transfers;
 mod verify;
@@ -40,7 +41,11 @@ use jangbu_raft_log::{
     type_config::LogId,
 };
 pub use scan::{EXAMINED_MAX, MissingStart};
-use tokio::{sync::Mutex, task::yield_now};
+pub use scrub::{ScrubPass, ScrubStep};
+use tokio::{
+    sync::{Mutex, watch},
+    task::yield_now,
+};
 pub use verify::VerifyReport;
 
 pub use crate::state::PAGE_TEXT_BYTES_MAX;
@@ -49,7 +54,7 @@ use crate::{
     export_reader::ExportReader,
     flushed_state::FilterUsage,
     snapshot::Snapshots,
-    state::{AppliedPoint, ReplicaState, SharedState, StateMark},
+    state::{AppliedPoint, DigestHistory, ReplicaState, SharedState, StateMark},
 };
 
 /// The number of accounts that a query examines each time it takes the lock: some hundreds of microseconds of work.
@@ -242,6 +247,37 @@ impl StateReader {
         self.shared.read().digests()
     }
 
+    /// Returns the last applied index, and the digest that replicas compare at that index.
+    pub fn applied_digest(&self) -> (u64, [u8; 16]) {
+        let state = self.shared.read();
+        (state.point().log_index, state.whole_digest())
+    }
+
+    /// Returns [`Self::digests`] and [`Self::applied_digest`] together.
+    pub fn digest_history(&self) -> DigestHistory {
+        self.digests().into_iter().chain([self.applied_digest()]).collect()
+    }
+
+    /// Returns a channel that describes the damage that was found in the state in use, or holds `None`.
+    pub fn damage(&self) -> watch::Receiver<Option<String>> {
+        self.snapshots.shared().directory.damage.subscribe()
+    }
+
+    /// Records that the state in use is damaged, also for later starts. Blocks on the disk.
+    pub async fn record_damage(&self, reason: String) {
+        let this = self.clone();
+        let record = move || this.record_damage_of(this.snapshots.state_number(), &reason);
+        run_blocking(&*self.blocking, Lane::Read, record).await;
+    }
+
+    fn record_damage_of(&self, state_number: u64, reason: &str) {
+        let engine = self.shared.read().flushed.engine.clone();
+        if self.snapshots.publish_damage(state_number, reason) {
+            self.snapshots.shared().directory.write_damage(state_number, reason);
+            engine.pause_compaction();
+        }
+    }
+
     /// The log index of the last flush: a restart applies the entries after it.
     pub fn flushed_index(&self) -> u64 {
         self.shared.read().flushed.header.applied_index()
@@ -373,15 +409,24 @@ impl StateReader {
         Ok(value.expect("work is skipped only if this future was dropped"))
     }
 
-    /// Runs disk work in a lane. An error of the work stops the replica.
+    /// Runs disk work in a lane. Corruption fails the call and is recorded. Any other error stops the replica.
     async fn in_lane<T: Send + 'static>(
         &self,
         lane: Lane,
         work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let fatal = self.fatal.clone();
-        // The lane raises the error itself, because the caller may be gone.
-        let work = move || work().map_err(|error| StoreError::Fenced(fatal.raise(error).to_string()));
+        let this = self.clone();
+        let state_number = self.snapshots.state_number();
+        // The lane handles the error itself, because the caller may be gone.
+        let work = move || {
+            work().map_err(|error| match &error {
+                StoreError::Corrupt(reason) => {
+                    this.record_damage_of(state_number, reason);
+                    error
+                }
+                _ => StoreError::Fenced(this.fatal.raise(error).to_string()),
+            })
+        };
         run_blocking(&*self.blocking, lane, work).await
     }
 }

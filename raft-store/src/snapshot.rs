@@ -16,6 +16,7 @@
 
 pub mod install;
 pub mod receive;
+pub mod repair;
 
 use std::{
     io,
@@ -62,11 +63,6 @@ impl std::fmt::Debug for SnapshotData {
 }
 
 impl SnapshotData {
-    fn new(dir: PathBuf, manifest: Manifest, directory: GroupDirectory, blocking: Arc<dyn Blocking>) -> SnapshotData {
-        let manifest_bytes = manifest.encode();
-        SnapshotData(Arc::new(Inner { dir, manifest, manifest_bytes, directory, blocking }))
-    }
-
     /// The encoded manifest, to be offered to a receiver.
     pub fn manifest(&self) -> Bytes {
         self.0.manifest_bytes.clone()
@@ -78,6 +74,11 @@ impl SnapshotData {
 
     pub fn dir(&self) -> &Path {
         &self.0.dir
+    }
+
+    /// Returns whether damage was found in this node's state. The snapshot shares its tables, so it must not be sent.
+    pub fn is_of_damaged_state(&self) -> bool {
+        self.0.directory.damage.borrow().is_some()
     }
 
     /// Opens the snapshot, and returns the log time of its state. Blocks on the disk.
@@ -144,32 +145,55 @@ struct Kept {
 }
 
 impl Snapshots {
-    /// Finds the newest complete snapshot that isn't ahead of the state, and removes the others. Blocks on the disk.
-    pub(crate) fn open(
+    /// Creates an empty set of snapshots. `state` is the number of the state in use.
+    pub(crate) fn new(
         directory: GroupDirectory,
         identity: DataDirectory,
         group: u32,
         state: u64,
-        applied_index: u64,
         blocking: Arc<dyn Blocking>,
-    ) -> Result<Snapshots, StoreError> {
-        let shared =
-            Shared { directory, identity, group, blocking, kept: Mutex::new(Kept { state, ..Kept::default() }) };
-        let snapshots = Snapshots { shared: Arc::new(shared) };
-        let directory = &snapshots.shared.directory;
-        let mut paths = directory.io("listing", &directory.snapshots(), directory.vfs.list(&directory.snapshots()))?;
-        // The names sort by log index, so this visits the newest snapshot first.
-        while let Some(path) = paths.pop() {
-            let manifest = match snapshots.kept().newest {
-                None => read_manifest(directory, &path)?,
-                Some(_) => None,
-            };
-            match manifest.filter(|manifest| manifest.last_index() <= applied_index) {
-                Some(manifest) => drop(snapshots.keep(path, manifest)),
-                None => directory.remove(&path)?,
+    ) -> Snapshots {
+        let kept = Mutex::new(Kept { state, ..Kept::default() });
+        Snapshots { shared: Arc::new(Shared { directory, identity, group, blocking, kept }) }
+    }
+
+    /// Keeps the loaded state and the newest snapshot that isn't ahead of it, and removes all other states and
+    /// snapshots. Blocks on the disk.
+    pub(crate) fn remove_obsolete_files(&self, applied_index: u64) -> Result<(), StoreError> {
+        let directory = &self.shared.directory;
+        let newest = newest_stored(directory, applied_index)?.map(|(dir, manifest)| self.data(dir, manifest));
+        for path in directory.io("listing", &directory.snapshots(), directory.vfs.list(&directory.snapshots()))? {
+            if newest.as_ref().is_none_or(|newest| newest.dir() != path) {
+                directory.remove(&path)?;
             }
         }
-        Ok(snapshots)
+        self.kept().newest = newest;
+        directory.remove_other_states(self.state_number())
+    }
+
+    /// Runs disk work on the snapshot lane.
+    pub(crate) async fn on_lane<T: Send + 'static>(&self, work: impl FnOnce(&Snapshots) -> T + Send + 'static) -> T {
+        let this = self.clone();
+        run_blocking(&*self.shared.blocking, Lane::Snapshot, move || work(&this)).await
+    }
+
+    /// Returns a handle on the complete snapshot in `dir`.
+    fn data(&self, dir: PathBuf, manifest: Manifest) -> SnapshotData {
+        let manifest_bytes = manifest.encode();
+        let directory = self.shared.directory.clone();
+        let blocking = self.shared.blocking.clone();
+        SnapshotData(Arc::new(Inner { dir, manifest, manifest_bytes, directory, blocking }))
+    }
+
+    /// Publishes damage to a state. Returns false if that state is no longer in use, or was known to be damaged.
+    pub(crate) fn publish_damage(&self, state_number: u64, reason: &str) -> bool {
+        let kept = self.kept();
+        let damage = &self.shared.directory.damage;
+        let is_new = kept.state == state_number && damage.borrow().is_none();
+        if is_new {
+            damage.send_replace(Some(reason.to_owned()));
+        }
+        is_new
     }
 
     /// Returns the newest complete snapshot, in openraft's form.
@@ -198,7 +222,7 @@ impl Snapshots {
 
     /// Makes a complete snapshot the newest, unless a newer one was installed meanwhile.
     fn keep(&self, dir: PathBuf, manifest: Manifest) -> SnapshotData {
-        let snapshot = SnapshotData::new(dir, manifest, self.shared.directory.clone(), self.shared.blocking.clone());
+        let snapshot = self.data(dir, manifest);
         let mut kept = self.kept();
         let overtaken = kept.newest.as_ref().is_some_and(|newest| newest.index() > snapshot.index());
         let older = if overtaken { Some(snapshot.clone()) } else { kept.newest.replace(snapshot.clone()) };
@@ -214,6 +238,7 @@ impl Snapshots {
         let old = self.shared.directory.state(kept.state);
         kept.old_states.push((old, Arc::downgrade(engine)));
         kept.state = number;
+        self.shared.directory.damage.send_replace(None);
     }
 
     /// Removes old snapshots and states without readers. Blocks on the disk.
@@ -328,12 +353,44 @@ fn sequence_number(directory_name: &str, first: &str) -> Option<u64> {
 }
 
 /// Returns whether a file is a table of RocksDB. Tables never change, and one database never reuses their names.
-fn is_immutable(name: &str) -> bool {
+pub(crate) fn is_immutable(name: &str) -> bool {
     name.ends_with(".sst")
 }
 
 fn file_name(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+}
+
+/// Returns the index of the last entry of the newest snapshot on disk. Blocks on the disk, and changes nothing.
+pub fn newest_index(directory: &GroupDirectory) -> Result<Option<u64>, StoreError> {
+    Ok(newest_stored(directory, u64::MAX)?.map(|(_, manifest)| manifest.last_index()))
+}
+
+/// Finds the newest snapshot on disk that ends at or before `index_max`, and has an intact manifest.
+fn newest_stored(directory: &GroupDirectory, index_max: u64) -> Result<Option<(PathBuf, Manifest)>, StoreError> {
+    let root = directory.snapshots();
+    if !directory.vfs.exists(&root) {
+        return Ok(None);
+    }
+    // The names sort by log index.
+    for path in directory.io("listing", &root, directory.vfs.list(&root))?.into_iter().rev() {
+        if let Some(manifest) = read_manifest(directory, &path)?
+            && manifest.last_index() <= index_max
+        {
+            return Ok(Some((path, manifest)));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether `dir` has a readable file that matches `info`. A file that doesn't match is read a second time.
+pub(crate) fn is_intact(directory: &GroupDirectory, dir: &Path, info: &FileInfo) -> Result<bool, StoreError> {
+    let path = dir.join(&info.name);
+    let file = match directory.vfs.open(&path, OpenMode::Read) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        opened => directory.io("reading", &path, opened)?,
+    };
+    Ok((0..2).any(|_| checksum(&*file).is_ok_and(|checksum| checksum == info.xxh3_128)))
 }
 
 /// Reads the manifest of a snapshot's directory. Returns `None` if the manifest is missing or damaged.
@@ -352,7 +409,7 @@ fn read_manifest(directory: &GroupDirectory, dir: &Path) -> Result<Option<Manife
     match manifest {
         Ok(manifest) => Ok(Some(manifest)),
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "removing a damaged snapshot");
+            tracing::warn!(path = %path.display(), %error, "ignoring a damaged snapshot");
             Ok(None)
         }
     }

@@ -35,6 +35,9 @@ pub const DIGEST_INTERVAL: u64 = 1_024;
 /// The number of digests that are kept. At 1,000 entries a second they cover the last 17 minutes.
 pub const DIGESTS_MAX: usize = 1_024;
 
+/// The digests that one replica has computed, by log index.
+pub type DigestHistory = BTreeMap<u64, [u8; 16]>;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateConfig {
     /// A flush is due after this many events, burnt ids, refused steps and new accounts. At the default they take about
@@ -179,7 +182,7 @@ impl ReplicaState {
 
     /// Returns the digest that replicas compare: the books' digest plus the last audit hash, which covers the whole
     /// control state. That hash is zero before the first administrative command.
-    fn whole_digest(&self) -> [u8; 16] {
+    pub(crate) fn whole_digest(&self) -> [u8; 16] {
         let books = u128::from_le_bytes(self.books.head().digest.to_bytes());
         let trail = *self.control.last_hash().first_chunk().expect("a hash has 32 bytes");
         books.wrapping_add(u128::from_le_bytes(trail)).to_le_bytes()

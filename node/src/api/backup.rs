@@ -1,4 +1,4 @@
-//! Streams this node's newest snapshot and its log to a backup.
+//! Streams this node's newest snapshot and its log to a backup, and its snapshot to a peer that repairs its state.
 //!
 //! ```text
 //! ReadSnapshot   (nothing) -> manifest          file, offset -> piece piece … end          file, offset -> …
@@ -36,7 +36,8 @@ use jangbu_proto::{
     },
     reason,
 };
-use jangbu_raft_store::{LogId, SnapshotData, StateMark, log_id};
+use jangbu_raft_store::{LogId, SnapshotData, StateMark, StoreError, log_id};
+use openraft::async_runtime::WatchReceiver as _;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
@@ -50,6 +51,7 @@ use crate::{
     authorization::Authorization,
     error::CallError,
     group::{Group, log_readers::LogReader, read_index::check_has_state},
+    peers::snapshot_sender::OutgoingSnapshots,
     process::Process,
 };
 
@@ -85,7 +87,15 @@ pub struct BackupApi {
 /// The stream of a call's replies, and its caller.
 struct Replies<T> {
     sender: mpsc::Sender<Result<T, Status>>,
-    caller: Authorization,
+    check_caller: CallerCheck,
+}
+
+/// Fails if the caller may no longer read.
+pub type CallerCheck = Box<dyn Fn() -> Result<(), CallError> + Send + Sync>;
+
+pub fn credential_check(caller: &Authorization) -> CallerCheck {
+    let caller = caller.clone();
+    Box::new(move || caller.check_credential())
 }
 
 /// Counts a continuous backup in a gauge, until this value is dropped.
@@ -112,10 +122,10 @@ impl BackupApi {
     /// Starts to serve the newest snapshot. Returns the index of its last entry, and the stream of its files.
     pub async fn snapshot(
         &self,
-        caller: &Authorization,
+        check_caller: CallerCheck,
         requests: Streaming<ReadSnapshotRequest>,
     ) -> Result<(u64, ReplyStream<ReadSnapshotReply>), CallError> {
-        check_has_state(&self.group.state)?;
+        self.check_can_send_snapshot()?;
         let permit = self.admit()?;
         let newest = self.group.raft.get_snapshot().await.map_err(|fatal| CallError::internal(fatal.to_string()))?;
         let newest = newest.ok_or_else(|| {
@@ -123,9 +133,9 @@ impl BackupApi {
         })?;
         let index = newest.meta.last_log_id.map_or(0, |id| id.index);
         let outgoing = self.process.peers.common.outgoing_snapshots.clone();
-        let files = self.answer(caller, permit, move |replies| async move {
+        let files = self.answer(check_caller, permit, move |replies| async move {
             let _sending = outgoing.begin();
-            send_files(newest.snapshot, requests, replies).await
+            send_files(newest.snapshot, requests, replies, &outgoing).await
         });
         Ok((index, files))
     }
@@ -140,7 +150,26 @@ impl BackupApi {
         let after =
             asked.after.ok_or_else(|| Malformed::new("after", "is missing: the last entry that the backup has"))?;
         let this = self.clone();
-        Ok(self.answer(caller, permit, move |replies| async move { this.send_log(after, asked.follow, replies).await }))
+        Ok(self.answer(credential_check(caller), permit, move |replies| async move {
+            this.send_log(after, asked.follow, replies).await
+        }))
+    }
+
+    /// Takes a snapshot unless the newest one reaches `index_min`, and returns the snapshot's index.
+    pub async fn prepare_snapshot(&self, index_min: u64, deadline: Instant) -> Result<u64, CallError> {
+        self.check_can_send_snapshot()?;
+        let newest = self.group.raft.metrics().borrow_watched().snapshot;
+        match newest {
+            Some(newest) if newest.index >= index_min => Ok(newest.index),
+            _ if self.group.applied.get() >= index_min => self.group.snapshots.take(deadline).await,
+            _ => Err(CallError::unavailable(reason::STALE, format!("entry {index_min} isn't applied here yet"))),
+        }
+    }
+
+    fn check_can_send_snapshot(&self) -> Result<(), CallError> {
+        check_has_state(&self.group.state)?;
+        let damage = self.group.state.damage().borrow().clone();
+        damage.map_or(Ok(()), |damage| Err(StoreError::Corrupt(damage).into()))
     }
 
     fn admit(&self) -> Result<OwnedSemaphorePermit, CallError> {
@@ -153,7 +182,7 @@ impl BackupApi {
     /// Runs `work` until it is done, the client disconnects or this node stops; its error is the last reply.
     fn answer<T, F>(
         &self,
-        caller: &Authorization,
+        check_caller: CallerCheck,
         permit: OwnedSemaphorePermit,
         work: impl FnOnce(Replies<T>) -> F,
     ) -> ReplyStream<T>
@@ -162,7 +191,7 @@ impl BackupApi {
         F: Future<Output = Result<(), CallError>> + Send + 'static,
     {
         let (replies, answer) = mpsc::channel(REPLIES_AHEAD);
-        let work = work(Replies { sender: replies.clone(), caller: caller.clone() });
+        let work = work(Replies { sender: replies.clone(), check_caller });
         let closing = self.process.clients.stop.clone();
         let task = self.process.clients.tracker.spawn(async move {
             let _permit = permit;
@@ -274,12 +303,13 @@ async fn send_files(
     snapshot: SnapshotData,
     mut requests: Streaming<ReadSnapshotRequest>,
     replies: Replies<ReadSnapshotReply>,
+    outgoing: &OutgoingSnapshots,
 ) -> Result<(), CallError> {
     while let Ok(request) = timeout(PROGRESS_LIMIT, requests.message()).await {
         // A client whose stream broke gets no response.
         let Ok(Some(ReadSnapshotRequest { file, offset })) = request else { return Ok(()) };
         if file.is_empty() {
-            let timestamp = snapshot.timestamp().await?;
+            let timestamp = snapshot.timestamp().await.inspect_err(|_| outgoing.refused.notify_one())?;
             push(&replies, ReadSnapshotReply { manifest: snapshot.manifest(), timestamp, ..Default::default() })
                 .await?;
         } else {
@@ -316,7 +346,7 @@ async fn send_file(
 
 /// Sends one reply, if the caller's credential is still valid. Fails if the caller doesn't take the reply in time.
 async fn push<T>(replies: &Replies<T>, reply: T) -> Result<(), CallError> {
-    replies.caller.check_credential()?;
+    (replies.check_caller)()?;
     // A client that disconnects ends the call by itself ([`BackupApi::answer`]).
     timeout(PROGRESS_LIMIT, replies.sender.send(Ok(reply))).await.map(drop).map_err(|_| stuck())
 }

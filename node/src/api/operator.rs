@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     authentication::{authorization_for_change, forward_for, valid_authorization_of},
-    backup::{BackupApi, ReplyStream},
+    backup::{BackupApi, ReplyStream, credential_check},
     deadline,
     status::to_status,
     verification_deadline,
@@ -33,6 +33,7 @@ use crate::{
     health::Health,
     peers::{Link, Purpose, envelope},
     process::Process,
+    repair::recent_repairs_count,
 };
 
 #[derive(Clone)]
@@ -109,6 +110,8 @@ impl Operator for OperatorApi {
             log_time_ahead_ms: self.process.clock_skew.log_time_ahead().as_millis() as u64,
             metrics_port: self.metrics_port.into(),
             highest_node_id: self.group.state.highest_node_id(),
+            state_damage: self.group.state.damage().borrow().clone().unwrap_or_default(),
+            recent_repairs_count: recent_repairs_count(&self.process, &self.group.repair) as u32,
         }))
     }
 
@@ -332,7 +335,8 @@ impl Operator for OperatorApi {
     ) -> Result<Response<Self::ReadSnapshotStream>, Status> {
         let access = valid_authorization_of(&request)?;
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let (index, replies) = self.backup.snapshot(&access, request.into_inner()).await.map_err(to_status)?;
+        let (index, replies) =
+            self.backup.snapshot(credential_check(&access), request.into_inner()).await.map_err(to_status)?;
         let detail = format!("as of entry {index}");
         self.group.administration.record_reading(&actor(&access), "snapshot read", detail, deadline).await;
         Ok(Response::new(replies))

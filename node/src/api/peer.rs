@@ -15,8 +15,9 @@ use jangbu_proto::{
     batch::{Batch, RepliesBuilder},
     cluster::v1::{
         Accepted, AppendReply, AppendRequest, AuditRecord, ConditionReply, ConditionRequest, DigestAt, DigestsReply,
-        DigestsRequest, ForwardReply, ForwardRequest, ReadIndexReply, ReadIndexRequest, RecordRequest, SnapshotMessage,
-        SnapshotReply, TransferLeaderReply, TransferLeaderRequest, VoteReply, VoteRequest, peer_server::Peer,
+        DigestsRequest, ForwardReply, ForwardRequest, PrepareSnapshotReply, PrepareSnapshotRequest, ReadIndexReply,
+        ReadIndexRequest, ReadSnapshotReply, ReadSnapshotRequest, RecordRequest, SnapshotMessage, SnapshotReply,
+        TransferLeaderReply, TransferLeaderRequest, VoteReply, VoteRequest, peer_server::Peer,
         transfer_leader_reply::Outcome as Transferred,
     },
     reason,
@@ -33,11 +34,19 @@ use tokio::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{authentication::peer_identity_of, status::to_status, time_left};
+use super::{
+    authentication::peer_identity_of,
+    backup::{BackupApi, ReplyStream},
+    status::to_status,
+    time_left,
+};
 use crate::{
     error::CallError,
     group::Group,
-    peers::{append, convert, envelope::PeerIdentity},
+    peers::{
+        append, convert,
+        envelope::{self, PeerIdentity},
+    },
     process::Process,
 };
 
@@ -45,12 +54,14 @@ use crate::{
 pub struct PeerApi {
     pub process: Arc<Process>,
     pub group: Arc<Group>,
+    pub backup: BackupApi,
 }
 
 #[tonic::async_trait]
 impl Peer for PeerApi {
     type AppendStream = BoxStream<'static, Result<AppendReply, Status>>;
     type InstallSnapshotStream = BoxStream<'static, Result<SnapshotReply, Status>>;
+    type ReadSnapshotStream = ReplyStream<ReadSnapshotReply>;
     type ReadIndexStreamStream = BoxStream<'static, Result<ReadIndexReply, Status>>;
     type ForwardStreamStream = BoxStream<'static, Result<ForwardReply, Status>>;
 
@@ -191,15 +202,15 @@ impl Peer for PeerApi {
         let request = request.into_inner();
         self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
 
-        let digests = self.group.state.digests().into_iter();
-        let digests =
-            digests.map(|(log_index, digest)| DigestAt { log_index, digest: digest.to_vec().into() }).collect();
+        let to_wire = |(log_index, digest): (u64, [u8; 16])| DigestAt { log_index, digest: digest.to_vec().into() };
+        let digests = self.group.state.digests().into_iter().map(to_wire).collect();
         let membership = *self.group.raft.server_metrics().borrow_watched().membership_config.log_id();
         let membership = membership.as_ref().map(convert::log_id_to_wire);
         let disk = self.group.disk_space.report();
         let clock_ns = self.process.clock_skew.read().time_ns;
         Ok(Response::new(DigestsReply {
             digests,
+            applied: Some(to_wire(self.group.state.applied_digest())),
             clock_ns,
             membership,
             is_disk_low: disk.is_low,
@@ -221,6 +232,34 @@ impl Peer for PeerApi {
             reaches_leader: self.process.peers.reaches_leader(from),
             is_restoring_snapshot: self.group.snapshot_reception.is_in_progress(),
         }))
+    }
+
+    async fn prepare_snapshot(
+        &self,
+        request: Request<PrepareSnapshotRequest>,
+    ) -> Result<Response<PrepareSnapshotReply>, Status> {
+        let deadline = self.deadline(&request);
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
+        self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
+        if request.was_refused {
+            self.process.peers.common.outgoing_snapshots.refused.notify_one();
+        }
+        let log_index = self.backup.prepare_snapshot(request.index_min, deadline).await.map_err(to_status)?;
+        Ok(Response::new(PrepareSnapshotReply { log_index }))
+    }
+
+    async fn read_snapshot(
+        &self,
+        request: Request<Streaming<ReadSnapshotRequest>>,
+    ) -> Result<Response<Self::ReadSnapshotStream>, Status> {
+        let envelope = envelope::of_header(request.metadata()).map_err(malformed)?;
+        let check = self.group.envelope_check.clone();
+        let from = check.member(peer_identity_of(&request), Some(&envelope)).map_err(to_status)?;
+        let check_caller = Box::new(move || check.check_member(from));
+        let (index, replies) = self.backup.snapshot(check_caller, request.into_inner()).await.map_err(to_status)?;
+        tracing::info!(peer = from, index, "a peer is reading this node's snapshot to repair its state");
+        Ok(Response::new(replies))
     }
 
     async fn record(&self, request: Request<RecordRequest>) -> Result<Response<AuditRecord>, Status> {

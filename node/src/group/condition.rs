@@ -14,7 +14,10 @@ use std::{
 use futures_util::{Stream, StreamExt as _, future::ready, stream::FuturesUnordered};
 use jangbu_proto::cluster::v1::{ConditionReply, ConditionRequest, Fitness};
 use jangbu_raft_store::{LogStats, panics::poisoned, type_config::StoredMembership};
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 use crate::{
     peers::{Peers, Purpose},
@@ -29,6 +32,7 @@ const SUSPECT_FOR: Duration = Duration::from_secs(30);
 pub struct Condition {
     process: Arc<Process>,
     log: LogStats,
+    damage: watch::Receiver<Option<String>>,
     findings: Mutex<Findings>,
 }
 
@@ -54,8 +58,8 @@ pub struct Findings {
 }
 
 impl Condition {
-    pub fn new(process: Arc<Process>, log: LogStats) -> Self {
-        Self { process, log, findings: Mutex::default() }
+    pub fn new(process: Arc<Process>, log: LogStats, damage: watch::Receiver<Option<String>>) -> Self {
+        Self { process, log, damage, findings: Mutex::default() }
     }
 
     pub fn findings(&self) -> MutexGuard<'_, Findings> {
@@ -67,6 +71,8 @@ impl Condition {
         let storage_lag = self.log.unsynced_for().max(self.findings().apply_lag);
         if self.process.clock_skew.is_wrong() || storage_lag > self.process.peers.common.timings.disk_hang() {
             Fitness::Unfit
+        } else if self.damage.borrow().is_some() {
+            Fitness::Damaged
         } else if *self.process.draining.borrow() {
             Fitness::Draining
         } else if self.has_stepped_down_within(SUSPECT_FOR) {

@@ -68,7 +68,7 @@ impl Digests {
         let mut disks = BTreeMap::new();
         for (id, node) in members.iter().filter(|(id, _)| **id != self.peers.common.identity.node_id) {
             let asked = Instant::now();
-            if let Some(reply) = self.ask(*id, node).await {
+            if let Some(reply) = ask(&self.peers, *id, node).await {
                 if let Some(offset) = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed()) {
                     offsets.insert(*id, offset);
                 }
@@ -118,24 +118,25 @@ impl Digests {
             |id: u64| id == self.peers.common.identity.node_id || membership.voter_ids().any(|voter| voter == id);
         membership.nodes().filter(|(id, _)| counts(**id)).map(|(id, node)| (*id, node.clone())).collect()
     }
+}
 
-    async fn ask(&self, id: u64, node: &NodeInfo) -> Option<DigestsReply> {
-        let link = self.peers.link(id, node, Purpose::Control);
-        let request = DigestsRequest { envelope: Some(link.envelope()) };
-        let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?;
-        match reply {
-            Ok(reply) => Some(reply.into_inner()),
-            Err(status) => {
-                // Learners send no other requests: a refusal here is how a removed one learns of its removal.
-                link.note_refusal(&status);
-                None
-            }
+/// Asks a peer for its digests. Returns `None` unless the peer responds in time.
+pub async fn ask(peers: &Peers, id: u64, node: &NodeInfo) -> Option<DigestsReply> {
+    let link = peers.link(id, node, Purpose::Control);
+    let request = DigestsRequest { envelope: Some(link.envelope()) };
+    let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?;
+    match reply {
+        Ok(reply) => Some(reply.into_inner()),
+        Err(status) => {
+            // Learners send no other requests: a refusal here is how a removed one learns of its removal.
+            link.note_refusal(&status);
+            None
         }
     }
 }
 
 /// Returns the digests of a reply by log index, or `None` if one of them has the wrong length.
-fn digests_of(reply: DigestsReply) -> Option<BTreeMap<u64, Digest>> {
+pub fn digests_of(reply: DigestsReply) -> Option<BTreeMap<u64, Digest>> {
     reply.digests.into_iter().map(|at| Some((at.log_index, at.digest[..].try_into().ok()?))).collect()
 }
 

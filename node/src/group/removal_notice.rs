@@ -1,18 +1,14 @@
-//! Handles two notices from peers: that this node was removed, and that its snapshot is unusable.
+//! Stops this node when it learns that it was removed from the cluster.
 //!
 //! A removed node may never find its removal in its own log, because the leader stops sending it entries. When it next
 //! calls a peer, as for a vote, the peer refuses and names the committed membership that excludes the node. The node
 //! then exits. It also exits if it has applied its own removal.
 //!
-//! If a peer can't open this node's snapshot, this node's files may be damaged. The node verifies them, and takes a new
-//! snapshot if they are intact.
-//!
 //! Invariants
 //! * A notice of removal ends this node only if it comes from the same cluster, and names a committed membership that
 //!   is newer than every membership in this node's log. A removal is final, because node ids are never used again.
-//! * A notice of an unusable snapshot stops this node only if the node itself finds damage in its files.
 //!
-//! Not here: where the notices come from (`peers/envelope.rs`, `peers/snapshot_sender.rs`).
+//! Not here: where the notices come from (`peers/envelope.rs`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -58,10 +54,6 @@ impl NoticeHandler {
                         Some(format!("reported by node {by}"))
                     }
                     Some(PeerNotice::Removed { .. }) => None,
-                    Some(PeerNotice::SnapshotUnusable { by }) => {
-                        self.verify_state(by).await;
-                        None
-                    }
                     None => return,
                 },
                 _ = ticks.tick() => {
@@ -101,17 +93,6 @@ impl NoticeHandler {
             );
         }
         self.moved = moved;
-    }
-
-    /// Verifies all that is stored here. Damage stops the replica. If there is none, only the snapshot was damaged: a
-    /// new one is taken.
-    async fn verify_state(&self, by: u64) {
-        tracing::warn!(peer = by, "a peer can't open this node's snapshot: verifying everything stored here");
-        if self.state.scrub().await.is_ok() {
-            tracing::info!("the state is intact; taking a new snapshot");
-            // A Raft core that has stopped ends the process elsewhere.
-            let _ = self.raft.trigger().snapshot().await;
-        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Decides when to take a snapshot, and how much of the log to purge afterwards.
 //!
-//! A snapshot is taken when the log has grown by a configured number of bytes, on request, or when a peer has refused
-//! the last snapshot. openraft's own policy isn't used because it counts entries, and an entry may hold one transfer or
+//! A snapshot is taken when the log has grown by a configured number of bytes, on request, or when the scrubber has
+//! found damage. openraft's own policy isn't used because it counts entries, and an entry may hold one transfer or
 //! eight thousand.
 //!
 //! A purge keeps some of the entries that the snapshot covers, so that a peer that was briefly away can catch up from
@@ -26,7 +26,6 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt;
 use jangbu_proto::reason;
 use jangbu_raft_store::{LogStats, Raft};
 use openraft::async_runtime::WatchReceiver;
@@ -99,7 +98,7 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Triggers a snapshot whenever the log has grown enough, or a peer has refused the last one, until Raft stops.
+    /// Triggers a snapshot whenever the log has grown enough, until Raft stops.
     async fn take_when_due(&self) {
         let mut ticks = interval(CHECK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -107,13 +106,6 @@ impl SnapshotSchedule {
         let mut position_at_last_snapshot = 0;
         loop {
             ticks.tick().await;
-            // Checked once a tick, so that a peer that refuses every snapshot doesn't keep the disk busy.
-            if transfers.refused.notified().now_or_never().is_some() {
-                tracing::warn!("a peer refused the snapshot that it was sent; taking another");
-                if self.raft.trigger().snapshot().await.is_err() {
-                    return;
-                }
-            }
             let log_bytes = self.log.bytes_unpurged();
             let position = self.log.position();
             // Entries that are kept behind the last snapshot don't count twice, and purged entries don't count at all.

@@ -1,5 +1,5 @@
-//! Transfers the leadership to a fitter voter while this node is draining, has a wrong clock, or holds the cluster
-//! back.
+//! Transfers the leadership to a fitter voter while this node is draining, has a wrong clock or a damaged state, or
+//! holds the cluster back.
 //!
 //! Such a node can still win an election, because it may be the only available node that has all committed entries. It
 //! then transfers the leadership again, once another voter has caught up.
@@ -33,6 +33,7 @@ pub struct StepDown {
     pub clock_is_wrong: watch::Receiver<bool>,
     pub holds_cluster_back: watch::Receiver<bool>,
     pub draining: watch::Receiver<bool>,
+    pub damage: watch::Receiver<Option<String>>,
     pub condition: Arc<Condition>,
     pub membership: Arc<Membership>,
     pub leadership: watch::Receiver<Leadership>,
@@ -44,6 +45,7 @@ impl StepDown {
         let mut wrong = self.clock_is_wrong.clone();
         let mut holds_back = self.holds_cluster_back.clone();
         let mut draining = self.draining.clone();
+        let mut damage = self.damage.clone();
         let mut leadership = self.leadership.clone();
         loop {
             tokio::select! {
@@ -51,6 +53,7 @@ impl StepDown {
                 changed = wrong.changed() => if changed.is_err() { return },
                 changed = holds_back.changed() => if changed.is_err() { return },
                 changed = draining.changed() => if changed.is_err() { return },
+                changed = damage.changed() => if changed.is_err() { return },
                 changed = leadership.changed() => if changed.is_err() { return },
                 () = self.step_down_if_unfit() => {}
             }
@@ -59,16 +62,26 @@ impl StepDown {
 
     /// Makes one attempt to transfer the leadership, and pauses. Never returns if this node needn't step down.
     async fn step_down_if_unfit(&self) {
-        let is_unfit = *self.clock_is_wrong.borrow() || *self.holds_cluster_back.borrow();
-        let has_reason = is_unfit || *self.draining.borrow();
-        if !(has_reason && self.leadership.borrow().is_here()) {
+        let own_fitness = self.own_fitness();
+        if own_fitness == Fitness::Fit || !self.leadership.borrow().is_here() {
             return std::future::pending().await;
         }
-        let own_fitness = if is_unfit { Fitness::Unfit } else { Fitness::Draining };
         if let Err(error) = self.transfer_to_fitter_voter(own_fitness).await {
             tracing::debug!(%error, "the leadership can't be transferred yet");
         }
         sleep(RETRY_PAUSE).await;
+    }
+
+    fn own_fitness(&self) -> Fitness {
+        if *self.clock_is_wrong.borrow() || *self.holds_cluster_back.borrow() {
+            Fitness::Unfit
+        } else if self.damage.borrow().is_some() {
+            Fitness::Damaged
+        } else if *self.draining.borrow() {
+            Fitness::Draining
+        } else {
+            Fitness::Fit
+        }
     }
 
     async fn transfer_to_fitter_voter(&self, own_fitness: Fitness) -> Result<(), CallError> {

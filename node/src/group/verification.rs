@@ -74,8 +74,7 @@ impl Verifier {
 
     async fn scrub(&self, deadline: Instant) -> Result<Scrubbed, CallError> {
         let scrubbed = timeout_at(deadline, self.state.scrub()).await.map_err(|_| {
-            let message =
-                "the deep verification exceeded the deadline; it continues, and the node stops if it finds damage";
+            let message = "the deep verification exceeded the deadline; it continues, and the node reports any damage";
             CallError::unavailable(reason::STALE, message)
         })?;
         Ok(scrubbed?)

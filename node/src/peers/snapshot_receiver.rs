@@ -78,10 +78,7 @@ impl SnapshotReception {
         self.receive_files(from, &mut messages, &mut incoming).await?;
 
         let finished = log_while_loading("the snapshot to verify it", incoming.finish()).await;
-        if matches!(finished, Err(ReceiveError::Unusable(_))) {
-            self.process.metrics.snapshots_refused.inc();
-        }
-        let snapshot = finished.map_err(receive_error)?;
+        let snapshot = finished.map_err(|error| self.refuse(error))?;
 
         self.envelope_check.check_replica(from)?;
         let install = self.raft.install_full_snapshot(vote, snapshot);
@@ -120,12 +117,19 @@ impl SnapshotReception {
             self.envelope_check.check_replica(from)?;
             match message {
                 Sent::Chunk(chunk) => {
-                    incoming.write(&chunk.file, chunk.offset, chunk.data).await.map_err(receive_error)?;
+                    incoming.write(&chunk.file, chunk.offset, chunk.data).await.map_err(|error| self.refuse(error))?;
                 }
                 Sent::End(SnapshotEnd {}) => return Ok(()),
                 Sent::Offer(_) => return Err(Malformed::new("message", "a second offer").into()),
             }
         }
+    }
+
+    fn refuse(&self, error: ReceiveError) -> CallError {
+        if error.is_senders_fault() {
+            self.process.metrics.snapshots_refused.inc();
+        }
+        receive_error(error)
     }
 
     async fn next(&self, messages: &mut Streaming<SnapshotMessage>) -> Result<Sent, CallError> {

@@ -8,9 +8,9 @@
 //! The receiver requests only what it lacks, so an interrupted transfer of the same snapshot resumes.
 //!
 //! Invariants
-//! * After the receiver reports that it can't open a snapshot, this node verifies its own files, and offers the same
-//!   snapshot again only after `OFFER_AGAIN_AFTER`. If the receiver finds a damaged file, this node takes another
-//!   snapshot.
+//! * A node whose state is known to be damaged offers no snapshot.
+//! * After the receiver refuses a snapshot, this node verifies its own files (`group/scrubber.rs`). A snapshot that the
+//!   receiver can't open is offered again only after `OFFER_AGAIN_AFTER`.
 //! * Read replicas get their snapshots one at a time, and get no chunk while another member receives a snapshot. No
 //!   other member waits for them. Their refusals cause neither a verification nor another snapshot.
 //! * A transfer without progress ends after `snapshot_progress_timeout`. Where the receiver reads all files before it
@@ -34,7 +34,7 @@ use jangbu_proto::{
     },
     reason,
 };
-use jangbu_raft_store::{SnapshotData, TypeConfig, Vote};
+use jangbu_raft_store::{SnapshotData, StoreError, TypeConfig, Vote};
 use openraft::{
     errors::{RPCError, StreamingError, Unreachable},
     raft::SnapshotResponse,
@@ -83,7 +83,7 @@ type Failure = StreamingError<TypeConfig>;
 #[derive(Default)]
 pub struct OutgoingSnapshots {
     transfers: Mutex<Transfers>,
-    /// This is notified when a peer refuses a snapshot because a file is damaged. That peer needs a new snapshot.
+    /// This is notified when a snapshot can't be read, or a peer refuses it as damaged. It wakes the scrubber.
     pub refused: Notify,
     /// A transfer to a read replica holds this lock.
     read_replica_turn: tokio::sync::Mutex<()>,
@@ -148,6 +148,9 @@ pub async fn send(
     vote: Vote,
     snapshot: SnapshotData,
 ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
+    if snapshot.is_of_damaged_state() {
+        return Err(Unreachable::from_string("this node's state is damaged").into());
+    }
     let manifest = snapshot.manifest();
     if link.unusable_snapshot().as_ref() == Some(&manifest) {
         return Err(Unreachable::from_string("the peer can't open this snapshot").into());
@@ -259,6 +262,9 @@ impl Transfer {
                 self.link.common.outgoing_snapshots.urgent.closed().await;
             }
             let data = snapshot.read(&want.file, offset, CHUNK_BYTES).await;
+            if data.as_ref().is_err_and(StoreError::is_lost_data) {
+                self.link.common.outgoing_snapshots.refused.notify_one();
+            }
             let data = data.map_err(|error| network_error(format!("reading the snapshot: {error}")))?;
             if data.is_empty() {
                 return Ok(());
@@ -297,10 +303,11 @@ impl Transfer {
 
     fn note_refusal(&self, status: &tonic::Status) {
         let is_damaged = status.code() == Code::InvalidArgument;
-        if reason::details(status).reason == reason::SNAPSHOT_UNUSABLE || (is_damaged && self.link.is_read_replica) {
+        let is_unusable = reason::details(status).reason == reason::SNAPSHOT_UNUSABLE;
+        if is_unusable || (is_damaged && self.link.is_read_replica) {
             self.link.note_unusable_snapshot(self.manifest.clone(), OFFER_AGAIN_AFTER);
-        } else if is_damaged {
-            // The same file would be refused again: the peer needs another snapshot.
+        }
+        if (is_unusable || is_damaged) && !self.link.is_read_replica {
             self.link.common.outgoing_snapshots.refused.notify_one();
         }
     }

@@ -63,15 +63,15 @@ macro_rules! runbook {
 const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "README" "faulty-entry" "new-addresses"
     "JangbuBackupStale" "JangbuBackupStopped" "JangbuCertificateExpires" "JangbuClockDrift" "JangbuClockSkewExceeded"
-    "JangbuClusterLost" "JangbuControllerDown" "JangbuControllerProblem" "JangbuDiskAlmostFull" "JangbuDiskFilling"
-    "JangbuDiskSlow" "JangbuDiskStalled" "JangbuFileDescriptorsHigh" "JangbuFraudBehind" "JangbuFraudBudgetExhausted"
-    "JangbuFraudFreezeOverdue" "JangbuIdFiltersFilling" "JangbuInternalErrors" "JangbuLeaderChanges"
-    "JangbuLimitReached" "JangbuLogLinesLost" "JangbuLogNotPurged" "JangbuLogTimeAhead" "JangbuMemoryHigh"
-    "JangbuNearCapacity" "JangbuNoLeader" "JangbuNoSpaceForSnapshot" "JangbuNodeDown" "JangbuNodeNotReady"
-    "JangbuOidcAuthorsFilling" "JangbuOidcKeysStale" "JangbuPaymentsSlow" "JangbuPaymentsStalled"
+    "JangbuClusterLost" "JangbuControllerDown" "JangbuControllerProblem" "JangbuDamageRepaired" "JangbuDiskAlmostFull"
+    "JangbuDiskFilling" "JangbuDiskSlow" "JangbuDiskStalled" "JangbuFileDescriptorsHigh" "JangbuFraudBehind"
+    "JangbuFraudBudgetExhausted" "JangbuFraudFreezeOverdue" "JangbuIdFiltersFilling" "JangbuInternalErrors"
+    "JangbuLeaderChanges" "JangbuLimitReached" "JangbuLogLinesLost" "JangbuLogNotPurged" "JangbuLogTimeAhead"
+    "JangbuMemoryHigh" "JangbuNearCapacity" "JangbuNoLeader" "JangbuNoSpaceForSnapshot" "JangbuNodeDown"
+    "JangbuNodeNotReady" "JangbuOidcAuthorsFilling" "JangbuOidcKeysStale" "JangbuPaymentsSlow" "JangbuPaymentsStalled"
     "JangbuPublisherBehind" "JangbuQuorumMarginZero" "JangbuQuotaFilling" "JangbuReplicaBehind" "JangbuReplicasDiverged"
     "JangbuRestarts" "JangbuSheddingPayments" "JangbuSheddingReadsOrImports" "JangbuSnapshotFilesHigh"
-    "JangbuSnapshotRefused" "JangbuTlogBehind" "JangbuUnknownOutcomes" "JangbuUpgradeStalled"
+    "JangbuSnapshotRefused" "JangbuStateDamaged" "JangbuTlogBehind" "JangbuUnknownOutcomes" "JangbuUpgradeStalled"
 };
 
 static ASSETS: LazyLock<BTreeMap<&str, Asset>> = LazyLock::new(|| {

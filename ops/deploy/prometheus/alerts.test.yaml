@@ -217,6 +217,30 @@ tests:
               runbook_url: docs/operating/runbook/JangbuSnapshotRefused.md
       - { alertname: JangbuSnapshotRefused, eval_time: 70m, exp_alerts: [] }
 
+  - name: damage that lasts is critical, and a repair is a warning
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_state_damaged{job="jangbu",node="2"}', values: '1x20 0x10' }
+      - { series: 'jangbu_state_repairs_recent{job="jangbu",node="2"}', values: '0x20 1x10' }
+    alert_rule_test:
+      - { alertname: JangbuStateDamaged, eval_time: 10m, exp_alerts: [] }
+      - { alertname: JangbuDamageRepaired, eval_time: 10m, exp_alerts: [] }
+      - alertname: JangbuStateDamaged
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: jangbu, node: "2" }
+            exp_annotations:
+              summary: "the state of node 2 of jangbu is damaged, and not repaired yet"
+              runbook_url: docs/operating/runbook/JangbuStateDamaged.md
+      - { alertname: JangbuStateDamaged, eval_time: 25m, exp_alerts: [] }
+      - alertname: JangbuDamageRepaired
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu, node: "2" }
+            exp_annotations:
+              summary: "node 2 of jangbu has repaired damaged data; check its disk"
+              runbook_url: docs/operating/runbook/JangbuDamageRepaired.md
+
   - name: internal errors fire at once, refused payments never
     interval: 30s
     input_series:

@@ -22,8 +22,12 @@ pub enum StoreError {
     #[error("damaged data in {} at byte {offset}: {reason}. This replica must not vote or serve with it. {advice}", path.display())]
     Damaged { path: PathBuf, offset: u64, reason: String, advice: &'static str },
 
-    /// Durable data of the state is missing or not what was written. The state's values have keys rather than offsets
-    /// in a file.
+    /// A file of the state is missing or unreadable, or doesn't match its checksums. A node repairs such a state.
+    #[error("damaged state: {0}")]
+    Corrupt(String),
+
+    /// The state's values match their checksums, but can't be decoded or contradict each other. The cause may be a bug
+    /// that all replicas share, so a node doesn't repair such a state.
     #[error("damaged state: {0}. This replica must not serve with it. {REPLACE_ADVICE}")]
     DamagedState(String),
 
@@ -64,6 +68,15 @@ impl StoreError {
         ))
     }
 
+    /// Returns whether stored data is gone or has changed, as opposed to a lack of space, memory or permissions.
+    pub fn is_lost_data(&self) -> bool {
+        match self {
+            Self::Corrupt(_) | Self::Damaged { .. } => true,
+            Self::Io { source, .. } => source.kind() == io::ErrorKind::NotFound,
+            _ => false,
+        }
+    }
+
     pub fn damaged(path: impl Into<PathBuf>, offset: u64, reason: impl Into<String>) -> Self {
         Self::Damaged { path: path.into(), offset, reason: reason.into(), advice: REPLACE_ADVICE }
     }
@@ -93,7 +106,7 @@ impl Fatal {
         self.0.send_if_modified(|cause| {
             let first = cause.is_none();
             if first {
-                tracing::error!(%error, "fatal storage error; the process must exit");
+                tracing::error!(%error, "fatal storage error; the store has stopped");
                 *cause = Some(error);
             }
             first
@@ -103,6 +116,11 @@ impl Fatal {
 
     pub fn cause(&self) -> Option<Arc<StoreError>> {
         self.0.borrow().clone()
+    }
+
+    /// Returns whether any clone of this value exists. Each part of an open store holds one.
+    pub fn has_clones(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 
     /// Fails if a fatal error was raised.

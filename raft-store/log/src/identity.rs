@@ -139,6 +139,11 @@ impl DataDirectory {
         }
     }
 
+    /// Returns whether a clone of this value also keeps the directory locked.
+    pub fn has_clones(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
     fn get(&self) -> Option<Identity> {
         *self.0.identity.lock().expect("only copies are made under this lock")
     }

@@ -98,6 +98,10 @@ impl MemoryEngines {
 }
 
 impl EngineFactory for MemoryEngines {
+    fn create(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
+        self.open(dir)
+    }
+
     fn open(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
         let image = read_image(self.vfs.as_ref(), dir)?;
         let has_checkpoint = image.is_some();
@@ -108,12 +112,15 @@ impl EngineFactory for MemoryEngines {
             began_as_checkpoint: has_checkpoint,
         });
         if state.began_as_checkpoint && !has_checkpoint {
-            return Err(StoreError::damaged(dir.join(MANIFEST_FILE), 0, "the file is missing"));
+            return Err(StoreError::Corrupt(format!("{} is missing", dir.join(MANIFEST_FILE).display())));
         }
         Ok(self.engine_over(state.rows.clone()))
     }
 
     fn open_read_only(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
+        if self.states().contains_key(dir) {
+            return self.open(dir);
+        }
         let image = read_image(self.vfs.as_ref(), dir)?.unwrap_or_default();
         Ok(self.engine_over(Arc::new(RwLock::new(image))))
     }
@@ -346,7 +353,7 @@ fn read_image(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Image>, StoreError> {
     let path = dir.join(String::from_utf8_lossy(&name).as_ref());
     match decode_image(&read(&path)?) {
         Some(image) => Ok(Some(image)),
-        None => Err(StoreError::damaged(&path, 0, "the image doesn't match its checksum")),
+        None => Err(StoreError::Corrupt(format!("{} doesn't match its checksum", path.display()))),
     }
 }
 

@@ -11,18 +11,18 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
-use jangbu_raft_log::error::{REPLACE_ADVICE, StoreError};
+use jangbu_raft_log::error::StoreError;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRawIterator, ErrorKind,
     FlushOptions, IngestExternalFileOptions, Options, ReadOptions, SstFileWriter, WriteOptions, checkpoint::Checkpoint,
 };
 
-use super::{Change, Engine, EngineFactory, Row, RowRef, Rows, Staged, Usage, Visit, WriteBatch};
+use super::{Change, DAMAGE_MARKER, Engine, EngineFactory, Row, RowRef, Rows, Staged, Usage, Visit, WriteBatch};
 use crate::schema::Family;
 
 /// The size of a memtable. It is far above what one flush writes (about 30 MiB per 256 k events), so that RocksDB never
@@ -94,12 +94,20 @@ impl RocksEngines {
 }
 
 impl RocksEngines {
-    fn families(&self) -> impl IntoIterator<Item = ColumnFamilyDescriptor> {
+    fn families(&self, compacts: bool) -> impl IntoIterator<Item = ColumnFamilyDescriptor> {
         Family::ALL.map(|family| {
             let mut options = family_options(family, &self.cache);
-            options.set_disable_auto_compactions(!self.compacts);
+            options.set_disable_auto_compactions(!compacts);
             ColumnFamilyDescriptor::new(family.name(), options)
         })
+    }
+
+    fn open_with(&self, options: &Options, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
+        let is_damaged = dir.join(DAMAGE_MARKER).exists();
+        let db = DB::open_cf_descriptors(options, dir, self.families(self.compacts && !is_damaged))
+            .map_err(|error| failed("opening the state", dir, error))?;
+        clear_staged(&dir.join(STAGED_DIR))?;
+        Ok(Arc::new(RocksEngine { is_compaction_paused: is_damaged.into(), ..self.engine(db, dir) }))
     }
 
     fn engine(&self, db: DB, dir: &Path) -> RocksEngine {
@@ -109,6 +117,7 @@ impl RocksEngines {
             cache: self.cache.clone(),
             staged_count: AtomicU64::new(0),
             rows: Mutex::default(),
+            is_compaction_paused: AtomicBool::new(false),
         }
     }
 }
@@ -120,19 +129,29 @@ impl std::fmt::Debug for RocksEngine {
 }
 
 impl EngineFactory for RocksEngines {
+    fn create(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
+        let mut options = database_options(self.open_files_max);
+        options.create_if_missing(true);
+        options.create_missing_column_families(true);
+        self.open_with(&options, dir)
+    }
+
     fn open(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
-        let db = DB::open_cf_descriptors(&database_options(self.open_files_max), dir, self.families())
-            .map_err(|error| failed("opening the state", dir, error))?;
-        clear_staged(&dir.join(STAGED_DIR))?;
-        Ok(Arc::new(self.engine(db, dir)))
+        self.open_with(&database_options(self.open_files_max), dir)
     }
 
     fn open_read_only(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
         let mut options = Options::default();
         options.set_max_open_files(self.open_files_max / 2);
         options.set_skip_stats_update_on_db_open(true);
-        let db = DB::open_cf_descriptors_read_only(&options, dir, self.families(), false)
-            .map_err(|error| failed("opening the checkpoint", dir, error))?;
+        let db =
+            DB::open_cf_descriptors_read_only(&options, dir, self.families(false), false).map_err(
+                |error| match error.kind() {
+                    // A truncated manifest may not list all column families.
+                    ErrorKind::InvalidArgument => corrupt("opening", dir, &error),
+                    _ => read_failed("opening", dir, error),
+                },
+            )?;
         Ok(Arc::new(self.engine(db, dir)))
     }
 
@@ -141,8 +160,6 @@ impl EngineFactory for RocksEngines {
 
 fn database_options(open_files_max: i32) -> Options {
     let mut options = Options::default();
-    options.create_if_missing(true);
-    options.create_missing_column_families(true);
     // All families must become durable together. Without a write-ahead log, only an atomic flush ensures that.
     options.set_atomic_flush(true);
     // Closing the database must be like a crash: nothing becomes durable except by our own flush.
@@ -216,6 +233,7 @@ pub struct RocksEngine {
     /// The buffer of the batch that is being written. It is reused, so that a flush needn't get tens of megabytes of
     /// zeroed memory from the operating system.
     rows: Mutex<rocksdb::WriteBatch>,
+    is_compaction_paused: AtomicBool,
 }
 
 impl RocksEngine {
@@ -227,11 +245,15 @@ impl RocksEngine {
         failed(doing, &self.dir, error)
     }
 
+    fn read_failed(&self, error: rocksdb::Error) -> StoreError {
+        read_failed("reading", &self.dir, error)
+    }
+
     /// Returns a copy of the iterator's current row, or `None` if the iterator has run out of rows.
     fn row(&self, iterator: &DBRawIterator<'_>) -> Result<Option<Row>, StoreError> {
         match iterator.item() {
             Some((key, value)) => Ok(Some((key.to_vec(), Bytes::copy_from_slice(value)))),
-            None => iterator.status().map(|()| None).map_err(|error| self.failed("reading", error)),
+            None => iterator.status().map(|()| None).map_err(|error| self.read_failed(error)),
         }
     }
 }
@@ -253,25 +275,40 @@ impl Rows for RocksRows<'_> {
         }
         // An exhausted iterator must not be advanced, even if this method is called again.
         self.must_advance = false;
-        self.iterator.status().map(|()| None).map_err(|error| self.engine.failed("reading", error))
+        self.iterator.status().map(|()| None).map_err(|error| self.engine.read_failed(error))
     }
 }
 
 fn failed(doing: &'static str, dir: &Path, error: rocksdb::Error) -> StoreError {
-    let advice = if error.kind() == ErrorKind::Corruption { format!(". {REPLACE_ADVICE}") } else { String::new() };
-    StoreError::Engine { doing, path: dir.to_owned(), reason: format!("{}{advice}", error.into_string()) }
+    if error.kind() == ErrorKind::Corruption || error.as_ref().contains("No such file or directory") {
+        return corrupt(doing, dir, &error);
+    }
+    StoreError::Engine { doing, path: dir.to_owned(), reason: error.into_string() }
+}
+
+/// Converts the error of a read, for which `EIO` means an unreadable sector. RocksDB reports only the error's text.
+fn read_failed(doing: &'static str, dir: &Path, error: rocksdb::Error) -> StoreError {
+    // A table with a damaged footer can look like one of an unknown format.
+    if error.kind() == ErrorKind::NotSupported || error.as_ref().contains("Input/output error") {
+        return corrupt(doing, dir, &error);
+    }
+    failed(doing, dir, error)
+}
+
+fn corrupt(doing: &str, dir: &Path, error: &rocksdb::Error) -> StoreError {
+    StoreError::Corrupt(format!("{doing} {}: {error}", dir.display()))
 }
 
 impl Engine for RocksEngine {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let value = self.db.get_pinned_cf(self.family(family), key).map_err(|error| self.failed("reading", error))?;
+        let value = self.db.get_pinned_cf(self.family(family), key).map_err(|error| self.read_failed(error))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn get_many(&self, family: Family, keys: &[&[u8]], visit: &mut Visit<'_>) -> Result<(), StoreError> {
         for keys in keys.chunks(KEYS_PER_READ) {
             for (key, value) in keys.iter().zip(self.db.batched_multi_get_cf(self.family(family), keys, false)) {
-                if let Some(value) = value.map_err(|error| self.failed("reading", error))? {
+                if let Some(value) = value.map_err(|error| self.read_failed(error))? {
                     visit(key, &value)?;
                 }
             }
@@ -369,7 +406,20 @@ impl Engine for RocksEngine {
     }
 
     fn scrub(&self) -> Result<(), StoreError> {
-        self.db.verify_checksum().map_err(|error| self.failed("verifying checksums in", error))
+        self.db.verify_checksum().map_err(|error| self.read_failed(error))
+    }
+
+    fn pause_compaction(&self) {
+        self.is_compaction_paused.store(true, Ordering::Relaxed);
+        for family in Family::ALL {
+            if let Err(error) = self.db.set_options_cf(self.family(family), &[("disable_auto_compactions", "true")]) {
+                tracing::warn!(%error, "failed to pause compaction");
+            }
+        }
+    }
+
+    fn is_compaction_paused(&self) -> bool {
+        self.is_compaction_paused.load(Ordering::Relaxed)
     }
 
     fn usage(&self) -> Usage {

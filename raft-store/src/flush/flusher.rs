@@ -69,7 +69,10 @@ impl Flusher {
         engine.flush()?;
 
         self.merges.delete_retired(engine.as_ref(), &catalogue)?;
-        self.merges.step(engine.as_ref(), &mut catalogue, pairs_counts)?;
+        // Like a compaction, a merge could read a damaged value that no payment needs.
+        if !engine.is_compaction_paused() {
+            self.merges.step(engine.as_ref(), &mut catalogue, pairs_counts)?;
+        }
         catalogue.keep_filters_within(self.filter_budget_bytes);
         self.flushed = Arc::new(FlushedState {
             engine,

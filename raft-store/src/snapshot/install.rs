@@ -12,7 +12,6 @@
 
 use std::{io, path::Path, sync::Arc};
 
-use jangbu_ledger::HashKey;
 use jangbu_raft_log::{
     error::StoreError,
     manifest::{Manifest, hex},
@@ -77,7 +76,7 @@ impl Snapshots {
         let number = self.state_number() + 1;
         let dir = directory.make_state(number)?;
         self.link_files(snapshot, &dir)?;
-        let (state, flusher) = open_state(directory, number, id_filter_bytes, None)?;
+        let (state, flusher) = open_state(directory, number, id_filter_bytes)?;
         check_is_described(&state, snapshot.description(), &dir)?;
 
         // The snapshot is kept before the switch, because the log is purged afterwards, and a follower that lacks those
@@ -110,7 +109,7 @@ impl Snapshots {
 
     /// Links or copies a snapshot's files into another directory: tables are linked, files that the engine may change
     /// are copied. Durable when it returns.
-    fn link_files(&self, snapshot: &SnapshotData, to: &Path) -> Result<(), StoreError> {
+    pub(super) fn link_files(&self, snapshot: &SnapshotData, to: &Path) -> Result<(), StoreError> {
         let directory = &self.shared().directory;
         for file in &snapshot.description().files {
             let from = snapshot.dir().join(&file.name);
@@ -158,14 +157,13 @@ pub(crate) fn try_open(directory: &GroupDirectory, dir: &Path, manifest: &Manife
 }
 
 /// Opens the state in a directory and loads its accounts. Blocks on the disk.
-pub(crate) fn open_state(
+fn open_state(
     directory: &GroupDirectory,
     number: u64,
     id_filter_bytes: usize,
-    new_key: Option<HashKey>,
 ) -> Result<(ReplicaState, Flusher), StoreError> {
     let engine = directory.engines.open(&directory.state(number))?;
-    let (flusher, flushed) = Flusher::new(FlushedState::open(engine, new_key)?, id_filter_bytes)?;
+    let (flusher, flushed) = Flusher::new(FlushedState::open(engine, None)?, id_filter_bytes)?;
     let state = ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed);
     Ok((state, flusher))
 }

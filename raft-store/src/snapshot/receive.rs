@@ -50,6 +50,13 @@ pub enum ReceiveError {
     Store(#[from] StoreError),
 }
 
+impl ReceiveError {
+    /// Returns whether the sender's data is invalid, so that the sender should verify its own files.
+    pub fn is_senders_fault(&self) -> bool {
+        matches!(self, Self::Malformed(_) | Self::Unusable(_))
+    }
+}
+
 /// The response to an offer.
 #[allow(clippy::large_enum_variant, reason = "one for each snapshot that is offered")]
 pub enum OfferResponse {
@@ -103,16 +110,8 @@ impl SnapshotReceiver {
             };
         }
 
-        let snapshots = self.snapshots.clone();
-        let begun = run_blocking(&*self.snapshots.shared().blocking, Lane::Snapshot, move || {
-            Reception::begin(&snapshots, manifest, &offered)
-        });
-        let (reception, wants) = begun.await?;
-        Ok(OfferResponse::Wanted(Box::new(Incoming {
-            reception: Some(reception),
-            wants,
-            snapshots: self.snapshots.clone(),
-        })))
+        let root = self.snapshots.shared().directory.incoming();
+        Ok(OfferResponse::Wanted(Box::new(Incoming::begin(&self.snapshots, root, manifest, offered).await?)))
     }
 }
 
@@ -145,6 +144,18 @@ pub struct Incoming {
 }
 
 impl Incoming {
+    /// Begins or resumes receiving a snapshot into a directory under `root`. Blocks on the disk.
+    pub(super) async fn begin(
+        snapshots: &Snapshots,
+        root: PathBuf,
+        manifest: Manifest,
+        offered: Bytes,
+    ) -> Result<Incoming, ReceiveError> {
+        let begun = snapshots.on_lane(move |snapshots| Reception::begin(snapshots, &root, manifest, &offered));
+        let (reception, wants) = begun.await?;
+        Ok(Incoming { reception: Some(reception), wants, snapshots: snapshots.clone() })
+    }
+
     /// The missing files, each with the offset from which on it is missing.
     pub fn wants(&self) -> Vec<(String, u64)> {
         self.wants.clone()
@@ -169,9 +180,7 @@ impl Incoming {
     pub async fn finish(mut self) -> Result<Snapshot, ReceiveError> {
         self.with_reception(|reception| reception.finish()).await?;
         let reception = self.reception.take().expect("it comes back from every piece of work");
-        let shared = self.snapshots.shared();
-        let snapshot =
-            SnapshotData::new(reception.dir, reception.manifest, shared.directory.clone(), shared.blocking.clone());
+        let snapshot = self.snapshots.data(reception.dir, reception.manifest);
         Ok(Snapshot { meta: snapshot.meta(), snapshot })
     }
 
@@ -212,13 +221,17 @@ impl Reception {
     /// with the offset at which the sender should continue.
     fn begin(
         snapshots: &Snapshots,
+        root: &Path,
         manifest: Manifest,
         offered: &[u8],
     ) -> Result<(Reception, Vec<(String, u64)>), ReceiveError> {
         let directory = snapshots.shared().directory.clone();
-        let dir = directory.incoming().join(manifest.directory_name());
+        if !directory.vfs.exists(root) {
+            directory.io("making", root, create_dir_durable(&*directory.vfs, root))?;
+        }
+        let dir = root.join(manifest.directory_name());
         let mut reception = Reception { directory, dir, manifest, partial: BTreeMap::new() };
-        reception.clear_others(offered)?;
+        reception.clear_others(root, offered)?;
         for info in reception.manifest.files.clone() {
             if let Some(bytes) = reception.missing_from(&info)? {
                 reception.partial.insert(info.name, Partial { bytes, file: None });
@@ -236,10 +249,10 @@ impl Reception {
     }
 
     /// Removes the incoming snapshots with another manifest, and creates this snapshot's directory if it is missing.
-    fn clear_others(&self, offered: &[u8]) -> Result<(), StoreError> {
+    fn clear_others(&self, root: &Path, offered: &[u8]) -> Result<(), StoreError> {
         let directory = &self.directory;
         let manifest = self.dir.join(manifest::FILE_NAME);
-        for path in directory.io("listing", &directory.incoming(), directory.vfs.list(&directory.incoming()))? {
+        for path in directory.io("listing", root, directory.vfs.list(root))? {
             let same = path == self.dir
                 && directory.vfs.exists(&manifest)
                 && read_file(&*directory.vfs, &manifest).is_ok_and(|bytes| bytes == offered);

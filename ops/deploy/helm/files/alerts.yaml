@@ -91,6 +91,21 @@ groups:
           summary: "node {{ $labels.node }} of {{ $labels.job }} received a snapshot that can't be opened"
           runbook_url: docs/operating/runbook/JangbuSnapshotRefused.md
 
+      - alert: JangbuStateDamaged
+        expr: jangbu_state_damaged == 1
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "the state of node {{ $labels.node }} of {{ $labels.job }} is damaged, and not repaired yet"
+          runbook_url: docs/operating/runbook/JangbuStateDamaged.md
+
+      - alert: JangbuDamageRepaired
+        expr: jangbu_state_repairs_recent > 0 or increase(jangbu_scrub_errors_total[1d]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "node {{ $labels.node }} of {{ $labels.job }} has repaired damaged data; check its disk"
+          runbook_url: docs/operating/runbook/JangbuDamageRepaired.md
+
       - alert: JangbuInternalErrors
         expr: |
           sum by (job, node) (rate(jangbu_calls_total{code=~"Internal|DataLoss|Unknown"}[5m])) > 0

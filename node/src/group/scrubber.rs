@@ -1,0 +1,132 @@
+//! Verifies all stored data in the background, at a bounded rate. Nothing else reads old data regularly.
+//!
+//! ```text
+//! damage in                   remedy
+//! the state                   a repair (`repair.rs`)
+//! only the snapshot           a new snapshot
+//! an applied entry of the log a new snapshot, and a purge of that entry
+//! ```
+//!
+//! When a peer refuses this node's snapshot, a pass runs immediately and at full speed, because the peer is waiting.
+//!
+//! Not here: reading the state (`raft-store/src/reader/scrub.rs`).
+
+use std::{sync::Arc, time::Duration};
+
+use jangbu_raft_store::{ScrubPass, StoreError};
+use tokio::time::{Instant, sleep};
+
+use crate::{group::Group, process::Process};
+
+/// How many bytes of the log one step reads.
+const LOG_STEP_BYTES: u64 = 1 << 20;
+
+/// The shortest pause after a pass at full speed, so that a peer that refuses every snapshot can't keep the disk busy.
+const REFUSAL_PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// How long the snapshot that covers a damaged entry may take. If it takes longer, the next pass purges the entry.
+const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
+
+pub struct Scrubber {
+    pub process: Arc<Process>,
+    pub group: Arc<Group>,
+}
+
+/// The rate and the progress of one pass.
+struct Progress {
+    bytes_per_second: u64,
+    bytes_read: u64,
+    bytes_estimate: u64,
+}
+
+impl Scrubber {
+    /// Runs one pass after another. Never returns.
+    pub async fn run(self) {
+        let storage = &self.process.config.storage;
+        loop {
+            let regular_pass = async {
+                sleep(Duration::from_millis(storage.scrub_pause_ms)).await;
+                self.pass(storage.scrub_bytes_per_second).await;
+            };
+            tokio::select! {
+                biased;
+                () = self.process.peers.common.outgoing_snapshots.refused.notified() => self.check_after_refusal().await,
+                () = regular_pass => {}
+            }
+        }
+    }
+
+    async fn check_after_refusal(&self) {
+        tracing::warn!("this node's snapshot was refused or can't be read: verifying everything stored here");
+        let began = Instant::now();
+        self.pass(u64::MAX).await;
+        if !self.is_state_damaged() {
+            tracing::info!("the state is intact; taking a new snapshot");
+            self.trigger_snapshot().await;
+        }
+        sleep(began.elapsed().max(REFUSAL_PAUSE_MIN)).await;
+    }
+
+    async fn pass(&self, bytes_per_second: u64) {
+        let state = ScrubPass::new(&self.group.state);
+        let bytes_estimate = state.bytes_estimate + self.group.log_stats.bytes_unpurged();
+        let mut progress = Progress { bytes_per_second, bytes_read: 0, bytes_estimate };
+        if let Err(error) = self.scrub_state(state, &mut progress).await {
+            tracing::warn!(%error, "the scrub of the state has stopped");
+            return;
+        }
+        self.scrub_log(&mut progress).await;
+        self.process.metrics.integrity.scrub_progress.set(1.0);
+        self.process.metrics.integrity.scrub_passes.inc();
+    }
+
+    async fn scrub_state(&self, mut pass: ScrubPass, progress: &mut Progress) -> Result<(), StoreError> {
+        while let Some(step) = pass.step().await? {
+            if let Some(file) = step.damaged_snapshot_file {
+                tracing::error!(file, "a file of the snapshot is damaged; taking a new snapshot");
+                self.process.metrics.integrity.scrub_errors.inc();
+                self.trigger_snapshot().await;
+            }
+            self.advance(progress, step.bytes).await;
+        }
+        Ok(())
+    }
+
+    async fn scrub_log(&self, progress: &mut Progress) {
+        let end = self.group.applied.get() + 1;
+        let mut next = 0;
+        while next < end {
+            let step = self.group.log.scrub(next, end, LOG_STEP_BYTES).await;
+            next = step.next_index;
+            if let Some((index, error)) = step.damage {
+                tracing::error!(index, %error, "an applied entry of the log is damaged; purging it");
+                self.process.metrics.integrity.scrub_errors.inc();
+                if self.group.snapshots.take(Instant::now() + SNAPSHOT_LIMIT).await.is_ok() {
+                    // A Raft core that has stopped ends the process elsewhere.
+                    let _ = self.group.raft.trigger().purge_log(index).await;
+                }
+                next = index + 1;
+            }
+            self.advance(progress, step.bytes).await;
+        }
+    }
+
+    /// Reports that `bytes` were read, and pauses for as long as the rate requires.
+    async fn advance(&self, progress: &mut Progress, bytes: u64) {
+        let metrics = &self.process.metrics.integrity;
+        progress.bytes_read += bytes;
+        let ratio = progress.bytes_read as f64 / progress.bytes_estimate.max(1) as f64;
+        metrics.scrub_progress.set(ratio.min(1.0));
+        metrics.scrub_bytes.inc_by(bytes);
+        sleep(Duration::from_secs_f64(bytes as f64 / progress.bytes_per_second as f64)).await;
+    }
+
+    fn is_state_damaged(&self) -> bool {
+        self.group.state.damage().borrow().is_some()
+    }
+
+    async fn trigger_snapshot(&self) {
+        // A Raft core that has stopped ends the process elsewhere.
+        let _ = self.group.raft.trigger().snapshot().await;
+    }
+}

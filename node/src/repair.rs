@@ -1,0 +1,200 @@
+//! Repairs a corrupt state from this node's own snapshot, or else from the snapshot of a voter.
+//!
+//! The repair only prepares a replacement, which the store installs when it is next loaded. It needs no running Raft,
+//! so it works in two situations:
+//!
+//! * The state is still usable. The node keeps voting and applying, and reopens itself when the replacement is ready.
+//! * The state can't be loaded, or an entry needs a damaged value. The node repairs it before Raft starts.
+//!
+//! Invariants
+//! * A voter's snapshot is used only if a majority confirms that voter's digest (`repair/confirmation.rs`).
+//! * If no voter qualifies, nothing changes, and the repair is retried.
+//!
+//! Not here: finding damage (`group/scrubber.rs`), reopening the node (`node.rs`), the files and the log
+//! (`raft-store/src/snapshot/repair.rs`).
+
+mod confirmation;
+mod fetch;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use jangbu_raft_store::{DigestHistory, Repair, StoreError, type_config::StoredMembership};
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::time::{Instant, sleep};
+
+use self::fetch::{Fetch, FetchError};
+use crate::{
+    error::NodeError,
+    group::{Group, digests, log_readers::LogReaders},
+    peers::Purpose,
+    process::Process,
+};
+
+/// A node that finds damage after this many recent repairs stops, because its disk is failing.
+pub const RECENT_REPAIRS_MAX: usize = 2;
+
+/// For how many days a repair counts as recent.
+pub const RECENT_DAYS: u64 = 7;
+
+/// The pause after all voters have been tried in vain.
+pub const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// How often one attempt compares the digests. Under load, two replicas report the same index only now and then.
+const COMPARISONS_MAX: usize = 20;
+const COMPARISON_PAUSE: Duration = Duration::from_millis(50);
+
+/// How often the digests are saved, in case this node crashes and its state then can't be loaded.
+const SAVE_DIGESTS_EVERY: Duration = Duration::from_secs(60);
+
+/// Waits for damage to the state, prepares its replacement, and then asks the node to reopen.
+pub async fn repair_when_damaged(process: Arc<Process>, group: Arc<Group>) {
+    let repairer = Repairer { process: &process, files: &group.repair, log_readers: &group.snapshots.log_readers };
+    let own_view = || View {
+        membership: group.raft.server_metrics().borrow_watched().membership_config.clone(),
+        digests: group.state.digest_history(),
+    };
+    let mut damage = group.state.damage();
+    while damage.wait_for(Option::is_some).await.is_ok() {
+        let Some(reason) = damage.borrow().clone() else { continue };
+        let repair = async {
+            if !repairer.repair_locally(&reason).await? {
+                while !repairer.repair_from_a_voter(own_view).await {
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+            Ok::<_, NodeError>(())
+        };
+        let repaired = tokio::select! {
+            biased;
+            // A snapshot from the leader has replaced the state.
+            _ = damage.wait_for(Option::is_none) => continue,
+            repaired = repair => repaired,
+        };
+        // Without a receiver the process is exiting anyway.
+        let _ = process.end.send(repaired.err().unwrap_or(NodeError::MustReopen));
+        return;
+    }
+}
+
+/// Tries to prepare the replacement of a state that can't be used. Fails if this node has no voter to ask.
+///
+/// The caller loads the state again even if no voter has qualified, because the fault may have been a wrong read.
+pub async fn repair_before_start(process: &Process, files: &Repair, reason: String) -> Result<(), NodeError> {
+    let repairer = Repairer { process, files, log_readers: &LogReaders::default() };
+    let began = Instant::now();
+    if repairer.repair_locally(&reason).await? {
+        return Ok(());
+    }
+    // Verifying a large snapshot takes hours, so most of the time is spent on the voters before that is repeated.
+    let deadline = Instant::now() + RETRY_PAUSE + 10 * began.elapsed();
+    let view = View { membership: Arc::new(files.membership().await?), digests: files.saved_digests().await };
+    if repairer.sources(&view).is_empty() {
+        return Err(StoreError::DamagedState(reason).into());
+    }
+    while !repairer.repair_from_a_voter(|| view.clone()).await && Instant::now() < deadline {
+        sleep(RETRY_PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Saves this replica's digests periodically. Never returns.
+pub async fn save_digests(group: Arc<Group>) {
+    loop {
+        sleep(SAVE_DIGESTS_EVERY).await;
+        group.repair.save_digests(group.state.digest_history()).await;
+    }
+}
+
+/// Returns the number of repairs that this node has completed within [`RECENT_DAYS`].
+pub fn recent_repairs_count(process: &Process, files: &Repair) -> usize {
+    files.count_since(now_s(process).saturating_sub(RECENT_DAYS * 24 * 3_600))
+}
+
+fn now_s(process: &Process) -> u64 {
+    Duration::from_nanos(process.environment.clock.wall_ns()).as_secs()
+}
+
+/// What the damaged node itself knows.
+#[derive(Clone)]
+struct View {
+    membership: Arc<StoredMembership>,
+    digests: DigestHistory,
+}
+
+struct Repairer<'a> {
+    process: &'a Process,
+    files: &'a Repair,
+    /// A reader keeps the entries that follow the replacement from being purged.
+    log_readers: &'a LogReaders,
+}
+
+impl Repairer<'_> {
+    /// Begins a repair, and returns whether this node's own snapshot has become the replacement.
+    async fn repair_locally(&self, reason: &str) -> Result<bool, NodeError> {
+        let repairs_count = recent_repairs_count(self.process, self.files);
+        if repairs_count >= RECENT_REPAIRS_MAX {
+            return Err(NodeError::FailingDisk { reason: reason.to_owned(), repairs_count, days: RECENT_DAYS });
+        }
+        tracing::error!(reason, "the state is damaged; starting a repair");
+        self.files.record_start(now_s(self.process)).await;
+
+        let _retained = self.log_readers.begin(self.files.index_min());
+        let used = self.files.use_own_snapshot().await;
+        if let Err(error) = &used {
+            tracing::info!(%error, "this node's own snapshot can't replace the state");
+        }
+        Ok(used.is_ok())
+    }
+
+    /// Tries each voter in turn, and returns whether the snapshot of one has become the replacement.
+    async fn repair_from_a_voter(&self, own_view: impl Fn() -> View) -> bool {
+        for peer in self.sources(&own_view()) {
+            match self.repair_from(peer, &own_view).await {
+                Ok(()) => return true,
+                Err(error) => tracing::warn!(peer, %error, "failed to repair the state from a peer; will retry"),
+            }
+        }
+        false
+    }
+
+    /// Returns the other voters. A read replica has no sources, because it may not put such a load on the voters.
+    fn sources(&self, view: &View) -> Vec<u64> {
+        if self.process.identity.info.read_replica {
+            return Vec::new();
+        }
+        view.membership.voter_ids().filter(|id| *id != self.process.config.node_id).collect()
+    }
+
+    async fn repair_from(&self, source: u64, own_view: impl Fn() -> View) -> Result<(), FetchError> {
+        let view = own_view();
+        let node = view.membership.membership().get_node(&source).ok_or(FetchError::Unconfirmed)?;
+        let link = self.process.peers.link(source, node, Purpose::Snapshot);
+        let fetch = Fetch { process: self.process, files: self.files, link };
+        let index = fetch.prepare().await?;
+        let _retained = self.log_readers.begin(index);
+
+        let this_node = self.process.config.node_id;
+        for _ in 0..COMPARISONS_MAX {
+            let mut histories = self.ask_for_digests(&view).await;
+            histories.insert(this_node, own_view().digests);
+            if confirmation::is_confirmed(source, index, this_node, &histories, view.membership.get_joint_config()) {
+                return fetch.download(index).await;
+            }
+            sleep(COMPARISON_PAUSE).await;
+        }
+        Err(FetchError::Unconfirmed)
+    }
+
+    /// Returns the digests of the other voters that respond. They are asked simultaneously, so that their newest
+    /// digests are likely to be of the same index.
+    async fn ask_for_digests(&self, view: &View) -> BTreeMap<u64, DigestHistory> {
+        let ask = |id| async move {
+            let node = view.membership.membership().get_node(&id)?;
+            let mut reply = digests::ask(&self.process.peers, id, node).await?;
+            reply.digests.extend(reply.applied.take());
+            Some((id, digests::digests_of(reply)?))
+        };
+        join_all(self.sources(view).into_iter().map(ask)).await.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,107 @@
+//! Decides whether a majority confirms the state of the voter from which a damaged node would copy a snapshot.
+//!
+//! Without this check, a node could copy a state that has diverged, and the two copies would then outvote the correct
+//! replica (`group/digests.rs`). Digests are cumulative, so two replicas that agree at one index also agreed before it.
+//!
+//! Invariants
+//! * Only digests that a replica reports about its own state count. The snapshot's digest confirms nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jangbu_raft_store::DigestHistory;
+
+/// How a replica's digests compare with those of the snapshot's source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Comparison {
+    /// They agree at the snapshot's index or later.
+    Confirms,
+    /// They agree, but their newest common index is before the snapshot's.
+    AgreedEarlier,
+    Differs,
+    NoCommonIndex,
+}
+
+/// Returns whether `this_node` may copy the snapshot that `source` has at `snapshot_index`. `histories` has the digests
+/// of this node and of each voter that responded. `configurations` has two sets of voters during a membership change.
+pub(super) fn is_confirmed(
+    source: u64,
+    snapshot_index: u64,
+    this_node: u64,
+    histories: &BTreeMap<u64, DigestHistory>,
+    configurations: &[BTreeSet<u64>],
+) -> bool {
+    let Some(of_source) = histories.get(&source) else { return false };
+    let comparison_of = |id: &u64| compare(of_source, &histories[id], snapshot_index);
+    let mut confirming: BTreeSet<u64> =
+        histories.keys().copied().filter(|id| comparison_of(id) == Comparison::Confirms).collect();
+
+    match comparison_of(&this_node) {
+        // This node or the source has diverged, which an operator must investigate.
+        Comparison::Differs => return false,
+        // A node that can't apply entries has only earlier digests. They can't show a later divergence, so they count
+        // only if every voter that responds confirms the source.
+        Comparison::AgreedEarlier if confirming.len() + 1 == histories.len() => {
+            confirming.insert(this_node);
+        }
+        _ => {}
+    }
+    configurations.iter().all(|voters| voters.intersection(&confirming).count() > voters.len() / 2)
+}
+
+fn compare(of_source: &DigestHistory, other: &DigestHistory, snapshot_index: u64) -> Comparison {
+    let agreement_at = |index| if index >= snapshot_index { Comparison::Confirms } else { Comparison::AgreedEarlier };
+    let newest_of_other = other.values().next_back();
+    for (&index, digest) in of_source.iter().rev() {
+        match other.get(&index) {
+            Some(others_digest) if others_digest == digest => return agreement_at(index),
+            Some(_) => return Comparison::Differs,
+            // An election adds an entry that doesn't change the digest.
+            None if newest_of_other == Some(digest) => return agreement_at(index),
+            None => {}
+        }
+    }
+    Comparison::NoCommonIndex
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether node 1 of three voters may copy node 2's snapshot of entry 20. The argument has the pairs of an
+    /// index and a digest that nodes 1, 2 and 3 report.
+    fn may_copy(reports: &[&[(u64, u8)]]) -> bool {
+        let history = |pairs: &&[(u64, u8)]| pairs.iter().map(|(index, digest)| (*index, [*digest; 16])).collect();
+        let histories = (1..).zip(reports.iter().map(history)).collect();
+        is_confirmed(2, 20, 1, &histories, &[BTreeSet::from([1, 2, 3])])
+    }
+
+    const SOURCE: &[(u64, u8)] = &[(10, 1), (30, 3)];
+
+    #[test]
+    fn the_source_needs_one_of_the_two_other_voters() {
+        assert!(!may_copy(&[&[], SOURCE]));
+        assert!(may_copy(&[&[], SOURCE, &[(30, 3)]]));
+        assert!(may_copy(&[&[(30, 3)], SOURCE, &[(30, 9)]]));
+    }
+
+    #[test]
+    fn own_earlier_digests_count_while_the_third_voter_is_down() {
+        assert!(may_copy(&[&[(10, 1), (15, 2)], SOURCE]));
+    }
+
+    #[test]
+    fn own_earlier_digests_do_not_decide_between_two_voters() {
+        assert!(!may_copy(&[&[(10, 1)], SOURCE, &[(10, 1), (30, 9)]]));
+        assert!(!may_copy(&[&[(10, 1)], SOURCE, &[(10, 1), (31, 9)]]));
+    }
+
+    #[test]
+    fn a_node_whose_digest_differs_does_not_repair_itself() {
+        assert!(!may_copy(&[&[(10, 9)], SOURCE, SOURCE]));
+    }
+
+    #[test]
+    fn an_equal_digest_at_another_index_confirms_the_source() {
+        assert!(may_copy(&[&[(29, 3)], SOURCE]));
+    }
+}

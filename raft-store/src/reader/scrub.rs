@@ -1,0 +1,133 @@
+//! Verifies the state and its newest snapshot in small steps, so that the caller can limit the rate.
+//!
+//! A pass checks the snapshot's files against its manifest, and then the state's values against their checksums. The
+//! two share most tables. Only the first check covers every byte of a table, and only the second covers new tables.
+//!
+//! Invariants
+//! * A pass ends although the state grows, because it covers only the files and key ranges that existed before.
+//! * Damage counts only if two reads show it. No error of a pass stops the replica.
+//!
+//! Not here: the rate, and scrubbing the log (`node/src/group/scrubber.rs`).
+
+use jangbu_raft_log::{
+    blocking::{Lane, run_blocking},
+    error::StoreError,
+};
+
+use super::StateReader;
+use crate::{
+    codec::verify_checksum,
+    engine::{AFTER_ALL_KEYS, Engine},
+    schema::Family,
+    snapshot::{is_immutable, is_intact},
+};
+
+/// How many bytes of values one step reads.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// One pass over the state and its newest snapshot.
+pub struct ScrubPass {
+    reader: StateReader,
+    /// The parts that have yet to be read, the next one last.
+    parts: Vec<Part>,
+    /// An estimate of the bytes that the whole pass reads.
+    pub bytes_estimate: u64,
+}
+
+/// The result of one step of a [`ScrubPass`].
+pub struct ScrubStep {
+    pub bytes: u64,
+    /// The name of a damaged file that only the snapshot has. A new snapshot repairs such damage.
+    pub damaged_snapshot_file: Option<String>,
+    rest: Option<Part>,
+}
+
+enum Part {
+    SnapshotFile(String),
+    Family(Family),
+    Values { family: Family, from: Vec<u8>, last: Vec<u8> },
+}
+
+impl ScrubPass {
+    pub fn new(reader: &StateReader) -> ScrubPass {
+        let mut parts = Vec::from(Family::ALL.map(Part::Family));
+        let mut bytes_estimate = reader.usage().disk_bytes;
+        if let Some(newest) = reader.snapshots.newest() {
+            for file in &newest.snapshot.description().files {
+                parts.push(Part::SnapshotFile(file.name.clone()));
+                bytes_estimate += file.bytes;
+            }
+        }
+        ScrubPass { reader: reader.clone(), parts, bytes_estimate }
+    }
+
+    /// Verifies one file or about 1 MiB of values, and blocks on the disk. Returns `None` at the end of the pass.
+    /// Damage to the state is recorded ([`StateReader::damage`]), and returned as [`StoreError::Corrupt`].
+    pub async fn step(&mut self) -> Result<Option<ScrubStep>, StoreError> {
+        let Some(part) = self.parts.pop() else { return Ok(None) };
+        let reader = self.reader.clone();
+        let work = move || {
+            let state_number = reader.snapshots.state_number();
+            let result = verify(&reader, &part).or_else(|_| verify(&reader, &part));
+            if let Err(StoreError::Corrupt(reason)) = &result {
+                reader.record_damage_of(state_number, reason);
+            }
+            result
+        };
+        let mut step = run_blocking(&*self.reader.blocking, Lane::Scrub, work).await?;
+        self.parts.extend(step.rest.take());
+        Ok(Some(step))
+    }
+}
+
+impl ScrubStep {
+    fn intact(bytes: u64, rest: Option<Part>) -> ScrubStep {
+        ScrubStep { bytes, damaged_snapshot_file: None, rest }
+    }
+}
+
+fn verify(reader: &StateReader, part: &Part) -> Result<ScrubStep, StoreError> {
+    let engine = reader.shared.read().flushed.engine.clone();
+    match part {
+        Part::SnapshotFile(name) => verify_snapshot_file(reader, name),
+        Part::Family(family) => match engine.at_or_before(*family, AFTER_ALL_KEYS)? {
+            Some((last, _)) => verify_values(&*engine, *family, &[], &last),
+            None => Ok(ScrubStep::intact(0, None)),
+        },
+        Part::Values { family, from, last } => verify_values(&*engine, *family, from, last),
+    }
+}
+
+fn verify_values(engine: &dyn Engine, family: Family, from: &[u8], last: &[u8]) -> Result<ScrubStep, StoreError> {
+    let after_last = [last, &[0]].concat();
+    let mut rows = engine.rows(family, from, &after_last, 0);
+    let mut bytes = 0;
+    while let Some((key, value)) = rows.next()? {
+        if bytes >= STEP_BYTES {
+            return Ok(ScrubStep::intact(
+                bytes,
+                Some(Part::Values { family, from: key.to_vec(), last: last.to_vec() }),
+            ));
+        }
+        verify_checksum(family, key, value)?;
+        bytes += (key.len() + value.len()) as u64;
+    }
+    Ok(ScrubStep::intact(bytes, None))
+}
+
+/// Verifies a file of the snapshot that is now the newest, if that snapshot still has the file.
+fn verify_snapshot_file(reader: &StateReader, name: &str) -> Result<ScrubStep, StoreError> {
+    let directory = &reader.snapshots.shared().directory;
+    let state_dir = directory.state(reader.snapshots.state_number());
+    let snapshot = reader.snapshots.newest().expect("a snapshot is replaced only by another").snapshot;
+    let Some(file) = snapshot.description().file(name) else { return Ok(ScrubStep::intact(0, None)) };
+    if is_intact(directory, snapshot.dir(), file)? {
+        return Ok(ScrubStep::intact(file.bytes, None));
+    }
+
+    let table = state_dir.join(name);
+    if is_immutable(name) && !is_intact(directory, &state_dir, file)? && directory.vfs.exists(&table) {
+        return Err(StoreError::Corrupt(format!("{} doesn't match its checksum", table.display())));
+    }
+    Ok(ScrubStep { bytes: file.bytes, damaged_snapshot_file: Some(name.to_owned()), rest: None })
+}

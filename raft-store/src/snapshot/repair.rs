@@ -1,0 +1,249 @@
+//! Replaces a corrupt state with a verified snapshot, and keeps the log and the vote.
+//!
+//! ```text
+//! this node's snapshot ─┐                                        when the store is next loaded
+//!                       ├─► repair/ ─ verify ─► replacement/ ─────────────────────────────────► state-N+1
+//! a peer's snapshot ────┘
+//! ```
+//!
+//! The replacement may be older than the corrupt state, because the log supplies the entries that follow it.
+//!
+//! Invariants
+//! * `replacement/` appears by one rename, once it is verified and durable. After a crash, each step can be repeated.
+//! * The corrupt state is deleted only after its replacement has loaded.
+//! * The vote never decreases. The log loses only entries that the replacement contains or contradicts.
+//!
+//! Not here: which peer is trusted, and fetching its snapshot (`node/src/repair.rs`).
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::Path,
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use jangbu_raft_log::{
+    LogId, LogStore, StoreError, Vote,
+    blocking::{Lane, run_blocking},
+    manifest::{self, Manifest},
+    panics::poisoned,
+    type_config::StoredMembership,
+    vfs::{create_dir_durable, read_file, replace_file},
+};
+use openraft::{EntryPayload, RaftLogReader as _, storage::RaftLogStorage as _};
+
+use super::{
+    SnapshotData, Snapshots,
+    install::{self, Installed},
+    is_intact, newest_stored, read_manifest,
+    receive::{Incoming, ReceiveError},
+};
+use crate::{group_directory::GroupDirectory, state::DigestHistory};
+
+/// The files of a group's repairs. Clones share everything. The async methods block on the disk.
+#[derive(Clone)]
+pub struct Repair {
+    snapshots: Snapshots,
+    log: LogStore,
+    /// When each repair began, in seconds since the Unix epoch, by the number of the corrupt state.
+    began_at_s: Arc<Mutex<BTreeMap<u64, u128>>>,
+}
+
+impl Repair {
+    pub(crate) fn open(snapshots: Snapshots, log: LogStore) -> Repair {
+        let directory = &snapshots.shared().directory;
+        let began_at_s = read_pairs(directory, &directory.repairs());
+        Repair { snapshots, log, began_at_s: Arc::new(Mutex::new(began_at_s)) }
+    }
+
+    /// Returns the index that a state must have applied, so that the log can supply all later entries.
+    pub fn index_min(&self) -> u64 {
+        self.log.stats().purged_index().max(self.log.last_damaged_index()).unwrap_or(0)
+    }
+
+    /// Returns the number of completed repairs that began after a time, given in seconds since the Unix epoch.
+    pub fn count_since(&self, since_s: u64) -> usize {
+        let state_in_use = self.snapshots.state_number();
+        self.began_at_s().range(..state_in_use).filter(|(_, at_s)| **at_s >= since_s.into()).count()
+    }
+
+    /// Records that the repair of the state in use begins at `now_s`, in seconds since the Unix epoch.
+    pub async fn record_start(&self, now_s: u64) {
+        let state_in_use = self.snapshots.state_number();
+        self.began_at_s().insert(state_in_use, now_s.into());
+        let pairs = self.began_at_s().clone();
+        self.with_directory(move |directory| write_pairs(directory, &directory.repairs(), &pairs)).await;
+    }
+
+    /// Saves this replica's digests outside its state, so that they can confirm a peer when the state is unreadable.
+    pub async fn save_digests(&self, digests: DigestHistory) {
+        let pairs = digests.into_iter().map(|(index, digest)| (index, u128::from_le_bytes(digest))).collect();
+        self.with_directory(move |directory| write_pairs(directory, &directory.digests(), &pairs)).await;
+    }
+
+    pub async fn saved_digests(&self) -> DigestHistory {
+        let pairs = self.with_directory(|directory| read_pairs(directory, &directory.digests())).await;
+        pairs.into_iter().map(|(index, digest)| (index, digest.to_le_bytes())).collect()
+    }
+
+    /// Returns the newest membership, from the snapshot's manifest and the log. It is empty if neither has one.
+    pub async fn membership(&self) -> Result<StoredMembership, StoreError> {
+        let snapshot = self.snapshots.on_lane(own_snapshot).await?;
+        let mut membership = snapshot.as_ref().map(|snapshot| snapshot.meta().last_membership).unwrap_or_default();
+        let covered_index = snapshot.map(|snapshot| snapshot.index()).max(self.log.stats().purged_index());
+
+        let mut log = self.log.clone();
+        let mut entries = pin!(log.entries_stream(covered_index.map_or(0, |index| index + 1)..).await);
+        while let Some(entry) = entries.try_next().await.map_err(log_failed)? {
+            if let EntryPayload::Membership(newer) = entry.payload {
+                membership = StoredMembership::new(Some(entry.log_id), newer);
+            }
+        }
+        Ok(membership)
+    }
+
+    /// Makes this node's newest snapshot the replacement. Reads all of it, and fails unless it is intact.
+    pub async fn use_own_snapshot(&self) -> Result<(), StoreError> {
+        let index_min = self.index_min();
+        let verify_and_link = move |snapshots: &Snapshots| {
+            let directory = &snapshots.shared().directory;
+            let unusable = |reason: String| StoreError::Refused { path: directory.snapshots(), reason };
+            let snapshot = own_snapshot(snapshots)?.filter(|snapshot| snapshot.index() >= index_min);
+            let snapshot = snapshot.ok_or_else(|| unusable("there is no snapshot that the log continues".into()))?;
+            for file in &snapshot.description().files {
+                if !is_intact(directory, snapshot.dir(), file)? {
+                    return Err(unusable(format!("{} doesn't match its checksum", file.name)));
+                }
+            }
+            install::try_open(directory, snapshot.dir(), snapshot.description())?;
+
+            let copy = directory.repair().join("own");
+            directory.remove(&copy)?;
+            directory.io("making", &copy, create_dir_durable(&*directory.vfs, &copy))?;
+            snapshots.link_files(&snapshot, &copy)?;
+            let path = copy.join(manifest::FILE_NAME);
+            directory.io("writing", &path, replace_file(&*directory.vfs, &path, &snapshot.manifest()))?;
+            directory.make_replacement(&copy)
+        };
+        // On the snapshot lane, this long read would keep the node from taking snapshots.
+        let snapshots = self.snapshots.clone();
+        run_blocking(&*self.snapshots.shared().blocking, Lane::Scrub, move || verify_and_link(&snapshots)).await
+    }
+
+    /// Begins or resumes receiving a peer's snapshot, whose manifest must describe the state at `index`.
+    pub async fn receive(&self, offered: Bytes, index: u64) -> Result<Incoming, ReceiveError> {
+        let manifest = Manifest::parse(&offered)?;
+        let root = self.snapshots.shared().directory.repair();
+        let refuse = |reason| Err(StoreError::Refused { path: root.clone(), reason }.into());
+        if let Some(reason) = self.snapshots.foreign(manifest.group, &manifest.cluster_id) {
+            return refuse(reason);
+        }
+        if manifest.last_index() != index {
+            return refuse(format!("the snapshot ends at entry {} instead of {index}", manifest.last_index()));
+        }
+        Incoming::begin(&self.snapshots, root, manifest, offered).await
+    }
+
+    /// Verifies a peer's complete snapshot, and makes it the replacement.
+    pub async fn use_received_snapshot(&self, incoming: Incoming) -> Result<(), ReceiveError> {
+        let received = incoming.finish().await?.snapshot;
+        Ok(self.with_directory(move |directory| directory.make_replacement(received.dir())).await?)
+    }
+
+    /// Makes the replacement the state in use. Returns `None` if there is no replacement that can still be used.
+    pub(crate) async fn install_replacement(&self, id_filter_bytes: usize) -> Result<Option<Installed>, StoreError> {
+        let manifest = self.with_directory(|directory| read_manifest(directory, &directory.replacement())).await?;
+        let Some(manifest) = manifest.filter(|manifest| manifest.last_index() >= self.index_min()) else {
+            return Ok(None);
+        };
+        let index = manifest.last_index();
+        if let Some(last) = manifest.last_log_id() {
+            self.continue_log_after(last).await.map_err(log_failed)?;
+        }
+
+        let install = move |snapshots: &Snapshots| {
+            let replacement = snapshots.data(snapshots.shared().directory.replacement(), manifest);
+            let installed = snapshots.install(&replacement, id_filter_bytes)?;
+            snapshots.kept().state = installed.number;
+            Ok::<_, StoreError>(installed)
+        };
+        match self.snapshots.on_lane(install).await {
+            Ok(installed) => {
+                tracing::warn!(index, "the damaged state was repaired from a snapshot; check this node's disk");
+                Ok(Some(installed))
+            }
+            // A crash during its removal can leave a part of a replacement that was installed already.
+            Err(error) if error.is_lost_data() => {
+                tracing::warn!(%error, "ignoring an incomplete replacement of the state");
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Makes the log continue after the committed entry `last`, as Raft does when it installs a snapshot.
+    async fn continue_log_after(&self, last: LogId) -> io::Result<()> {
+        let mut log = self.log.clone();
+        if log.log_id_at(last.index) == Some(last) {
+            return Ok(());
+        }
+        // Raft requires that no entry is of a later leader than the vote. That leader has won its election already.
+        if log.stats().vote().is_none_or(|vote| vote.leader_id < last.leader_id) {
+            log.save_vote(&Vote::new(last.leader_id.term, last.leader_id.node_id)).await?;
+        }
+        // Any later entries follow another entry than `last`, so they can never be committed.
+        log.truncate_after(Some(last)).await?;
+        log.purge(last).await?;
+        Ok(log.synced().await?)
+    }
+
+    fn began_at_s(&self) -> MutexGuard<'_, BTreeMap<u64, u128>> {
+        self.began_at_s.lock().unwrap_or_else(poisoned)
+    }
+
+    /// Runs brief disk work, which must not wait behind the building of a snapshot.
+    async fn with_directory<T: Send + 'static>(&self, work: impl FnOnce(&GroupDirectory) -> T + Send + 'static) -> T {
+        let snapshots = self.snapshots.clone();
+        run_blocking(&*self.snapshots.shared().blocking, Lane::Read, move || work(&snapshots.shared().directory)).await
+    }
+}
+
+/// Returns this node's newest snapshot, even if the state isn't loaded.
+fn own_snapshot(snapshots: &Snapshots) -> Result<Option<SnapshotData>, StoreError> {
+    if let Some(newest) = snapshots.newest() {
+        return Ok(Some(newest.snapshot));
+    }
+    let stored = newest_stored(&snapshots.shared().directory, u64::MAX)?;
+    Ok(stored.map(|(dir, manifest)| snapshots.data(dir, manifest)))
+}
+
+fn log_failed(error: io::Error) -> StoreError {
+    StoreError::Fenced(error.to_string())
+}
+
+/// Writes a checksum, and then two numbers on each line. A failure is only logged, because safety needs no such file.
+fn write_pairs(directory: &GroupDirectory, path: &Path, pairs: &BTreeMap<u64, u128>) {
+    let lines: String = pairs.iter().map(|(key, value)| format!("{key} {value}\n")).collect();
+    let text = format!("{}\n{lines}", crc32c::crc32c(lines.as_bytes()));
+    if let Err(error) = replace_file(&*directory.vfs, path, text.as_bytes()) {
+        tracing::warn!(path = %path.display(), %error, "failed to write a file");
+    }
+}
+
+/// Reads what `write_pairs` wrote. A missing or damaged file counts as empty.
+fn read_pairs(directory: &GroupDirectory, path: &Path) -> BTreeMap<u64, u128> {
+    let bytes = read_file(&*directory.vfs, path).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let (checksum, lines) = text.split_once('\n').unwrap_or_default();
+    if checksum.parse() != Ok(crc32c::crc32c(lines.as_bytes())) {
+        return BTreeMap::new();
+    }
+    let parse = |line: &str| {
+        let (key, value) = line.split_once(' ')?;
+        Some((key.parse().ok()?, value.parse().ok()?))
+    };
+    lines.lines().filter_map(parse).collect()
+}
