@@ -15,6 +15,7 @@
 //!
 //! Not here: the plan (`plan.rs`), clients and operators (`actors.rs`), checks (`auditor.rs`, `invariants`).
 
+mod damage;
 mod disks;
 mod fault_lines;
 mod health;
@@ -463,6 +464,7 @@ impl<'a> Cluster<'a> {
             }
         }
         self.check_disks();
+        self.check_repairs_are_explained();
         self.report_skipped_faults();
         self.stats()
     }

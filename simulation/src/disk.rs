@@ -35,12 +35,15 @@ use mount::{ANY_INCARNATION, Mount};
 pub use tears::{LogTrap, Moment};
 
 use crate::{
-    plan::{RoomFor, Step, Survival},
+    plan::{LogDamage, RoomFor, Step, Survival},
     random::Rng,
 };
 
 /// The bit that flips in a corrupted byte. Any bit would do.
 const ROT_BIT: u8 = 0x10;
+
+/// The size of a block of the file system.
+const BLOCK_BYTES: usize = 4 << 10;
 
 /// The disk of one host. Clones are the same disk.
 #[derive(Clone)]
@@ -58,6 +61,10 @@ struct Inner {
     durable_names: BTreeMap<PathBuf, usize>,
     unsynced_names: Vec<NameChange>,
     locks: BTreeSet<PathBuf>,
+    /// The incarnation that last locked the data directory.
+    last_locker: Option<u64>,
+    /// Whether a process has locked the data directory again, until that was reported.
+    reopened: bool,
     /// The number of the current process. It rises with each crash, which invalidates all mounts and handles.
     incarnation: u64,
     rng: Rng,
@@ -129,6 +136,8 @@ impl SimDisk {
             durable_names: BTreeMap::new(),
             unsynced_names: Vec::new(),
             locks: BTreeSet::new(),
+            last_locker: None,
+            reopened: false,
             incarnation: 0,
             rng,
             faults: DiskFaults::default(),
@@ -152,14 +161,15 @@ impl SimDisk {
         Arc::new(Mount::new(self, ANY_INCARNATION))
     }
 
-    /// Returns a new disk with the files of one directory, as a power failure would leave them now.
+    /// Returns a new disk with the files of one directory and of its parent, as a power failure would leave them now.
+    /// The parent of the log's directory has the anchor.
     pub fn durable_image(&self, dir: &Path) -> SimDisk {
         let inner = self.lock();
         let image = SimDisk::new(Rng::new(0, "image"));
         let mut copy = image.lock();
         copy.dirs = inner.durable_dirs.clone();
         for (path, file) in &inner.durable_names {
-            if path.parent() == Some(dir) {
+            if path.parent() == Some(dir) || path.parent() == dir.parent() {
                 let copied_file = copy.files.len();
                 copy.files.push(File { bytes: inner.files[*file].durable.clone(), ..File::default() });
                 copy.names.insert(path.clone(), copied_file);
@@ -182,6 +192,11 @@ impl SimDisk {
     /// Takes the step at which the power failed since the last call.
     pub fn take_sprung_step(&self) -> Option<Step> {
         self.lock().sprung.take()
+    }
+
+    /// Returns whether a process has reopened its data directory since the last call.
+    pub fn take_reopened(&self) -> bool {
+        std::mem::take(&mut self.lock().reopened)
     }
 
     pub fn remove_trap(&self) {
@@ -253,7 +268,7 @@ impl SimDisk {
         let Inner { files, durable_names, rng, .. } = &mut *inner;
         let mut candidates: Vec<usize> = Vec::new();
         for (path, file) in durable_names.iter() {
-            // Damage to a table that a snapshot shares with the state would destroy the node.
+            // Damage to a table that a snapshot shares with the state is left to the fault `state-damaged`.
             let is_shared = durable_names.values().filter(|other| *other == file).count() > 1;
             if path.to_string_lossy().contains(path_part) && !is_shared && used_bytes(&files[*file].durable) > 0 {
                 candidates.push(*file);
@@ -271,6 +286,28 @@ impl SimDisk {
             *visible_byte ^= ROT_BIT;
         }
         Some(offset)
+    }
+
+    /// Durably destroys the end of the log, whose newest segment `tail` describes.
+    pub fn damage_log_end(&self, tail: &LogTail, damage: LogDamage) {
+        let mut inner = self.lock();
+        let Inner { files, names, durable_names, rng, .. } = &mut *inner;
+        let file = &mut files[durable_names[&tail.path]];
+        match damage {
+            LogDamage::Overwritten => {
+                let block_start = (tail.valid.len() - 1) / BLOCK_BYTES * BLOCK_BYTES;
+                for byte in file.durable.iter_mut().skip(block_start).take(BLOCK_BYTES) {
+                    *byte = rng.next_u64() as u8;
+                }
+            }
+            LogDamage::Truncated => file.durable.truncate(rng.below(tail.valid.len() as u64) as usize),
+            LogDamage::Deleted => {
+                names.remove(&tail.path);
+                durable_names.remove(&tail.path);
+            }
+        }
+        file.unsynced.clear();
+        file.bytes = file.durable.clone();
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

@@ -34,7 +34,7 @@ pub struct Observation {
     pub at_ns: u64,
     /// The index of the node, counted over all nodes that ever were.
     pub node: usize,
-    /// This number changes whenever the node crashes or is restarted.
+    /// This number changes whenever the node crashes, is restarted, or reopens its store for a repair.
     pub incarnation: u64,
     pub status: StatusReply,
 }
@@ -331,6 +331,7 @@ pub const TABLE: &[Entry] = &[
         about: "an older binary is refused only after the version was raised",
     },
     Entry { name: "every_outcome_is_found_out", about: "a retry with the same ids resolves it" },
+    Entry { name: "a_node_repairs_only_damage", about: "a node repairs its state only after a fault of its disk" },
     Entry { name: "a_node_stops_only_for_a_reason", about: "a node ends only after a fault that must end it" },
     Entry {
         name: "a_node_stops_when_it_is_told_to",

@@ -36,6 +36,9 @@ pub fn in_status(
     if now.status.warnings.iter().any(|warning| warning.contains("disk")) {
         reached.push(&marks::DISK_HUNG);
     }
+    if before.is_some_and(|before| before.status.recent_repairs_count < now.status.recent_repairs_count) {
+        reached.push(&marks::STATE_REPAIRED);
+    }
     if has_purged_needed_entries(now, before, &others) {
         reached.push(&marks::NEEDED_LOG_PURGED);
     }

@@ -91,6 +91,9 @@ marks! {
     READ_STOPPED = "a node stopped at a failed read" within 800;
     FLIP_STOPPED = "a node stopped at a read that returned wrong data" within 400;
     ROT_STOPPED = "a node stopped at a corrupted log" within 400;
+    SHORT_LOG_REFUSED = "a node refused a log that had lost its end after a clean stop" within 300;
+    STATE_REPAIRED = "a node repaired its damaged state" within 150;
+    REOPENED = "a node reopened its store within its process" within 300;
     SYNC_STOPPED = "a node stopped at a failed sync" within 200;
     FULL_STOPPED = "a node stopped at a full disk" within 400;
     DISK_LOST = "a node lost its disk" within 400;

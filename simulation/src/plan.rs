@@ -25,8 +25,8 @@ mod validate;
 
 pub use drill::{Crowd, Import, LoadPhase, MEASURING_MS, RequestMix};
 pub use faults::{
-    Act, DOWN_FOR_SNAPSHOT_MS_MIN, Description, Direction, End, GradualPartition, GrowthStage, KINDS, Kind, Place,
-    STEPS, Step, Survival,
+    Act, DOWN_FOR_SNAPSHOT_MS_MIN, Description, Direction, End, GradualPartition, GrowthStage, KINDS, Kind, LogDamage,
+    Place, STEPS, Step, Survival,
 };
 pub use limits::{PendingsQuota, QuotaScope, RoomFor};
 pub use places::{DataCenter, Latency, Network};
@@ -382,7 +382,7 @@ impl Plan {
     }
 
     /// Returns the plan of the scenario `only-NAME`, which has one kind of fault three times. A fault that may change
-    /// the members happens only once.
+    /// the members or that damages a state happens only once.
     pub fn of_single_fault(seed: u64, name: &str) -> Plan {
         let mut rng = Rng::new(seed, "alone");
         // These faults need five nodes. For example, a ring of three nodes would be fully connected.
@@ -401,7 +401,7 @@ impl Plan {
 
         for at_ms in [1_000, 4_500, 8_000] {
             let kind = Kind::draw(name, nodes, &mut rng);
-            let happens_once = kind.may_change_members();
+            let happens_once = kind.may_change_members() || kind.damages_state();
             plan = plan.with(at_ms, 2_000, kind);
             if happens_once {
                 break;
@@ -409,6 +409,10 @@ impl Plan {
         }
         fit_faults(&mut plan.faults, nodes, plan.duration_ms);
 
+        // Only a flushed value can be damaged.
+        if plan.faults[0].kind.damages_state() {
+            plan.tuning.flush_events = 20;
+        }
         // Skipping an entry proves little unless a client sends its request again.
         if plan.faults[0].kind == Kind::EntrySkipped {
             plan = plan.requiring_mark(&marks::SKIPPED_RETRIED);
@@ -427,7 +431,8 @@ impl Plan {
     /// Returns whether the faults allow arbitrary changes of members. No fault may change the members itself, write to
     /// the logs, or destroy a node's data, which a cluster of one or two voters doesn't survive.
     pub fn allows_member_changes(&self) -> bool {
-        !self.faults.iter().any(|fault| fault.kind.may_change_members() || fault.kind == Kind::EntrySkipped)
+        let forbids = |kind: &Kind| kind.may_change_members() || kind.damages_state() || *kind == Kind::EntrySkipped;
+        !self.faults.iter().any(|fault| forbids(&fault.kind))
     }
 
     /// Returns whether a fault needs messages to pass through a relay, which can drop, change or repeat them.

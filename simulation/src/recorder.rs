@@ -183,6 +183,8 @@ pub struct RunData {
     pub ids: BTreeMap<usize, u64>,
     /// Nodes whose synced data the plan took: no invariant applies to them until they are replaced.
     pub lost_nodes: BTreeSet<usize>,
+    /// The number of each state that the plan has damaged and that is still in use, by node index.
+    pub damaged_states: BTreeMap<usize, u64>,
 }
 
 /// The recorder of a run, shared by all its parts. Clones are the same recorder.

@@ -84,6 +84,23 @@ impl MemoryEngines {
         *self.states() = saved.0;
     }
 
+    /// Flips a bit in one of a family's flushed values, which the random number `choice` selects. Returns false if the
+    /// engine in `dir` has no such value.
+    pub fn corrupt_value(&self, dir: &Path, family: Family, choice: u64) -> bool {
+        let states = self.states();
+        let Some(state) = states.get(dir) else { return false };
+        let mut rows = state.rows.write().expect(POISONED);
+        let mut candidates = Vec::from_iter(rows.iter_mut().filter(|(key, _)| key.0 == family));
+        if candidates.is_empty() {
+            return false;
+        }
+        let (_, value) = candidates.swap_remove(choice as usize % candidates.len());
+        let mut bytes = value.to_vec();
+        bytes[0] ^= 1;
+        *value = bytes.into();
+        true
+    }
+
     fn states(&self) -> MutexGuard<'_, States> {
         self.states.lock().expect("no holder of this lock panics: it only moves pointers")
     }

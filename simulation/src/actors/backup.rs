@@ -38,7 +38,7 @@ use crate::{
         backups_are_true::{self, State},
     },
     marks,
-    plan::{Kind, Plan},
+    plan::Plan,
     random::Rng,
     recorder::{Phase, Recorder},
 };
@@ -126,13 +126,12 @@ impl Backup {
         members: Rc<RefCell<Vec<usize>>>,
         incarnations: Rc<RefCell<Vec<u64>>>,
     ) -> Self {
-        let flips_bits = |kind: &Kind| matches!(kind, Kind::ReadFlips { .. } | Kind::SnapshotDamaged { .. });
         Self {
             recorder,
             rng: Rng::new(plan.seed, "backup"),
             members,
             incarnations,
-            may_files_change: plan.faults.iter().any(|fault| flips_bits(&fault.kind)),
+            may_files_change: plan.faults.iter().any(|fault| fault.kind.may_corrupt_snapshot()),
             archived: BTreeMap::new(),
             state_marks: Vec::new(),
             needs_snapshot: true,

@@ -64,6 +64,8 @@ async fn finish(
     wait_until(recorder, "the calls in flight", || is_idle(recorder)).await?;
 
     let members = members.borrow().clone();
+    wait_until(recorder, "the repair of a damaged state", || are_states_intact(recorder, &members)).await?;
+
     let client_of = |nodes: &[usize], number: u32| {
         let config = client_config(seed, &format!("finisher {number}"), Duration::from_secs(5), 100);
         connect(nodes.iter().copied(), named(number, config))
@@ -111,6 +113,15 @@ fn is_idle(recorder: &Recorder) -> bool {
     let data = recorder.data();
     let is_operator_idle = data.commands.is_empty() && data.command_running.is_none();
     is_operator_idle && data.callers_running == 0 && data.stopping.is_empty()
+}
+
+/// Returns whether no member uses a state that the plan has damaged, or that the member itself reports as damaged.
+fn are_states_intact(recorder: &Recorder, members: &[usize]) -> bool {
+    let data = recorder.data();
+    members.iter().all(|node| {
+        let reports_damage = data.observations.get(node).is_some_and(|seen| !seen.status.state_damage.is_empty());
+        !reports_damage && !data.damaged_states.contains_key(node)
+    })
 }
 
 /// Checks that a node serves a new payment. `client` knows only that node.

@@ -202,7 +202,7 @@ impl Cluster<'_> {
     }
 
     /// Marks a node as never to be trusted again; another will replace it.
-    fn mark_lost(&mut self, node_index: usize) {
+    pub(super) fn mark_lost(&mut self, node_index: usize) {
         self.recorder.data().lost_nodes.insert(node_index);
         self.recorder.data().observations.remove(&node_index);
         self.nodes[node_index].had_disk_fault = true;

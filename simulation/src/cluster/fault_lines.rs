@@ -20,6 +20,7 @@ const SINGLE_EVENTS: &[&str] = &[
     "crash-at-step",
     "finalize",
     "grow",
+    "log-end-lost",
     "move-leader",
     "replace",
     "rot-alive",

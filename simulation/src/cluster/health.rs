@@ -1,6 +1,8 @@
 //! Notes which majorities of the nodes are healthy and connected, by the cluster's own records of its faults.
 //!
-//! A node is healthy while it runs and is not about to stop, its CPU and disk work as usual, and its clock is right.
+//! A node is healthy while it runs and is not about to stop, its state is intact, its CPU and disk work as usual, and
+//! its clock is right.
+//!
 //! Two nodes are connected while messages pass between them both ways, at the usual pace and of any size. During a
 //! replacement or an interrupted growth there is no such majority. While another promotion or removal is in flight or
 //! in doubt, a majority counts only if all voters are healthy and connected.
@@ -86,6 +88,7 @@ impl Cluster<'_> {
         // The load of a crowd is made for its CPUs: payments must go on.
         let keeps_up = !node.cpu.is_slow() || self.plan.crowd.is_some();
         runs && keeps_up
+            && !self.has_damaged_state(node_index)
             && node.disk.faults() == DiskFaults::default()
             && node.delays.are_usual(now_ns)
             && node.clock.is_right(now_ns)

@@ -28,12 +28,12 @@ use tokio_util::sync::CancellationToken;
 use super::{Cluster, NodeState, has_node, recovery::Recovery, torn_log::TornLog};
 use crate::{
     cpu::Cpu,
-    disk::SimDisk,
+    disk::{LogTail, SimDisk},
     environment::{
         API_PORT, CLIENT_PORT, PEER_PORT, RelayConfig, SimBlocking, SimClock, SimEntropy, SimTransport, WorkDelays,
     },
     invariants::{Binary, Notice},
-    plan::{DataCenter, Engine, Plan},
+    plan::{DataCenter, Engine, LogDamage, Plan},
     random::Rng,
     wires::Wires,
 };
@@ -43,6 +43,9 @@ pub(super) const OLDER_VERSION_MAX: u32 = VERSION_MAX - 1;
 
 /// The size of RocksDB's block cache. It is small, because many simulated nodes share one machine.
 const ROCKS_CACHE_BYTES: usize = 8 << 20;
+
+/// The exit reason of a node that has stopped without an error.
+pub(super) const CLEAN_EXIT: &str = "it stopped by itself";
 
 /// The machine of a node, and what the simulation knows about it. All of it survives the node's crashes.
 pub(super) struct Node {
@@ -75,6 +78,10 @@ pub(super) struct Node {
     pub(super) recovery: Option<Recovery>,
     /// The fault `torn-log`, while one of its crashes is still to come.
     pub(super) torn_log: Option<TornLog>,
+    /// The fault `log-end-lost`, while it waits for the node to stop.
+    pub(super) planned_log_damage: Option<LogDamage>,
+    /// The durable end of the log before `log-end-lost` damaged it, until a recovery accepts the log.
+    pub(super) tail_before_damage: Option<LogTail>,
     /// Why the process has exited, until the cluster has handled that.
     pub(super) exit_reason: Rc<RefCell<Option<String>>>,
     /// How often the node has exited with an error.
@@ -129,6 +136,8 @@ impl Node {
             had_disk_fault: false,
             recovery: None,
             torn_log: None,
+            planned_log_damage: None,
+            tail_before_damage: None,
             exit_reason: Rc::default(),
             failures_count: 0,
             stop: Rc::default(),
@@ -142,8 +151,12 @@ impl Node {
         self.state == NodeState::Down && self.outages_count == 0 && !self.replaced
     }
 
+    pub(super) fn group_dir(&self) -> PathBuf {
+        self.data_dir.join("group-0")
+    }
+
     pub(super) fn log_dir(&self) -> PathBuf {
-        self.data_dir.join("group-0/log")
+        self.group_dir().join("log")
     }
 
     /// Returns the newest cluster version that the node's binary knows.
@@ -251,7 +264,7 @@ impl Host {
 
         let result = jangbu_node::run(config, environment, stop).await;
         let why = match result {
-            Ok(()) => "it stopped by itself".to_owned(),
+            Ok(()) => CLEAN_EXIT.to_owned(),
             Err(error) => error.to_string(),
         };
         *self.exit_reason.borrow_mut() = Some(why);
@@ -265,6 +278,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
     let node_index = id as usize - 1;
     let is_older = node_index < plan.nodes && has_node(plan.older, node_index);
     let cluster_version_max = if is_older { OLDER_VERSION_MAX } else { VERSION_MAX };
+    let damages_state = plan.faults.iter().any(|fault| fault.kind.damages_state());
     NodeConfig {
         node_id: id,
         data_dir: data_dir.to_owned(),
@@ -299,6 +313,9 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             id_filter_bytes: None,
             block_cache_bytes: None,
             disk_free_bytes_min: None,
+            scrub_bytes_per_second: 4 << 20,
+            // Frequent passes make a run slower, so only the plans that need the scrubber have them.
+            scrub_pause_ms: if damages_state { 1_000 } else { 60_000 },
         },
         logging: Logging::default(),
         tracing: Tracing::default(),

@@ -116,6 +116,8 @@ impl Cluster<'_> {
             }
             Kind::BitRot { node } => self.rot_at_rest(node),
             Kind::RotAlive { node } => self.rot_while_running(node),
+            Kind::LogEndLost { node, damage } => self.stop_for_log_damage(node, damage, now_ms),
+            Kind::StateDamaged { node, at_start, with_snapshot } => self.damage_state(node, at_start, with_snapshot),
             Kind::Wipe { node } => self.wipe(node),
             Kind::DiskRestored { node } => self.save_volume(node),
 

@@ -2,7 +2,7 @@
 
 use jangbu_raft_store::control::VERSION_MAX;
 
-use super::{Cluster, NodeState, STOPPING_MAX_MS, recovery::Recovery, revert::Revert};
+use super::{Cluster, NodeState, STOPPING_MAX_MS, hosts::CLEAN_EXIT, recovery::Recovery, revert::Revert};
 use crate::{
     invariants::{Binary, Notice},
     marks,
@@ -16,6 +16,9 @@ const TOO_OLD: &str = "start the newer binary again";
 
 /// Part of the error of a node that has learnt of its removal (`NodeError::Removed`).
 const REMOVED: &str = "was removed from the cluster";
+
+/// Part of the error of a node that has needed too many repairs (`NodeError::FailingDisk`).
+const FAILING_DISK: &str = "its disk is failing";
 
 /// How long a node is down after its power has failed at a planned operation of its disk.
 const DOWN_AFTER_TRAP_MS: u64 = 300;
@@ -38,6 +41,8 @@ impl Cluster<'_> {
             self.continue_torn_log(node_index, now_ms);
             self.check_recovery(node_index);
             self.note_installations(node_index);
+            self.note_reopening(node_index);
+            self.note_repair(node_index);
             self.note_clock(node_index, now_ms);
             self.check_stop_deadline(node_index, now_ms);
 
@@ -97,6 +102,16 @@ impl Cluster<'_> {
         node.state_switches = state_switches;
     }
 
+    /// Counts a node that has reopened its store as stopped and started, because its applied index may go back.
+    fn note_reopening(&self, node_index: usize) {
+        let node = &self.nodes[node_index];
+        if node.disk.take_reopened() {
+            self.incarnations.borrow_mut()[node_index] += 2;
+            self.recorder.line(&node.name, "reopened", "its store, within the same process".into());
+            self.recorder.mark(&marks::REOPENED);
+        }
+    }
+
     /// Tells the invariants when a node's clock has become wrong, or right again.
     fn note_clock(&mut self, node_index: usize, now_ms: u64) {
         let node = &mut self.nodes[node_index];
@@ -117,6 +132,9 @@ impl Cluster<'_> {
         self.check_refusal(node_index, &why);
         self.recorder.line(&self.nodes[node_index].name, "ended", why.clone());
         self.mark_exit(node_index, &why);
+        if why == CLEAN_EXIT {
+            self.damage_log_if_planned(node_index);
+        }
 
         if why.contains(REMOVED) && self.plan.changes_members_from_ms.is_some() {
             self.end_as_removed(node_index);
@@ -146,7 +164,9 @@ impl Cluster<'_> {
         // The second message is about an end of the log that no two reads agree on.
         let saw_corruption = why.contains("damaged data") || why.contains("other data when it was read again");
         let node = &self.nodes[node_index];
-        if saw_corruption && node.lost {
+        if node.tail_before_damage.is_some() {
+            self.recorder.mark(&marks::SHORT_LOG_REFUSED);
+        } else if saw_corruption && node.lost {
             self.recorder.mark(&marks::ROT_STOPPED);
         } else if saw_corruption && node.disk.stats().flips > 0 {
             self.recorder.mark(&marks::FLIP_STOPPED);
@@ -157,7 +177,9 @@ impl Cluster<'_> {
     /// is replaced in the end.
     fn handle_failure(&mut self, node_index: usize, why: &str, now_ms: u64) {
         let node = &self.nodes[node_index];
-        let is_explained = node.had_disk_fault || node.lost || node.replaced;
+        // A node exits if stalled work keeps it from closing its store for a repair.
+        let is_repair_stalled = self.has_damaged_state(node_index) && !node.delays.are_usual(now_ms * NS_PER_MS);
+        let is_explained = node.had_disk_fault || node.lost || node.replaced || is_repair_stalled;
         if !is_explained {
             let text = format!("{} ended without a fault that must end it: {why}", node.name);
             self.recorder.violation("a_node_stops_only_for_a_reason", text);
@@ -165,6 +187,10 @@ impl Cluster<'_> {
         self.stop(node_index, Survival::All);
 
         let node = &mut self.nodes[node_index];
+        // Wrong reads end with their fault, as if the data were moved to a new disk. Earlier repairs then don't count.
+        if why.contains(FAILING_DISK) && node.disk.stats().flips > 0 {
+            let _ = node.disk.mount().remove_file(&node.group_dir().join("repairs"));
+        }
         node.failures_count += 1;
         let delay_ms = RESTART_DELAY_MS * u64::from(node.failures_count);
         node.up_at_ms = Some(now_ms + delay_ms.min(RESTART_DELAY_MS_MAX));
@@ -254,6 +280,7 @@ impl Cluster<'_> {
         node.disk.crash(survival);
         let has_lost_writes = node.disk.stats().writes_lost > lost_before;
         node.stop_requested_ms = None;
+        node.planned_log_damage = None;
         self.recorder.data().stopping.remove(&node_index);
         self.note_binary(node_index, None);
         if has_lost_writes {

@@ -44,7 +44,7 @@ impl Cluster<'_> {
         Liveness::Running
     }
 
-    /// Returns a smallest majority of the voters. It has no lost node, and as few nodes of `minority` as possible.
+    /// Returns a smallest majority of the voters. It has no lost or damaged node, and as few of `minority` as possible.
     fn choose_majority(&self, minority: &[Target]) -> Option<Vec<usize>> {
         if self.is_changing_members() {
             return None;
@@ -52,7 +52,7 @@ impl Cluster<'_> {
         let minority = Vec::from_iter(minority.iter().map(|target| self.index_of_target(*target)));
         let mut candidates = self.members.borrow().clone();
         let quorum = candidates.len() / 2 + 1;
-        candidates.retain(|node_index| !self.nodes[*node_index].lost);
+        candidates.retain(|node_index| !self.nodes[*node_index].lost && !self.has_damaged_state(*node_index));
         candidates.sort_by_key(|node_index| minority.contains(node_index));
         candidates.get(..quorum).map(Vec::from)
     }

@@ -40,6 +40,13 @@ impl Recovery {
         now.failures > self.stats.failures || now.flips > self.stats.flips
     }
 
+    /// Returns whether recovery has erased damage as if it were a torn tail. Recovery may accept a damaged entry that a
+    /// snapshot covers, but it then keeps the later records.
+    fn has_cut_damage(&self, disk: &SimDisk) -> bool {
+        let is_erased = |now: LogTail| now.path == self.found.path && !now.is_damaged();
+        self.found.is_damaged() && disk.visible_log_tail().is_none_or(is_erased)
+    }
+
     /// Returns what is wrong with the log that a power failure would leave after this recovery.
     fn mistake(&self, disk: &SimDisk) -> Option<String> {
         let Some(durable) = disk.durable_log_tail().filter(|durable| durable.path == self.found.path) else {
@@ -78,8 +85,11 @@ impl Cluster<'_> {
         if recovery.was_disturbed(disk) {
             return;
         }
-        let mistake = if recovery.found.is_damaged() {
-            Some("it accepted the log, although a later record proves that an invalid record was synced".to_owned())
+        let has_lost_end = node.tail_before_damage.take().is_some_and(|before| !recovery.found.reaches(&before));
+        let mistake = if has_lost_end {
+            Some("it accepted a log that has lost records since its clean stop".to_owned())
+        } else if recovery.has_cut_damage(disk) {
+            Some("it cut the log, although a later record proves that an invalid record was synced".to_owned())
         } else if node.lost {
             return;
         } else {
@@ -95,7 +105,8 @@ impl Cluster<'_> {
     pub(super) fn check_refusal(&self, node_index: usize, why: &str) {
         let node = &self.nodes[node_index];
         let Some(recovery) = &node.recovery else { return };
-        if why.contains("group-0/log") && !node.lost && !recovery.was_disturbed(&node.disk) {
+        let is_about_log = why.contains("group-0/log") || why.contains("group-0/ANCHOR");
+        if is_about_log && !node.lost && !recovery.was_disturbed(&node.disk) {
             self.recorder.violation(INVARIANT, format!("{} refused a log that no fault has damaged: {why}", node.name));
         }
     }

@@ -15,6 +15,7 @@ use crate::{
 pub(super) fn reason_until_triggered(kind: &Kind) -> Option<&'static str> {
     match kind {
         Kind::CrashAtStep { .. } => Some("the node didn't reach the step"),
+        Kind::LogEndLost { .. } => Some("its node didn't stop cleanly during the load, or a node was being replaced"),
         Kind::TornLog { .. } => Some("no node crashed"),
         Kind::LeaderDeposedGrowing { .. } => Some("the growth didn't reach its stage during the load"),
         Kind::SnapshotDamaged { on_disk: true } => Some("the leader had no snapshot on its simulated disk"),

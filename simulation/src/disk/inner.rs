@@ -17,6 +17,8 @@ const PLACES: &[(&str, Place)] = &[
     ("log", Place::Log),
     ("snapshots", Place::Snapshots),
     ("incoming", Place::Incoming),
+    ("repair", Place::Incoming),
+    ("replacement", Place::Incoming),
     ("identity", Place::Identity),
     ("CURRENT", Place::Current),
     ("state-", Place::State),
@@ -190,6 +192,10 @@ impl Inner {
 
     /// Renames a directory. That is durable at once, because a journaling file system orders it before what follows.
     pub(super) fn rename_dir(&mut self, from: &Path, to: &Path) {
+        // The removal of an earlier directory of that name becomes durable first.
+        self.durable_names.retain(|path, _| !path.starts_with(to));
+        self.unsynced_names.retain(|change| !change.touches(to));
+
         for dirs in [&mut self.dirs, &mut self.durable_dirs] {
             *dirs = dirs.iter().map(|path| moved(path, from, to)).collect();
         }

@@ -70,6 +70,12 @@ impl LogTail {
         self.stale.iter().any(|record| record.synced > self.valid.len())
     }
 
+    /// Returns whether this tail still has a header for the last record of `earlier`. A final mark may be missing.
+    pub fn reaches(&self, earlier: &LogTail) -> bool {
+        let end = self.stale.last().map_or(self.valid.len(), |record| record.end);
+        self.path == earlier.path && end + HEADER_BYTES >= earlier.valid.len()
+    }
+
     /// Finds the tail among a disk's files, which are sorted by their paths.
     fn find<'a>(files: impl DoubleEndedIterator<Item = (&'a PathBuf, &'a Vec<u8>)>) -> Option<LogTail> {
         let mut has_headless_successor = false;

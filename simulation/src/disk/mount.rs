@@ -185,6 +185,9 @@ impl Vfs for Mount {
         if !was_free {
             return Err(io::Error::new(io::ErrorKind::WouldBlock, "locked"));
         }
+        if inner.last_locker.replace(self.incarnation) == Some(self.incarnation) {
+            inner.reopened = true;
+        }
         Ok(Box::new(LockGuard { disk: self.disk.clone(), incarnation: self.incarnation, path: path.into() }))
     }
 }

@@ -55,8 +55,21 @@ pub enum Place {
     /// The file that names the state in use.
     Current,
     Snapshots,
+    /// A snapshot that is being received, or prepared for a repair.
     Incoming,
     Identity,
+}
+
+/// How a log loses its end.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+pub enum LogDamage {
+    /// The last used block is overwritten with random bytes.
+    Overwritten,
+    /// The newest segment is truncated within its used part.
+    Truncated,
+    /// The newest segment is deleted.
+    Deleted,
 }
 
 /// One end of a snapshot's transfer.
@@ -314,6 +327,19 @@ pub enum Kind {
     BitRot {
         node: Target,
     },
+    /// A node stops cleanly, and its log loses its end before the node starts again.
+    LogEndLost {
+        node: Target,
+        damage: LogDamage,
+    },
+    /// A bit flips in a flushed value of a node's state.
+    StateDamaged {
+        node: Target,
+        /// Whether the node loses power, and needs the value to start again. Otherwise the node keeps running.
+        at_start: bool,
+        /// Whether the node's snapshot is damaged too, so that the repair needs a peer's.
+        with_snapshot: bool,
+    },
     /// The wall clock of a node is off for a while.
     ClockOffset {
         node: Target,
@@ -465,6 +491,8 @@ pub const KINDS: &[Description] = &[
     plain("disk-low", "some disks have so little free space that a majority of them refuses new records", 0),
     plain("bit-rot", "a bit flips in a synced log while its node is down", 3),
     plain("rot-alive", "a bit flips in a synced log under a node that runs", 1),
+    plain("log-end-lost", "a node stops cleanly, and the end of its log is destroyed", 0),
+    plain("state-damaged", "a bit flips in a node's state, which the node must repair", 0),
     plain("clock-offset", "a wall clock has a temporary offset", 3),
     plain("clocks-offset", "all wall clocks have the same temporary offset", 2),
     plain("clock-drift", "a wall clock drifts", 2),
@@ -548,6 +576,8 @@ impl Kind {
             Kind::DiskFull { .. } => "disk-full",
             Kind::DiskLow { .. } => "disk-low",
             Kind::BitRot { .. } => "bit-rot",
+            Kind::LogEndLost { .. } => "log-end-lost",
+            Kind::StateDamaged { .. } => "state-damaged",
             Kind::ClockOffset { .. } => "clock-offset",
             Kind::ClocksOffset { .. } => "clocks-offset",
             Kind::ClockDrift { .. } => "clock-drift",
@@ -577,6 +607,15 @@ impl Kind {
         self.loses_synced_data() || matches!(self, Kind::Replace { .. })
     }
 
+    pub fn damages_state(&self) -> bool {
+        matches!(self, Kind::StateDamaged { .. })
+    }
+
+    /// Returns whether a read of a snapshot's file may return other bytes than were written.
+    pub fn may_corrupt_snapshot(&self) -> bool {
+        matches!(self, Kind::ReadFlips { .. } | Kind::SnapshotDamaged { .. } | Kind::StateDamaged { .. })
+    }
+
     /// Returns whether two nodes join.
     pub(super) fn grows(&self) -> bool {
         matches!(self, Kind::Grow | Kind::LeaderDeposedGrowing { .. })
@@ -594,6 +633,7 @@ impl Kind {
             self,
             Kind::BitRot { .. }
                 | Kind::RotAlive { .. }
+                | Kind::LogEndLost { .. }
                 | Kind::Wipe { .. }
                 | Kind::DiskRestored { .. }
                 | Kind::SyncFails { .. }

@@ -6,14 +6,15 @@
 //! The percentages and ranges only decide how often a situation occurs. The coverage marks (`marks.rs`) show whether it
 //! occurs often enough.
 
+mod damage;
 mod liveness;
 mod read_replicas;
 mod sequences;
 
 use super::{
     Act, ClientPlan, DataCenter, Description, End, Engine, Extent, Fault, GrowthStage, HABITS, Habit, KINDS, Kind,
-    Network, PendingsQuota, Place, Plan, QuotaScope, RoomFor, STEPS, SecondCrash, Step, Survival, TERMS, Target, Tear,
-    Tuning, validate::keep_only_first,
+    LogDamage, Network, PendingsQuota, Place, Plan, QuotaScope, RoomFor, STEPS, SecondCrash, Step, Survival, TERMS,
+    Target, Tear, Tuning, validate::keep_only_first,
 };
 use crate::random::Rng;
 
@@ -52,6 +53,7 @@ impl Plan {
         plan.add_forger();
         plan.add_interrupted_init();
         plan.add_overlapping_sequences();
+        plan.add_damage();
         plan.add_depositions();
         plan.add_places();
         plan.add_member_changes();
@@ -600,6 +602,11 @@ impl Kind {
                 Kind::DiskLow { node, count, room_for }
             }
             "bit-rot" => Kind::BitRot { node },
+            "log-end-lost" => {
+                let damage = *rng.pick(&[LogDamage::Overwritten, LogDamage::Truncated, LogDamage::Deleted]);
+                Kind::LogEndLost { node, damage }
+            }
+            "state-damaged" => Kind::StateDamaged { node, at_start: rng.percent(50), with_snapshot: rng.percent(70) },
             "clock-offset" => Kind::ClockOffset { node, ms: draw_skew_ms(rng) },
             "clocks-offset" => Kind::ClocksOffset { ms: draw_skew_ms(rng) },
             "clock-drift" => Kind::ClockDrift { node, ppm: *rng.pick(&[-100_000, -500, 500, 100_000]) },

@@ -93,6 +93,9 @@ const FIELDS: &[Field] = &[
     row("read-fails", "percent", "the share of reads that fail", PERCENT),
     row("read-flips", "percent", "the share of reads with a wrong bit", PERCENT),
     row("read-flips", "restart", "whether the node crashes first, so that its recovery reads", BOOLEAN),
+    row("log-end-lost", "damage", "how the end is lost", Values::Other(r#""overwritten", "truncated" or "deleted""#)),
+    row("state-damaged", "at_start", "whether the node loses power, and finds the damage when it starts", BOOLEAN),
+    row("state-damaged", "with_snapshot", "whether the node's own snapshot is damaged too", BOOLEAN),
     row("clock-offset", "ms", "how far the clock is ahead", OFFSET_MS),
     row("clocks-offset", "ms", "how far the clocks are ahead", OFFSET_MS),
     row("clock-drift", "ppm", "how much faster the clock runs, in parts per million", Values::Signed(1_000_000)),
@@ -152,7 +155,8 @@ pub(super) fn field(kind: &str, name: &str) -> Option<&'static Field> {
 pub(super) fn duration(kind: &Kind) -> Option<&'static str> {
     match kind {
         Kind::ClockJump { .. } | Kind::CrashAtStep { .. } | Kind::RotAlive { .. } => None,
-        Kind::Snapshot { .. } | Kind::SnapshotOlder { .. } => None,
+        Kind::Snapshot { .. } | Kind::SnapshotOlder { .. } | Kind::LogEndLost { .. } => None,
+        Kind::StateDamaged { .. } => Some("with `at_start`, how long the node is down"),
         Kind::MoveLeader | Kind::Finalize | Kind::Replace { .. } | Kind::Grow => None,
         Kind::RollingRestart | Kind::RollingUpgrade { .. } => Some("the time from one node's turn to the next"),
         Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign => {

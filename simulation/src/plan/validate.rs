@@ -187,6 +187,11 @@ impl Plan {
             Kind::Replace { node: Target::Node(index) } if replicas.contains(index) => {
                 bail!("node: only a voter can be replaced, and this node is a read replica")
             }
+            Kind::StateDamaged { node, .. } => {
+                let is_read_replica = matches!(node, Target::Node(index) if replicas.contains(index));
+                ensure!(!is_read_replica, "node: only the state of a voter can be damaged");
+                ensure!(self.engine == Engine::Memory, "kind: `state-damaged` needs the engine `memory`");
+            }
             Kind::DiskRestored { node } => {
                 ensure!(*node != Target::Leader, "node: only the disk of a follower can be restored");
                 ensure!(self.engine == Engine::Memory, "kind: `disk-restored` needs the engine `memory`");
