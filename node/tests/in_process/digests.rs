@@ -13,6 +13,7 @@ use jangbu_raft_store::{
     schema::{Family, RunPart, accounts_page},
 };
 use tokio::time::{Instant, timeout};
+use tonic::Code;
 
 use crate::harness::{Cluster, PATIENCE, local, payment};
 
@@ -126,7 +127,7 @@ async fn says_again_that_it_was_fenced(cluster: &Cluster, id: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deep_verification_finds_index_damage_and_stops_the_node() {
+async fn a_deep_verification_finds_index_damage_and_the_node_repairs_itself() {
     let mut cluster = cluster_with_flushed_state().await;
     let harmed = cluster.a_follower().await;
     cluster.stop(harmed).await;
@@ -139,14 +140,16 @@ async fn a_deep_verification_finds_index_damage_and_stops_the_node() {
     assert_eq!(report.digest, report.digest_recount);
     let status = operator.verify(VerifyRequest { log_index: 0, deep: true }).await.expect_err("this one does");
     assert!(status.message().contains("runs/"), "it names the key: {status}");
-    let cause = ended(&mut cluster, harmed).await.to_string();
-    assert!(cause.contains("runs/") && cause.contains("jangbu node replace"), "{cause}");
+    assert_eq!(status.code(), Code::Unavailable);
 
-    let well = (1..=3).find(|id| *id != harmed).expect("there are others");
-    let mut operator = cluster.operator(well).await;
+    let status =
+        cluster.until(harmed, "it is repaired", |status| status.recent_repairs_count == 1 && status.ready).await;
+    assert_eq!(status.state_damage, "");
+    let mut operator = cluster.operator(harmed).await;
     let report = operator.verify(VerifyRequest { log_index: 0, deep: true }).await.expect("a report").into_inner();
     assert!(report.values_read_count > 10 && report.values_read_bytes > 10_000, "{report:?}");
-    cluster.pay(well, 900, 1).await;
+    cluster.pay(harmed, 900, 1).await;
+    cluster.until_equal().await;
 }
 
 /// Flips a bit in an index from accounts to their transfers, behind the engine's checksums.

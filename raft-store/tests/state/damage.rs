@@ -1,11 +1,11 @@
-//! Damage: a flipped bit anywhere in the state is found before it reaches a response, and stops the replica.
+//! Damage: a flipped bit anywhere in the state is found before it reaches a response.
 
 use std::path::{Path, PathBuf};
 
 use jangbu_ledger::{ChangeEventsFilter, TransferId};
 use jangbu_raft_store::{
     StoreError,
-    engine::WriteBatch,
+    engine::{DAMAGE_MARKER, WriteBatch},
     schema::{Family, HASH_KEY},
 };
 use openraft::storage::RaftStateMachine;
@@ -61,7 +61,13 @@ fn run_every_query(replica: &mut Replica) -> Option<StoreError> {
         Ok::<_, StoreError>(head)
     };
     let error = now(everything).err();
-    assert_eq!(error.is_some(), store.fatal.cause().is_some(), "damage stops the replica");
+    assert!(store.fatal.cause().is_none(), "a query that finds damage doesn't stop the replica");
+    assert_eq!(error.is_some(), store.reader.damage().borrow().is_some(), "the damage is recorded");
+    if error.is_some() {
+        // The caller undoes the damage, and opens the same state again.
+        let marker = replica.dir.path().join("group-0/state-0").join(DAMAGE_MARKER);
+        std::fs::remove_file(marker).expect("the damage is recorded on disk");
+    }
     error.or_else(|| {
         // Retries look into the runs and the rows of burnt ids, posts into the resolutions.
         let mut store = store;

@@ -25,7 +25,7 @@ fn on_each(test: impl Fn(Arc<dyn EngineFactory>, &Path)) {
 #[test]
 fn a_batch_is_seen_whole_and_later_changes_win() {
     on_each(|engines, dir| {
-        let engine = engines.open(dir).unwrap();
+        let engine = engines.create(dir).unwrap();
         let mut batch = WriteBatch::new();
         batch.put(Family::Rows, b"a", b"1".to_vec());
         batch.put(Family::Journal, b"a", b"2".to_vec());
@@ -43,7 +43,7 @@ fn a_batch_is_seen_whole_and_later_changes_win() {
 #[test]
 fn neighbours_are_found_in_both_directions_and_within_their_family() {
     on_each(|engines, dir| {
-        let engine = engines.open(dir).unwrap();
+        let engine = engines.create(dir).unwrap();
         for key in [b"b", b"d", b"f"] {
             put(&*engine, Family::Journal, key, key);
         }
@@ -72,7 +72,7 @@ fn neighbours_are_found_in_both_directions_and_within_their_family() {
 #[test]
 fn a_crash_loses_what_was_not_flushed_and_nothing_else() {
     on_each(|engines, dir| {
-        let engine = engines.open(dir).unwrap();
+        let engine = engines.create(dir).unwrap();
         put(&*engine, Family::Rows, b"a", b"1");
         put(&*engine, Family::Meta, b"a", b"1");
         engine.flush().unwrap();
@@ -91,7 +91,7 @@ fn a_crash_loses_what_was_not_flushed_and_nothing_else() {
 #[test]
 fn a_checkpoint_holds_what_was_written_and_stays_as_it_is() {
     on_each(|engines, dir| {
-        let engine = engines.open(dir).unwrap();
+        let engine = engines.create(dir).unwrap();
         put(&*engine, Family::Rows, b"a", b"1");
         engine.flush().unwrap();
         put(&*engine, Family::Rows, b"b", b"2");
@@ -121,7 +121,7 @@ fn keys(engine: &dyn Engine) -> Vec<Vec<u8>> {
 #[test]
 fn staged_rows_appear_and_are_durable_once_they_are_ingested() {
     on_each(|engines, dir| {
-        let engine = engines.open(dir).unwrap();
+        let engine = engines.create(dir).unwrap();
         put(&*engine, Family::Runs, b"c", b"flushed");
         engine.flush().unwrap();
         put(&*engine, Family::Runs, b"f", b"not flushed");
@@ -138,7 +138,7 @@ fn staged_rows_appear_and_are_durable_once_they_are_ingested() {
 #[test]
 fn unreferenced_rows_are_deleted_and_their_neighbours_stay() {
     on_each(|engines, dir| {
-        let engine = engines.open(dir).unwrap();
+        let engine = engines.create(dir).unwrap();
         for part in [[b"a", b"b"], [b"c", b"d"], [b"e", b"f"]] {
             let part = staged(&*engine, &part.map(|key| key.as_slice()));
             engine.ingest(Family::Runs, vec![part]).unwrap();
@@ -153,7 +153,7 @@ fn unreferenced_rows_are_deleted_and_their_neighbours_stay() {
 #[test]
 fn an_error_of_the_visitor_ends_a_scan() {
     on_each(|engines, dir| {
-        let engine = engines.open(dir).unwrap();
+        let engine = engines.create(dir).unwrap();
         put(&*engine, Family::Rows, b"a", b"1");
         put(&*engine, Family::Rows, b"b", b"2");
         let mut seen = 0;
@@ -169,7 +169,7 @@ fn an_error_of_the_visitor_ends_a_scan() {
 #[test]
 fn rows_are_iterated_within_their_bounds_and_an_end_stays_an_end() {
     on_each(|engines, dir| {
-        let engine = engines.open(dir).unwrap();
+        let engine = engines.create(dir).unwrap();
         for key in [b"a", b"b", b"c", b"d"] {
             put(&*engine, Family::Rows, key, key);
         }

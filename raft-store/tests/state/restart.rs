@@ -46,6 +46,9 @@ struct CountingEngine {
 }
 
 impl EngineFactory for Counting {
+    fn create(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
+        self.inner.create(dir)
+    }
     fn open(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
         Ok(Arc::new(CountingEngine {
             inner: self.inner.open(dir)?,
