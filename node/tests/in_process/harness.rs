@@ -34,7 +34,7 @@ use tonic::{Code, Status, transport::Channel};
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The time between two checks of a condition, which is short against an election.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The status of an account or a transfer that was created.
 pub const CREATED: u32 = u32::MAX;
@@ -54,7 +54,7 @@ pub struct Cluster {
 
 /// A node on a runtime of its own, so that all its tasks can be ended together.
 pub struct Running {
-    runtime: Option<Runtime>,
+    tasks: Tasks,
     pub client_address: String,
     pub peer_address: String,
     pub metrics_address: Option<String>,
@@ -63,6 +63,11 @@ pub struct Running {
     pub core_answers: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
     pub stop: CancellationToken,
     pub ended: JoinHandle<Result<(), NodeError>>,
+}
+
+/// The runtime and the store's threads of a node that is starting or running.
+struct Tasks {
+    runtime: Option<Runtime>,
     /// Alive while the store's own threads, which no runtime ends, may still write to the node's directory.
     store_work: Weak<()>,
 }
@@ -95,9 +100,15 @@ pub fn intercepted(
 impl Running {
     /// Ends the node's tasks, and waits for the store's threads. Afterwards, nothing holds its directory or its ports.
     async fn tear_down(&mut self) {
-        let runtime = self.runtime.take().expect("the node runs");
         // The check holds a handle of Raft, which must go with the node.
         self.core_answers = Box::new(|| Box::pin(async {}));
+        self.tasks.end().await;
+    }
+}
+
+impl Tasks {
+    async fn end(&mut self) {
+        let runtime = self.runtime.take().expect("the node runs");
         #[expect(clippy::disallowed_methods, reason = "a runtime must not be waited for in a task")]
         let waited = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(PATIENCE));
         waited.await.expect("a runtime can be shut down");
@@ -187,18 +198,27 @@ impl Cluster {
 
     /// Starts a node, at the addresses it had before.
     pub async fn start(&mut self, id: u64) {
-        let config = self.config(id);
-        let node = run(config, &|| (self.environment_of)(id)).await.expect("the node starts");
-        jangbu_raft_store::testing::leave_without_destructors();
-        self.nodes.insert(id, node);
+        self.try_start(id).await.expect("the node starts");
     }
 
-    /// Starts a node that must fail, at its start or later, and waits until it has ended.
-    pub async fn start_and_end(&mut self, id: u64) {
-        let Ok(mut node) = run(self.config(id), &|| (self.environment_of)(id)).await else { return };
+    /// Starts a node, or returns the error with which it refuses to start.
+    pub async fn try_start(&mut self, id: u64) -> Result<(), NodeError> {
+        let config = self.config(id);
+        let node = run(config, &|| (self.environment_of)(id)).await?;
+        jangbu_raft_store::testing::leave_without_destructors();
+        self.nodes.insert(id, node);
+        Ok(())
+    }
+
+    /// Starts a node that must fail, at its start or later. Waits until it has ended, and returns the cause.
+    pub async fn start_and_end(&mut self, id: u64) -> NodeError {
+        let mut node = match run(self.config(id), &|| (self.environment_of)(id)).await {
+            Ok(node) => node,
+            Err(error) => return error,
+        };
         let ended = timeout(PATIENCE, &mut node.ended).await.expect("the node ends").expect("without a panic");
-        ended.expect_err("it can't go on");
         node.tear_down().await;
+        ended.expect_err("it can't go on")
     }
 
     /// Returns the configuration for a node's next start. A node that has run before keeps its client and peer
@@ -345,7 +365,7 @@ mode = "off"
     }
 }
 
-impl Drop for Running {
+impl Drop for Tasks {
     fn drop(&mut self) {
         // A runtime must not be waited for in a task.
         if let Some(runtime) = self.runtime.take() {
@@ -359,7 +379,8 @@ pub async fn run(config: NodeConfig, new_environment: &(dyn Fn() -> Environment 
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
 
     let alive = Arc::new(());
-    let store_work = Arc::downgrade(&alive);
+    let handle = runtime.handle().clone();
+    let mut tasks = Tasks { runtime: Some(runtime), store_work: Arc::downgrade(&alive) };
     // The store's threads keep `alive` until they have done all that they were handed.
     let environment = intercepted(new_environment(), move |_, work| {
         let alive = alive.clone();
@@ -370,10 +391,10 @@ pub async fn run(config: NodeConfig, new_environment: &(dyn Fn() -> Environment 
         Some(tracked)
     });
 
-    let node = match runtime.spawn(Node::start(config, environment)).await.expect("no panic") {
+    let node = match handle.spawn(Node::start(config, environment)).await.expect("no panic") {
         Ok(node) => node,
         Err(error) => {
-            runtime.shutdown_background();
+            tasks.end().await;
             return Err(error);
         }
     };
@@ -386,9 +407,8 @@ pub async fn run(config: NodeConfig, new_environment: &(dyn Fn() -> Environment 
         api_address: node.api_address().map(str::to_owned),
         core_answers: Box::new(node.core_answers()),
         stop: stop.clone(),
-        ended: runtime.spawn(node.serve(stop)),
-        runtime: Some(runtime),
-        store_work,
+        ended: handle.spawn(node.serve(stop)),
+        tasks,
     })
 }
 
@@ -445,7 +465,7 @@ pub fn reason(status: &Status) -> String {
 }
 
 /// Returns whether a call with this error should be retried with the same ids.
-fn is_transient(status: &Status) -> bool {
+pub fn is_transient(status: &Status) -> bool {
     matches!(
         status.code(),
         Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled | Code::ResourceExhausted

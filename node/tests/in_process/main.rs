@@ -8,6 +8,7 @@ mod administration;
 mod backup_lag;
 mod change_events;
 mod clocks;
+mod damage;
 mod deployment;
 mod digests;
 mod disk_space;
