@@ -1,16 +1,18 @@
 //! Disk faults of one node: detected, reported by file, and contained.
 //!
-//! A replica that can't trust its disk says which file and where, stops, and never votes or answers with it. The
-//! cluster goes on without it, and a fresh node takes its place.
+//! A node with a damaged log names the file and the offset, and refuses to start. The cluster continues without it,
+//! until a new node replaces it. A node with a damaged state repairs itself.
 
 use std::{
+    fs::{self, OpenOptions},
+    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use jangbu_proto::cluster::v1::TakeSnapshotRequest;
 use jangbu_tests::{
-    Cluster, Ended, Payments, Workload, check_history,
+    Cluster, Payments, Settings, Signal, Sizes, Workload, check_history,
     damage::{self, SmallDisk},
     payment, until,
 };
@@ -19,7 +21,9 @@ use jangbu_tests::{
 async fn a_flipped_byte_in_the_log_is_named_and_the_node_is_replaced() {
     let (mut cluster, workload, harmed) = with_a_follower_killed().await;
     let segment = log_segments(&cluster, harmed).remove(0);
-    damage::flip(&segment, damage::written_bytes(&segment) / 2);
+    // The damage is in a header, because a node tolerates a damaged body that its snapshot covers.
+    let offset = damage::first_log_record(&segment, damage::ENTRY_RECORD).expect("the segment has an entry");
+    damage::flip(&segment, offset);
 
     cluster.node_mut(harmed).start();
     let ended = cluster.node_ended(harmed, "its log is damaged").await;
@@ -44,7 +48,73 @@ async fn a_flipped_byte_in_a_vote_is_named_and_the_node_never_votes_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn corrupted_state_is_reported_and_never_served() {
+async fn an_overwritten_last_block_of_the_log_loses_no_payment() {
+    loses_no_payment_after(|segment| {
+        // The block isn't aligned, so that it always includes a part of the last entry.
+        const BLOCK_BYTES: usize = 4 << 10;
+        let offset = damage::written_bytes(segment).saturating_sub(BLOCK_BYTES as u64);
+        let file = OpenOptions::new().write(true).open(segment).expect("the segment exists");
+        file.write_all_at(&[0xa5; BLOCK_BYTES], offset).expect("the segment is writable");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_truncated_newest_log_segment_loses_no_payment() {
+    loses_no_payment_after(|segment| {
+        let file = OpenOptions::new().write(true).open(segment).expect("the segment exists");
+        file.set_len(damage::written_bytes(segment) / 2).expect("the segment is writable");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_newest_log_segment_loses_no_payment() {
+    loses_no_payment_after(|segment| fs::remove_file(segment).expect("the segment exists")).await;
+}
+
+/// Makes payments that only nodes 1 and 2 store, stops both cleanly, and damages node 2's newest log segment. Node 2
+/// must then refuse to start, because nodes 2 and 3 would elect a leader that is missing those payments.
+async fn loses_no_payment_after(damage_segment: fn(&Path)) {
+    // With the shipped sizes, no flush reveals the loss, and no segment is reused.
+    let mut cluster = Cluster::not_started(Settings { sizes: Sizes::Shipped, ..Settings::default() });
+    for id in cluster.ids() {
+        cluster.node(id).adjust("[storage]\nlog_segment_bytes = 65536\n");
+    }
+    cluster.start_all();
+    cluster.initialize().await;
+    cluster.until_serving().await;
+    stop_cleanly(&mut cluster, 3).await;
+
+    let workload = Workload::start_at(&cluster, &[1, 2], Payments::default()).await;
+    workload.until_progress(1_000, "without node 3").await;
+    let history = workload.stop().await;
+    // The follower stops first, so that no election follows the last payment.
+    let leader = cluster.leader_among(&[1, 2]).await;
+    for id in [cluster.other_than(&[leader, 3]), leader] {
+        stop_cleanly(&mut cluster, id).await;
+    }
+
+    let segments = log_segments(&cluster, 2);
+    assert!(segments.len() > 1, "the payments fill more than one segment");
+    damage_segment(&segments[segments.len() - 1]);
+    cluster.node_mut(3).start();
+    cluster.node_mut(2).start();
+    let ended = cluster.node_ended(2, "the end of its log is missing").await;
+    ended.assert_gave_up_saying(&["damaged", "jangbu node replace"]);
+
+    let _damaged = cluster.detach(2);
+    cluster.node_mut(1).start();
+    check_history(&mut cluster, &history).await;
+}
+
+async fn stop_cleanly(cluster: &mut Cluster, id: u64) {
+    cluster.node(id).signal(Signal::Terminate);
+    cluster.node_ended(id, "it received SIGTERM").await.assert_clean();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrupt_state_is_reported_and_repaired_under_the_same_node_id() {
     let (mut cluster, workload, harmed) = with_a_follower_killed().await;
     // On a busy machine its first flush may not have ended, and its tables belong to no state.
     cluster.node_mut(harmed).start();
@@ -54,20 +124,21 @@ async fn corrupted_state_is_reported_and_never_served() {
     })
     .await;
     cluster.node_mut(harmed).kill();
-    let mut ended = None;
-    for _attempt in 0..5 {
-        flip_each_table(&cluster, harmed);
-        cluster.node_mut(harmed).start();
-        ended = ended_when_recounted(&mut cluster, harmed).await;
-        if ended.is_some() {
-            break;
-        }
-        cluster.node_mut(harmed).kill();
+    flip_each_table(&cluster, harmed);
+
+    cluster.node_mut(harmed).start();
+    until("it has repaired its state", async || {
+        let status = cluster.client(harmed).status().await.ok()?;
+        (status.recent_repairs_count == 1 && status.state_damage.is_empty()).then_some(())
+    })
+    .await;
+    let output = cluster.node(harmed).output();
+    for expected in ["Corruption", "group-0/state-", "was repaired"] {
+        assert!(output.contains(expected), "the node's log doesn't contain `{expected}`:\n{output}");
     }
-    let ended = ended.expect("one of five attempts meets damage that no snapshot has healed");
-    // RocksDB names the table, or its own manifest where it can't read what a table says of itself.
-    ended.assert_gave_up_saying(&["Corruption", "group-0/state-", "jangbu node replace"]);
-    goes_on_and_is_replaced(cluster, workload, harmed).await;
+    workload.until_progress(200, "with the repaired node").await;
+    check_history(&mut cluster, &workload.stop().await).await;
+    cluster.client(harmed).verify(true).await.expect("no damage is left");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -197,28 +268,6 @@ fn flip_each_table(cluster: &Cluster, id: u64) {
     tables.iter().for_each(|table| damage::flip(table, damage::written_bytes(table) / 2));
 }
 
-/// A damaged file is detected when it is opened or read: at the latest when everything is read. `None`: on a busy
-/// machine the log that the node lacked was purged, and a snapshot has replaced the damaged state.
-async fn ended_when_recounted(cluster: &mut Cluster, id: u64) -> Option<Ended> {
-    let client = cluster.client(id).clone();
-    let recounts = tokio::spawn(async move {
-        loop {
-            // A recount reads no indexes, and on a busy machine the only damaged block may be in one.
-            let _ = client.verify(true).await;
-            tokio::task::yield_now().await;
-        }
-    });
-    let was_replaced = until("the damage is noticed, or the state is replaced", async || {
-        let words = cluster.node(id).output();
-        let is_noticed = words.contains("Corruption").then_some(false);
-        is_noticed.or(words.contains("installed a snapshot").then_some(true))
-    })
-    .await;
-    let ended = if was_replaced { None } else { Some(cluster.node_ended(id, "its state is damaged").await) };
-    recounts.abort();
-    ended
-}
-
 /// Checks that the others serve, that a fresh node can replace the damaged one, and that nothing is lost.
 async fn goes_on_and_is_replaced(mut cluster: Cluster, workload: Workload, harmed: u64) {
     workload.until_progress(200, "without the harmed node").await;
@@ -237,7 +286,7 @@ pub(crate) fn heavy() -> Payments {
 
 /// The directory that `CURRENT` names.
 fn state_in_use(cluster: &Cluster, id: u64) -> String {
-    let current = std::fs::read_to_string(cluster.node(id).data.join("group-0/CURRENT")).expect("it has a state");
+    let current = fs::read_to_string(cluster.node(id).data.join("group-0/CURRENT")).expect("it has a state");
     current.split_whitespace().next().expect("it names a state").to_owned()
 }
 

@@ -56,6 +56,9 @@ pub fn first_log_record(segment: &Path, kind: u8) -> Option<u64> {
     None
 }
 
+/// The kind of a log record that holds an entry.
+pub const ENTRY_RECORD: u8 = 2;
+
 /// The kind of a log record that holds a vote.
 pub const VOTE_RECORD: u8 = 3;
 
