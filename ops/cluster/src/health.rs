@@ -83,7 +83,7 @@ impl Health {
             voters: voters.len(),
             voters_serving,
             quorum_margin: Some(quorum_margin),
-            log_time_ahead_ms: statuses(nodes).map(|status| status.log_time_ahead_ms).max().unwrap_or(0),
+            log_time_ahead_ms: log_time_ahead_ms(nodes),
             problems,
             read_replicas: newest.read_replicas.len(),
             warnings: nodes::read_replica_warnings(nodes),
@@ -144,6 +144,13 @@ fn confirmed_leader(nodes: &[Node]) -> Option<u64> {
         _ => None,
     });
     leaders.max().map(|(_term, id)| id)
+}
+
+/// Returns the median of the nodes' reports, because log time also looks ahead to a node whose own clock is late.
+fn log_time_ahead_ms(nodes: &[Node]) -> u64 {
+    let mut reports_ms: Vec<u64> = statuses(nodes).map(|status| status.log_time_ahead_ms).collect();
+    reports_ms.sort_unstable();
+    reports_ms.get(reports_ms.len() / 2).copied().unwrap_or(0)
 }
 
 /// Describes each node that didn't return its status.
@@ -244,6 +251,13 @@ mod tests {
         leader.status.as_mut().unwrap().log_time_ahead_ms = 600_000;
         assert!(text(&leader).contains("log time is 600 s ahead of the clocks"));
         assert_eq!(Health::of(&[leader]).healthy, Some(true));
+    }
+
+    #[test]
+    fn one_late_clock_does_not_put_log_time_ahead() {
+        let mut nodes = [node(1, "Leader", 7), node(2, "Follower", 7), node(3, "Follower", 7)];
+        nodes[2].status.as_mut().unwrap().log_time_ahead_ms = 30_000;
+        assert_eq!(Health::of(&nodes).log_time_note(), None);
     }
 
     #[test]
