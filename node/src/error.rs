@@ -115,7 +115,7 @@ impl From<StoreError> for CallError {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Corrupt(_) => {
-                Self::unavailable(reason::NOT_READY, format!("{error}. This node is repairing itself; use another"))
+                Self::unavailable(reason::NOT_READY, format!("{error}. This node is attempting a repair"))
             }
             _ => Self::internal(error.to_string()),
         }

@@ -170,6 +170,7 @@ impl Node {
         };
         process.background.spawn(Scrubber { process: process.clone(), group: group.clone() }.run());
         process.background.spawn(repair::repair_when_damaged(process.clone(), group.clone()));
+        process.background.spawn(repair::confirm_copied_state(process.clone(), group.clone()));
         process.background.spawn(repair::save_digests(group.clone()));
         if let Some(tls) = tls {
             process.background.spawn(tls.watch(process.environment.clock.clone(), process.metrics.clone()));
@@ -270,7 +271,7 @@ impl Node {
         };
         match &ended {
             Ok(()) => {}
-            Err(NodeError::MustReopen) => tracing::warn!("this node is reopening its store to repair its state"),
+            Err(NodeError::MustReopen) => tracing::warn!("this node is reopening its store because of damaged data"),
             Err(cause) => tracing::error!(%cause, "fatal error: this node stops"),
         }
         // If Raft and the store still work, the node finishes its calls. A leader's own removal is among them.
@@ -399,7 +400,8 @@ impl OpenStore {
 
 fn store_failed(cause: &StoreError) -> NodeError {
     match cause {
-        StoreError::Corrupt(_) => NodeError::MustReopen,
+        // Recovery purges a damaged log entry if the snapshot covers it, and otherwise refuses the log.
+        StoreError::Corrupt(_) | StoreError::Damaged { .. } => NodeError::MustReopen,
         _ => NodeError::Fenced(cause.to_string()),
     }
 }

@@ -10,6 +10,7 @@
 //! group-0/repair/          a snapshot that is being fetched to repair the state
 //! group-0/replacement/     that snapshot, once it is verified
 //! group-0/repairs          when each repair began
+//! group-0/unconfirmed      names a state that was copied from a peer, until the other voters have confirmed it
 //! group-0/digests          this replica's recent digests
 //! group-0/FENCED           this replica differed from the others: it must not start with this state
 //! ```
@@ -72,6 +73,10 @@ impl GroupDirectory {
 
     pub fn repairs(&self) -> PathBuf {
         self.dir.join("repairs")
+    }
+
+    pub fn unconfirmed(&self) -> PathBuf {
+        self.dir.join("unconfirmed")
     }
 
     pub fn digests(&self) -> PathBuf {

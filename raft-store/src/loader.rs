@@ -88,7 +88,7 @@ impl StoreLoader {
     /// read all accounts. After [`StoreError::Corrupt`], the caller can repair the state and call this method again.
     pub async fn load(&self) -> Result<Store, StoreError> {
         let StateConfig { id_filter_bytes, version_max, .. } = self.config.state;
-        let (state, flusher) = match self.repair.install_replacement(id_filter_bytes).await? {
+        let (mut state, flusher) = match self.repair.install_replacement(id_filter_bytes).await? {
             Some(installed) => (installed.state, installed.flusher),
             None => {
                 let index_min = self.repair.index_min();
@@ -107,6 +107,8 @@ impl StoreLoader {
         let applied_index = state.point().log_index;
         self.snapshots.on_lane(move |snapshots| snapshots.remove_obsolete_files(applied_index)).await?;
         self.log.purge_damaged_entries().await?;
+        state.saved_digests = self.repair.saved_digests().await;
+        state.saved_digests.retain(|index, _| *index <= applied_index);
         Ok(self.assemble(state, flusher))
     }
 

@@ -247,15 +247,10 @@ impl StateReader {
         self.shared.read().digests()
     }
 
-    /// Returns the last applied index, and the digest that replicas compare at that index.
-    pub fn applied_digest(&self) -> (u64, [u8; 16]) {
-        let state = self.shared.read();
-        (state.point().log_index, state.whole_digest())
-    }
-
-    /// Returns [`Self::digests`] and [`Self::applied_digest`] together.
+    /// Returns [`Self::digests`], and the digest after each of the last 1,024 entries. Includes saved digests from
+    /// before the last start.
     pub fn digest_history(&self) -> DigestHistory {
-        self.digests().into_iter().chain([self.applied_digest()]).collect()
+        self.shared.read().digest_history()
     }
 
     /// Returns a channel that describes the damage that was found in the state in use, or holds `None`.

@@ -284,10 +284,10 @@ impl Snapshots {
         Ok(Snapshot { meta: snapshot.meta(), snapshot })
     }
 
-    /// A globally unique name of the state in use.
-    pub(crate) fn source(&self) -> String {
+    /// Returns a globally unique name for one of this node's states.
+    fn source(&self, state_number: u64) -> String {
         let incarnation = hex(&self.shared.identity.identity().incarnation);
-        format!("{incarnation}/state-{}", self.state_number())
+        format!("{incarnation}/state-{state_number}")
     }
 
     /// Returns the name, size and checksum of each file, and syncs the new files. A table that the newest snapshot of
@@ -445,7 +445,7 @@ impl SnapshotBuilder {
         flushing: Result<Flushing, Arc<StoreError>>,
         fatal: Fatal,
     ) -> SnapshotBuilder {
-        let source = snapshots.source();
+        let source = snapshots.source(snapshots.state_number());
         SnapshotBuilder { snapshots, flushing, source, fatal }
     }
 }

@@ -109,6 +109,10 @@ pub struct ReplicaState {
     pub flushed: Arc<FlushedState>,
     pub refusals: Refusals,
     digests: VecDeque<(u64, [u8; 16])>,
+    /// The digests after the last entries, so that two replicas share an index even between two of `digests`.
+    recent_digests: VecDeque<(u64, [u8; 16])>,
+    /// The digests that this replica computed before its last start, up to the state that it loaded.
+    pub(crate) saved_digests: DigestHistory,
     /// Callers that wait for the state at an index that is not applied yet.
     recounts_waiting: BTreeMap<u64, Vec<oneshot::Sender<Arc<RecountInput>>>>,
 }
@@ -138,6 +142,8 @@ impl ReplicaState {
             control,
             refusals: Refusals::default(),
             digests: VecDeque::new(),
+            recent_digests: VecDeque::new(),
+            saved_digests: DigestHistory::new(),
             recounts_waiting: BTreeMap::new(),
             flushed,
         }
@@ -161,8 +167,13 @@ impl ReplicaState {
     pub fn advance(&mut self, id: LogId) {
         assert!(self.applied.is_none_or(|applied| applied.index < id.index), "the applied log id never moves back");
         self.applied = Some(id);
+        let digest = self.whole_digest();
+        if self.recent_digests.len() == DIGEST_INTERVAL as usize {
+            self.recent_digests.pop_front();
+        }
+        self.recent_digests.push_back((id.index, digest));
         if id.index.is_multiple_of(DIGEST_INTERVAL) {
-            self.digests.push_back((id.index, self.whole_digest()));
+            self.digests.push_back((id.index, digest));
             if self.digests.len() > DIGESTS_MAX {
                 self.digests.pop_front();
             }
@@ -182,7 +193,7 @@ impl ReplicaState {
 
     /// Returns the digest that replicas compare: the books' digest plus the last audit hash, which covers the whole
     /// control state. That hash is zero before the first administrative command.
-    pub(crate) fn whole_digest(&self) -> [u8; 16] {
+    fn whole_digest(&self) -> [u8; 16] {
         let books = u128::from_le_bytes(self.books.head().digest.to_bytes());
         let trail = *self.control.last_hash().first_chunk().expect("a hash has 32 bytes");
         books.wrapping_add(u128::from_le_bytes(trail)).to_le_bytes()
@@ -245,6 +256,19 @@ impl ReplicaState {
         self.highest_node_id = self.highest_node_id.max(highest);
         self.membership = membership;
         Ok(())
+    }
+
+    /// Returns the periodic and the recent digests, including the saved ones that haven't aged out.
+    pub fn digest_history(&self) -> DigestHistory {
+        let applied_index = self.point().log_index;
+        let mut history = self.saved_digests.clone();
+        history.retain(|index, _| {
+            let intervals_kept = if index.is_multiple_of(DIGEST_INTERVAL) { DIGESTS_MAX as u64 } else { 1 };
+            index + intervals_kept * DIGEST_INTERVAL > applied_index
+        });
+        history.extend(self.digests.iter().chain(&self.recent_digests).copied());
+        history.insert(applied_index, self.whole_digest());
+        history
     }
 
     /// Returns the recorded digests with their log indexes, newest last.

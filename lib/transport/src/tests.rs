@@ -56,7 +56,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for Echo {
 }
 
 async fn ask(channel: &Channel) -> Result<Response<DigestsReply>, Status> {
-    let request = DigestsRequest { envelope: Some(Envelope::default()) };
+    let request = DigestsRequest { envelope: Some(Envelope::default()), with_history: false };
     PeerClient::new(channel.clone()).digests(Request::new(request)).await
 }
 

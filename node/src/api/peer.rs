@@ -203,14 +203,19 @@ impl Peer for PeerApi {
         self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
 
         let to_wire = |(log_index, digest): (u64, [u8; 16])| DigestAt { log_index, digest: digest.to_vec().into() };
-        let digests = self.group.state.digests().into_iter().map(to_wire).collect();
+        let digests = if self.group.repair.is_unconfirmed_copy() {
+            Vec::new()
+        } else if request.with_history {
+            self.group.state.digest_history().into_iter().map(to_wire).collect()
+        } else {
+            self.group.state.digests().into_iter().map(to_wire).collect()
+        };
         let membership = *self.group.raft.server_metrics().borrow_watched().membership_config.log_id();
         let membership = membership.as_ref().map(convert::log_id_to_wire);
         let disk = self.group.disk_space.report();
         let clock_ns = self.process.clock_skew.read().time_ns;
         Ok(Response::new(DigestsReply {
             digests,
-            applied: Some(to_wire(self.group.state.applied_digest())),
             clock_ns,
             membership,
             is_disk_low: disk.is_low,

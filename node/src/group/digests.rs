@@ -19,7 +19,7 @@ use jangbu_proto::{
     cluster::v1::{DigestsReply, DigestsRequest},
     entry::NodeInfo,
 };
-use jangbu_raft_store::{Raft, StateReader};
+use jangbu_raft_store::{DigestHistory, Raft, StateReader};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -68,7 +68,7 @@ impl Digests {
         let mut disks = BTreeMap::new();
         for (id, node) in members.iter().filter(|(id, _)| **id != self.peers.common.identity.node_id) {
             let asked = Instant::now();
-            if let Some(reply) = ask(&self.peers, *id, node).await {
+            if let Some(reply) = ask(&self.peers, *id, node, false).await {
                 if let Some(offset) = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed()) {
                     offsets.insert(*id, offset);
                 }
@@ -120,10 +120,15 @@ impl Digests {
     }
 }
 
+/// Asks a peer for all the digests that it has kept. Returns `None` unless the peer responds in time.
+pub async fn ask_for_history(peers: &Peers, id: u64, node: &NodeInfo) -> Option<DigestHistory> {
+    digests_of(ask(peers, id, node, true).await?)
+}
+
 /// Asks a peer for its digests. Returns `None` unless the peer responds in time.
-pub async fn ask(peers: &Peers, id: u64, node: &NodeInfo) -> Option<DigestsReply> {
+async fn ask(peers: &Peers, id: u64, node: &NodeInfo, with_history: bool) -> Option<DigestsReply> {
     let link = peers.link(id, node, Purpose::Control);
-    let request = DigestsRequest { envelope: Some(link.envelope()) };
+    let request = DigestsRequest { envelope: Some(link.envelope()), with_history };
     let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?;
     match reply {
         Ok(reply) => Some(reply.into_inner()),
@@ -136,7 +141,7 @@ pub async fn ask(peers: &Peers, id: u64, node: &NodeInfo) -> Option<DigestsReply
 }
 
 /// Returns the digests of a reply by log index, or `None` if one of them has the wrong length.
-pub fn digests_of(reply: DigestsReply) -> Option<BTreeMap<u64, Digest>> {
+fn digests_of(reply: DigestsReply) -> Option<BTreeMap<u64, Digest>> {
     reply.digests.into_iter().map(|at| Some((at.log_index, at.digest[..].try_into().ok()?))).collect()
 }
 

@@ -1,10 +1,10 @@
 //! Verifies all stored data in the background, at a bounded rate. Nothing else reads old data regularly.
 //!
 //! ```text
-//! damage in                   remedy
-//! the state                   a repair (`repair.rs`)
-//! only the snapshot           a new snapshot
-//! an applied entry of the log a new snapshot, and a purge of that entry
+//! damage in              remedy
+//! the state              a repair (`repair.rs`)
+//! only the snapshot      a new snapshot
+//! an applied log entry   a new segment and a new snapshot, and a purge of all earlier segments
 //! ```
 //!
 //! When a peer refuses this node's snapshot, a pass runs immediately and at full speed, because the peer is waiting.
@@ -26,6 +26,9 @@ const REFUSAL_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// How long the snapshot that covers a damaged entry may take. If it takes longer, the next pass purges the entry.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
+
+/// How long followers and backups get to read the newest entries before a damaged log is purged.
+const PURGE_DELAY: Duration = Duration::from_secs(1);
 
 pub struct Scrubber {
     pub process: Arc<Process>,
@@ -71,11 +74,11 @@ impl Scrubber {
         let state = ScrubPass::new(&self.group.state);
         let bytes_estimate = state.bytes_estimate + self.group.log_stats.bytes_unpurged();
         let mut progress = Progress { bytes_per_second, bytes_read: 0, bytes_estimate };
+        self.scrub_log(&mut progress).await;
         if let Err(error) = self.scrub_state(state, &mut progress).await {
             tracing::warn!(%error, "the scrub of the state has stopped");
             return;
         }
-        self.scrub_log(&mut progress).await;
         self.process.metrics.integrity.scrub_progress.set(1.0);
         self.process.metrics.integrity.scrub_passes.inc();
     }
@@ -98,16 +101,24 @@ impl Scrubber {
         while next < end {
             let step = self.group.log.scrub(next, end, LOG_STEP_BYTES).await;
             next = step.next_index;
-            if let Some((index, error)) = step.damage {
-                tracing::error!(index, %error, "an applied entry of the log is damaged; purging it");
+            if let Some((index, _)) = step.damage {
+                tracing::error!(index, "an applied entry of the log is damaged; replacing the log with a snapshot");
                 self.process.metrics.integrity.scrub_errors.inc();
-                if self.group.snapshots.take(Instant::now() + SNAPSHOT_LIMIT).await.is_ok() {
-                    // A Raft core that has stopped ends the process elsewhere.
-                    let _ = self.group.raft.trigger().purge_log(index).await;
-                }
-                next = index + 1;
+                return self.purge_all_segments().await;
             }
             self.advance(progress, step.bytes).await;
+        }
+    }
+
+    /// Frees the log's present segments. Purging one entry isn't enough, because a start reads its whole segment. After
+    /// a failure, the next pass finds the damage again.
+    async fn purge_all_segments(&self) {
+        let Group { log, applied, snapshots, raft, .. } = &*self.group;
+        let deadline = Instant::now() + SNAPSHOT_LIMIT;
+        let Ok(last_index) = log.start_new_segment() else { return };
+        if applied.reached(last_index, deadline).await && snapshots.take(deadline).await.is_ok() {
+            sleep(PURGE_DELAY).await;
+            let _ = raft.trigger().purge_log(last_index).await;
         }
     }
 

@@ -98,7 +98,7 @@ async fn is_current(membership: &StoredMembership, peers: &Peers) -> bool {
 /// Asks a peer for the log id of its newest membership. Returns `None` if the peer has none, or doesn't respond.
 async fn ask_membership_log_id(peers: &Peers, id: u64, node: &NodeInfo) -> Option<LogId> {
     let link = peers.link(id, node, Purpose::Control);
-    let request = DigestsRequest { envelope: Some(link.envelope()) };
+    let request = DigestsRequest { envelope: Some(link.envelope()), with_history: false };
     let mut client = link.client().ok()?;
     let Ok(Ok(reply)) = timeout(ASK_LIMIT, client.digests(request)).await else { return None };
     reply.into_inner().membership.map(convert::log_id_from_wire)

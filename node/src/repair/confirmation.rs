@@ -5,10 +5,21 @@
 //!
 //! Invariants
 //! * Only digests that a replica reports about its own state count. The snapshot's digest confirms nothing.
+//! * A copy that only earlier digests have confirmed reports no digests, until all other voters agree with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_raft_store::DigestHistory;
+
+/// How well a snapshot's source is confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Confirmation {
+    /// A majority agrees at the snapshot's index or later.
+    Full,
+    /// The majority includes the damaged node's earlier digests, so the source may have diverged since.
+    Provisional,
+    None,
+}
 
 /// How a replica's digests compare with those of the snapshot's source.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,29 +34,35 @@ enum Comparison {
 
 /// Returns whether `this_node` may copy the snapshot that `source` has at `snapshot_index`. `histories` has the digests
 /// of this node and of each voter that responded. `configurations` has two sets of voters during a membership change.
-pub(super) fn is_confirmed(
+pub(super) fn check_source(
     source: u64,
     snapshot_index: u64,
     this_node: u64,
     histories: &BTreeMap<u64, DigestHistory>,
     configurations: &[BTreeSet<u64>],
-) -> bool {
-    let Some(of_source) = histories.get(&source) else { return false };
+) -> Confirmation {
+    let Some(of_source) = histories.get(&source) else { return Confirmation::None };
     let comparison_of = |id: &u64| compare(of_source, &histories[id], snapshot_index);
-    let mut confirming: BTreeSet<u64> =
-        histories.keys().copied().filter(|id| comparison_of(id) == Comparison::Confirms).collect();
+    let is_majority =
+        |ids: &BTreeSet<u64>| configurations.iter().all(|voters| voters.intersection(ids).count() > voters.len() / 2);
+    let reporting: BTreeSet<u64> = histories.keys().copied().filter(|id| !histories[id].is_empty()).collect();
+    let confirming: BTreeSet<u64> =
+        reporting.iter().copied().filter(|id| comparison_of(id) == Comparison::Confirms).collect();
+    let all_others_confirm = confirming.len() + 1 == reporting.len();
 
     match comparison_of(&this_node) {
         // This node or the source has diverged, which an operator must investigate.
-        Comparison::Differs => return false,
-        // A node that can't apply entries has only earlier digests. They can't show a later divergence, so they count
-        // only if every voter that responds confirms the source.
-        Comparison::AgreedEarlier if confirming.len() + 1 == histories.len() => {
-            confirming.insert(this_node);
-        }
-        _ => {}
+        Comparison::Differs => Confirmation::None,
+        _ if is_majority(&confirming) => Confirmation::Full,
+        Comparison::AgreedEarlier if all_others_confirm && is_majority(&reporting) => Confirmation::Provisional,
+        _ => Confirmation::None,
     }
-    configurations.iter().all(|voters| voters.intersection(&confirming).count() > voters.len() / 2)
+}
+
+/// Returns whether a voter raises no doubt about a state that this node had copied by `index`: it agrees at that index
+/// or later, or it has only a copy itself.
+pub(super) fn accepts_copy(own: &DigestHistory, of_voter: &DigestHistory, index: u64) -> bool {
+    of_voter.is_empty() || compare(own, of_voter, index) == Comparison::Confirms
 }
 
 fn compare(of_source: &DigestHistory, other: &DigestHistory, snapshot_index: u64) -> Comparison {
@@ -69,39 +86,40 @@ mod tests {
 
     /// Returns whether node 1 of three voters may copy node 2's snapshot of entry 20. The argument has the pairs of an
     /// index and a digest that nodes 1, 2 and 3 report.
-    fn may_copy(reports: &[&[(u64, u8)]]) -> bool {
+    fn confirmation(reports: &[&[(u64, u8)]]) -> Confirmation {
         let history = |pairs: &&[(u64, u8)]| pairs.iter().map(|(index, digest)| (*index, [*digest; 16])).collect();
         let histories = (1..).zip(reports.iter().map(history)).collect();
-        is_confirmed(2, 20, 1, &histories, &[BTreeSet::from([1, 2, 3])])
+        check_source(2, 20, 1, &histories, &[BTreeSet::from([1, 2, 3])])
     }
 
     const SOURCE: &[(u64, u8)] = &[(10, 1), (30, 3)];
 
     #[test]
     fn the_source_needs_one_of_the_two_other_voters() {
-        assert!(!may_copy(&[&[], SOURCE]));
-        assert!(may_copy(&[&[], SOURCE, &[(30, 3)]]));
-        assert!(may_copy(&[&[(30, 3)], SOURCE, &[(30, 9)]]));
+        assert_eq!(confirmation(&[&[], SOURCE]), Confirmation::None);
+        assert_eq!(confirmation(&[&[], SOURCE, &[(30, 3)]]), Confirmation::Full);
+        assert_eq!(confirmation(&[&[(30, 3)], SOURCE, &[(30, 9)]]), Confirmation::Full);
     }
 
     #[test]
     fn own_earlier_digests_count_while_the_third_voter_is_down() {
-        assert!(may_copy(&[&[(10, 1), (15, 2)], SOURCE]));
+        assert_eq!(confirmation(&[&[(10, 1), (15, 2)], SOURCE]), Confirmation::Provisional);
+        assert_eq!(confirmation(&[&[(10, 1)], SOURCE, &[]]), Confirmation::Provisional, "node 3 has only a copy");
     }
 
     #[test]
     fn own_earlier_digests_do_not_decide_between_two_voters() {
-        assert!(!may_copy(&[&[(10, 1)], SOURCE, &[(10, 1), (30, 9)]]));
-        assert!(!may_copy(&[&[(10, 1)], SOURCE, &[(10, 1), (31, 9)]]));
+        assert_eq!(confirmation(&[&[(10, 1)], SOURCE, &[(10, 1), (30, 9)]]), Confirmation::None);
+        assert_eq!(confirmation(&[&[(10, 1)], SOURCE, &[(10, 1), (31, 9)]]), Confirmation::None);
     }
 
     #[test]
     fn a_node_whose_digest_differs_does_not_repair_itself() {
-        assert!(!may_copy(&[&[(10, 9)], SOURCE, SOURCE]));
+        assert_eq!(confirmation(&[&[(10, 9)], SOURCE, SOURCE]), Confirmation::None);
     }
 
     #[test]
     fn an_equal_digest_at_another_index_confirms_the_source() {
-        assert!(may_copy(&[&[(29, 3)], SOURCE]));
+        assert_eq!(confirmation(&[&[(29, 3)], SOURCE]), Confirmation::Full);
     }
 }

@@ -31,7 +31,7 @@ impl Cluster {
 
     pub async fn digests(&self, to: u64, envelope: Option<Envelope>) -> Result<(), Status> {
         let mut peer = PeerClient::new(channel(&self.nodes[&to].peer_address));
-        peer.digests(DigestsRequest { envelope }).await.map(|_| ())
+        peer.digests(DigestsRequest { envelope, with_history: false }).await.map(|_| ())
     }
 }
 
@@ -79,7 +79,7 @@ async fn every_peer_call_requires_a_valid_envelope() {
         peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(|_| ()),
         peer.forward(ForwardRequest { envelope: envelope.clone(), ..ForwardRequest::default() }).await.map(|_| ()),
         peer.condition(ConditionRequest { envelope: envelope.clone() }).await.map(|_| ()),
-        peer.digests(DigestsRequest { envelope }).await.map(|_| ()),
+        peer.digests(DigestsRequest { envelope, with_history: false }).await.map(|_| ()),
     ];
     for (call, answer) in answers.into_iter().enumerate() {
         assert_eq!(reason(&answer.unwrap_err()), "WRONG_CLUSTER", "call {call}");

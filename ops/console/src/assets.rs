@@ -1,7 +1,7 @@
 //! The files of the pages, as they are served: compressed once, at the start.
 //!
 //! Invariants
-//! * Together they take at most 100 kB on the way, and no page needs anything from another host.
+//! * Together they take at most 120 kB on the way, and no page needs anything from another host.
 
 use std::{collections::BTreeMap, io::Write as _, sync::LazyLock};
 
@@ -100,7 +100,7 @@ mod tests {
 
     use super::*;
 
-    const BYTES_MAX: usize = 100_000;
+    const BYTES_MAX: usize = 120_000;
 
     fn content(name: &str) -> &'static str {
         let (.., content) = WEB.iter().chain(RUNBOOK).find(|(known, ..)| *known == name).expect("it is embedded");

@@ -272,6 +272,18 @@ impl Log {
         Ok(())
     }
 
+    /// Begins a new segment although the current one isn't full. Returns the index of the last entry before it.
+    pub(crate) fn start_new_segment(self: &Arc<Self>) -> io::Result<u64> {
+        let mut memory = self.running_memory()?;
+        let head = memory.head();
+        let committed = LogIdOrVote::of(memory.committed);
+        memory.queue.roll(head, committed);
+        self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), None);
+        let last_index = memory.index.last().map_or(0, |id| id.index);
+        self.wake(memory);
+        Ok(last_index)
+    }
+
     /// Removes the entries up to `upto`, inclusive. Their space is reused once that is durable.
     pub(crate) fn purge(self: &Arc<Self>, upto: LogId) -> io::Result<()> {
         let mut memory = self.running_memory()?;

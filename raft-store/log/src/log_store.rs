@@ -120,6 +120,11 @@ impl LogStore {
         synced.map_err(|error| StoreError::Fenced(error.to_string()))
     }
 
+    /// Begins a new segment, and returns the index up to which to purge in order to free all earlier segments.
+    pub fn start_new_segment(&self) -> io::Result<u64> {
+        self.0.start_new_segment()
+    }
+
     /// Returns the log id of an entry that the log holds, or of the last entry that it purged.
     pub fn log_id_at(&self, index: u64) -> Option<LogId> {
         self.0.memory().log_id_at(index)

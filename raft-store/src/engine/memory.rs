@@ -324,10 +324,12 @@ impl Engine for MemoryEngine {
             images.durable.read().expect(POISONED).clone()
         };
         let number = self.checkpoints_count.fetch_add(1, Ordering::Relaxed);
-        let name = format!("{number:06}.sst");
+        let image = encode_image(&rows);
+        // An image that was received from a peer may have the same number.
+        let name = format!("{number:06}-{:016x}.sst", xxh3_64(&image));
         let path = dir.join(&name);
         create_dir_durable(self.vfs.as_ref(), dir)
-            .and_then(|()| replace_file(self.vfs.as_ref(), &path, &encode_image(&rows)))
+            .and_then(|()| replace_file(self.vfs.as_ref(), &path, &image))
             .and_then(|()| replace_file(self.vfs.as_ref(), &dir.join(MANIFEST_FILE), name.as_bytes()))
             .map_err(|error| StoreError::io("writing a checkpoint", &path, error))
     }

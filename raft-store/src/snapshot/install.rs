@@ -82,7 +82,7 @@ impl Snapshots {
         // The snapshot is kept before the switch, because the log is purged afterwards, and a follower that lacks those
         // entries needs the snapshot. After a crash between the two steps, the snapshot is ahead of the state, and the
         // next start removes it.
-        self.keep_installed(snapshot)?;
+        self.keep_installed(snapshot, number)?;
         directory.switch(number)?;
         // The received directory can go: the kept snapshot has the same files.
         if snapshot.dir().starts_with(directory.incoming()) {
@@ -93,7 +93,7 @@ impl Snapshots {
     }
 
     /// Keeps the snapshot as this node's newest, to be sent to others.
-    fn keep_installed(&self, snapshot: &SnapshotData) -> Result<(), StoreError> {
+    fn keep_installed(&self, snapshot: &SnapshotData, state_number: u64) -> Result<(), StoreError> {
         let directory = &self.shared().directory;
         if snapshot.dir().starts_with(directory.snapshots()) {
             return Ok(());
@@ -102,8 +102,10 @@ impl Snapshots {
         directory.remove(&building)?;
         directory.io("making", &building, jangbu_raft_log::vfs::create_dir_durable(&*directory.vfs, &building))?;
         self.link_files(snapshot, &building)?;
-        let dir = self.put_in_place(&building, snapshot.description())?;
-        self.keep(dir, snapshot.description().clone());
+        // The new state's snapshots must inherit these checksums. New ones would hide damage that occurs in between.
+        let manifest = Manifest { source: self.source(state_number), ..snapshot.description().clone() };
+        let dir = self.put_in_place(&building, &manifest)?;
+        self.keep(dir, manifest);
         Ok(())
     }
 

@@ -18,7 +18,7 @@
 use std::{
     collections::BTreeMap,
     io,
-    path::Path,
+    path::{Path, PathBuf},
     pin::pin,
     sync::{Arc, Mutex, MutexGuard},
 };
@@ -50,13 +50,21 @@ pub struct Repair {
     log: LogStore,
     /// When each repair began, in seconds since the Unix epoch, by the number of the corrupt state.
     began_at_s: Arc<Mutex<BTreeMap<u64, u128>>>,
+    /// The number of the first state that is an unconfirmed copy. Later states may be derived from it.
+    first_unconfirmed: Arc<Mutex<Option<u64>>>,
 }
 
 impl Repair {
     pub(crate) fn open(snapshots: Snapshots, log: LogStore) -> Repair {
         let directory = &snapshots.shared().directory;
         let began_at_s = read_pairs(directory, &directory.repairs());
-        Repair { snapshots, log, began_at_s: Arc::new(Mutex::new(began_at_s)) }
+        let first_unconfirmed = read_pairs(directory, &directory.unconfirmed()).into_keys().next();
+        Repair {
+            snapshots,
+            log,
+            began_at_s: Arc::new(Mutex::new(began_at_s)),
+            first_unconfirmed: Arc::new(Mutex::new(first_unconfirmed)),
+        }
     }
 
     /// Returns the index that a state must have applied, so that the log can supply all later entries.
@@ -75,13 +83,32 @@ impl Repair {
         let state_in_use = self.snapshots.state_number();
         self.began_at_s().insert(state_in_use, now_s.into());
         let pairs = self.began_at_s().clone();
-        self.with_directory(move |directory| write_pairs(directory, &directory.repairs(), &pairs)).await;
+        self.write_or_warn(GroupDirectory::repairs, pairs).await;
+    }
+
+    /// Returns whether the state in use is a copy of a peer's that the other voters have yet to confirm.
+    pub fn is_unconfirmed_copy(&self) -> bool {
+        let state_in_use = self.snapshots.state_number();
+        self.first_unconfirmed().is_some_and(|first| first <= state_in_use)
+    }
+
+    /// Durably records that the next state will be an unconfirmed copy of the state of node `source`.
+    pub async fn expect_unconfirmed_copy(&self, source: u64) -> Result<(), StoreError> {
+        let next_state = self.snapshots.state_number() + 1;
+        let first = *self.first_unconfirmed().get_or_insert(next_state);
+        self.write(GroupDirectory::unconfirmed, BTreeMap::from([(first, source.into())])).await
+    }
+
+    /// Records that the other voters have confirmed the state in use.
+    pub async fn confirm_copy(&self) {
+        self.write_or_warn(GroupDirectory::unconfirmed, BTreeMap::new()).await;
+        *self.first_unconfirmed() = None;
     }
 
     /// Saves this replica's digests outside its state, so that they can confirm a peer when the state is unreadable.
     pub async fn save_digests(&self, digests: DigestHistory) {
         let pairs = digests.into_iter().map(|(index, digest)| (index, u128::from_le_bytes(digest))).collect();
-        self.with_directory(move |directory| write_pairs(directory, &directory.digests(), &pairs)).await;
+        self.write_or_warn(GroupDirectory::digests, pairs).await;
     }
 
     pub async fn saved_digests(&self) -> DigestHistory {
@@ -204,10 +231,27 @@ impl Repair {
         self.began_at_s.lock().unwrap_or_else(poisoned)
     }
 
-    /// Runs brief disk work, which must not wait behind the building of a snapshot.
+    fn first_unconfirmed(&self) -> MutexGuard<'_, Option<u64>> {
+        self.first_unconfirmed.lock().unwrap_or_else(poisoned)
+    }
+
     async fn with_directory<T: Send + 'static>(&self, work: impl FnOnce(&GroupDirectory) -> T + Send + 'static) -> T {
-        let snapshots = self.snapshots.clone();
-        run_blocking(&*self.snapshots.shared().blocking, Lane::Read, move || work(&snapshots.shared().directory)).await
+        self.snapshots.on_lane(|snapshots| work(&snapshots.shared().directory)).await
+    }
+
+    async fn write(
+        &self,
+        path_of: fn(&GroupDirectory) -> PathBuf,
+        pairs: BTreeMap<u64, u128>,
+    ) -> Result<(), StoreError> {
+        self.with_directory(move |directory| write_pairs(directory, &path_of(directory), &pairs)).await
+    }
+
+    /// Writes a file on which safety doesn't depend.
+    async fn write_or_warn(&self, path_of: fn(&GroupDirectory) -> PathBuf, pairs: BTreeMap<u64, u128>) {
+        if let Err(error) = self.write(path_of, pairs).await {
+            tracing::warn!(%error, "failed to write a file that repairs use");
+        }
     }
 }
 
@@ -224,13 +268,11 @@ fn log_failed(error: io::Error) -> StoreError {
     StoreError::Fenced(error.to_string())
 }
 
-/// Writes a checksum, and then two numbers on each line. A failure is only logged, because safety needs no such file.
-fn write_pairs(directory: &GroupDirectory, path: &Path, pairs: &BTreeMap<u64, u128>) {
+/// Writes a checksum, and then two numbers on each line.
+fn write_pairs(directory: &GroupDirectory, path: &Path, pairs: &BTreeMap<u64, u128>) -> Result<(), StoreError> {
     let lines: String = pairs.iter().map(|(key, value)| format!("{key} {value}\n")).collect();
     let text = format!("{}\n{lines}", crc32c::crc32c(lines.as_bytes()));
-    if let Err(error) = replace_file(&*directory.vfs, path, text.as_bytes()) {
-        tracing::warn!(path = %path.display(), %error, "failed to write a file");
-    }
+    directory.io("writing", path, replace_file(&*directory.vfs, path, text.as_bytes()))
 }
 
 /// Reads what `write_pairs` wrote. A missing or damaged file counts as empty.

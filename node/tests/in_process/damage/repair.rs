@@ -7,14 +7,15 @@ use std::{
 };
 
 use jangbu_node::{NodeConfig, NodeError};
-use jangbu_proto::cluster::v1::{AddMemberRequest, StatusReply};
+use jangbu_proto::cluster::v1::{AddMemberRequest, DigestsRequest, StatusReply, peer_client::PeerClient};
+use jangbu_raft_store::manifest::{self, Manifest};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     file_name, files_under, marked_payment, never_scrub, pay_batch, read_everything, scrub_often, take_snapshot,
     until_applied,
 };
-use crate::harness::{Cluster, PATIENCE, POLL_INTERVAL, local, no_log_retention, slow_elections, until};
+use crate::harness::{Cluster, PATIENCE, POLL_INTERVAL, channel, local, no_log_retention, slow_elections, until};
 
 /// The payments in each of the three tables of the journal that a test begins with. They take several blocks.
 const TABLE_PAYMENTS_COUNT: u128 = 320;
@@ -113,12 +114,7 @@ async fn a_state_that_cannot_be_opened_is_replaced_by_a_snapshot_that_is_ahead_o
         bank.pay(1).await;
     }
     bank.take_snapshots(&[1, 2]).await;
-    // The node's own snapshot links to the same tables, so it can't be used either.
-    for file in files_under(&bank.state_dir(3)) {
-        if file_name(&file).ends_with(".sst") {
-            fs::write(file, "").unwrap();
-        }
-    }
+    empty_all_tables(&bank.state_dir(3));
 
     bank.start(3).await;
     bank.cluster.until(3, "it is repaired", is_repaired).await;
@@ -207,7 +203,7 @@ async fn all_nodes_start_although_each_has_a_damaged_log_entry_that_its_snapshot
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_after_two_recent_repairs_stops_the_node() {
+async fn damage_after_two_recent_repairs_stops_the_node_unless_the_quorum_needs_it() {
     let mut bank = Bank::with_history(3, with_scrubber).await;
     bank.cluster.stop(3).await;
     for repairs_count in 1..=2 {
@@ -225,6 +221,88 @@ async fn damage_after_two_recent_repairs_stops_the_node() {
         assert!(matches!(cause, NodeError::FailingDisk { .. }), "{cause}");
     }
     bank.assert_nothing_is_lost(&[1, 2]).await;
+
+    bank.cluster.stop(2).await;
+    bank.start(3).await;
+    bank.cluster.until(3, "it is repaired", is_repaired).await;
+    bank.assert_nothing_is_lost(&[1, 3]).await;
+}
+
+/// If the source has diverged, the copy's digests would otherwise help to outvote the voter that is down.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_only_earlier_digests_confirm_reports_none_until_the_third_voter_agrees() {
+    let mut bank = Bank::with_history(3, without_scrubber).await;
+    bank.cluster.stop(1).await;
+    bank.pay(2).await;
+    bank.take_snapshots(&[2]).await;
+    bank.cluster.stop(3).await;
+    // After its restart, the source shares only saved digests with node 1.
+    bank.cluster.stop(2).await;
+    bank.start(2).await;
+    empty_all_tables(&bank.state_dir(1));
+    bank.start(1).await;
+    bank.cluster.until(1, "it is repaired", is_repaired).await;
+    bank.assert_nothing_is_lost(&[1, 2]).await;
+
+    bank.cluster.stop(1).await;
+    bank.start(1).await;
+    let request = DigestsRequest { envelope: Some(bank.cluster.envelope(2, 1).await), with_history: true };
+    let copy = PeerClient::new(channel(&bank.cluster.nodes[&1].peer_address));
+    let digests_count = async || copy.clone().digests(request.clone()).await.unwrap().into_inner().digests.len();
+    assert_eq!(digests_count().await, 0);
+    bank.start(3).await;
+    until(digests_count, |count| *count > 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_starts_again_after_the_scrubber_has_found_a_bad_block_in_its_newest_segment() {
+    let mut bank = Bank::with_history(1, with_scrubber).await;
+    let segment = bank.cluster.data_dir(1).join("group-0/log/000000000001.log");
+    OpenOptions::new().write(true).open(&segment).unwrap().write_all_at(&[0; 4 << 10], 0).unwrap();
+    until(async || segment.exists(), |exists| !exists).await;
+
+    bank.cluster.stop(1).await;
+    bank.start(1).await;
+    bank.assert_nothing_is_lost(&[1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_entry_that_is_kept_for_an_absent_voter_does_not_stop_the_leader() {
+    let mut bank = Bank::with_history(3, without_scrubber).await;
+    bank.cluster.stop(3).await;
+    bank.pay_many(1, TABLE_PAYMENTS_COUNT).await;
+    bank.take_snapshots(&[1, 2]).await;
+    for id in [1, 2] {
+        // A restart empties the log's cache.
+        bank.cluster.stop(id).await;
+        bank.start(id).await;
+        flip_bit_of_payment(&bank.cluster.data_dir(id).join("group-0/log"), bank.payments_count - 100);
+    }
+
+    bank.start(3).await;
+    until_applied(&bank.cluster, 3, bank.payments_count).await;
+    bank.assert_nothing_is_lost(&[1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_keeps_its_checksum_across_a_repair() {
+    let mut bank = Bank::with_history(1, without_scrubber).await;
+    let snapshots = bank.cluster.data_dir(1).join("group-0/snapshots");
+    let newest_manifest = || {
+        let path = files_under(&snapshots).into_iter().rfind(|path| file_name(path) == manifest::FILE_NAME).unwrap();
+        Manifest::parse(&fs::read(path).unwrap()).unwrap()
+    };
+    bank.cluster.stop(1).await;
+    let before = newest_manifest();
+    fs::remove_file(bank.state_dir(1).join("CURRENT")).unwrap();
+    bank.start(1).await;
+    bank.pay(1).await;
+
+    flip_bit_of_payment(&bank.state_dir(1), OLD_PAYMENTS[0]);
+    bank.take_snapshots(&[1]).await;
+    for table in newest_manifest().files.iter().filter(|file| file.name.ends_with(".sst")) {
+        assert!(before.file(&table.name).is_none_or(|earlier| earlier.xxh3_128 == table.xxh3_128), "{}", table.name);
+    }
 }
 
 fn without_scrubber(config: &mut NodeConfig) {
@@ -369,4 +447,13 @@ fn truncate_manifest(state_dir: &Path) {
     let name = fs::read_to_string(state_dir.join("CURRENT")).unwrap();
     let manifest = OpenOptions::new().write(true).open(state_dir.join(name.trim())).unwrap();
     manifest.set_len(manifest.metadata().unwrap().len() / 2).unwrap();
+}
+
+/// Makes a state unusable, and with it the node's own snapshot, which links to the same tables.
+fn empty_all_tables(state_dir: &Path) {
+    for file in files_under(state_dir) {
+        if file_name(&file).ends_with(".sst") {
+            fs::write(file, "").unwrap();
+        }
+    }
 }
