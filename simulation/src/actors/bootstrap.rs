@@ -43,6 +43,9 @@ pub async fn bootstrap(recorder: Recorder, plan: Plan, initial_requests: Vec<Op>
         initialize_with_interruption(&recorder, &operator, interruption, plan.nodes).await;
     }
     initialize_cluster(&recorder, &operator, plan.nodes).await;
+    if plan.interrupted_init.is_some() {
+        wait_until_ready(&operator).await;
+    }
     create_accounts(&recorder, &plan, initial_requests, &workload).await;
     if plan.interrupted_init.is_some() {
         restart_follower(&recorder).await;
@@ -101,6 +104,14 @@ async fn wait_for_stage(operator: &OperatorApi, stage: InitStage) {
     };
     while !operator.call(Stub::status, StatusRequest {}).await.is_ok_and(has_reached_stage) {
         sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// Waits for the election to finish. The first request must not time out, because it imports accounts: they don't show
+/// when they were created, so the auditor can't attribute them to an attempt without a response.
+async fn wait_until_ready(operator: &OperatorApi) {
+    while !operator.call(Stub::status, StatusRequest {}).await.is_ok_and(|status| status.ready) {
+        sleep(RETRY_PAUSE).await;
     }
 }
 
