@@ -15,7 +15,7 @@ use openraft::EntryPayload;
 
 use crate::{
     CACHE_BYTES, DataDirectory, Identity, StoreError,
-    engine::{Usage, rocks::RocksEngines},
+    engine::{DAMAGE_MARKER, Usage, rocks::RocksEngines},
     group_directory::GroupDirectory,
     log::{DamagedEntry, InspectedPart, LostEnd, RecoveryRules, inspect_part},
     manifest::{self, Manifest},
@@ -81,6 +81,8 @@ pub struct StateView {
     pub number: u64,
     /// The reason, if this replica was fenced and must not start.
     pub fenced: Option<String>,
+    /// Whether the node has found damage in this state.
+    pub is_damaged: bool,
     pub header: StateHeader,
     pub usage: Usage,
 }
@@ -104,6 +106,13 @@ impl Inspector {
     /// Returns the last index that the node's newest snapshot covers.
     pub(crate) fn snapshot_index(&self) -> Result<Option<u64>, StoreError> {
         crate::snapshot::newest_index(&self.group)
+    }
+
+    /// Returns the last entry that the node's newest snapshot covers.
+    pub(crate) fn snapshot_end(&self) -> Result<Option<LogId>, StoreError> {
+        let index = self.snapshot_index()?;
+        let mut ends = self.snapshots()?.into_iter().filter_map(|view| view.manifest.ok()?.last_log_id());
+        Ok(ends.find(|end| Some(end.index) == index))
     }
 
     pub fn identity(&self) -> Identity {
@@ -160,7 +169,25 @@ impl Inspector {
         let engine = self.group.engines.open_read_only(&self.group.state(number))?;
         let header = StateHeader::read(&*engine)?;
         let usage = engine.usage();
-        Ok(StateView { number, fenced: self.group.fence()?, header, usage })
+        let is_damaged = self.vfs.exists(&self.group.state(number).join(DAMAGE_MARKER));
+        Ok(StateView { number, fenced: self.group.fence()?, is_damaged, header, usage })
+    }
+
+    /// Returns the state for a command that changes the log. Refuses a state that the next start would replace,
+    /// because the replacement could undo the change.
+    pub fn state_for_recovery(&self) -> Result<StateView, StoreError> {
+        let replacement = self.group.replacement();
+        let refuse = |why: &str| StoreError::Refused {
+            path: replacement.parent().unwrap_or(&replacement).to_owned(),
+            reason: format!("{why}; start the node once first, so that it repairs its state"),
+        };
+        if self.vfs.exists(&replacement) {
+            return Err(refuse("a repair is unfinished"));
+        }
+        self.state().map_err(|error| match error {
+            StoreError::Corrupt(_) => refuse(&error.to_string()),
+            error => error,
+        })
     }
 }
 

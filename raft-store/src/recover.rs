@@ -7,7 +7,7 @@
 //! Invariants
 //! * Nothing that the state lacks is removed from the log: a membership of this node alone, and an audit record, are
 //!   appended.
-//! * A directory that is in use, that was fenced, or whose node had no vote is refused.
+//! * A directory that is in use, that was fenced, that awaits a repair, or whose node had no vote is refused.
 //! * A log that has lost its end is only accepted on request. It gets a new anchor last, so the node can't rejoin its
 //!   old cluster after an interruption.
 //!
@@ -53,7 +53,7 @@ pub async fn make_only_member(
     let inspector = Inspector::open(data_dir)?.accept_lost_end(accepts_lost_end);
     let node_id = inspector.identity().node_id;
     let refuse = |reason: String| StoreError::Refused { path: data_dir.to_owned(), reason };
-    let state = inspector.state()?;
+    let state = inspector.state_for_recovery()?;
     if let Some(reason) = state.fenced {
         return Err(refuse(format!("this replica was fenced: {reason}")).into());
     }
@@ -99,10 +99,14 @@ pub async fn make_only_member(
         }
     };
 
-    if let Some(applied) = state.header.applied
-        && (ahead.is_some() || view.lost_end.is_some())
-    {
+    if let Some(applied) = ahead {
         log.purge(applied).await?;
+    } else if let Some(applied) = state.header.applied
+        && view.lost_end.is_some()
+    {
+        // The lost end may have held a purge. The entries after the snapshot stay, because a repair replays them.
+        let is_continued = |end: &LogId| view.held.start <= end.index + 1 && end.index <= applied.index;
+        log.purge(inspector.snapshot_end()?.filter(is_continued).unwrap_or(applied)).await?;
     }
     if let Some(LostEnd::Short { vote: Some(vote), .. }) = view.lost_end {
         // The new term must be higher than that of any lost entry.

@@ -81,7 +81,7 @@ pub struct FaultyEntry {
 pub async fn examine(data_dir: &Path) -> Result<ReplayReport, RestoreError> {
     let inspector = Inspector::open(data_dir)?;
     let identity = inspector.identity();
-    let header = inspector.state()?.header;
+    let header = inspector.state_for_recovery()?.header;
     drop(inspector);
 
     let config = StoreConfig {

@@ -76,3 +76,57 @@ fn a_short_log_or_a_missing_anchor_is_recovered_only_on_request() {
     }
     leave_without_destructors();
 }
+
+#[test]
+fn the_recovery_of_a_short_log_keeps_the_entries_after_the_snapshot() {
+    let mut replica = Replica::new(Kind::Rocks, tiny());
+    let dir = replica.dir.path().to_owned();
+    replica.store().directory.join([7; 16]).unwrap();
+    replica.apply(membership(&[1, 2, 3]));
+    replica.apply_body(accounts_body(SECOND, &[account(1)]));
+    drop(replica.snapshot());
+    let snapshot = dir.join("group-0/snapshots/snap-00000000000000000002-1");
+    let manifest = fs::read(snapshot.join("jangbu.manifest")).unwrap();
+
+    // The second snapshot only serves to flush the state. The first one's manifest then takes its place.
+    replica.apply_body(accounts_body(2 * SECOND, &[account(2)]));
+    drop(replica.snapshot());
+    let mut log = replica.store().log.clone();
+    now(log.append(replica.log.clone(), IOFlushed::noop())).unwrap();
+    now(log.close()).unwrap();
+    replica.store = None;
+    fs::remove_dir_all(dir.join("group-0/snapshots")).unwrap();
+    fs::create_dir_all(&snapshot).unwrap();
+    fs::write(snapshot.join("jangbu.manifest"), manifest).unwrap();
+    fs::remove_file(dir.join("group-0/ANCHOR")).unwrap();
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let note = AuditNote { actor: "anna".into(), action: "recover".into(), detail: String::new(), time: SECOND };
+    assert_eq!(runtime.block_on(make_only_member(&dir, &note, true)).unwrap(), log_id(1, 1, 3));
+    assert_eq!(Inspector::open(&dir).unwrap().log(0..u64::MAX, 1).unwrap().purged, Some(log_id(1, 1, 2)));
+    leave_without_destructors();
+}
+
+#[test]
+fn a_state_that_awaits_a_repair_is_refused() {
+    for has_replacement in [true, false] {
+        let mut replica = Replica::new(Kind::Rocks, tiny());
+        replica.store().directory.join([7; 16]).unwrap();
+        replica.store = None;
+        let dir = replica.dir.path();
+        if has_replacement {
+            fs::create_dir(dir.join("group-0/replacement")).unwrap();
+        } else {
+            fs::write(dir.join("group-0/state-0/CURRENT"), "damaged").unwrap();
+        }
+
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let note = AuditNote { actor: "anna".into(), action: "recover".into(), detail: String::new(), time: SECOND };
+        let recovery = runtime.block_on(make_only_member(dir, &note, false)).unwrap_err();
+        let skip = runtime.block_on(jangbu_raft_store::skip::examine(dir)).map(drop).unwrap_err();
+        for refusal in [recovery, skip] {
+            assert!(refusal.to_string().contains("start the node once first"), "{refusal}");
+        }
+    }
+    leave_without_destructors();
+}

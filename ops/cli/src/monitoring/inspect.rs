@@ -466,7 +466,7 @@ pub struct State {
 
 impl State {
     pub fn read(inspector: &Inspector) -> Result<State, Failure> {
-        let StateView { number, fenced, header, usage } = inspector.state().map_err(failure)?;
+        let StateView { number, fenced, header, usage, .. } = inspector.state().map_err(failure)?;
         Ok(State {
             owner: inspector.identity().into(),
             directory: format!("state-{number}"),

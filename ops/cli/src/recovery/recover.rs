@@ -236,7 +236,18 @@ impl Survivor {
             Failure::new(Kind::Unhealthy, error.to_string())
                 .advise("recover another survivor, or restore a backup (jangbu backup restore)")
         };
-        let state = inspector.state().map_err(unreadable)?;
+        let state = inspector.state_for_recovery().map_err(|error| match error {
+            StoreError::Refused { .. } => Failure::new(Kind::Unhealthy, error.to_string())
+                .advise("if the node can't repair itself, recover another survivor, or restore a backup"),
+            error => unreadable(error),
+        })?;
+        if state.is_damaged {
+            output::note(format!(
+                "warning: {} has a damaged state. After a recovery, only its own snapshot can repair it: \
+                 start the node once first, and keep the directories of all other survivors",
+                directory.display()
+            ));
+        }
         if let Some(reason) = state.fenced {
             return Err(Failure::new(
                 Kind::Conflict,
