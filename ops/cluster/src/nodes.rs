@@ -307,6 +307,9 @@ pub struct NodeStatus {
     pub draining: bool,
     /// The reason why payments through this node fail. It is empty if they succeed.
     pub payments_fail_because: String,
+    /// The damage that the node has found in its state and not yet repaired. It is empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub state_damage: String,
     pub warnings: Vec<String>,
     /// The time by which log time is ahead of the clocks, in milliseconds.
     pub log_time_ahead_ms: u64,
@@ -429,6 +432,7 @@ impl From<StatusReply> for NodeStatus {
             cluster_version: reply.cluster_version,
             draining: reply.draining,
             payments_fail_because: reply.payments_fail_because,
+            state_damage: reply.state_damage,
             warnings: reply.warnings,
             log_time_ahead_ms: reply.log_time_ahead_ms,
             metrics_port: reply.metrics_port,

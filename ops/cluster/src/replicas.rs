@@ -3,7 +3,7 @@
 //! During normal operation the index moves on: a node that has passed it refuses, and a later index is tried. If the
 //! traffic pauses before that one, the current index is tried again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -26,6 +26,9 @@ pub struct Replicas {
     pub replicas: Vec<Replica>,
     /// The error message of each node that returned no result.
     pub absent: Vec<String>,
+    /// The damage that nodes have reported in their states, by node id.
+    #[serde(skip)]
+    pub damage: BTreeMap<u64, String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -55,12 +58,15 @@ pub struct Ledger {
 
 const ATTEMPTS_MAX: u32 = 8;
 
+/// The words by which a node's error reports damage.
+const DAMAGED_STATE: &str = "damaged state:";
+
 /// Asks all nodes to recount at one log index, and returns their results. If none of `ATTEMPTS_MAX` attempts finds an
 /// index that suits the nodes, returns the incomplete results of the last attempt.
 pub async fn ask(global: &GlobalOptions) -> Result<Replicas, Failure> {
     // The number of entries by which the requested index is ahead of the highest applied index.
     let mut lead = 0;
-    let mut last = None;
+    let mut last: Option<Replicas> = None;
     for _ in 0..ATTEMPTS_MAX {
         let nodes = nodes::ask_all(global).await?;
         nodes::check_any_answer(&nodes)?;
@@ -69,7 +75,11 @@ pub async fn ask(global: &GlobalOptions) -> Result<Replicas, Failure> {
         }
         let applied = highest_applied_index(&nodes);
         // Without traffic no later index is ever reached, so the first attempt uses the current one.
-        let attempt = recount_at(global, &nodes, applied + lead).await?;
+        let mut attempt = recount_at(global, &nodes, applied + lead).await?;
+        if let Some(earlier) = last.take() {
+            // A node that found damage in an earlier attempt may now be absent for its repair.
+            attempt.results.damage.extend(earlier.damage);
+        }
 
         if attempt.index_was_passed {
             // Aim twice as far ahead as the log grew during this attempt. The nodes wait until they reach that index.
@@ -111,19 +121,27 @@ async fn recount_at(global: &GlobalOptions, nodes: &[Node], index: u64) -> Resul
 
     let mut replicas = Vec::new();
     let mut absent: Vec<String> = nodes.iter().filter_map(|node| node.error.clone()).collect();
+    let mut damage: BTreeMap<u64, String> = nodes::statuses(nodes)
+        .filter(|status| !status.state_damage.is_empty())
+        .map(|status| (status.node_id, format!("{DAMAGED_STATE} {}", status.state_damage)))
+        .collect();
     let mut index_was_passed = false;
     for (endpoint, node_id, answer) in asking.join_all().await {
         match answer {
             Ok(reply) => replicas.push(Replica::new(node_id, voters.contains(&node_id), endpoint, reply)),
             Err(failure) => {
                 index_was_passed |= failure.kind == Kind::Conflict;
-                absent.push(failure.message);
+                if failure.message.contains(DAMAGED_STATE) {
+                    damage.insert(node_id, failure.message);
+                } else {
+                    absent.push(failure.message);
+                }
             }
         }
     }
     replicas.sort_by_key(|replica| replica.node_id);
 
-    let results = Replicas { log_index: index, voters: voters.len(), replicas, absent };
+    let results = Replicas { log_index: index, voters: voters.len(), replicas, absent, damage };
     Ok(Attempt { results, index_was_passed })
 }
 
@@ -197,6 +215,7 @@ impl Replicas {
                     .push(format!("node {}: debits differ from credits in ledger {}", replica.node_id, ledger.ledger));
             }
         }
+        problems.extend(self.damage.iter().map(|(node_id, damage)| format!("node {node_id}: {damage}")));
         let answered = self.replicas.iter().filter(|replica| replica.is_voter).count();
         if self.voters == 0 {
             problems.push("the nodes belong to no cluster".into());
@@ -276,7 +295,7 @@ mod tests {
 
     fn three(change: impl FnOnce(&mut Replicas)) -> Replicas {
         let replicas = (1..=3).map(|id| replica(id, "aa")).collect();
-        let mut replicas = Replicas { log_index: 9, voters: 3, replicas, absent: Vec::new() };
+        let mut replicas = Replicas { log_index: 9, voters: 3, replicas, absent: Vec::new(), damage: BTreeMap::new() };
         change(&mut replicas);
         replicas
     }
@@ -306,6 +325,15 @@ mod tests {
             problem(|r| r.replicas[0].ledgers[0].credits_posted = "6".into()),
             "node 1: debits differ from credits in ledger 1"
         );
+    }
+
+    #[test]
+    fn damage_is_a_problem_even_if_absent_nodes_are_allowed() {
+        let one_damaged = three(|r| {
+            r.replicas.pop();
+            r.damage.insert(3, "damaged state: wrong checksum".into());
+        });
+        assert_eq!(one_damaged.problems(true), ["node 3: damaged state: wrong checksum"]);
     }
 
     #[test]

@@ -345,7 +345,8 @@ impl Console {
         let replicas = replicas::ask(&GlobalOptions { timeout: VERIFY_TIMEOUT, ..viewer.global.clone() }).await?;
         // Refusals of all nodes must not be shown as books that differ.
         if replicas.replicas.is_empty() {
-            return Err(Problem::new(StatusCode::BAD_GATEWAY, "error", replicas.absent.join("; ")));
+            let reasons: Vec<String> = replicas.damage.into_values().chain(replicas.absent).collect();
+            return Err(Problem::new(StatusCode::BAD_GATEWAY, "error", reasons.join("; ")));
         }
         ok(&Verified {
             digests_are_equal: replicas.digests_are_equal(),

@@ -55,10 +55,10 @@ pub struct Arguments {
     #[arg(long)]
     pub audit: bool,
     /// Make each node read everything that it has stored, one after the other. A node that finds damage reports it and
-    /// stops, as always; the others continue. Needs a credential for all ledgers.
+    /// repairs itself. Needs a credential for all ledgers.
     #[arg(long)]
     pub deep: bool,
-    /// Succeed if a majority of the voters responds.
+    /// Succeed if a majority of the voters responds. A damaged state is still a problem.
     #[arg(long)]
     pub allow_absent: bool,
 }
@@ -107,7 +107,8 @@ impl Arguments {
         match report.problems.len() {
             0 => Ok(()),
             count => Err(Failure::new(Kind::Unhealthy, format!("{count} problem(s) found")).advise(
-                "if nodes only didn't answer, repeat this, perhaps with a longer --timeout; after any other problem, stop \
+                "if nodes only didn't answer, repeat this, perhaps with a longer --timeout; if a node is repairing \
+                 itself, repeat this afterwards; after any other problem, stop \
                  writing, keep all data directories, and inspect the nodes listed above",
             )),
         }
