@@ -830,6 +830,21 @@ async fn a_full_backup_replaces_stored_pieces_that_are_not_those_of_their_file()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_run_reports_a_vanished_log_segment() {
+    let bank = Bank::backed_up().await;
+    let location = bank.location();
+    let run = ["backup", "run", &location];
+    exits(SUCCESS, &bank.cluster, &["account", "create", "--ledger", "1", "--code", "1"]);
+    exits(SUCCESS, &bank.cluster, &run);
+
+    fs::remove_dir_all(bank.location.join("log")).expect("the segments exist");
+    let output = exits(UNHEALTHY, &bank.cluster, &run);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("log: entries"), "{output:?}");
+    exits_standalone(SUCCESS, &["backup", "prune", &location, "--keep", "1"]);
+    exits(SUCCESS, &bank.cluster, &run);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_run_reports_expired_objects_after_it_has_stored_a_complete_backup() {
     let bank = Bank::backed_up().await;
     let location = bank.location();

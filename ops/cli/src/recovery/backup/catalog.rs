@@ -266,15 +266,20 @@ impl Catalog {
         gaps
     }
 
-    /// Returns a message for each damaged record, and for each gap where segments were lost. A gap isn't a fault if the
+    /// Returns a message for each damaged record, and for each gap where segments were lost.
+    pub fn faults(&self) -> Vec<String> {
+        self.damaged.iter().map(|record| record.message.clone()).chain(self.lost_segments()).collect()
+    }
+
+    /// Returns a message for each gap where segments were lost. A gap isn't a loss if the
     /// node had purged those entries. `backup run` then continues after a new full backup, so such a gap ends at a full
     /// backup, and none of its entries was ever archived.
-    pub fn faults(&self) -> Vec<String> {
+    pub fn lost_segments(&self) -> Vec<String> {
         let ends_with_full = |last: u64| self.fulls.iter().any(|full| full.last.index == last);
         let archived = || self.fulls.iter().filter_map(|full| full.log_before);
         let was_archived = |first: u64, last: u64| archived().any(|(from, to)| from <= last && first <= to);
 
-        let mut faults: Vec<String> = self.damaged.iter().map(|record| record.message.clone()).collect();
+        let mut faults = Vec::new();
         for (first, last) in self.gaps() {
             let was_purged_by_node = ends_with_full(last) && !was_archived(first, last);
             if !was_purged_by_node {

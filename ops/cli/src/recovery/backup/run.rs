@@ -9,7 +9,7 @@
 //!   log continues after a new full backup.
 //! * A file's last piece is stored only when the file has the checksum that the node gave for it.
 //! * A piece that is stored already is read and checked before a new full backup relies on it.
-//! * A lost marker or piece is reported. Without --follow, the command then fails, but only after its backup is stored.
+//! * A lost marker, piece or segment is reported. Without --follow, the command fails after its backup is stored.
 //! * A segment is stored, and progress is recorded in the cluster, only while the location has this cluster's marker.
 //! * Nothing of another cluster is stored, though one may come to answer at the same address; and nothing after a
 //!   recovery.
@@ -110,6 +110,24 @@ struct Report {
     timestamp: u64,
 }
 
+impl Report {
+    /// Describes a full backup for which nothing was copied.
+    fn of(repository: &Repository, source: &SnapshotSource, full: &FullBackup) -> Report {
+        Report {
+            location: repository.location().to_owned(),
+            cluster_id: source.status.cluster_id.clone(),
+            node_id: source.status.node_id,
+            log_index: full.last.index,
+            digest: full.digest.clone(),
+            bytes: full.bytes.to_string(),
+            bytes_new: "0".into(),
+            full_seconds: 0.0,
+            restorable_to: full.last.index,
+            timestamp: full.timestamp,
+        }
+    }
+}
+
 /// Progress of `--follow`, as JSON.
 #[derive(Serialize)]
 struct Archived {
@@ -161,11 +179,25 @@ impl Arguments {
         let catalog = shutdown.or(Catalog::read(&repository)).await?;
         let mut losses = Vec::from_iter(lost_marker);
         losses.extend(shutdown.or(catalog.incomplete_fulls(&repository)).await?);
+        if !catalog.lost_segments().is_empty() {
+            // A concurrent `prune` may have removed segments after the records were listed, so the loss is confirmed.
+            losses.extend(shutdown.or(Catalog::read(&repository)).await?.lost_segments());
+        }
         for loss in &losses {
             archiver.spinner.suspend(|| output::note(format!("warning: {loss}")));
         }
+        // A damaged node sends no snapshot, but its log can continue a complete backup.
+        let is_log_only = self.follow && losses.is_empty() && !source.status.state_damage.is_empty();
+        let continued = catalog.newest().filter(|_| is_log_only).map(|full| Report::of(&repository, &source, full));
         archiver.resume(catalog, &source, &mut shutdown).await?;
-        let mut report = shutdown.or(self.make_full_backup(&repository, &source, &mut archiver)).await?;
+        let mut report = match continued {
+            Some(report) => {
+                let note = "warning: every ready node has a damaged state; continuing without a new full backup";
+                archiver.spinner.suspend(|| output::note(note));
+                report
+            }
+            None => shutdown.or(self.make_full_backup(&repository, &source, &mut archiver)).await?,
+        };
         archiver.follow = self.follow;
         archiver.show_progress(report.timestamp)?;
         if self.follow {
@@ -269,16 +301,9 @@ impl Arguments {
             archiver.last_archived = full.last;
         }
         Ok(Report {
-            location: repository.location().to_owned(),
-            cluster_id: source.status.cluster_id.clone(),
-            node_id: source.status.node_id,
-            log_index: full.last.index,
-            digest: full.digest,
-            bytes: full.bytes.to_string(),
             bytes_new: bytes_new.to_string(),
             full_seconds: began.elapsed().as_secs_f64(),
-            restorable_to: full.last.index,
-            timestamp: full.timestamp,
+            ..Report::of(repository, source, &full)
         })
     }
 }

@@ -45,8 +45,7 @@ pub struct SnapshotSource {
 }
 
 impl SnapshotSource {
-    /// Chooses a ready node that has applied all that was acknowledged before this call. It prefers a follower; then
-    /// the node `before`, whose files an earlier backup has stored; then the node that has applied the most entries.
+    /// Chooses a ready node that has applied all that was acknowledged before this call. See `preference`.
     pub async fn choose(global: &GlobalOptions, before: Option<u64>) -> Result<SnapshotSource, Failure> {
         let nodes = nodes::ask_all(global).await?;
         if nodes.iter().any(|node| node.refusal.is_some()) {
@@ -56,11 +55,7 @@ impl SnapshotSource {
         let mut unreachable = nodes.iter().find_map(|node| node.error.clone());
         let serving = nodes.into_iter().filter_map(|node| Some((node.endpoint, node.status?)));
         let mut serving: Vec<_> = serving.filter(|(_, status)| status.ready).collect();
-        serving.sort_by_key(|(_, status)| {
-            let is_follower = status.leader_id != status.node_id;
-            let was_read_before = before == Some(status.node_id);
-            (is_follower, was_read_before, status.applied_index)
-        });
+        serving.sort_by_key(|(_, status)| preference(status, before));
         for (endpoint, status) in serving.into_iter().rev() {
             let operator = global.operator(&endpoint)?;
             match nodes::confirmed_status(&operator).await {
@@ -93,6 +88,14 @@ impl SnapshotSource {
                 .advise("look at its log, and at how busy its disk is")
         })
     }
+}
+
+/// Ranks a node as a source. An undamaged node is best, because a damaged one sends no snapshot; then a follower; then
+/// the node `before`, whose files an earlier backup has stored; then the node that has applied the most entries.
+fn preference(status: &NodeStatus, before: Option<u64>) -> (bool, bool, bool, u64) {
+    let is_follower = status.leader_id != status.node_id;
+    let was_read_before = before == Some(status.node_id);
+    (status.state_damage.is_empty(), is_follower, was_read_before, status.applied_index)
 }
 
 /// Reads a node's snapshot file by file. The node keeps the snapshot until this is dropped.
@@ -197,5 +200,23 @@ impl RateLimit {
         if let Err(delay) = self.limiter.check(now, Duration::ZERO) {
             sleep(delay).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_proto::cluster::v1::StatusReply;
+
+    use super::*;
+
+    #[test]
+    fn an_undamaged_leader_is_preferred_to_a_damaged_previous_source() {
+        let status = |node_id, damage: &str| {
+            let reply = StatusReply { leader_id: 1, state_damage: damage.into(), ..StatusReply::default() };
+            NodeStatus { node_id, ..NodeStatus::from(reply) }
+        };
+        let leader = preference(&status(1, ""), Some(2));
+        assert!(leader < preference(&status(2, ""), Some(2)));
+        assert!(leader > preference(&status(2, "wrong checksum"), Some(2)));
     }
 }
