@@ -438,7 +438,7 @@ impl Limits {
 }
 
 /// The default of `storage.absent_voter_log_bytes`. A start reads the whole log, so this bounds the time of a restart.
-const ABSENT_VOTER_LOG_BYTES: u64 = 8 << 30;
+const ABSENT_VOTER_LOG_BYTES: u64 = 2 << 30;
 
 /// Sizes on disk, and when snapshots and flushes happen.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
