@@ -111,7 +111,11 @@ impl Flushes {
     /// of its log, neither the log nor a snapshot of this node would hold the entries in between.
     pub(crate) async fn start(&mut self, config: &StateConfig) -> Result<Flushing, StoreError> {
         self.finish().await?;
-        self.log.synced().await?;
+        // Waiting for later entries too would make a node with slow syncs fall further and further behind.
+        let applied_index = self.shared.read().applied.map(|id| id.index);
+        if self.log.stats().last_durable_index() < applied_index {
+            self.log.synced().await?;
+        }
         let input = {
             let mut state = self.shared.write();
             self.accounts_sealed = state.books.accounts_count();

@@ -383,7 +383,7 @@ fn the_rows_read_at_start_do_not_grow_with_history() {
 }
 
 #[tokio::test]
-async fn no_state_is_durable_before_the_log_that_it_follows_from() {
+async fn a_flush_waits_for_the_sync_of_its_own_entries_but_not_of_later_ones() {
     let dir = tempfile::tempdir().unwrap();
     let lanes = ManualLanes::default();
     let vfs = Arc::new(StdVfs);
@@ -400,11 +400,20 @@ async fn no_state_is_durable_before_the_log_that_it_follows_from() {
 
     // A quorum has it, so it is applied; this disk doesn't have it yet.
     store.log.append([entry.clone()], IOFlushed::noop()).await.unwrap();
-    let mut applying = std::pin::pin!(store.state.apply_alone(entry));
+    let mut applying = Box::pin(store.state.apply_alone(entry));
     assert!((&mut applying).now_or_never().is_none());
     assert!(!lanes.step(Lane::Flush), "the flush waits for the log");
     while lanes.step(Lane::Log) {}
-    assert!((&mut applying).now_or_never().is_some());
+    assert!(applying.now_or_never().is_some());
+    assert!(lanes.step(Lane::Flush));
+
+    let body = accounts_body(2 * SECOND, &[account(2)]);
+    let synced = Entry { log_id: log_id(1, 1, 2), payload: EntryPayload::Normal(Command(body)) };
+    store.log.append([synced.clone()], IOFlushed::noop()).await.unwrap();
+    while lanes.step(Lane::Log) {}
+    let unsynced = Entry { log_id: log_id(1, 1, 3), payload: EntryPayload::Blank };
+    store.log.append([unsynced], IOFlushed::noop()).await.unwrap();
+    assert!(store.state.apply_alone(synced).now_or_never().is_some());
     assert!(lanes.step(Lane::Flush));
 }
 
