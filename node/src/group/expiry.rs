@@ -38,6 +38,9 @@ const PROPOSAL_LIMIT: Duration = Duration::from_secs(5);
 /// because a pending transfer that is due can't be posted.
 const BACKLOG_PAUSE_FACTOR: u32 = 3;
 
+/// The limit of that pause. An entry that took longer has waited for a disk or a peer, which a pause doesn't relieve.
+const BACKLOG_PAUSE_MAX: Duration = Duration::from_secs(2);
+
 pub struct Expiry {
     pub proposer: Arc<Proposer>,
     pub state: StateReader,
@@ -74,7 +77,7 @@ impl Expiry {
                 if !moved_on {
                     sleep(RETRY_PAUSE).await;
                 } else if self.state.next_expiry().is_some_and(|next| next <= log_time) {
-                    sleep(began.elapsed() * BACKLOG_PAUSE_FACTOR).await;
+                    sleep(backlog_pause(began.elapsed())).await;
                 }
                 true
             }
@@ -89,5 +92,20 @@ impl Expiry {
                 changed = self.leadership.changed() => changed.is_ok(),
             },
         }
+    }
+}
+
+fn backlog_pause(last_entry_took: Duration) -> Duration {
+    (last_entry_took * BACKLOG_PAUSE_FACTOR).min(BACKLOG_PAUSE_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_slow_commit_does_not_suspend_expiries_for_long() {
+        assert_eq!(backlog_pause(Duration::from_millis(20)), Duration::from_millis(60));
+        assert_eq!(backlog_pause(PROPOSAL_LIMIT), BACKLOG_PAUSE_MAX);
     }
 }
