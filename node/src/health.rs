@@ -144,6 +144,9 @@ impl Health {
         if let Some(damage) = &*self.group.state.damage().borrow() {
             warnings.push(format!("its state is damaged, and it is attempting a repair: {damage}"));
         }
+        if self.group.repair.is_unconfirmed_copy() {
+            warnings.push("its state is an unconfirmed copy of a peer's, so its digest proves nothing".to_owned());
+        }
         warnings.extend(tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock));
         warnings
     }

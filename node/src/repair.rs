@@ -48,6 +48,7 @@ const SAVE_DIGESTS_EVERY: Duration = Duration::from_secs(60);
 
 /// Waits for damage to the state, prepares its replacement, and then asks the node to reopen.
 pub async fn repair_when_damaged(process: Arc<Process>, group: Arc<Group>) {
+    wait_for_membership(&group).await;
     let repairer = Repairer { process: &process, files: &group.repair, log_readers: &group.snapshots.log_readers };
     let own_view = || View::of(&group);
     let mut damage = group.state.damage();
@@ -96,6 +97,7 @@ pub async fn repair_before_start(process: &Process, files: &Repair, reason: Stri
 
 /// Compares an unconfirmed copy with the other voters, until all of them accept it. Never returns.
 pub async fn confirm_copied_state(process: Arc<Process>, group: Arc<Group>) {
+    wait_for_membership(&group).await;
     let loaded_index = group.state.applied().log_index;
     loop {
         if group.repair.is_unconfirmed_copy() {
@@ -123,6 +125,17 @@ pub async fn save_digests(group: Arc<Group>) {
 /// Returns the number of repairs that this node has completed within [`RECENT_DAYS`].
 pub fn recent_repairs_count(process: &Process, files: &Repair) -> usize {
     files.count_since(now_s(process).saturating_sub(RECENT_DAYS * 24 * 3_600))
+}
+
+/// Waits until Raft has published its membership. Until then, this node would appear to have no peers.
+async fn wait_for_membership(group: &Group) {
+    let mut metrics = group.raft.server_metrics();
+    while metrics.borrow_watched().membership_config.log_id().is_none() {
+        if metrics.changed().await.is_err() {
+            // Raft has stopped, so this task is about to be cancelled.
+            return std::future::pending().await;
+        }
+    }
 }
 
 fn now_s(process: &Process) -> u64 {

@@ -393,27 +393,27 @@ impl StateReader {
         &self,
         work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let owned = Arc::new(sync::Mutex::new(Some(work)));
+        let owned = Arc::new(sync::Mutex::new(Some(self.handling_errors(work))));
         let queued = Arc::downgrade(&owned);
         let unless_cancelled = move || {
             let Some(owned) = queued.upgrade() else { return Ok(None) };
             let work = owned.lock().expect("no work is done under this lock").take();
             work.map(|work| work()).transpose()
         };
-        let value = self.in_lane(Lane::Read, unless_cancelled).await?;
+        let value = run_blocking(&*self.blocking, Lane::Read, unless_cancelled).await?;
         Ok(value.expect("work is skipped only if this future was dropped"))
     }
 
-    /// Runs disk work in a lane. Corruption fails the call and is recorded. Any other error stops the replica.
-    async fn in_lane<T: Send + 'static>(
-        &self,
-        lane: Lane,
-        work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, StoreError> {
+    /// Makes disk work handle its own error, because its caller may be gone by then. Corruption fails the call and is
+    /// recorded. Any other error stops the replica.
+    fn handling_errors<T, W>(&self, work: W) -> impl FnOnce() -> Result<T, StoreError> + Send + 'static + use<T, W>
+    where
+        T: 'static,
+        W: FnOnce() -> Result<T, StoreError> + Send + 'static,
+    {
         let this = self.clone();
         let state_number = self.snapshots.state_number();
-        // The lane handles the error itself, because the caller may be gone.
-        let work = move || {
+        move || {
             work().map_err(|error| match &error {
                 StoreError::Corrupt(reason) => {
                     this.record_damage_of(state_number, reason);
@@ -421,8 +421,7 @@ impl StateReader {
                 }
                 _ => StoreError::Fenced(this.fatal.raise(error).to_string()),
             })
-        };
-        run_blocking(&*self.blocking, lane, work).await
+        }
     }
 }
 

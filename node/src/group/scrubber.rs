@@ -74,11 +74,12 @@ impl Scrubber {
         let state = ScrubPass::new(&self.group.state);
         let bytes_estimate = state.bytes_estimate + self.group.log_stats.bytes_unpurged();
         let mut progress = Progress { bytes_per_second, bytes_read: 0, bytes_estimate };
-        self.scrub_log(&mut progress).await;
         if let Err(error) = self.scrub_state(state, &mut progress).await {
             tracing::warn!(%error, "the scrub of the state has stopped");
             return;
         }
+        // The log comes last, because its remedy replaces the snapshot that could repair a damaged state.
+        self.scrub_log(&mut progress).await;
         self.process.metrics.integrity.scrub_progress.set(1.0);
         self.process.metrics.integrity.scrub_passes.inc();
     }

@@ -172,6 +172,10 @@ impl SnapshotSchedule {
         let own_id = self.peers.identity.node_id;
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let voters: Vec<u64> = membership.membership().voter_ids().collect();
+        if voters.is_empty() {
+            // Raft has just started, and has yet to publish its membership.
+            return purged_index;
+        }
         if self.absent_voter_log_bytes == 0 || !voters.contains(&own_id) {
             return upto;
         }

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use jangbu_ledger::{Digest, EventNumber, Totals};
-use jangbu_raft_log::{blocking::Lane, error::StoreError};
+use jangbu_raft_log::{
+    blocking::{Lane, run_blocking},
+    error::StoreError,
+};
 use tokio::sync::Mutex;
 
 use super::StateReader;
@@ -99,7 +102,7 @@ impl StateReader {
             let _turn = turn;
             work()
         };
-        self.in_lane(lane, work).await
+        run_blocking(&*self.blocking, lane, self.handling_errors(work)).await
     }
 }
 
