@@ -29,8 +29,8 @@ impl Lag {
     }
 }
 
-/// Adds up the time in which an index lags, and subtracts the time in which it keeps up. So a series of delays counts
-/// like one long delay.
+/// Adds up the time in which an index lags, and subtracts half of the time in which it keeps up. So a series of delays
+/// counts like one long delay, even if the index reaches its milestone at every second observation.
 #[derive(Default)]
 pub struct Deficit {
     lag: Lag,
@@ -46,7 +46,8 @@ impl Deficit {
     pub fn observe(&mut self, trailing: u64, leading: u64) -> Duration {
         let elapsed = self.observed_at.replace(Instant::now()).map_or(Duration::ZERO, |at| at.elapsed());
         let keeps_up = self.lag.observe(trailing, leading).is_zero();
-        self.total = if keeps_up { self.total.saturating_sub(elapsed) } else { DEFICIT_MAX.min(self.total + elapsed) };
+        self.total =
+            if keeps_up { self.total.saturating_sub(elapsed / 2) } else { DEFICIT_MAX.min(self.total + elapsed) };
         self.total
     }
 }
@@ -73,8 +74,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn delays_add_up_only_if_they_take_most_of_the_time() {
-        for (catches_up_every_s, expected_s) in [(2, 0), (4, 10)] {
+    async fn delays_add_up_if_they_take_half_of_the_time() {
+        for (catches_up_every_s, expected_s) in [(1, 0), (2, 5), (4, 12)] {
             let mut deficit = Deficit::default();
             for second in 0..=20 {
                 deficit.observe(second - second % catches_up_every_s, second + 1);

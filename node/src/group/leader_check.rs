@@ -2,7 +2,8 @@
 //!
 //! The leader asks the voters for their conditions once in each election timeout. It should step down in two cases:
 //!
-//! * It stays behind: in most rounds, it has yet to sync or apply what another voter had applied in an earlier round.
+//! * It stays behind: in over a third of the rounds, it has yet to sync or apply what another voter had applied in an
+//!   earlier round.
 //! * A majority of the voters can't forward requests to it, although the leader itself has no backlog.
 //!
 //! Invariants
