@@ -63,16 +63,19 @@ impl Cluster<'_> {
             node.disk.rot(".sst", 100);
         }
         self.recorder.data().damaged_states.insert(node_index, number);
+        self.check_disks();
         revert
     }
 
     /// Notes that a node has durably replaced its damaged state.
-    pub(super) fn note_repair(&self, node_index: usize) {
+    pub(super) fn note_repair(&mut self, node_index: usize) {
         let Some(damaged_number) = self.recorder.data().damaged_states.get(&node_index).copied() else { return };
         let node = &self.nodes[node_index];
         if durable_state_number(node) != damaged_number {
             self.recorder.data().damaged_states.remove(&node_index);
             self.recorder.line(&node.name, "installed", "its damaged state is replaced".into());
+            // The leader would soon resend any entries that the repair has dropped, which would hide their loss.
+            self.check_disks();
         }
     }
 

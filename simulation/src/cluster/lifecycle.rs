@@ -103,12 +103,13 @@ impl Cluster<'_> {
     }
 
     /// Counts a node that has reopened its store as stopped and started, because its applied index may go back.
-    fn note_reopening(&self, node_index: usize) {
+    fn note_reopening(&mut self, node_index: usize) {
         let node = &self.nodes[node_index];
         if node.disk.take_reopened() {
             self.incarnations.borrow_mut()[node_index] += 2;
             self.recorder.line(&node.name, "reopened", "its store, within the same process".into());
             self.recorder.mark(&marks::REOPENED);
+            self.check_disks();
         }
     }
 
