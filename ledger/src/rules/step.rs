@@ -29,7 +29,7 @@ use self::legs::{Fault, PlannedLeg, booked_legs, leg_of};
 use super::refuse_if;
 use crate::{
     Action, Books, Fingerprint, LegRange, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal,
-    StepStatus as Status, TransactionState,
+    StepStatus as Status, TransactionState, item_amounts,
 };
 
 /// How far a transaction has come, with the legs that its next step builds on.
@@ -100,8 +100,27 @@ pub(super) fn run(books: &mut Books, step: &Step, time: StepTime) -> StepOutcome
         Some((status, record)) => (status, Some(record)),
         None => decide(books, step, &key, fingerprint, time),
     };
-    let state = Progress::of(books, &key, time.last).state();
-    StepOutcome { status, state, record }
+    outcome_of(books, step, status, record, time)
+}
+
+/// Returns the outcome of a step whose status and record are known.
+fn outcome_of(books: &Books, step: &Step, status: Status, record: Option<StepRecord>, time: StepTime) -> StepOutcome {
+    if let (Status::Created, Some(StepRecord::Booked(legs))) = (status, &record) {
+        let items = item_amounts(legs.numbers().map(|number| books.transfer_at(number)));
+        return StepOutcome { status, state: Some(state_after_booking(step.kind())), record, items };
+    }
+    let state = Progress::of(books, &step.key(), time.last).state();
+    StepOutcome { status, state, record, items: Vec::new() }
+}
+
+/// Returns the state of a transaction that has just booked a step of this kind.
+fn state_after_booking(kind: StepKind) -> TransactionState {
+    match kind {
+        // The shortest timeout is one second, which is much longer than the log time of a request.
+        StepKind::Hold => TransactionState::Held,
+        StepKind::Pay | StepKind::Capture | StepKind::Refund => TransactionState::Posted,
+        StepKind::Void => TransactionState::Voided,
+    }
 }
 
 /// Stores a refusal for a step that isn't executed, unless its key has an answer for that attempt already.

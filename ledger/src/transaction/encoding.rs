@@ -19,7 +19,7 @@
 //!           fingerprint?
 //! key       ledger u32, transaction_id, kind u8, refund_id
 //! refusal   attempt u32, fingerprint, cause u32, step_index u8?, item?, account_id u128?
-//! outcome   status u32, state u8?, { 0, first event u64, count u8 | 1, refusal }?
+//! outcome   status u32, state u8?, { 0, first event u64, count u8 | 1, refusal }?, [name, amount u128]
 //! ```
 //!
 //! Invariants
@@ -41,8 +41,8 @@ const LEG_VERSION: u8 = 1;
 const TRUNCATED: Invalid = Invalid { field: "bytes", reason: "are truncated" };
 
 impl Step {
-    /// Returns the first 16 bytes of the SHA-256 of all fields but `attempt` and `linked`. The step must be
-    /// [valid](Step::validate).
+    /// Returns the first 16 bytes of the SHA-256 of all fields except `attempt`, `linked` and `include_legs`. The step
+    /// must be [valid](Step::validate).
     pub fn fingerprint(&self) -> Fingerprint {
         let mut body = Vec::with_capacity(256);
         self.encode_body(&mut body);
@@ -78,7 +78,7 @@ impl Step {
         }
     }
 
-    /// Takes what `encode` wrote from the front of `bytes`, and validates it.
+    /// Takes what `encode` wrote from the front of `bytes`, and validates it. `include_legs` is always false.
     pub fn decode(bytes: &mut &[u8]) -> Result<Step, InvalidStep> {
         let attempt = take(bytes)?;
         let linked = take(bytes)?;
@@ -97,7 +97,7 @@ impl Step {
             StepKind::Refund => Action::Refund { refund_id: take(bytes)?, items: take(bytes)? },
         };
 
-        let step = Step { ledger, transaction_id, action, attempt, effective_at, text, linked };
+        let step = Step { ledger, transaction_id, action, attempt, effective_at, text, linked, include_legs: false };
         step.validate()?;
         Ok(step)
     }
@@ -175,7 +175,7 @@ structs! {
     LegRange { first, count }
     StepKey { ledger, transaction_id, kind, refund_id }
     StepRefusal { attempt, fingerprint, cause, step_index, item, account_id }
-    StepOutcome { status, state, record }
+    StepOutcome { status, state, record, items }
 }
 
 /// Encodes each type as another one, given the conversion to that other type and the fallible conversion back.
@@ -259,6 +259,17 @@ impl<T: Encoded> Encoded for Vec<T> {
     fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
         let count = u8::take(bytes)?;
         (0..count).map(|_| take(bytes)).collect()
+    }
+}
+
+impl<A: Encoded, B: Encoded> Encoded for (A, B) {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+        self.1.put(out);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        Ok((take(bytes)?, take(bytes)?))
     }
 }
 

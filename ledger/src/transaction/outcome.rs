@@ -110,6 +110,9 @@ pub struct StepOutcome {
     /// What the step's key has after the step. It has nothing after a void that succeeded without releasing anything.
     /// A member of a group has its own legs or the group's refusal here, and never a refusal of its own key.
     pub record: Option<StepRecord>,
+    /// The [amount of each item](item_amounts), if this request booked the step. The list is empty for a repeated key,
+    /// so a small request can't make every replica load old legs or build a large reply.
+    pub items: Vec<(Name, Amount)>,
 }
 
 /// The answer to a step as a caller gets it.
@@ -118,17 +121,15 @@ pub struct StepResult {
     pub status: StepStatus,
     /// The transaction's state after the step. A transaction has none until it is paid, held or voided.
     pub state: Option<TransactionState>,
-    /// The legs that are booked under the step's key, by this request or by an earlier one.
+    /// Whether legs are booked under the step's key, by this request or by an earlier one. It is also true with the
+    /// status `exists_with_different_body`.
+    pub booked: bool,
+    /// The amount that the booked legs paid, held, captured, released or refunded for each item, in booking order.
+    pub items: Vec<(Name, Amount)>,
+    /// The booked legs. The list is empty unless the step had [`include_legs`](crate::Step::include_legs).
     pub legs: Vec<Transfer>,
     /// The stored refusal, if the rules refused the step. With `attempt_already_refused` it is the earlier refusal.
     pub refusal: Option<StepRefusal>,
-}
-
-impl StepResult {
-    /// Returns whether the step's key has legs. That is also so with the status `exists_with_different_body`.
-    pub fn is_booked(&self) -> bool {
-        !self.legs.is_empty()
-    }
 }
 
 /// What a ledger has under a transaction's id.
@@ -176,7 +177,7 @@ pub struct BookedStep {
 }
 
 /// Returns what the legs of one step paid, held, captured, released or refunded for each item, in the order of booking.
-pub fn item_amounts(legs: &[Transfer]) -> Vec<(Name, Amount)> {
+pub fn item_amounts<'a>(legs: impl IntoIterator<Item = &'a Transfer>) -> Vec<(Name, Amount)> {
     let mut items: Vec<(Name, Amount)> = Vec::new();
     for transfer in legs {
         let Some(leg) = transfer.text.leg() else { continue };

@@ -25,6 +25,9 @@ pub struct Step {
     pub text: Text,
     /// Whether the next step of the request is in the same [group](crate::StepGroup), which is booked all or none.
     pub linked: bool,
+    /// Whether the step's result includes its legs. This is not part of the log entry or of the fingerprint, so a retry
+    /// may change it, and the members of a group may differ in it.
+    pub include_legs: bool,
 }
 
 /// What a step does.
@@ -115,7 +118,16 @@ pub struct RefundItem {
 impl Step {
     /// Creates the first attempt of a step, without text, that is effective when it is booked.
     pub fn new(ledger: u32, transaction_id: Name, action: Action) -> Step {
-        Step { ledger, transaction_id, action, attempt: 1, effective_at: None, text: Text::NONE, linked: false }
+        Step {
+            ledger,
+            transaction_id,
+            action,
+            attempt: 1,
+            effective_at: None,
+            text: Text::NONE,
+            linked: false,
+            include_legs: false,
+        }
     }
 
     pub fn kind(&self) -> StepKind {

@@ -99,6 +99,8 @@ pub struct DiskReport {
 pub struct Reservation<'a> {
     in_flight: &'a AtomicU64,
     count: u64,
+    /// Whether the space is for splits of captures, which are reserved only while disk space is low.
+    pub has_splits: bool,
 }
 
 impl DiskSpace {
@@ -128,10 +130,10 @@ impl DiskSpace {
     /// Reserves space for the new pending transfers of a request. Returns `None` if no quorum has that space.
     pub fn reserve(&self, pendings_count: u64) -> Option<Reservation<'_>> {
         if pendings_count == 0 {
-            return Some(Reservation { in_flight: &self.pendings_in_flight, count: pendings_count });
+            return Some(Reservation { in_flight: &self.pendings_in_flight, count: pendings_count, has_splits: false });
         }
         let of_other_requests = self.pendings_in_flight.fetch_add(pendings_count, Ordering::Relaxed);
-        let reservation = Reservation { in_flight: &self.pendings_in_flight, count: pendings_count };
+        let reservation = Reservation { in_flight: &self.pendings_in_flight, count: pendings_count, has_splits: false };
         let total = self.state.head().pendings_open + of_other_requests + pendings_count;
         let fits = total <= self.pendings_max.load(Ordering::Relaxed);
         // A reservation that doesn't fit is dropped, which takes its count back.
@@ -150,7 +152,7 @@ impl DiskSpace {
         let room = self.events_max.load(Ordering::Relaxed).saturating_sub(promised_count);
         let count = splits_count.min(room);
         self.splits_in_flight.fetch_sub(splits_count - count, Ordering::SeqCst);
-        Reservation { in_flight: &self.splits_in_flight, count }
+        Reservation { in_flight: &self.splits_in_flight, count, has_splits: count > 0 }
     }
 
     /// Measures this node's disk.

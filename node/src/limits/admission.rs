@@ -61,7 +61,7 @@ pub struct Admission {
 
 /// The capacity that an admitted write holds. Dropping the permit releases it, the last stage first.
 pub struct Permit<'a> {
-    _disk_space: Option<Reservation<'a>>,
+    disk_space: Option<Reservation<'a>>,
     queue_slot: Option<QueueSlot>,
     work_slot: Option<WorkSlot>,
 }
@@ -70,6 +70,11 @@ impl Permit<'_> {
     /// Takes the write's place in the queue, for the batcher: a queued request may outlive its call.
     pub fn take_queue_slot(&mut self) -> QueueSlot {
         self.queue_slot.take().expect("a write is queued only once")
+    }
+
+    /// Returns whether the write has reserved space on a low disk for the splits of its captures.
+    pub fn has_reserved_splits(&self) -> bool {
+        self.disk_space.as_ref().is_some_and(|reservation| reservation.has_splits)
     }
 
     /// Stops counting the write against the concurrency limit.
@@ -129,7 +134,7 @@ impl Admission {
         }
 
         let (refused, disk_space) = self.quotas.admit(request, call.deadline).await?;
-        let permit = Permit { _disk_space: disk_space, queue_slot: Some(queue_slot), work_slot: Some(work_slot) };
+        let permit = Permit { disk_space, queue_slot: Some(queue_slot), work_slot: Some(work_slot) };
         Ok((permit, refused))
     }
 

@@ -1,20 +1,21 @@
 //! Books the steps of transactions, and reads a transaction.
 //!
 //! ```text
-//! authorize ─► admit ─► propose ─► wait until this replica has applied the entry ─► read the legs
+//! authorize ─► admit ─► propose ─► only if legs are needed: wait until this replica has applied the entry, read them
 //! ```
 //!
-//! The state machine's reply has only the place of each step's legs in the journal. A small request can repeat the keys
-//! of large steps, and every replica would otherwise build a reply of megabytes.
+//! The state machine's reply has the amounts of each new step, but only the place of its legs in the journal. The legs
+//! are read for a step that asks for them, and for a step that repeats a booked key, whose amounts come from its legs.
 //!
 //! Invariants
-//! * A result has all legs of its step. If they can't be read, the outcome is reported as unknown.
+//! * No result is incomplete. If the legs that it needs can't be read, the outcome is reported as unknown.
 //! * A transaction of a ledger that the caller wasn't granted is reported as absent, and is never looked up.
 
 use std::collections::BTreeSet;
 
 use jangbu_ledger::{
     LegRange, Name, Step, StepKind, StepOutcome, StepRecord, StepResult, StepStatus, TransactionLookup, Transfer,
+    item_amounts,
 };
 use jangbu_proto::{Malformed, convert::Consistency, request::PackedRequest};
 use jangbu_raft_store::Read;
@@ -38,7 +39,7 @@ pub struct CreatedSteps {
 }
 
 impl LedgerService {
-    /// Books 1 to 127 steps. Blocks on a quorum, on this replica's progress, and perhaps on the disk.
+    /// Books 1 to 127 steps. Blocks on a quorum, and perhaps on this replica's progress and on the disk.
     pub async fn create_steps(&self, call: &CallContext, steps: &[Step]) -> Result<CreatedSteps, CallError> {
         let mut request = PackedRequest::of_steps(steps)?;
         call.caller.check_roles(request.roles)?;
@@ -52,18 +53,22 @@ impl LedgerService {
         let queue_slot = permit.take_queue_slot();
         let EntryReplies { log_index, term, replies } =
             self.batcher.submit(vec![request], queue_slot, call.deadline, call.trace.clone()).await?;
-        let reply = replies.first().expect("one request, one reply");
+        let reply = replies.into_iter().next().expect("one request, one reply");
+        let timestamp = reply.timestamp;
+        let mut outcomes = reply.into_step_outcomes();
+        refused_steps.insert_outcomes(&mut outcomes);
 
         // The steps are decided. Any other error would tell the caller that nothing was done.
-        let outcomes = reply.step_outcomes();
-        let legs = self.read_legs(call, log_index, &outcomes).await.map_err(|_| CallError::outcome_unknown())?;
-        let mut results = results_of(outcomes, legs);
-        refused_steps.insert_results(&mut results);
-        Ok(CreatedSteps { log_index, term, timestamp: reply.timestamp, results })
+        let legs = self.read_legs(call, log_index, steps, &outcomes).await.map_err(|_| CallError::outcome_unknown())?;
+        if permit.has_reserved_splits() {
+            // Until this replica's journal has the splits, only the permit keeps their space from being offered again.
+            let _is_applied = self.applied.reached(log_index, call.deadline).await;
+        }
+        Ok(CreatedSteps { log_index, term, timestamp, results: results_of(steps, outcomes, legs) })
     }
 
-    /// Adds the holds that captures and voids work on to their request's weight. A hold that isn't in memory counts
-    /// against its tenant's lookups instead.
+    /// Adds the holds that captures and voids work on to their request's weight. A hold that is only on disk counts
+    /// against its tenant's lookups instead. A hold that this replica hasn't applied yet keeps the default weight.
     fn weigh_holds(&self, steps: &[Step], request: &mut PackedRequest) {
         for step in steps.iter().filter(|step| matches!(step.kind(), StepKind::Capture | StepKind::Void)) {
             if let Some(legs_count) = self.state.opening_legs_in_memory(&step.key()) {
@@ -72,19 +77,20 @@ impl LedgerService {
         }
     }
 
-    /// Returns the legs of each outcome that has legs. Blocks until the entry `log_index` is applied here.
+    /// Returns the legs of each step that needs them. If any does, blocks until the entry `log_index` is applied here.
     async fn read_legs(
         &self,
         call: &CallContext,
         log_index: u64,
+        steps: &[Step],
         outcomes: &[StepOutcome],
     ) -> Result<Vec<Vec<Transfer>>, CallError> {
         let mut ranges: Vec<LegRange> = Vec::new();
         let mut cost = ReadCost { items_count: 0, source: ReadSource::Memory };
         let mut repeated_count = 0;
         let mut retried = BTreeSet::new();
-        for outcome in outcomes {
-            let Some(StepRecord::Booked(range)) = outcome.record else { continue };
+        for (step, outcome) in steps.iter().zip(outcomes) {
+            let Some(range) = legs_to_read(step, outcome) else { continue };
             ranges.push(range);
             cost.items_count += usize::from(range.count);
             if outcome.status == StepStatus::Created {
@@ -138,16 +144,32 @@ impl LedgerService {
     }
 }
 
-/// Joins the outcomes of steps with `legs`, which has a list for each outcome that has legs.
-fn results_of(outcomes: Vec<StepOutcome>, legs: Vec<Vec<Transfer>>) -> Vec<StepResult> {
+/// Returns the place of a step's legs, if its result can't be built without them.
+fn legs_to_read(step: &Step, outcome: &StepOutcome) -> Option<LegRange> {
+    let Some(StepRecord::Booked(range)) = outcome.record else { return None };
+    let is_repeated = outcome.status != StepStatus::Created;
+    (step.include_legs || is_repeated).then_some(range)
+}
+
+/// Joins the outcomes of steps with `legs`, which has a list for each step that has [`legs_to_read`].
+fn results_of(steps: &[Step], outcomes: Vec<StepOutcome>, legs: Vec<Vec<Transfer>>) -> Vec<StepResult> {
     let mut legs = legs.into_iter();
     let mut results = Vec::with_capacity(outcomes.len());
-    for StepOutcome { status, state, record } in outcomes {
-        let mut result = StepResult { status, state, legs: Vec::new(), refusal: None };
+    for (step, outcome) in steps.iter().zip(outcomes) {
+        let were_legs_read = legs_to_read(step, &outcome).is_some();
+        let StepOutcome { status, state, record, items } = outcome;
+        let mut result = StepResult { status, state, booked: false, items, legs: Vec::new(), refusal: None };
         match record {
-            Some(StepRecord::Booked(_)) => result.legs = legs.next().expect("each range of legs was read"),
+            Some(StepRecord::Booked(_)) => result.booked = true,
             Some(StepRecord::Refused(refusal)) => result.refusal = Some(refusal),
             None => {}
+        }
+        if were_legs_read {
+            let step_legs = legs.next().expect("each range of legs was read");
+            result.items = item_amounts(&step_legs);
+            if step.include_legs {
+                result.legs = step_legs;
+            }
         }
         results.push(result);
     }

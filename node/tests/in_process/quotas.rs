@@ -20,7 +20,7 @@ use tonic::{Code, Request};
 
 use crate::{
     harness::{Cluster, intercepted, payment, reason, slow_elections, uint, until},
-    transactions::{legs_of_one, linked, step},
+    transactions::{legs_of_one, linked, step, with_legs},
 };
 
 /// The names of the statuses, or the reason of the error.
@@ -142,6 +142,8 @@ async fn a_hold_counts_its_sources_against_the_quota_and_its_retry_counts_nothin
     let statuses = cluster.steps(1, &[hold("a", 2), hold("b", 2), hold("a", 2), capture("b"), hold("c", 1)]).await;
     assert_eq!(statuses.unwrap(), ["created", "quota_exceeded", "exists", "quota_exceeded", "created"]);
     assert_eq!(cluster.steps(1, &[hold("b", 2)]).await.unwrap_err(), QUOTA_EXCEEDED);
+    let results = cluster.step_results(1, &[hold("b", 2), with_legs(hold("a", 2)), hold("c", 1)]).await.unwrap();
+    assert_eq!(Vec::from_iter(results.iter().map(|result| result.legs.len())), [0, 2, 0]);
     let statuses = cluster.steps(1, &[hold("a", 2), hold("c", 9), capture("a")]).await;
     assert_eq!(statuses.unwrap(), ["exists", "exists_with_different_body", "created"]);
 
@@ -212,8 +214,11 @@ async fn a_lagging_follower_does_not_refuse_an_id_that_exists() {
     let unanswered = cluster.ledger(follower).await.create_transfers(retry).await.unwrap_err();
     assert_ne!(reason(&unanswered), QUOTA_EXCEEDED);
 
+    // A step without legs doesn't wait for the follower's replica.
+    assert_eq!(cluster.steps(follower, &[step("b", "pay", legs_of_one(1))]).await.unwrap(), ["created"]);
+
     // The leader books this step, but the follower can't read its legs.
-    let steps = [step("a", "pay", legs_of_one(1))];
+    let steps = [with_legs(step("a", "pay", legs_of_one(1)))];
     let mut payment = Request::new(convert::steps_to_wire(&steps));
     payment.set_timeout(Duration::from_millis(500));
     let unanswered = cluster.ledger(follower).await.create_transaction_steps(payment).await.unwrap_err();

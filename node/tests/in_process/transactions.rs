@@ -2,7 +2,7 @@
 //!
 //! Not here: tenants (`service.rs`), and steps at a limit (`quotas.rs`, `disk_space.rs`).
 
-use jangbu_ledger::{Step, StepResult, Transaction};
+use jangbu_ledger::{Amount, Name, Step, StepResult, Transaction};
 use jangbu_proto::{
     convert,
     jangbu::v1,
@@ -28,6 +28,10 @@ pub fn linked(step: Step) -> Step {
     Step { linked: true, ..step }
 }
 
+pub fn with_legs(step: Step) -> Step {
+    Step { include_legs: true, ..step }
+}
+
 fn listed(transaction_id: &str, kind: &str, mut body: Value) -> Value {
     body["ledger"] = json!(1);
     body["transaction_id"] = json!(transaction_id);
@@ -42,7 +46,7 @@ pub fn legs_of_one(count: usize) -> Value {
 }
 
 impl Cluster {
-    async fn step_results(&self, id: u64, steps: &[Step]) -> Result<Vec<StepResult>, Status> {
+    pub async fn step_results(&self, id: u64, steps: &[Step]) -> Result<Vec<StepResult>, Status> {
         let reply = self.ledger(id).await.create_transaction_steps(convert::steps_to_wire(steps)).await?.into_inner();
         Ok(reply.results.iter().map(|result| result.try_into().expect("it is well-formed")).collect())
     }
@@ -88,6 +92,7 @@ async fn a_ride_is_held_captured_and_refunded_through_a_follower_by_both_protoco
         ("refund", "/refunds/case%3A4", refund, json!(["111", "130", "459", "150", "550"])),
     ] {
         let path = format!("{RIDE}{suffix}");
+        body["include_legs"] = json!(true);
         let created = cluster.http(follower, "PUT", &path, Some(&body)).await;
         assert_eq!((created.status, &created.body["booked"]), (201, &json!(true)), "{created:?}");
         assert_eq!(column(&created.body["legs"], "amount"), amounts);
@@ -154,7 +159,9 @@ async fn a_refused_step_says_why_and_whether_it_is_booked() {
     let paid = cluster.http(1, "PUT", RIDE, Some(&right)).await;
     let conflict = cluster.http(1, "PUT", RIDE, Some(&wrong)).await;
     assert_eq!((paid.status, conflict.status), (201, 409));
-    assert_eq!((&conflict.body["booked"], &conflict.body["legs"]), (&json!(true), &paid.body["legs"]));
+    assert_eq!((&conflict.body["booked"], &conflict.body["items"]), (&json!(true), &paid.body["items"]));
+    assert_eq!(paid.body["items"], json!([{"name": "", "amount": "2"}]));
+    assert_eq!((paid.body.get("legs"), conflict.body.get("legs")), (None, None));
 
     let bare_void = "PUT /v1/ledgers/1/transactions/late/void HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
     assert_eq!(cluster.send(1, bare_void).await.unwrap().body["state"], "voided");
@@ -256,4 +263,26 @@ async fn linked_steps_share_their_answer_through_a_follower_by_both_protocols() 
     assert_eq!(regrouped.status, 409);
     assert_eq!(regrouped.body["reason"], "step_already_booked");
     assert_eq!(column(&regrouped.body["results"], "booked"), json!([true, false]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_result_has_the_booked_amounts_and_has_legs_only_on_request() {
+    let cluster = Cluster::with_accounts(3).await;
+    let follower = cluster.a_follower().await;
+    let pay = |id, legs_count| step(id, "pay", legs_of_one(legs_count));
+    let steps = [linked(pay("a", 2)), with_legs(pay("b", 3)), pay("b", 3), pay("b", 1), with_legs(pay("a", 2))];
+    let expected = [
+        ("created", 2, 0),
+        ("created", 3, 3),
+        ("exists", 3, 0),
+        ("exists_with_different_body", 3, 0),
+        ("exists", 2, 2),
+    ];
+
+    let results = cluster.step_results(follower, &steps).await.unwrap();
+    assert_eq!(results.len(), expected.len());
+    for (result, (status, amount, legs_count)) in results.iter().zip(expected) {
+        assert_eq!((result.status.name(), result.booked, result.legs.len()), (status, true, legs_count));
+        assert_eq!(result.items, [(Name::EMPTY, Amount(amount))]);
+    }
 }

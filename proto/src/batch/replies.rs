@@ -8,6 +8,9 @@
 //!
 //! An event that was created at its own time costs no bytes: its result follows from the reply's timestamp and the
 //! event's index.
+//!
+//! An outcome lists at most one item, of up to 81 bytes, for each leg that its step has just booked. An entry books at
+//! most [`EVENTS_MAX`] legs, so the items of all its replies take less than 1 MiB.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jangbu_ledger::{STEPS_MAX, StepOutcome};
@@ -220,6 +223,11 @@ impl ReplyView {
     /// Returns the outcome of each step, in order. The reply to accounts or transfers has none.
     pub fn step_outcomes(&self) -> Vec<StepOutcome> {
         self.outcomes.as_deref().unwrap_or_default().to_vec()
+    }
+
+    /// Returns the same as [`Self::step_outcomes`], without copying.
+    pub fn into_step_outcomes(self) -> Vec<StepOutcome> {
+        self.outcomes.unwrap_or_default().into_vec()
     }
 
     /// Iterates over the result of each account or transfer, in order. The reply to steps has none.

@@ -56,7 +56,7 @@ fn malformed_step(index: usize, invalid: InvalidStep) -> Malformed {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::{Action, STEPS_MAX, StepOutcome, StepStatus, TransactionState, Transfer};
+    use jangbu_ledger::{Action, Amount, STEPS_MAX, StepOutcome, StepStatus, TransactionState, Transfer};
 
     use super::*;
     use crate::batch::{Batch, BatchBuilder, EventResult, Operation, Replies, RepliesBuilder};
@@ -109,8 +109,9 @@ mod tests {
 
     #[test]
     fn outcomes_and_results_are_passed_on_unchanged() {
+        let items = vec![("fare".parse().unwrap(), Amount(20))];
         let outcomes =
-            [StepOutcome { status: StepStatus::Exists, state: Some(TransactionState::Voided), record: None }];
+            [StepOutcome { status: StepStatus::Exists, state: Some(TransactionState::Voided), record: None, items }];
         let mut builder = RepliesBuilder::new();
         builder.push_steps(100, &outcomes);
         builder.push(101, [EventResult { status: 7, timestamp: 101 }].into_iter());

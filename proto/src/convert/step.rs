@@ -43,6 +43,7 @@ impl TryFrom<&v1::Step> for Step {
             effective_at: wire.effective_at,
             text: Text::new(&wire.reference, &wire.memo)?,
             linked: wire.linked,
+            include_legs: wire.include_legs,
         })
     }
 }
@@ -139,6 +140,7 @@ impl From<&Step> for v1::Step {
             reference: step.text.reference().to_owned(),
             memo: step.text.memo().to_owned(),
             linked: step.linked,
+            include_legs: step.include_legs,
         }
     }
 }

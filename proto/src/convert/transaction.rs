@@ -1,11 +1,11 @@
 //! Converts what callers learn about transactions: the results of steps, refusals, and whole transactions.
 //!
-//! The fields `booked`, `items` and `next_attempt` of a result follow from its other fields, so they are only encoded.
+//! A refusal's `next_attempt` follows from its `attempt`, so it is only encoded.
 
 use bytes::Bytes;
 use jangbu_ledger::{
     AccountId, Amount, BookedStep, ItemTotal, Name, StepKind, StepRefusal, StepResult, StepStatus, Transaction,
-    TransactionLookup, TransactionState, item_amounts,
+    TransactionLookup, TransactionState,
 };
 
 use super::{
@@ -17,15 +17,15 @@ use crate::{Malformed, jangbu::v1};
 
 impl From<&StepResult> for v1::StepResult {
     fn from(result: &StepResult) -> v1::StepResult {
-        let item_to_wire = |(name, amount): (Name, Amount)| v1::ItemAmount {
+        let item_to_wire = |(name, amount): &(Name, Amount)| v1::ItemAmount {
             name: name.as_str().to_owned(),
             amount: Some(uint128(amount.0)),
         };
         v1::StepResult {
             status: result.status.code(),
-            booked: result.is_booked(),
+            booked: result.booked,
             state: result.state.map_or(v1::TransactionState::Unspecified.into(), |state| state.code().into()),
-            items: item_amounts(&result.legs).into_iter().map(item_to_wire).collect(),
+            items: result.items.iter().map(item_to_wire).collect(),
             legs: result.legs.iter().map(transfer_to_wire).collect(),
             refusal: result.refusal.as_ref().map(v1::StepRefusal::from),
         }
@@ -43,10 +43,16 @@ impl TryFrom<&v1::StepResult> for StepResult {
         Ok(StepResult {
             status: StepStatus::from_any_code(wire.status),
             state,
+            booked: wire.booked,
+            items: read_list("items", &wire.items, read_item_amount)?,
             legs: read_list("legs", &wire.legs, transfer_from_wire)?,
             refusal: wire.refusal.as_ref().map(StepRefusal::try_from).transpose()?,
         })
     }
+}
+
+fn read_item_amount(wire: &v1::ItemAmount) -> Result<(Name, Amount), Malformed> {
+    Ok((name_from_wire("name", &wire.name)?, Amount(u128_from_wire(&wire.amount))))
 }
 
 impl From<&StepRefusal> for v1::StepRefusal {

@@ -47,6 +47,7 @@ const LISTED_STEP_FIELDS: &[&str] = &[
     "reference",
     "memo",
     "linked",
+    "include_legs",
 ];
 
 /// The fields that only some kinds of steps may have, each with those kinds.
@@ -61,9 +62,11 @@ impl StepRoute {
     /// Returns the fields that the body of this route can have.
     fn fields(&self) -> &'static [&'static str] {
         match self {
-            Self::PayOrHold => &["items", "hold", "effective_at", "attempt", "reference", "memo"],
-            Self::Capture | Self::Refund(_) => &["items", "all", "effective_at", "attempt", "reference", "memo"],
-            Self::Void => &["attempt", "reference", "memo"],
+            Self::PayOrHold => &["items", "hold", "effective_at", "attempt", "reference", "memo", "include_legs"],
+            Self::Capture | Self::Refund(_) => {
+                &["items", "all", "effective_at", "attempt", "reference", "memo", "include_legs"]
+            }
+            Self::Void => &["attempt", "reference", "memo", "include_legs"],
         }
     }
 }
@@ -126,6 +129,7 @@ fn complete(mut step: Step, fields: &Object<'_>) -> Result<Step, Malformed> {
     }
     step.effective_at = fields.optional("effective_at", |value| value.time())?;
     step.linked = fields.optional("linked", |value| value.boolean())?.unwrap_or(false);
+    step.include_legs = fields.optional("include_legs", |value| value.boolean())?.unwrap_or(false);
 
     let reference = fields.optional("reference", |value| value.text().map(str::to_owned))?;
     let memo = fields.optional("memo", |value| value.text().map(str::to_owned))?;

@@ -1,7 +1,7 @@
 //! Serializes the results of steps, their refusals, and whole transactions to JSON.
 
 use jangbu_ledger::{
-    Amount, BookedStep, ItemTotal, Name, Step, StepRefusal, StepResult, Transaction, TransactionState, item_amounts,
+    Amount, BookedStep, ItemTotal, Name, Step, StepRefusal, StepResult, Transaction, TransactionState,
 };
 use serde::Serialize;
 
@@ -21,14 +21,16 @@ pub struct StepResultView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<&'static str>,
     pub items: Vec<ItemView>,
-    pub legs: Vec<TransferView>,
+    /// The legs are present only if the step had `include_legs`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub legs: Option<Vec<TransferView>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<StepRefusalView>,
 }
 
 impl StepResultView {
     pub fn new(step: &Step, result: &StepResult) -> StepResultView {
-        let item_view = |(name, amount): (Name, Amount)| ItemView {
+        let item_view = |(name, amount): &(Name, Amount)| ItemView {
             name: name.to_string(),
             amount: amount.to_string(),
             refunded: None,
@@ -39,10 +41,10 @@ impl StepResultView {
             step: step.kind().name(),
             refund_id: unless_empty(&step.refund_id()),
             status: result.status.name(),
-            booked: result.is_booked(),
+            booked: result.booked,
             state: result.state.map(TransactionState::name),
-            items: item_amounts(&result.legs).into_iter().map(item_view).collect(),
-            legs: result.legs.iter().map(TransferView::from).collect(),
+            items: result.items.iter().map(item_view).collect(),
+            legs: step.include_legs.then(|| result.legs.iter().map(TransferView::from).collect()),
             refusal: result.refusal.as_ref().map(StepRefusalView::from),
         }
     }

@@ -21,7 +21,9 @@ pub fn http_json(body: &[u8]) {
     if let Some(steps) = accepted(json::read_steps(body))
         && let Some(request) = accepted(PackedRequest::of_steps(&steps))
     {
-        assert_eq!(convert::steps(&convert::steps_to_wire(&steps)), Ok(request.steps()));
+        assert_eq!(convert::steps(&convert::steps_to_wire(&steps)).as_ref(), Ok(&steps));
+        let logged = steps.into_iter().map(|step| jangbu_ledger::Step { include_legs: false, ..step });
+        assert_eq!(request.steps(), Vec::from_iter(logged));
     }
     if let Some(ids) = accepted(json::read_ids(body)) {
         assert!((1..=EVENTS_MAX).contains(&ids.len()));

@@ -71,6 +71,7 @@ fn apply(books: &mut Books, group: &[Step]) {
     for (outcome, repeated) in outcomes.iter().zip(&outcomes[group.len()..]) {
         assert_eq!(outcome.status, outcomes[0].status);
         assert_eq!(outcome.record, repeated.record);
+        assert!(repeated.items.is_empty());
         match (outcome.status, &outcome.record) {
             (StepStatus::Unknown(code), _) => panic!("the planner made a leg that was refused with the status {code}"),
             (StepStatus::Created, Some(StepRecord::Booked(legs))) => booked_count += u64::from(legs.count),

@@ -21,7 +21,7 @@
 use alloc::vec::Vec;
 
 use super::legs::Fault;
-use super::{Progress, StepTime, booking, is_repetition, plan_legs, record_legs};
+use super::{Progress, StepTime, booking, is_repetition, outcome_of, plan_legs, record_legs};
 use crate::{Books, LegRange, Step, StepGroup, StepOutcome, StepRecord, StepRefusal, StepStatus as Status};
 
 /// The part of an outcome that all members share.
@@ -44,8 +44,7 @@ pub(in crate::rules) fn run(books: &mut Books, group: StepGroup<'_>, time: StepT
             Some(refusal) => Some(StepRecord::Refused(refusal.clone())),
             None => legs_of(books, step).map(StepRecord::Booked),
         };
-        let state = Progress::of(books, &step.key(), time.last).state();
-        outcomes.push(StepOutcome { status: answer.status, state, record });
+        outcomes.push(outcome_of(books, step, answer.status, record, time));
     }
 }
 

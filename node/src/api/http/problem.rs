@@ -107,7 +107,7 @@ fn explanation(status: EventStatus) -> &'static str {
 /// Returns a sentence that says why a step had no effect, and how to go on.
 fn step_explanation(result: &StepResult) -> String {
     let Some(refusal) = &result.refusal else {
-        if result.is_booked()
+        if result.booked
             && let Some(state) = result.state
         {
             let meaning = match state {
@@ -151,7 +151,7 @@ fn group_explanation(results: &[StepResult]) -> String {
             "all linked steps were booked earlier, at least one with another body: see `results`".to_owned()
         }
         StepStatus::StepAlreadyBooked => {
-            let index = results.iter().position(StepResult::is_booked).unwrap_or_default();
+            let index = results.iter().position(|result| result.booked).unwrap_or_default();
             format!("another request has booked steps[{index}], so its group can never be booked: see `results`")
         }
         _ => {

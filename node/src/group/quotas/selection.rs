@@ -29,7 +29,7 @@ use std::{
 };
 
 use jangbu_ledger::{
-    Account, AccountFlags, CreateTransferStatus as Status, StepResult, StepStatus, Transfer, TransferFlags, Usage,
+    Account, AccountFlags, CreateTransferStatus as Status, StepOutcome, StepStatus, Transfer, TransferFlags, Usage,
 };
 use jangbu_proto::{
     batch::{EventResult, Operation, Packed, Replies, RepliesBuilder, ReplyView},
@@ -358,14 +358,14 @@ impl Refused {
             .collect()
     }
 
-    /// Inserts a result for each refused step among the `results` of the steps that were proposed.
-    pub fn insert_results(&self, results: &mut Vec<StepResult>) {
+    /// Inserts an outcome for each refused step among the `outcomes` of the steps that were proposed.
+    pub fn insert_outcomes(&self, outcomes: &mut Vec<StepOutcome>) {
         for (index, limit) in &self.0 {
             let status = match limit.expect("each refused step has its limit") {
                 Limit::Quota(..) | Limit::Authors => StepStatus::QuotaExceeded,
                 Limit::DiskSpace => StepStatus::LowDiskSpace,
             };
-            results.insert(*index, StepResult { status, state: None, legs: Vec::new(), refusal: None });
+            outcomes.insert(*index, StepOutcome { status, state: None, record: None, items: Vec::new() });
         }
     }
 

@@ -73,6 +73,14 @@ fn the_route_and_the_body_select_the_action() {
 }
 
 #[test]
+fn asking_for_legs_does_not_change_the_fingerprint() {
+    let step = one(StepRoute::Void, r#"{"include_legs": true}"#).unwrap();
+    assert!(step.include_legs);
+    assert_eq!(step.fingerprint(), one(StepRoute::Void, "").unwrap().fingerprint());
+    assert_eq!(listed(r#""step": "void", "include_legs": true"#, 1), Ok(vec![step]));
+}
+
+#[test]
 fn a_malformed_item_is_refused_by_the_path_of_its_field() {
     for (right, wrong, field) in [
         (r#""amount": "20","#, "", "amount"),
