@@ -83,6 +83,9 @@ fn check_message<M: 'static>(message: &[u8]) -> Result<(), Malformed> {
     if TypeId::of::<M>() == TypeId::of::<v1::CreateTransactionStepsRequest>() {
         return steps::check(message);
     }
+    if TypeId::of::<M>() == TypeId::of::<v1::SubmitRequest>() {
+        return steps::check_submitted(message);
+    }
     let Some(name) = list_of(TypeId::of::<M>()) else { return Ok(()) };
     // An element takes two bytes at least.
     if message.len() > 2 * EVENTS_MAX && count_elements(message) > EVENTS_MAX {
@@ -135,6 +138,10 @@ mod tests {
                 "LookupTransfers" => TypeId::of::<v1::LookupTransfersRequest>(),
                 "LookupRefusals" => TypeId::of::<v1::LookupRefusalsRequest>(),
                 "CreateTransactionSteps" => continue,
+                "Submit" => {
+                    assert!(lists_in(file, method.input_type()).iter().all(|path| path[0] == steps::SUBMITTED_FIELD));
+                    continue;
+                }
                 _ => TypeId::of::<()>(),
             };
             let counted = Vec::from_iter(list_of(request).map(|_| vec![LIST_FIELD]));

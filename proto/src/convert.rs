@@ -39,5 +39,5 @@ pub use reply::{
 pub use request::{accounts_to_wire, pack_accounts, pack_transfer, pack_transfers, submitted, transfers_to_wire};
 pub(crate) use request::{check_amount_set, check_closed_until};
 pub(crate) use step::{portion, selection};
-pub use step::{steps, steps_to_wire};
+pub use step::{steps, steps_to_wire, submitted_steps};
 pub use transaction::transaction_reply;

@@ -90,11 +90,7 @@ impl Ledger for LedgerApi {
     ) -> Result<Response<v1::CreateTransactionStepsReply>, Status> {
         let work = async |call: CallContext, asked: v1::CreateTransactionStepsRequest| {
             let steps = converted(asked, convert::steps)?;
-            let CreatedSteps { log_index, term, timestamp, results } = self.service.create_steps(&call, &steps).await?;
-            Ok(v1::CreateTransactionStepsReply {
-                applied_at: Some(v1::AppliedAt { log_index, term, timestamp }),
-                results: results.iter().map(v1::StepResult::from).collect(),
-            })
+            self.service.create_steps(&call, &steps).await.map(steps_reply)
         };
         self.answer(&operations::CREATE_TRANSACTION_STEPS, request, work).await
     }
@@ -314,12 +310,13 @@ impl LedgerApi {
     /// Runs one request of a `Submit` stream as a call of its own, in the trace that the stream belongs to.
     async fn answer_message<A>(
         &self,
+        operation: &Operation,
         caller: &StreamCaller,
         deadline_ms: u32,
         work: impl AsyncFnOnce(CallContext) -> Result<A, CallError>,
     ) -> Result<A, CallError> {
         let Process { config, environment, metrics, .. } = &*self.process;
-        let method = operations::SUBMIT.metric;
+        let method = operation.metric;
         let measured = metrics.call(method, environment.traces.call(method, &caller.parent));
         let limit = match deadline_ms {
             0 => config.limits.deadline_default(),
@@ -337,6 +334,14 @@ impl LedgerApi {
         };
         measured.end(&answer, span_error);
         answer
+    }
+}
+
+fn steps_reply(created: CreatedSteps) -> v1::CreateTransactionStepsReply {
+    let CreatedSteps { log_index, term, timestamp, results } = created;
+    v1::CreateTransactionStepsReply {
+        applied_at: Some(v1::AppliedAt { log_index, term, timestamp }),
+        results: results.iter().map(v1::StepResult::from).collect(),
     }
 }
 

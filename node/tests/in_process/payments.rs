@@ -91,6 +91,7 @@ async fn a_packed_stream_answers_many_requests_by_tag_and_stays_open_after_malfo
         let reply = reply.unwrap();
         match reply.outcome.unwrap() {
             Outcome::Applied(applied) => assert_eq!((applied.events_count, applied.exceptions.len()), (10, 0)),
+            Outcome::Steps(_) => panic!("no steps were sent"),
             Outcome::Failure(failure) => {
                 let field = match reply.tag {
                     50..=51 => "operation",

@@ -2,6 +2,7 @@
 //!
 //! Not here: tenants (`service.rs`), and steps at a limit (`quotas.rs`, `disk_space.rs`).
 
+use futures_util::stream;
 use jangbu_ledger::{Amount, Name, Step, StepResult, Transaction};
 use jangbu_proto::{
     convert,
@@ -285,4 +286,23 @@ async fn each_result_has_the_booked_amounts_and_has_legs_only_on_request() {
         assert_eq!((result.status.name(), result.booked, result.legs.len()), (status, true, legs_count));
         assert_eq!(result.items, [(Name::EMPTY, Amount(amount))]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_stream_books_steps_unless_their_message_also_has_records() {
+    let cluster = Cluster::with_accounts(1).await;
+    let submit = async |request: v1::SubmitRequest| {
+        let mut replies = cluster.ledger(1).await.submit(stream::iter([request])).await.unwrap().into_inner();
+        replies.message().await.unwrap().unwrap().outcome.unwrap()
+    };
+    let steps = convert::steps_to_wire(&[with_legs(step("a", "pay", legs_of_one(2)))]);
+    let request = v1::SubmitRequest { steps: Some(steps), ..Default::default() };
+
+    let mixed = v1::SubmitRequest { records: vec![0; 128].into(), ..request.clone() };
+    let v1::submit_reply::Outcome::Failure(failure) = submit(mixed).await else { panic!("it must be refused") };
+    assert_eq!(failure.reason, "MALFORMED");
+
+    let v1::submit_reply::Outcome::Steps(reply) = submit(request).await else { panic!("it must have results") };
+    let result = StepResult::try_from(&reply.results[0]).unwrap();
+    assert_eq!((result.status.name(), result.legs.len()), ("created", 2));
 }

@@ -22,6 +22,9 @@ use crate::{CLIENT_API_DESCRIPTORS, Malformed};
 /// together, because a message may be sent in several parts, whose lists prost joins.
 pub const ELEMENTS_MAX: usize = 2 * LEGS_MAX;
 
+/// The field number of `steps` in a `SubmitRequest`.
+pub(super) const SUBMITTED_FIELD: u32 = 6;
+
 /// A field that this version knows.
 struct Field {
     number: u32,
@@ -61,7 +64,21 @@ fn fields_of(messages: &[DescriptorProto], type_name: &str) -> Vec<Field> {
 
 /// Refuses an encoded `CreateTransactionStepsRequest` that has too many elements, or an unknown field.
 pub(super) fn check(request: &[u8]) -> Result<(), Malformed> {
-    for (index, encoded) in encoded_fields(request).enumerate() {
+    check_steps(encoded_fields(request))
+}
+
+/// Applies the rules of [`check`] to the steps of an encoded `SubmitRequest`.
+pub(super) fn check_submitted(request: &[u8]) -> Result<(), Malformed> {
+    // prost also stops at the first malformed field of the outermost message, and reports it.
+    let fields = encoded_fields(request).map_while(Result::ok);
+    // prost merges all occurrences of the field, so their steps are counted together.
+    let parts = fields.filter(|field| field.number == SUBMITTED_FIELD);
+    check_steps(parts.flat_map(|part| encoded_fields(part.content)))
+}
+
+/// Checks the fields of a `CreateTransactionStepsRequest`, each of which must be a step.
+fn check_steps<'a>(fields: impl Iterator<Item = Result<Encoded<'a>, Malformed>>) -> Result<(), Malformed> {
+    for (index, encoded) in fields.enumerate() {
         let Encoded { number, content: step } = encoded?;
         if number != LIST_FIELD {
             return Err(unknown_field(number));
@@ -163,6 +180,15 @@ mod tests {
         assert_eq!(refused(&nested(&[1], &[]).repeat(STEPS_MAX + 1)), "steps");
         let one_item_more = [largest_step, nested(&[3, 1], &[])].concat();
         assert_eq!(refused(&nested(&[1], &one_item_more)), "steps[0].items");
+    }
+
+    #[test]
+    fn steps_on_a_stream_have_the_same_bounds_even_in_several_parts() {
+        let check = crate::codec::check_message::<crate::jangbu::v1::SubmitRequest>;
+        let one_step = nested(&[SUBMITTED_FIELD, 1], &[]);
+        assert_eq!(check(&one_step.repeat(STEPS_MAX)), Ok(()));
+        assert_eq!(check(&one_step.repeat(STEPS_MAX + 1)).unwrap_err().field, "steps");
+        assert_eq!(check(&nested(&[SUBMITTED_FIELD, 1, 99], &[])).unwrap_err().field, "steps[0].99");
     }
 
     #[test]

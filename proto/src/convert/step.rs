@@ -24,6 +24,14 @@ pub fn steps(request: &v1::CreateTransactionStepsRequest) -> Result<Vec<Step>, M
     read_list("steps", &request.steps, |step| Step::try_from(step))
 }
 
+/// Decodes the steps of a request on the `Submit` stream. Fails if the request also has an operation, records or texts.
+pub fn submitted_steps(request: v1::SubmitRequest) -> Result<Vec<Step>, Malformed> {
+    if request.operation != 0 || !request.records.is_empty() || !request.texts.is_empty() {
+        return Err(Malformed::new("steps", "must not be set together with `operation`, `records` or `texts`"));
+    }
+    steps(&request.steps.unwrap_or_default())
+}
+
 pub fn steps_to_wire(steps: &[Step]) -> v1::CreateTransactionStepsRequest {
     v1::CreateTransactionStepsRequest { steps: steps.iter().map(v1::Step::from).collect() }
 }

@@ -257,6 +257,7 @@ fn a_submitted_request_keeps_its_records() {
         records: packed.records.clone(),
         texts: packed.texts.clone(),
         deadline_ms: 0,
+        steps: None,
     };
     for (requested, operation) in [
         (v1::Operation::CreateAccounts, Operation::CreateAccounts),

@@ -72,6 +72,10 @@ pub fn packed_stream(bytes: &[u8]) {
     let Some((choice, bytes)) = bytes.split_first() else { return };
     match choice % 4 {
         0 => decoded(bytes, |request: v1::SubmitRequest| {
+            if request.steps.is_some() {
+                let _ = convert::submitted_steps(request).and_then(|steps| PackedRequest::of_steps(&steps));
+                return;
+            }
             let Ok(PackedRequest { operation, events_count, packed, .. }) = convert::submitted(request) else {
                 return;
             };

@@ -1,5 +1,5 @@
-//! The `Submit` stream of packed (128-byte) records: several requests in flight, each answered by its tag, in any
-//! order.
+//! The `Submit` stream of packed (128-byte) records and of steps: several requests in flight, each answered by its
+//! tag, in any order.
 //!
 //! Invariants
 //! * A window bounds the requests in flight; while it is full nothing more is read, so HTTP/2's flow control stops the
@@ -20,8 +20,13 @@ use jangbu_proto::{
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use super::{LedgerApi, StreamCaller, applied_at};
-use crate::{api::status::to_status, error::shutting_down, service::CallContext};
+use super::{LedgerApi, StreamCaller, applied_at, steps_reply};
+use crate::{
+    api::status::to_status,
+    error::{CallError, shutting_down},
+    operations,
+    service::CallContext,
+};
 
 type Reply = Result<v1::SubmitReply, Status>;
 
@@ -78,17 +83,42 @@ async fn run(
     let _ = replies.send(Err(status)).await;
 }
 
-async fn answer(api: &LedgerApi, caller: &StreamCaller, mut request: v1::SubmitRequest) -> v1::SubmitReply {
+async fn answer(api: &LedgerApi, caller: &StreamCaller, request: v1::SubmitRequest) -> v1::SubmitReply {
+    let tag = request.tag;
+    let result = if request.steps.is_some() {
+        create_steps(api, caller, request).await
+    } else {
+        create_records(api, caller, request).await
+    };
+    let outcome = result.unwrap_or_else(|error| Outcome::Failure(reason::failure(&to_status(error))));
+    v1::SubmitReply { tag, outcome: Some(outcome) }
+}
+
+async fn create_records(
+    api: &LedgerApi,
+    caller: &StreamCaller,
+    mut request: v1::SubmitRequest,
+) -> Result<Outcome, CallError> {
     // Admission counts records and text, and a slice would keep all of a message that is padded with unknown fields.
     request.records = Bytes::copy_from_slice(&request.records);
     request.texts = Bytes::copy_from_slice(&request.texts);
-    let tag = request.tag;
     let deadline_ms = request.deadline_ms;
     let work = async |call: CallContext| api.service.create(&call, convert::submitted(request)?).await;
-    let created = api.answer_message(caller, deadline_ms, work).await;
-    let outcome = match created {
-        Ok(created) => Outcome::Applied(convert::applied(applied_at(&created), &created.reply)),
-        Err(error) => Outcome::Failure(reason::failure(&to_status(error))),
+    let created = api.answer_message(&operations::SUBMIT, caller, deadline_ms, work).await?;
+    Ok(Outcome::Applied(convert::applied(applied_at(&created), &created.reply)))
+}
+
+/// Books the steps of a request. Metrics and traces record it under the name of the unary call.
+async fn create_steps(
+    api: &LedgerApi,
+    caller: &StreamCaller,
+    request: v1::SubmitRequest,
+) -> Result<Outcome, CallError> {
+    let deadline_ms = request.deadline_ms;
+    let work = async |call: CallContext| {
+        let steps = convert::submitted_steps(request)?;
+        api.service.create_steps(&call, &steps).await
     };
-    v1::SubmitReply { tag, outcome: Some(outcome) }
+    let created = api.answer_message(&operations::CREATE_TRANSACTION_STEPS, caller, deadline_ms, work).await?;
+    Ok(Outcome::Steps(steps_reply(created)))
 }
