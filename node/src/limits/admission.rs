@@ -130,6 +130,10 @@ impl Admission {
         let queue_slot = self.write_capacity.admit(request.priority, scope, bytes)?;
 
         if let Scope::Tenant(tenant) = scope {
+            // Any step may turn out to repeat a key, but the legs of a single step are always free.
+            if request.operation == Operation::CreateSteps && request.events_count > 1 {
+                self.write_capacity.check_repeated_legs_rate(request.priority, tenant)?;
+            }
             self.charge_lookups(call, tenant, request).await?;
         }
 
@@ -247,20 +251,18 @@ impl Admission {
         Ok(counted.map_err(|_| read_timed_out())??)
     }
 
-    /// Charges a tenant one lookup for each leg of earlier requests that a reply repeats, or refuses a tenant that is
-    /// over its rate. A small request could otherwise draw a reply of megabytes, again and again.
+    /// Charges a tenant for the legs of earlier requests that its reply needs. A small request could otherwise cause
+    /// reads of megabytes repeatedly. The request is already committed, so this never fails. Instead, the tenant's
+    /// later requests of several steps are refused until the debt is paid off.
     ///
-    /// The legs of one full step are free, so a single step always gets its reply. So does a batch of ordinary steps.
-    /// `legs_count` leaves out the legs of unchanged retries, which their weight covers.
-    pub fn admit_repeated_legs(
-        &self,
-        call: &CallContext,
-        steps_count: usize,
-        legs_count: usize,
-    ) -> Result<(), CallError> {
-        let Scope::Tenant(tenant) = call.caller.scope() else { return Ok(()) };
+    /// The legs of one full step are free, and so are those of a batch of ordinary steps. `legs_count` leaves out the
+    /// legs of unchanged retries, which their weight covers.
+    pub fn charge_repeated_legs(&self, call: &CallContext, steps_count: usize, legs_count: usize) {
+        let Scope::Tenant(tenant) = call.caller.scope() else { return };
         let free_count = LEGS_MAX.max(steps_count * FREE_REPEATED_LEGS_PER_STEP);
-        self.write_capacity.admit_lookups(Priority::Start, tenant, legs_count.saturating_sub(free_count))
+        if legs_count > free_count {
+            self.write_capacity.charge_repeated_legs(tenant, legs_count - free_count);
+        }
     }
 }
 

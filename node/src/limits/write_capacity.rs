@@ -80,6 +80,9 @@ struct Usage {
     tenant_bytes: BTreeMap<Tenant, usize>,
     /// The limiter of each tenant's lookups on disk. There is at most one entry for each ledger that was granted.
     lookups: BTreeMap<Tenant, RateLimiter>,
+    /// The limiter of the legs that each tenant's repeated steps read. It is separate from `lookups`, because its debt
+    /// also refuses batches of new payments.
+    repeated_legs: BTreeMap<Tenant, RateLimiter>,
     closed: bool,
 }
 
@@ -169,7 +172,7 @@ impl WriteCapacity {
             return Ok(());
         }
         let mut usage = self.usage();
-        self.check_lookup_rate_in(&usage, priority, tenant)?;
+        self.check_rate(usage.lookups.get(&tenant), priority)?;
         let limiter = usage.lookups.entry(tenant).or_default();
         limiter.charge(Instant::now(), self.lookup_interval * count as u32);
         Ok(())
@@ -177,7 +180,7 @@ impl WriteCapacity {
 
     /// Refuses a tenant that may cause no more lookups on disk for now.
     pub fn check_lookup_rate(&self, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
-        self.check_lookup_rate_in(&self.usage(), priority, tenant)
+        self.check_rate(self.usage().lookups.get(&tenant), priority)
     }
 
     /// Returns whether a tenant may cause no more lookups on disk for now.
@@ -185,8 +188,20 @@ impl WriteCapacity {
         self.usage().lookups.get(&tenant).is_some_and(|limiter| limiter.check(Instant::now(), LOOKUPS_BURST).is_err())
     }
 
-    fn check_lookup_rate_in(&self, usage: &Usage, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
-        let Some(limiter) = usage.lookups.get(&tenant) else { return Ok(()) };
+    /// Charges a tenant for legs of earlier requests, each at the cost of one lookup.
+    pub fn charge_repeated_legs(&self, tenant: Tenant, count: usize) {
+        let mut usage = self.usage();
+        let limiter = usage.repeated_legs.entry(tenant).or_default();
+        limiter.charge(Instant::now(), self.lookup_interval * count as u32);
+    }
+
+    /// Refuses a tenant that has exceeded its rate of repeated legs.
+    pub fn check_repeated_legs_rate(&self, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
+        self.check_rate(self.usage().repeated_legs.get(&tenant), priority)
+    }
+
+    fn check_rate(&self, limiter: Option<&RateLimiter>, priority: Priority) -> Result<(), CallError> {
+        let Some(limiter) = limiter else { return Ok(()) };
         let Err(delay) = limiter.check(Instant::now(), LOOKUPS_BURST) else { return Ok(()) };
         self.metrics.shed(priority.name());
         // An earlier retry would be refused again, so jitter only adds to the delay.

@@ -9,6 +9,7 @@
 //!
 //! Invariants
 //! * No result is incomplete. If the legs that it needs can't be read, the outcome is reported as unknown.
+//! * No limit refuses a request after its commit, because that would hide the results of all its steps.
 //! * A transaction of a ledger that the caller wasn't granted is reported as absent, and is never looked up.
 
 use std::collections::BTreeSet;
@@ -109,7 +110,7 @@ impl LedgerService {
         }
 
         // Only the outcomes show what the reply repeats: another request may have booked a key after admission.
-        self.admission.admit_repeated_legs(call, outcomes.len(), repeated_count)?;
+        self.admission.charge_repeated_legs(call, outcomes.len(), repeated_count);
         if !self.applied.reached(log_index, call.deadline).await {
             return Err(CallError::outcome_unknown());
         }

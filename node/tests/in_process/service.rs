@@ -276,7 +276,7 @@ async fn a_tenant_that_floods_refunds_of_old_transactions_is_refused_and_its_pay
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_that_draws_large_replies_with_repeated_steps_is_throttled_and_its_payments_go_on() {
+async fn a_tenant_that_repeats_large_steps_gets_its_results_and_later_batches_are_refused_before_their_commit() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (process, group) = group_in(&directory, |config| config.limits.tenant_lookups_per_second = 1).await;
     let service = LedgerService::new(&process, &group);
@@ -286,20 +286,24 @@ async fn a_tenant_that_draws_large_replies_with_repeated_steps_is_throttled_and_
     let pay = |id, legs_count| step(id, "pay", legs_of_one(legs_count));
     let large = [pay("a", 64), pay("b", 64)];
     service.create_steps(&tenant, &large).await.unwrap();
-    service.create_steps(&tenant, &vec![pay("a", 1); 32]).await.expect("the tenant has no debt yet");
-
-    let of_booked_keys = vec![pay("a", 1), pay("b", 1)];
-    let of_new_key = vec![pay("c", 64), pay("c", 1), pay("c", 1)];
-    let padded = vec![pay("a", 63), pay("b", 63)];
-    for steps in [of_booked_keys, of_new_key, padded] {
-        assert!(matches!(service.create_steps(&tenant, &steps).await, Err(CallError::OutcomeUnknown { .. })));
-    }
-
     service.create_steps(&tenant, &[pay("d", 1), pay("e", 1)]).await.expect("new payments are free");
     service.create_steps(&tenant, &vec![pay("f", 1); 4]).await.expect("a few small duplicates are free");
     service.create_steps(&tenant, &[pay("a", 1)]).await.expect("the legs of one step are free");
     service.create_steps(&tenant, &vec![pay("d", 2); 127]).await.expect("so are a few legs for each step");
     service.create_steps(&tenant, &large).await.expect("so is the retry of any batch");
+
+    let mut conflicts = vec![pay("a", 1); 32];
+    conflicts.push(pay("g", 1));
+    let created = service.create_steps(&tenant, &conflicts).await.expect("the tenant has no debt yet");
+    assert_eq!(created.results[32].status, StepStatus::Created);
+
+    let batch = [pay("a", 1), pay("b", 1), pay("h", 1)];
+    assert!(matches!(service.create_steps(&tenant, &batch).await, Err(CallError::TenantLookups { .. })));
+    let statuses = [StepStatus::ExistsWithDifferentBody, StepStatus::ExistsWithDifferentBody, StepStatus::Created];
+    for (alone, status) in batch.chunks(1).zip(statuses) {
+        assert_eq!(service.create_steps(&tenant, alone).await.unwrap().results[0].status, status);
+    }
+    service.create_steps(&call(), &batch).await.expect("a writer of all ledgers has no limit");
     process.background.stop.cancel();
 }
 
