@@ -9,7 +9,6 @@
 //!
 //! Not here: drawing the key, and keeping it with the files that depend on it (the store).
 
-use alloc::vec::Vec;
 use core::{fmt, hash::BuildHasher};
 
 use siphasher::sip::SipHasher13;
@@ -69,9 +68,9 @@ impl HashKey {
 
     /// Returns the hash of a step's key. With one hash key it is the same on every machine.
     pub fn step_hash(&self, key: &StepKey) -> IdHash {
-        let mut bytes = Vec::with_capacity(2 * Name::BYTES_MAX);
-        key.encode(&mut bytes);
-        IdHash(self.0.hash(&bytes))
+        let mut buffer = [0; StepKey::ENCODED_BYTES_MAX];
+        let length = key.encode_into(&mut buffer);
+        IdHash(self.0.hash(&buffer[..length]))
     }
 }
 
@@ -103,6 +102,19 @@ mod tests {
         let colliding: Vec<u128> = (0..).filter(|id| bucket(known, *id) == 0).take(100).collect();
         let buckets: BTreeSet<u64> = colliding.iter().map(|id| bucket(secret, *id)).collect();
         assert!(buckets.len() > 85, "{} buckets for 100 ids", buckets.len());
+    }
+
+    #[test]
+    fn the_hash_of_a_step_is_that_of_its_encoded_key() {
+        let secret = HashKey::new([1; 16]);
+        for (id_bytes, refund_id_bytes) in [(1, 0), (7, 3), (Name::BYTES_MAX, Name::BYTES_MAX)] {
+            let transaction_id = Name::new(&"t".repeat(id_bytes)).unwrap();
+            let refund_id = Name::new(&"r".repeat(refund_id_bytes)).unwrap();
+            let key = StepKey::new(700, transaction_id, crate::StepKind::Refund, refund_id);
+            let mut bytes = Vec::new();
+            key.encode(&mut bytes);
+            assert_eq!(secret.step_hash(&key).0, secret.0.hash(&bytes));
+        }
     }
 
     #[test]

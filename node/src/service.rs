@@ -127,7 +127,7 @@ impl LedgerService {
         let outcome_unknown = || CallError::OutcomeUnknown { ids: sent.ids().collect() };
 
         // Admit. That may wait, so the credential is checked again afterwards.
-        let (mut permit, refused_events) = self.admission.admit_write(call, &mut request).await?;
+        let (mut permit, refused_events) = self.admission.admit_write(call, &mut request, &[]).await?;
         call.caller.check_credential_for_change(call.deadline).await?;
 
         // Propose.

@@ -204,7 +204,7 @@ fn write_header(body: &mut [u8], kind: Kind, requests_count: u32, time: u64) {
     header.put_u64_le(time);
 }
 
-/// A parsed body. Its requests are slices of it; nothing is copied.
+/// A parsed body. The records and texts of its requests are slices of it, and their steps are decoded.
 #[derive(Debug, Clone)]
 pub struct Batch {
     kind: Kind,
@@ -221,20 +221,14 @@ pub struct RequestView {
     pub operation: Operation,
     pub events_count: u32,
     pub packed: Packed,
+    /// The decoded and validated steps of `packed`. A request of accounts or transfers has none.
+    pub steps: Vec<Step>,
 }
 
 impl RequestView {
-    /// Decodes the request's steps. A request of accounts or transfers has none.
-    pub fn steps(&self) -> Vec<Step> {
-        checked_steps(self.operation, &self.packed)
-    }
-}
-
-/// Decodes the steps of a request that was checked. A request of accounts or transfers has none.
-pub(crate) fn checked_steps(operation: Operation, packed: &Packed) -> Vec<Step> {
-    match operation {
-        Operation::CreateAccounts | Operation::CreateTransfers => Vec::new(),
-        Operation::CreateSteps => packed.decode_steps().expect("the steps were checked when they arrived"),
+    /// Creates a request without an author, from accounts or transfers that were checked.
+    pub(crate) fn of_records(operation: Operation, events_count: u32, packed: Packed) -> RequestView {
+        RequestView { author: Author::NONE, operation, events_count, packed, steps: Vec::new() }
     }
 }
 
@@ -305,6 +299,10 @@ impl Batch {
         self.requests.iter()
     }
 
+    pub fn into_requests(self) -> impl ExactSizeIterator<Item = RequestView> {
+        self.requests.into_iter()
+    }
+
     pub fn events_count(&self) -> usize {
         self.requests.iter().map(|request| request.events_count as usize).sum()
     }
@@ -348,7 +346,7 @@ fn read_request(reader: &mut Reader) -> Result<RequestView, Malformed> {
     let texts = reader.take(texts_bytes, "texts")?;
     let packed = Packed { records, texts };
     packed.check().map_err(|malformed| malformed.within("body"))?;
-    Ok(RequestView { author, operation, events_count, packed })
+    Ok(RequestView { author, operation, events_count, packed, steps: Vec::new() })
 }
 
 /// Takes what follows the author of a request of steps, and checks each step.
@@ -363,7 +361,7 @@ fn read_steps(
     if steps.len() != events_count as usize {
         return Err(reader.malformed("events_count", format!("is {events_count}, but {} steps follow", steps.len())));
     }
-    Ok(RequestView { author, operation: Operation::CreateSteps, events_count, packed })
+    Ok(RequestView { author, operation: Operation::CreateSteps, events_count, packed, steps })
 }
 
 /// Returns the number of records in this many bytes. Fails, naming the field `records`, unless there are 1 to

@@ -125,7 +125,7 @@ impl PackedRequest {
         }
         let events_count = batch::events_count(packed.records.len())?;
         packed.check()?;
-        Ok(RequestView { author: Author::NONE, operation, events_count, packed }.into())
+        Ok(RequestView::of_records(operation, events_count, packed).into())
     }
 
     /// Packs the steps of transactions. Fails, naming the field, unless they are [valid](Step::validate_request).
@@ -143,9 +143,12 @@ impl PackedRequest {
         self.weight += legs_count.saturating_sub(HOLD_ENDING_WEIGHT) as u32;
     }
 
-    /// Decodes the request's steps. A request of accounts or transfers has none.
+    /// Decodes the request's steps again, for the rare request that meets a limit. A request of records has none.
     pub fn steps(&self) -> Vec<Step> {
-        batch::checked_steps(self.operation, &self.packed)
+        match self.operation {
+            Operation::CreateAccounts | Operation::CreateTransfers => Vec::new(),
+            Operation::CreateSteps => self.packed.decode_steps().expect("the steps were checked when they arrived"),
+        }
     }
 }
 
@@ -155,7 +158,7 @@ impl From<RequestView> for PackedRequest {
             Operation::CreateAccounts => summarize(request, EventSummary::of_account),
             Operation::CreateTransfers => summarize(request, EventSummary::of_transfer),
             Operation::CreateSteps => {
-                let summary = summarize_steps(&request.steps(), request.packed);
+                let summary = summarize_steps(&request.steps, request.packed);
                 PackedRequest { author: request.author, ..summary }
             }
         }
@@ -201,7 +204,7 @@ impl EventSummary {
 
 /// Returns the request with the summary of all its events, which takes one pass over its records.
 fn summarize(request: RequestView, summarize_event: impl Fn(&[u8; RECORD_BYTES]) -> EventSummary) -> PackedRequest {
-    let RequestView { author, operation, events_count, packed } = request;
+    let RequestView { author, operation, events_count, packed, .. } = request;
     let mut roles = Roles::NONE;
     let mut priority = Priority::PostOrVoid;
     let mut counted_count = 0;

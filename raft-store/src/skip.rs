@@ -27,7 +27,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use jangbu_ledger::{Step, Transfer};
-use jangbu_proto::batch::{self, Batch, Kind, Operation, RequestView};
+use jangbu_proto::batch::{self, Batch, Kind, Operation};
 use jangbu_raft_log::{
     log::replace_entry,
     manifest::hex,
@@ -179,7 +179,7 @@ impl FaultyEntry {
         let mut listed: BTreeSet<_> = existing.iter().map(|transfer| transfer.id).collect();
         let mut transfers = transfers_of(&batch);
         transfers.retain(|transfer| listed.insert(transfer.id));
-        let steps = batch.requests().flat_map(RequestView::steps).collect();
+        let steps = batch.into_requests().flat_map(|request| request.steps).collect();
         Ok(FaultyEntry { log_id, failure, accounts_count, transfers, existing, steps, body, before })
     }
 }

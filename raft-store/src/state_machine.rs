@@ -64,10 +64,9 @@ pub struct StateMachine {
 /// Buffers that are reused from entry to entry.
 #[derive(Default)]
 struct Scratch {
-    /// The events of all requests of the entry, in order, by type.
+    /// The accounts and the transfers of all requests of the entry, in order.
     accounts: Vec<Account>,
     transfers: Vec<Transfer>,
-    steps: Vec<Step>,
     account_results: Vec<CreateResult<CreateAccountStatus>>,
     transfer_results: Vec<CreateResult<CreateTransferStatus>>,
     step_outcomes: Vec<StepOutcome>,
@@ -158,8 +157,8 @@ impl StateMachine {
     /// applied. Returns the encoded replies.
     async fn apply_requests(&mut self, id: LogId, batch: &Batch) -> Result<Bytes, StoreError> {
         self.scratch.unpack(batch);
-        if !self.scratch.steps.is_empty() {
-            let lookup = StepLookup::of(&self.shared.read(), &self.scratch.steps);
+        if batch.requests().any(|request| request.operation == Operation::CreateSteps) {
+            let lookup = StepLookup::of(&self.shared.read(), batch.requests().map(|request| request.steps.as_slice()));
             self.load_steps(lookup).await?;
         }
         let lookup = self.disk_lookup();
@@ -172,7 +171,6 @@ impl StateMachine {
 
         let mut accounts = scratch.accounts.as_slice();
         let mut transfers = scratch.transfers.as_slice();
-        let mut steps = scratch.steps.as_slice();
         for (time, request) in batch.stamped(state.books.head().last_timestamp) {
             state.books.set_author(&request.author);
             match request.operation {
@@ -190,10 +188,9 @@ impl StateMachine {
                     replies.push(time, scratch.transfer_results.iter().map(event_result));
                 }
                 Operation::CreateSteps => {
-                    let events = take_events(&mut steps, request);
                     scratch.step_outcomes.clear();
-                    state.books.create_steps(time, events, &mut scratch.step_outcomes);
-                    self.flushes.count_steps(events, &scratch.step_outcomes);
+                    state.books.create_steps(time, &request.steps, &mut scratch.step_outcomes);
+                    self.flushes.count_steps(&request.steps, &scratch.step_outcomes);
                     replies.push_steps(time, &scratch.step_outcomes);
                 }
             }
@@ -246,7 +243,8 @@ impl StateMachine {
         for skipped in &mut self.scratch.transfers {
             *skipped = Transfer { id: skipped.id, ..Transfer::default() };
         }
-        let own_keys = StepLookup::of_skipped(&self.shared.read(), &self.scratch.steps);
+        let steps: Vec<Step> = batch.requests().flat_map(|request| &request.steps).cloned().collect();
+        let own_keys = StepLookup::of_skipped(&self.shared.read(), &steps);
         self.load_steps(own_keys).await?;
 
         let lookup = self.disk_lookup();
@@ -254,7 +252,7 @@ impl StateMachine {
         let mut state = self.shared.write();
         load(&mut state, results);
         state.books.burn_unused(self.scratch.transfers.iter().map(|skipped| skipped.id));
-        state.books.skip_steps(&self.scratch.steps);
+        state.books.skip_steps(&steps);
         state.books.unload();
 
         if state.control.version() < VERSION_WITH_ADMIN {
@@ -373,12 +371,11 @@ impl Scratch {
     fn unpack(&mut self, batch: &Batch) {
         self.accounts.clear();
         self.transfers.clear();
-        self.steps.clear();
         for request in batch.requests() {
             match request.operation {
                 Operation::CreateAccounts => self.accounts.extend(request.packed.accounts()),
                 Operation::CreateTransfers => self.transfers.extend(request.packed.transfers()),
-                Operation::CreateSteps => self.steps.extend(request.steps()),
+                Operation::CreateSteps => {}
             }
         }
     }

@@ -49,13 +49,15 @@ pub(crate) struct StepLookupResults {
 }
 
 impl StepLookup {
-    /// Determines, from memory alone, what must be loaded before these steps can be decided.
-    pub(crate) fn of(state: &ReplicaState, steps: &[Step]) -> StepLookup {
+    /// Determines, from memory alone, what must be loaded before the steps of these requests can be decided.
+    pub(crate) fn of<'a>(state: &ReplicaState, requests: impl IntoIterator<Item = &'a [Step]>) -> StepLookup {
         let mut lookup = StepLookup::default();
-        for step in steps {
-            lookup.add_step(state, step);
+        for steps in requests {
+            for step in steps {
+                lookup.add_step(state, step);
+            }
+            lookup.add_groups(state, steps);
         }
-        lookup.add_groups(state, steps);
         lookup
     }
 

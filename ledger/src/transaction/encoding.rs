@@ -120,6 +120,28 @@ impl Leg {
     }
 }
 
+impl StepKey {
+    /// The size of the longest key: the ledger, the kind and two names.
+    pub(crate) const ENCODED_BYTES_MAX: usize = 4 + 1 + 2 * (1 + Name::BYTES_MAX);
+
+    /// Writes the same bytes as `encode` without allocating, and returns their number.
+    pub(crate) fn encode_into(&self, buffer: &mut [u8; StepKey::ENCODED_BYTES_MAX]) -> usize {
+        let transaction_id = self.transaction_id.as_str().as_bytes();
+        let refund_id = self.refund_id.as_str().as_bytes();
+        let mut length = 0;
+        let mut append = |bytes: &[u8]| {
+            buffer[length..length + bytes.len()].copy_from_slice(bytes);
+            length += bytes.len();
+        };
+        append(&self.ledger.to_le_bytes());
+        append(&[transaction_id.len() as u8]);
+        append(transaction_id);
+        append(&[self.kind.code(), refund_id.len() as u8]);
+        append(refund_id);
+        length
+    }
+}
+
 /// Gives the types that other crates store or send their public methods `encode` and `decode`.
 macro_rules! public_encoding {
     ($($type:ident),+) => {$(
@@ -258,7 +280,11 @@ impl<T: Encoded> Encoded for Vec<T> {
 
     fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
         let count = u8::take(bytes)?;
-        (0..count).map(|_| take(bytes)).collect()
+        let mut elements = Vec::with_capacity(usize::from(count));
+        for _ in 0..count {
+            elements.push(T::take(bytes)?);
+        }
+        Ok(elements)
     }
 }
 

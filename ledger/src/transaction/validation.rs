@@ -41,9 +41,18 @@ impl fmt::Display for InvalidStep {
 impl core::error::Error for InvalidStep {}
 
 impl Step {
-    /// Fails unless `steps` are 1 to [`STEPS_MAX`] valid steps in valid groups. The error names the first wrong step
-    /// and its field, such as `steps[1].attempt`.
+    /// Fails unless `steps` are 1 to [`STEPS_MAX`] valid steps in valid groups. The error names a wrong step and its
+    /// field, such as `steps[1].attempt`.
     pub fn validate_request(steps: &[Step]) -> Result<(), InvalidStep> {
+        for (index, step) in steps.iter().enumerate() {
+            step.validate().map_err(|invalid| invalid.within("steps", index))?;
+        }
+        Step::validate_groups(steps)
+    }
+
+    /// Does the checks of [`Step::validate_request`] that remain if each step is known to be valid, as a decoded step
+    /// is: the number of steps, and how they are linked.
+    pub fn validate_groups(steps: &[Step]) -> Result<(), InvalidStep> {
         require((1..=STEPS_MAX).contains(&steps.len()), "steps", "must have 1 to 127 steps")?;
         let mut index = 0;
         for group in StepGroup::all_of(steps) {
@@ -90,11 +99,10 @@ impl Step {
     }
 }
 
-/// Checks the member of a group at `position`, by itself and against the members before it.
+/// Checks the member of a group at `position` against the members before it.
 fn validate_member(group: StepGroup<'_>, position: usize) -> Result<(), InvalidStep> {
     let members = group.members();
     let step = &members[position];
-    step.validate()?;
     require(step.attempt == group.attempt(), "attempt", "must be the same in all steps that are linked")?;
 
     // A member never depends on another member's record, so the records can be stored when the whole group is booked.

@@ -332,7 +332,7 @@ impl PeerApi {
         // Requests aren't forwarded a second time. The node that forwarded them looks for the leader itself.
         self.must_lead()?;
         let limit = Duration::from_millis(request.deadline_ms.into()).min(self.process.config.limits.deadline_max());
-        let requests: Vec<_> = batch.requests().cloned().map(PackedRequest::from).collect();
+        let requests: Vec<_> = batch.into_requests().map(PackedRequest::from).collect();
         let permit = self.process.write_capacity.admit_forwarded(&requests).map_err(to_status)?;
         let trace = self.process.environment.traces.forwarded(&request.traceparents);
         let applied = self.group.batcher.submit(requests, permit, arrived + limit, trace).await.map_err(to_status)?;

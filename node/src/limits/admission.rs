@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::{Author, LEGS_MAX};
+use jangbu_ledger::{Author, LEGS_MAX, Step};
 use jangbu_proto::{
     Malformed,
     batch::Operation,
@@ -116,10 +116,13 @@ impl Admission {
     /// returned beside the permit. Steps of transactions are removed instead.
     ///
     /// This also sets the request's author. No protocol can omit that, because the batcher needs the permit.
+    ///
+    /// `steps` are the steps from which `request` was packed, or empty for accounts and transfers.
     pub async fn admit_write(
         &self,
         call: &CallContext,
         request: &mut PackedRequest,
+        steps: &[Step],
     ) -> Result<(Permit<'_>, Refused), CallError> {
         request.author = Author::new(call.caller.name()).map_err(Malformed::from)?;
         let work_slot = self.start_work(call, Demand::write(request)).await?;
@@ -131,10 +134,10 @@ impl Admission {
 
         if let Scope::Tenant(tenant) = scope {
             // Any step may turn out to repeat a key, but the legs of a single step are always free.
-            if request.operation == Operation::CreateSteps && request.events_count > 1 {
+            if steps.len() > 1 {
                 self.write_capacity.check_repeated_legs_rate(request.priority, tenant)?;
             }
-            self.charge_lookups(call, tenant, request).await?;
+            self.charge_lookups(call, tenant, request, steps).await?;
         }
 
         let (refused, disk_space) = self.quotas.admit(request, call.deadline).await?;
@@ -210,12 +213,13 @@ impl Admission {
         call: &CallContext,
         tenant: Tenant,
         request: &PackedRequest,
+        steps: &[Step],
     ) -> Result<(), CallError> {
         let (mut lookups_count, undecided_ids) = match request.operation {
             Operation::CreateAccounts => self.state.disk_lookups(&Vec::from_iter(request.packed.accounts()), &[]),
             Operation::CreateTransfers => self.state.disk_lookups(&[], &Vec::from_iter(request.packed.transfers())),
             // The future is boxed, so that other writes don't carry its state.
-            Operation::CreateSteps => (Box::pin(self.step_lookups(call, tenant, request)).await?, Vec::new()),
+            Operation::CreateSteps => (Box::pin(self.step_lookups(call, tenant, steps)).await?, Vec::new()),
         };
         let free_count = request.events_count as usize / EVENTS_PER_FREE_LOOKUP;
 
@@ -236,18 +240,12 @@ impl Admission {
     }
 
     /// Returns the lookups that a request's steps are charged. Blocks on the disk if a key may be stored there.
-    async fn step_lookups(
-        &self,
-        call: &CallContext,
-        tenant: Tenant,
-        request: &PackedRequest,
-    ) -> Result<usize, CallError> {
-        let steps = request.steps();
+    async fn step_lookups(&self, call: &CallContext, tenant: Tenant, steps: &[Step]) -> Result<usize, CallError> {
         // A few steps needn't wait for their tenant's queries, as a few transfers don't. But a tenant that is over its
         // rate could occupy all read threads with requests that are then refused.
         let must_wait = steps.len() > UNCHECKED_IDS_MAX || self.write_capacity.is_over_lookup_rate(tenant);
         let queue = if must_wait { ReadQueue::Tenant(tenant) } else { ReadQueue::Bypass };
-        let counted = timeout_at(call.deadline, self.tenant_reads.run(queue, self.state.step_lookups(&steps))).await;
+        let counted = timeout_at(call.deadline, self.tenant_reads.run(queue, self.state.step_lookups(steps))).await;
         Ok(counted.map_err(|_| read_timed_out())??)
     }
 

@@ -48,7 +48,7 @@ impl LedgerService {
         self.weigh_holds(steps, &mut request);
 
         // Admission may wait, so the credential is checked again afterwards.
-        let (mut permit, refused_steps) = self.admission.admit_write(call, &mut request).await?;
+        let (mut permit, refused_steps) = self.admission.admit_write(call, &mut request, steps).await?;
         call.caller.check_credential_for_change(call.deadline).await?;
 
         let queue_slot = permit.take_queue_slot();

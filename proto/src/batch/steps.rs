@@ -45,7 +45,7 @@ impl Packed {
         if !bytes.is_empty() {
             return Err(Malformed::new("steps", format!("have {} extra bytes at their end", bytes.len())));
         }
-        Step::validate_request(&steps)?;
+        Step::validate_groups(&steps)?;
         Ok(steps)
     }
 }
@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn each_step_of_a_body_takes_64_nanoseconds() {
         let batch = Batch::parse(body()).unwrap();
-        let requests: Vec<_> = batch.stamped(0).map(|(time, request)| (time, request.steps())).collect();
+        let requests: Vec<_> = batch.stamped(0).map(|(time, request)| (time, request.steps.clone())).collect();
         assert_eq!(requests, [(1_127, vec![void("a"), void("b")]), (1_128, vec![])]);
     }
 

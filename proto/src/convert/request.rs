@@ -2,7 +2,7 @@
 //!
 //! A typed request is packed when it arrives, without a list of structs in between; from then on it is bytes.
 
-use jangbu_ledger::{Account, Author, EFFECTIVE_TIME_MIN, Transfer, TransferFlags};
+use jangbu_ledger::{Account, EFFECTIVE_TIME_MIN, Transfer, TransferFlags};
 
 use super::record::{account_from_wire, account_to_wire, transfer_to_wire, transfer_without_leg};
 use crate::{
@@ -36,13 +36,7 @@ pub fn pack_transfer(request: &v1::CreateTransferRequest) -> Result<PackedReques
     let wire = request.transfer.as_ref().ok_or_else(|| Malformed::new("transfer", "is missing"))?;
     let mut packer = Packer::with_capacity(1);
     push_transfer(wire, &mut packer).map_err(|malformed| malformed.within("transfer"))?;
-    Ok(RequestView {
-        author: Author::NONE,
-        operation: Operation::CreateTransfers,
-        events_count: 1,
-        packed: packer.finish(),
-    }
-    .into())
+    Ok(RequestView::of_records(Operation::CreateTransfers, 1, packer.finish()).into())
 }
 
 #[inline(always)]
@@ -100,8 +94,7 @@ fn pack<T>(
     for (index, event) in events.iter().enumerate() {
         push(event, &mut packer).map_err(|malformed| malformed.within(&format!("{list}[{index}]")))?;
     }
-    Ok(RequestView { author: Author::NONE, operation, events_count: events.len() as u32, packed: packer.finish() }
-        .into())
+    Ok(RequestView::of_records(operation, events.len() as u32, packer.finish()).into())
 }
 
 /// Checks that a list has 1 to [`EVENTS_MAX`] elements.

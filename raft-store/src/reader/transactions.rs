@@ -52,7 +52,7 @@ impl StateReader {
     pub async fn step_lookups(&self, steps: &[Step]) -> Result<usize, StoreError> {
         let (lookup, flushed) = {
             let state = self.shared.read();
-            (StepLookup::of(&state, steps), state.flushed.clone())
+            (StepLookup::of(&state, [steps]), state.flushed.clone())
         };
         if !lookup.needs_disk() {
             return Ok(0);

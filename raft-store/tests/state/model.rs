@@ -30,7 +30,7 @@ impl Model {
         }
         if batch.kind() == BodyKind::Skipped {
             for request in batch.requests() {
-                self.books.skip_steps(&request.steps());
+                self.books.skip_steps(&request.steps);
             }
             return Bytes::new();
         }
@@ -51,7 +51,7 @@ impl Model {
                 }
                 Operation::CreateSteps => {
                     let mut outcomes = Vec::new();
-                    self.books.create_steps(time, &request.steps(), &mut outcomes);
+                    self.books.create_steps(time, &request.steps, &mut outcomes);
                     replies.push_steps(time, &outcomes);
                 }
             }

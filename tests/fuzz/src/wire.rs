@@ -129,7 +129,7 @@ pub fn peer_message(bytes: &[u8]) {
 
 fn body(body: Bytes) {
     let Ok(batch) = Batch::parse(body) else { return };
-    let counts = batch.requests().map(|request| request.packed.transfers().count() + request.steps().len());
+    let counts = batch.requests().map(|request| request.packed.transfers().count() + request.steps.len());
     assert_eq!(counts.sum::<usize>(), batch.events_count());
     let stamps: Vec<u64> = batch.stamped(batch.time()).map(|(time, _)| time).collect();
     assert!(stamps.is_sorted());
