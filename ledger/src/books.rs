@@ -36,6 +36,7 @@ use hashbrown::{HashMap, HashSet};
 
 use crate::index::Index;
 use crate::recent::{Buffers, Link, Links, Mark, Recent};
+use crate::retired::Retired;
 use crate::{
     Account, AccountFlags, AccountId, AccountRecord, Amount, Author, AuthorNumber, Authors, EventKind, EventNumber,
     HashKey, Head, IdHash, IdState, Indexes, JournalEvent, PendingState, RecordKind, Sealed, Side, Slot, StepKey,
@@ -75,6 +76,8 @@ pub struct Books {
     sealed: Option<Arc<Sealed>>,
     /// The write buffer that was flushed last. It serves queries for histories until the next seal reuses its memory.
     flushed: Option<Arc<Sealed>>,
+    /// What is left to free of the write buffer that the last seal discarded.
+    retired: Option<Retired>,
     loaded: Loaded,
     /// The open pending transfers with a timeout, by the time at which they expire.
     expiries: BTreeSet<(u64, EventNumber)>,
@@ -159,6 +162,7 @@ impl Books {
             recent: Recent::new(EventNumber(0), Buffers::default(), key),
             sealed: None,
             flushed: None,
+            retired: None,
             loaded: Loaded {
                 ids: HashMap::with_hasher(key),
                 transfers: HashMap::with_hasher(key),
@@ -519,7 +523,9 @@ impl Books {
     pub fn seal(&mut self) -> Arc<Sealed> {
         assert!(self.sealed.is_none(), "one flush after the other");
         // The memory of the last flushed buffer is reused, unless the store still holds a reference to that buffer.
-        let spare = self.flushed.take().and_then(Arc::into_inner).map(Sealed::into_buffers);
+        let discarded = self.flushed.take().and_then(Arc::into_inner);
+        let (spare, retired) = discarded.map(Sealed::recycle).unzip();
+        self.retired = retired;
         let next = Recent::new(self.head.next_event, spare.unwrap_or_default(), self.key);
         let full = mem::replace(&mut self.recent, next);
 
@@ -657,6 +663,17 @@ impl Books {
         self.request_touched.clear();
         self.record_author();
         self.head.last_timestamp = time;
+        self.free_retired_share();
+    }
+
+    /// Frees the current request's share of the retired write buffer.
+    fn free_retired_share(&mut self) {
+        let Some(retired) = &mut self.retired else { return };
+        let events_count = self.head.next_event.0 - self.request_first.0;
+        retired.free_share(events_count as usize);
+        if retired.remaining_count() == 0 {
+            self.retired = None;
+        }
     }
 
     pub(crate) fn create_account(&mut self, mut account: Account) {
@@ -890,5 +907,48 @@ impl Books {
         self.accounts.truncate(count);
         self.account_texts.truncate(count);
         self.last_events.truncate(count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::{format, vec};
+
+    use super::*;
+    use crate::{Action, Item, ItemAmount, LEGS_MAX, Name, Source, Step};
+
+    /// Books payments of one leg, each in its own request.
+    fn pay(books: &mut Books, count: usize) {
+        for _ in 0..count {
+            let item = Item {
+                name: Name::EMPTY,
+                amount: ItemAmount::Exactly(Amount(1)),
+                code: Some(1),
+                to: Some(AccountId(2)),
+                sources: vec![Source::new(AccountId(1))],
+                splits: Vec::new(),
+            };
+            let time = books.head.last_timestamp + LEGS_MAX as u64;
+            let id = Name::new(&format!("order-{time}")).unwrap();
+            books.create_steps(time, &[Step::new(1, id, Action::Pay { items: vec![item] })], &mut Vec::new());
+        }
+    }
+
+    #[test]
+    fn old_legs_are_freed_by_later_requests_and_not_by_the_seal() {
+        let mut books = Books::new(HashKey::new([1; 16]));
+        let accounts = [1, 2].map(|id| Account { id: AccountId(id), ledger: 1, code: 1, ..Account::default() });
+        books.create_accounts(1_000, &accounts, &mut Vec::new());
+        pay(&mut books, 100);
+        books.seal();
+        books.forget_sealed();
+
+        let remaining_count = |books: &Books| books.retired.as_ref().map(Retired::remaining_count);
+        books.seal();
+        assert_eq!(remaining_count(&books), Some(200), "each payment has a text and a key");
+        pay(&mut books, 1);
+        assert_eq!(remaining_count(&books), Some(192));
+        pay(&mut books, 24);
+        assert_eq!(remaining_count(&books), None);
     }
 }

@@ -47,6 +47,7 @@ mod invalid;
 mod invariants;
 mod journal;
 mod recent;
+mod retired;
 mod rules;
 mod shared_fields;
 mod status;

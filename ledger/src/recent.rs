@@ -18,6 +18,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::index::Index;
+use crate::retired::Retired;
 use crate::{
     Amount, EventNumber, HashKey, Head, IdHash, IdState, JournalEvent, PendingState, Slot, StepIndex, TransferId,
 };
@@ -282,15 +283,15 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    /// Empties the large lists and the table, and returns them for reuse.
-    pub(crate) fn into_buffers(self) -> Buffers {
-        let Sealed { mut events, mut links, mut ids, mut transfer_timestamps, mut id_hashes, .. } = self;
-        events.clear();
+    /// Empties the large lists and the table, and returns them for reuse. Also returns what remains to be freed.
+    pub(crate) fn recycle(self) -> (Buffers, Retired) {
+        let Sealed { mut events, mut links, mut ids, mut transfer_timestamps, mut id_hashes, indexes, .. } = self;
+        let texts = events.drain(..).map(|event| event.transfer.text).filter(|text| !text.is_empty()).collect();
         links.clear();
         ids.clear();
         transfer_timestamps.clear();
         id_hashes.clear();
-        Buffers { events, links, ids, transfer_timestamps, id_hashes }
+        (Buffers { events, links, ids, transfer_timestamps, id_hashes }, Retired::new(texts, indexes))
     }
 
     #[inline]

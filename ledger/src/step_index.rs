@@ -31,6 +31,10 @@ impl StepIndex {
         &self.entries
     }
 
+    pub(crate) fn into_entries(self) -> Vec<StepEntry> {
+        self.entries
+    }
+
     pub(crate) fn refusals_count(&self) -> usize {
         self.refusals_count
     }
