@@ -78,7 +78,9 @@ def watch_clearing_account(books, has_ended):
 
 def assert_no_commit_splits_a_chain(books):
     """Checks every snapshot that a reader could have taken: `xmin` names the database transaction that wrote a row."""
-    remainders = books.sql(f"{CLEARING_BALANCE} GROUP BY xmin::text")
+    remainders = books.sql(f"""
+        SELECT sum(postings.amount) FROM postings JOIN transfers USING (event_number)
+        WHERE account_id = '{CLEARING}' GROUP BY transfers.xmin::text""")
     assert set(remainders) == {"0"}, f"commits have left {set(remainders)} in the clearing account"
 
 

@@ -17,6 +17,7 @@ from shop import CLEARING, FEES, LEDGER, MERCHANT, SPLITS, VOUCHER, WALLET, acco
 AMOUNT_MAX = 2**128 - 1
 PAGE_RECORDS_MAX = 8189
 SUMS = ("debits_posted", "credits_posted", "debits_pending", "credits_pending")
+VERIFIED_VIEWS = ("postings", "balances")
 NAMES = f"""
 time_zone = "America/New_York"
 debit_side_codes = [1]
@@ -174,7 +175,7 @@ class Contents(Case):
         ]
         books.create("steps", first_steps)
         books.copy()
-        row_versions = "SELECT xmin, * FROM accounts; SELECT xmin, * FROM transfers; SELECT xmin, * FROM postings"
+        row_versions = "SELECT xmin, * FROM accounts; SELECT xmin, * FROM transfers; SELECT * FROM postings"
         earlier_rows = set(books.sql(row_versions))
         later_steps = [
             step("capture", "ride", items=[item(2150, splits=SPLITS), item(200, name="tip", to=MERCHANT)]),
@@ -272,7 +273,7 @@ class Contents(Case):
             "\\N",
             "\\.",
             "a\\tb\\",
-            "'); DROP TABLE postings; --",
+            "'); DROP TABLE transfers; --",
             '"{,}"',
             "NULL",
             " ",
@@ -387,7 +388,7 @@ class Contents(Case):
         ]
         books.create("steps", steps)
         books.copy()
-        books.sql("ANALYZE accounts, transfers, postings")
+        books.sql("ANALYZE accounts, transfers")
         legs_count = books.count(f"transfers WHERE ledger = {LEDGER}")
 
         def rows_handled(rows):
@@ -499,8 +500,11 @@ class Schemas(Case):
         self.assertIn("password", books.copy(PGPASSWORD="wrong", code=5))
         self.assertIn("certificate", books.copy(PGSSLROOTCERT=str(postgres().directory / "other-ca.crt"), code=5))
         books.copy()
-        books.sql("UPDATE publisher_state SET format = format + 1")
-        self.assertIn("format", books.copy(code=2))
+        [current] = books.sql("SELECT format FROM publisher_state")
+        for other in (int(current) - 1, int(current) + 1):
+            books.sql(f"UPDATE publisher_state SET format = {other}")
+            self.assertIn(f"the copy has format {other}", books.copy(code=2))
+            self.assertIn("make a new copy", books.verify(code=2))
 
 
 class Publications(Case):
@@ -599,7 +603,7 @@ class Hangs(Case):
         function = "CREATE OR REPLACE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS"
         self.books.sql(f"""
             {function} 'BEGIN PERFORM pg_sleep(3600); END';
-            CREATE CONSTRAINT TRIGGER hang AFTER INSERT ON postings INITIALLY DEFERRED
+            CREATE CONSTRAINT TRIGGER hang AFTER INSERT ON transfers INITIALLY DEFERRED
                 FOR EACH ROW EXECUTE FUNCTION hang()""")
         publisher = self.start_and_see_it_hang("PgSleep", times=1)
         self.books.sql(f"{function} 'BEGIN RETURN NULL; END'")
@@ -657,7 +661,7 @@ class ExactlyOnce(Case):
         self.wait_for_output(second, "waiting to take over")
 
         blocker = Session(books)
-        blocker("BEGIN; LOCK postings IN SHARE MODE")
+        blocker("BEGIN; LOCK transfers IN SHARE MODE")
         shop.pay_orders(books, range(2))
         self.wait_for_lock_waiter(first)
         self.assertEqual(books.count("transfers"), 0)
@@ -681,7 +685,7 @@ class ExactlyOnce(Case):
         proxy = books.enter_context(Proxy())
         for number, message in enumerate(("request", "response")):
             shop.pay_orders(books, [number])
-            proxy.before(message, rb"COPY postings.*COMMIT", break_connection)
+            proxy.before(message, rb"COPY transfers.*COMMIT", break_connection)
             self.assertIn("sink failed", books.copy(url=books.url(port=proxy.port, sslmode="disable")))
             self.assert_balances_are_the_ledgers()
 
@@ -690,11 +694,11 @@ class ExactlyOnce(Case):
         books.copy()
         books.sql("""
             CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
-            CREATE TRIGGER refuse BEFORE INSERT ON postings EXECUTE FUNCTION refuse()""")
+            CREATE TRIGGER refuse BEFORE INSERT ON transfers EXECUTE FUNCTION refuse()""")
         shop.pay_orders(books, [1])
         publisher = books.start("--once")
         self.wait_for_output(publisher, "sink failed")
-        books.sql("DROP TRIGGER refuse ON postings")
+        books.sql("DROP TRIGGER refuse ON transfers")
         publisher.finish()
         self.assert_balances_are_the_ledgers()
 
@@ -750,9 +754,6 @@ class Verification(Case):
         def event(number):
             return dict(event_number=str(number))
 
-        def posting(number, account_id=CLEARING):
-            return event(number) | dict(account_id=account_id)
-
         def where(key):
             return " AND ".join(f"{column} = '{value}'" for column, value in key.items())
 
@@ -769,31 +770,46 @@ class Verification(Case):
             books.sql(f"INSERT INTO {table} SELECT ({with_key}).* FROM {table} LIMIT 1")
             expected.append((table, key, "extra"))
 
-        alter("postings", posting(0, WALLET), "amount", "amount + 0.01")
-        alter("postings", posting(1), "code", "9")
-        alter("postings", posting(2), "effective_at", "effective_at - interval '1 month'")
-        alter("postings", posting(3), "booked_at", "booked_at + interval '1 microsecond'")
-        alter("postings", posting(4), "transaction_id", "NULL")
+        alter("transfers", event(0), "amount", "amount + 0.01")
+        alter("transfers", event(1), "code", "9")
+        alter("transfers", event(2), "effective_at", "effective_at - interval '1 month'")
+        alter("transfers", event(3), "booked_at", "booked_at + interval '1 microsecond'")
+        alter("transfers", event(4), "transaction_id", "NULL")
         alter("transfers", event(5), "booked_at_ns", "booked_at_ns + 1")
         alter("transfers", event(6), "memo", "''")
         alter("transfers", event(7), "role", "'source'")
         alter("expiries", event(17), "expired_at", "'infinity'")
         alter("accounts", dict(id=FEES), "code", "2")
         alter("accounts", dict(id=WALLET), "reference", "E'two\\nlines'")
-        delete("postings", posting(14))
-        delete("transfers", event(0))
+        delete("transfers", event(14))
+        delete("transfers", event(10))
         delete("expiries", event(18))
         delete("accounts", dict(id=VOUCHER))
-        add("postings", posting(8, VOUCHER))
-        add("postings", posting(-1))
+        add("transfers", event(17))
+        add("transfers", event(-1))
         add("transfers", event(1000))
         add("expiries", event(9))
         add("accounts", dict(id="not a number"))
 
         differences = self.differences()
-        self.assertCountEqual([difference for difference in differences if difference[0] != "balances"], expected)
+        in_tables = [difference for difference in differences if difference[0] not in VERIFIED_VIEWS]
+        self.assertCountEqual(in_tables, expected)
         self.assertIn(("balances", dict(account_id=WALLET), "debits_posted"), differences)
         self.assertIn(f"postings event_number=1 account_id={CLEARING}: code is 9, expected 5", books.verify(code=3))
+
+    def test_a_redefined_view_of_postings_is_detected(self):
+        books = self.open_shop()
+        books.create("transfers", [transfer(1, 1)])
+        books.copy()
+        books.sql(f"""
+            CREATE TABLE forged AS SELECT * FROM postings WHERE account_id = '{WALLET}';
+            UPDATE forged SET code = 9;
+            CREATE OR REPLACE VIEW postings AS TABLE forged""")
+        expected = [
+            ("postings", dict(event_number="0", account_id=WALLET), "code"),
+            ("postings", dict(event_number="0", account_id=MERCHANT), "missing"),
+        ]
+        self.assertEqual(self.differences(), expected)
 
     def test_the_stored_scope_cannot_hide_a_ledger(self):
         books = self.open_shop()
@@ -822,15 +838,16 @@ class Verification(Case):
         books.copy()
         columns = books.rows(
             "SELECT table_name, column_name, udt_name FROM information_schema.columns "
-            "WHERE table_name IN ('accounts', 'transfers', 'postings', 'expiries') AND (table_name, column_name) "
+            "WHERE table_name IN ('accounts', 'transfers', 'expiries') AND (table_name, column_name) "
             "NOT IN (SELECT table_name, column_name FROM information_schema.key_column_usage)"
         )
-        other_values = dict(bool="true", timestamptz="epoch", _text="{other}")
+        other_values = dict(timestamptz="epoch", _text="{other}")
         session, altered = Session(books), set()
         for table, column, type in (row.values() for row in columns):
             session(f"UPDATE {table} SET {column} = '{other_values.get(type, 77)}'")
             altered.add((table, column))
-        self.assertEqual({(table, column) for table, _, column in self.differences() if table != "balances"}, altered)
+        reported = {(table, column) for table, _, column in self.differences() if table not in VERIFIED_VIEWS}
+        self.assertEqual(reported, altered)
 
     def test_it_reads_one_snapshot_while_cluster_and_publisher_go_on(self):
         books = self.open_shop()

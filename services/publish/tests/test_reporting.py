@@ -221,6 +221,12 @@ class Views(unittest.TestCase):
             plan = self.books.sql(f"SET enable_seqscan = off; EXPLAIN {query}")
             self.assertRegex("\n".join(plan), "Index Cond: .*transaction_id = 'less'")
 
+    def test_a_join_with_postings_uses_an_index(self):
+        settings = "SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off"
+        query = "SELECT * FROM generate_series(1, 1) AS event_number JOIN postings USING (event_number)"
+        plan = self.books.sql(f"{settings}; EXPLAIN {query}")
+        self.assertRegex("\n".join(plan), "Index Cond: .*event_number = ")
+
     def test_each_released_column_keeps_its_name_and_type(self):
         current = self.books.sql("""
             SELECT format('%s.%s %s', relname, attname, format_type(atttypid, atttypmod))

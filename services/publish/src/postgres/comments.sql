@@ -3,13 +3,13 @@
 COMMENT ON TABLE accounts IS 'Each account, with the fields that never change.';
 COMMENT ON TABLE transfers IS 'Each transfer, also holds, voids and refunds. For sums, use postings instead.';
 COMMENT ON TABLE expiries IS 'Each hold that has expired.';
-COMMENT ON TABLE postings IS 'One side of posted money. The sum of an account''s amounts is its balance.';
 COMMENT ON TABLE publisher_state IS 'One row that says how far the copy has come.';
 COMMENT ON TABLE settings IS 'One row with the time zone of the names file.';
 COMMENT ON TABLE ledgers IS 'The ledgers of the names file.';
 COMMENT ON TABLE account_codes IS 'The kinds of accounts of the names file.';
 COMMENT ON TABLE transfer_codes IS 'The kinds of transfers of the names file.';
 COMMENT ON TABLE account_names IS 'The well-known accounts of the names file.';
+COMMENT ON VIEW postings IS 'One side of posted money. The sum of an account''s amounts is its balance.';
 COMMENT ON VIEW account_details IS 'Each account, with its names and its currency.';
 COMMENT ON VIEW posting_details IS 'Each posting, with its days, names and currency. Most reports start here.';
 COMMENT ON VIEW order_postings IS 'The postings of each order, with its posts and refunds. Choose one order_id.';

@@ -24,7 +24,7 @@ use super::{
 use crate::source::{ALL_LEDGERS, describe_ledger};
 
 /// The version of `schema.sql`, and of the rows in it.
-const FORMAT: i32 = 3;
+const FORMAT: i32 = 4;
 
 /// PostgreSQL would cut a longer name.
 const NAME_BYTES_MAX: usize = 63;
@@ -201,7 +201,7 @@ impl Database {
         };
         if format != FORMAT {
             return Err(Failure::usage(format!(
-                "the copy has format {format}, and this program knows format {FORMAT}"
+                "the copy has format {format}, and this version requires format {FORMAT}"
             ))
             .advise("use the version that wrote the copy, or make a new copy with another --schema"));
         }

@@ -1,5 +1,5 @@
-//! Turns events, accounts and names into the rows of `schema.sql`. The writer inserts these rows, and the verifier
-//! expects them.
+//! Turns events, accounts and names into the rows of `schema.sql`. The writer inserts the rows of the tables. The
+//! verifier expects those rows, and the rows of the views `postings` and `balances`.
 //!
 //! Invariants
 //! * A value is written exactly as PostgreSQL prints it, so that rows can be compared as text.
@@ -49,22 +49,18 @@ impl Rows {
 }
 
 /// The tables whose rows come from events.
-pub(super) const EVENT_TABLES: [&Table; 3] = [&TRANSFERS, &EXPIRIES, &POSTINGS];
+pub(super) const EVENT_TABLES: [&Table; 2] = [&TRANSFERS, &EXPIRIES];
 
 /// Returns the rows of events, for each of `EVENT_TABLES`.
-pub(super) fn of_events(events: &[ChangeEvent]) -> [Rows; 3] {
-    let [mut transfers, mut expiries, mut postings] = EVENT_TABLES.map(|table| Rows::new(table, []));
+pub(super) fn of_events(events: &[ChangeEvent]) -> [Rows; 2] {
+    let [mut transfers, mut expiries] = EVENT_TABLES.map(|table| Rows::new(table, []));
     for event in events {
         match event.kind {
             EventKind::Expired => expiries.rows.push(expiry(event)),
             _ => transfers.rows.push(transfer(event)),
         }
-        if let Some(mut sides) = Posting::of(event.number, &event.transfer) {
-            sides.sort_by_key(|side| side.account_id.0.to_string());
-            postings.rows.extend(sides.iter().map(posting));
-        }
     }
-    [transfers, expiries, postings]
+    [transfers, expiries]
 }
 
 const TRANSFERS: Table = Table {
@@ -144,12 +140,24 @@ fn expiry(event: &ChangeEvent) -> Row {
     ]
 }
 
-const POSTINGS: Table = Table {
+pub(super) const POSTINGS: Table = Table {
     name: "postings",
     columns: "event_number, account_id, amount, ledger, code, booked_at, booked_at_ns, effective_at, effective_at_ns, \
         transfer_id, counter_account_id, is_refund, reference, transaction_id, step, item, role",
     key: &[KeyType::Integer, KeyType::Text],
 };
+
+/// Returns the rows that the view `postings` must have for these events.
+pub(super) fn postings(events: &[ChangeEvent]) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for event in events {
+        if let Some(mut sides) = Posting::of(event.number, &event.transfer) {
+            sides.sort_by_key(|side| side.account_id.0.to_string());
+            rows.extend(sides.iter().map(posting));
+        }
+    }
+    rows
+}
 
 fn posting(posting: &Posting<'_>) -> Row {
     vec![

@@ -64,10 +64,14 @@ CREATE TABLE transfers (
 );
 
 CREATE INDEX ON transfers (id);
+CREATE INDEX ON transfers (debit_account_id);
+CREATE INDEX ON transfers (credit_account_id);
 CREATE INDEX ON transfers (transaction_id, ledger) WHERE transaction_id IS NOT NULL;
 CREATE INDEX ON transfers (reference, ledger) WHERE reference IS NOT NULL;
 CREATE INDEX ON transfers (pending_id) WHERE pending_id IS NOT NULL;
 CREATE INDEX ON transfers (original_id) WHERE original_id IS NOT NULL;
+-- Few transfers are backdated. The view `calendar` looks up the earliest.
+CREATE INDEX ON transfers (ledger, effective_at) WHERE effective_at < booked_at;
 
 CREATE TABLE expiries (
     event_number   bigint PRIMARY KEY,
@@ -79,32 +83,6 @@ CREATE TABLE expiries (
 );
 
 CREATE INDEX ON expiries (pending_id);
-
-CREATE TABLE postings (
-    event_number       bigint NOT NULL,
-    account_id         text COLLATE "C" NOT NULL,
-    amount             numeric NOT NULL,
-    ledger             bigint NOT NULL,
-    code               integer NOT NULL,
-    booked_at          timestamptz NOT NULL,
-    booked_at_ns       bigint NOT NULL,
-    effective_at       timestamptz NOT NULL,
-    effective_at_ns    bigint NOT NULL,
-    transfer_id        text COLLATE "C" NOT NULL,
-    counter_account_id text COLLATE "C" NOT NULL,
-    is_refund          boolean NOT NULL,
-    reference          text COLLATE "C",
-    transaction_id     text COLLATE "C",
-    step               text,
-    item               text,
-    role               text,
-    PRIMARY KEY (event_number, account_id)
-);
-
-CREATE INDEX ON postings (account_id);
-CREATE INDEX ON postings (transaction_id, ledger) WHERE transaction_id IS NOT NULL;
--- Few postings are backdated. The view `calendar` looks up the earliest.
-CREATE INDEX ON postings (ledger, effective_at) WHERE effective_at < booked_at;
 
 -- The publisher's position.
 
@@ -148,6 +126,39 @@ CREATE TABLE account_names (
     account_id text COLLATE "C" PRIMARY KEY,
     name       text
 );
+
+-- The debit and the credit of each transfer that has moved money. `--verify` compares them with `Posting::of`.
+--
+-- The WHERE clause must stay outside the UNION ALL. PostgreSQL pushes a join condition down to the indexes of
+-- `transfers` only if the branches have no WHERE clause of their own.
+
+CREATE VIEW postings AS
+SELECT
+    event_number,
+    account_id,
+    signed_amount AS amount,
+    ledger,
+    code,
+    booked_at,
+    booked_at_ns,
+    effective_at,
+    effective_at_ns,
+    id AS transfer_id,
+    counter_account_id,
+    kind = 'refund' AS is_refund,
+    reference,
+    transaction_id,
+    step,
+    item,
+    role
+FROM (
+    SELECT *, debit_account_id AS account_id, credit_account_id AS counter_account_id, -amount AS signed_amount
+    FROM transfers
+    UNION ALL
+    SELECT *, credit_account_id, debit_account_id, amount
+    FROM transfers
+) AS sides
+WHERE kind IN ('transfer', 'post', 'refund') AND amount > 0;
 
 -- Accounts and postings with their names, days and units.
 
@@ -303,12 +314,22 @@ WHERE kind = 'hold'
     AND NOT EXISTS (SELECT FROM expiries WHERE expiries.pending_id = holds.id);
 
 -- Current balances.
+--
+-- The posted sums read `transfers` directly, because PostgreSQL can't estimate the number of accounts in `postings`.
+-- Each side has its own scan, so that a query for one account can use the indexes.
 
 CREATE VIEW balances AS
-WITH posted AS (
-    SELECT ledger, account_id, sum(greatest(-amount, 0)) AS debits, sum(greatest(amount, 0)) AS credits
-    FROM postings
-    GROUP BY ledger, account_id
+WITH posted_debits AS (
+    SELECT ledger, debit_account_id AS account_id, sum(amount) AS amount
+    FROM transfers
+    WHERE kind IN ('transfer', 'post', 'refund')
+    GROUP BY ledger, debit_account_id
+),
+posted_credits AS (
+    SELECT ledger, credit_account_id AS account_id, sum(amount) AS amount
+    FROM transfers
+    WHERE kind IN ('transfer', 'post', 'refund')
+    GROUP BY ledger, credit_account_id
 ),
 pending_debits AS (
     SELECT ledger, debit_account_id AS account_id, sum(amount) AS amount
@@ -322,13 +343,14 @@ pending_credits AS (
 )
 SELECT
     account_details.*,
-    coalesce(posted.debits, 0) AS debits_posted,
-    coalesce(posted.credits, 0) AS credits_posted,
+    coalesce(posted_debits.amount, 0) AS debits_posted,
+    coalesce(posted_credits.amount, 0) AS credits_posted,
     coalesce(pending_debits.amount, 0) AS debits_pending,
     coalesce(pending_credits.amount, 0) AS credits_pending,
-    coalesce(posted.credits - posted.debits, 0) AS balance
+    coalesce(posted_credits.amount, 0) - coalesce(posted_debits.amount, 0) AS balance
 FROM account_details
-LEFT JOIN posted USING (ledger, account_id)
+LEFT JOIN posted_debits USING (ledger, account_id)
+LEFT JOIN posted_credits USING (ledger, account_id)
 LEFT JOIN pending_debits USING (ledger, account_id)
 LEFT JOIN pending_credits USING (ledger, account_id);
 
@@ -433,21 +455,32 @@ FROM running_totals
 JOIN account_details USING (ledger, account_id)
 JOIN calendar ON calendar.ledger = account_details.ledger AND from_day <= day AND day < until_day;
 
--- Turnover.
+-- Turnover. Each transfer counts once, so the view reads `transfers` directly, with the condition of `postings`.
 
 CREATE VIEW turnover AS
+WITH daily_sums AS (
+    SELECT
+        ledger,
+        (booked_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS booked_day,
+        (effective_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS effective_day,
+        code,
+        coalesce(sum(amount) FILTER (WHERE kind <> 'refund'), 0) AS amount,
+        coalesce(sum(amount) FILTER (WHERE kind = 'refund'), 0) AS refunded
+    FROM transfers
+    WHERE kind IN ('transfer', 'post', 'refund') AND amount > 0
+    GROUP BY ledger, booked_day, effective_day, code
+)
 SELECT
     ledger,
     booked_day,
     effective_day,
     code,
-    code_name,
+    coalesce(transfer_codes.name, code::text) AS code_name,
     currency,
-    unit,
-    sum(greatest(amount, 0)) AS amount,
-    sum(greatest(-amount, 0)) AS refunded,
-    sum(amount) AS net_amount
-FROM posting_details
--- Each transfer counts once, on the payee's side: that is the credit of a payment, and the debit of a refund.
-WHERE CASE WHEN is_refund THEN amount < 0 ELSE amount > 0 END
-GROUP BY ledger, booked_day, effective_day, code, code_name, currency, unit;
+    coalesce(('1e-' || decimals)::numeric, 1) AS unit,
+    amount,
+    refunded,
+    amount - refunded AS net_amount
+FROM daily_sums
+LEFT JOIN transfer_codes USING (code)
+LEFT JOIN ledgers USING (ledger);

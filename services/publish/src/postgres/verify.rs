@@ -21,7 +21,7 @@ use super::{
     Options,
     books::{AccountCursor, Books, history_changed},
     database::{Database, State},
-    rows::{self, ACCOUNTS, BALANCES, EVENT_TABLES, KeyType, Row, Rows, Table, Value},
+    rows::{self, ACCOUNTS, BALANCES, EVENT_TABLES, KeyType, POSTINGS, Row, Rows, Table, Value},
 };
 use crate::source::{ALL_LEDGERS, describe_ledger};
 
@@ -104,7 +104,7 @@ impl Verifier<'_> {
         }
     }
 
-    /// Compares the tables of events with the cluster's events up to `last`.
+    /// Compares the tables of events and the view `postings` with the cluster's events up to `last`.
     async fn compare_events(&mut self, last: Cursor) -> Result<(), Failure> {
         if self.books.last_event_until(last).await? != last {
             return Err(history_changed(format!("event {last}")));
@@ -113,6 +113,7 @@ impl Verifier<'_> {
         for table in EVENT_TABLES {
             comparisons.push(Comparison::open(self.database, table).await?);
         }
+        let mut postings = Comparison::open(self.database, &POSTINGS).await?;
 
         let end = last.next_number();
         let bar = progress::bar("comparing events", end);
@@ -124,6 +125,7 @@ impl Verifier<'_> {
             for (comparison, expected) in comparisons.iter_mut().zip(rows::of_events(&page.events)) {
                 comparison.expect(expected.rows).await?;
             }
+            postings.expect(rows::postings(&page.events)).await?;
             for account in page.events.iter().flat_map(|event| [&event.debit_account, &event.credit_account]) {
                 let was_listed = self.balances.insert(account.id, account.balances()).is_some();
                 if !was_listed {
@@ -139,6 +141,7 @@ impl Verifier<'_> {
         for comparison in comparisons {
             self.differences_count += comparison.finish().await?;
         }
+        self.differences_count += postings.finish().await?;
         Ok(())
     }
 
