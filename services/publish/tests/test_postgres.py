@@ -689,6 +689,22 @@ class ExactlyOnce(Case):
             self.assertIn("sink failed", books.copy(url=books.url(port=proxy.port, sslmode="disable")))
             self.assert_balances_are_the_ledgers()
 
+    def test_a_page_that_was_read_ahead_is_copied_once_after_a_failed_commit(self):
+        def break_connection():
+            raise ConnectionResetError
+
+        books = self.open_shop()
+        books.copy()
+        proxy = books.enter_context(Proxy())
+        backlog = 5000  # three pages
+        for number, message in enumerate(("request", "response")):
+            first_id = 1 + number * backlog
+            books.create("transfers", [transfer(id, 1) for id in range(first_id, first_id + backlog)])
+            proxy.before(message, rb"COPY transfers.*COMMIT", break_connection)
+            self.assertIn("sink failed", books.copy(url=books.url(port=proxy.port, sslmode="disable")))
+        self.assertEqual(books.count("transfers"), 2 * backlog)
+        books.verify()
+
     def test_a_full_disk_is_waited_out(self):
         books = self.open_shop()
         books.copy()

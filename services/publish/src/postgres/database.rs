@@ -8,7 +8,6 @@
 use std::{fmt, pin::pin, str::FromStr, time::Duration};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use bytes::Bytes;
 use futures_util::SinkExt as _;
 use jangbu_client::{Account, AccountId, Cursor};
 use jangbu_program::{Failure, failure::Kind, names::Names};
@@ -19,7 +18,7 @@ use tokio_postgres::{
 
 use super::{
     books::AccountCursor,
-    rows::{self, EVENT_TABLES, Row, Rows},
+    rows::{self, EVENT_TABLES, EncodedRows, Row},
 };
 use crate::source::{ALL_LEDGERS, describe_ledger};
 
@@ -342,20 +341,20 @@ impl Database {
         self.run("COMMIT").await.map(drop)
     }
 
-    pub(super) async fn insert(&self, Rows { table, rows }: Rows) -> Result<(), Failure> {
-        if rows.is_empty() {
+    pub(super) async fn insert(&self, EncodedRows { table, text }: &EncodedRows) -> Result<(), Failure> {
+        if text.is_empty() {
             return Ok(());
         }
         let statement = format!("COPY {} ({}) FROM STDIN", table.name, table.columns);
         let mut sink = pin!(self.client.copy_in(&statement).await.map_err(failure)?);
-        sink.send(Bytes::from(rows::copy_text(&rows))).await.map_err(failure)?;
+        sink.send(text.clone()).await.map_err(failure)?;
         sink.finish().await.map(drop).map_err(failure)
     }
 
     pub(super) async fn replace_names(&self, names: &Names, ledger: u32) -> Result<(), Failure> {
         for rows in rows::of_names(&self.own_names(names, ledger).await?) {
             self.run(&format!("DELETE FROM {}", rows.table.name)).await?;
-            self.insert(rows).await?;
+            self.insert(&rows.encode()).await?;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use jangbu_client::{Account, AccountFlags, AccountId, Balances, ChangeEvent, EventKind, TransferFlags};
 use jangbu_program::{names::Names, posting::Posting, text::timestamp_text};
 
@@ -46,6 +47,16 @@ impl Rows {
     fn new(table: &'static Table, rows: impl IntoIterator<Item = Row>) -> Rows {
         Rows { table, rows: rows.into_iter().collect() }
     }
+
+    pub(super) fn encode(self) -> EncodedRows {
+        EncodedRows { table: self.table, text: Bytes::from(copy_text(&self.rows)) }
+    }
+}
+
+/// Some rows of one table, in the text format of `COPY`.
+pub(super) struct EncodedRows {
+    pub(super) table: &'static Table,
+    pub(super) text: Bytes,
 }
 
 /// The tables whose rows come from events.
@@ -290,7 +301,7 @@ fn time(nanoseconds: u64) -> Value {
 }
 
 /// Encodes rows in the text format of `COPY`.
-pub(super) fn copy_text(rows: &[Row]) -> Vec<u8> {
+fn copy_text(rows: &[Row]) -> Vec<u8> {
     let mut text = Vec::new();
     for row in rows {
         for (index, value) in row.iter().enumerate() {

@@ -1,15 +1,18 @@
 //! The loop that keeps a copy current: reads a page of events and the new accounts, and commits them with the position.
 //!
+//! While the copy is behind, the next page is read and encoded while PostgreSQL writes the current one.
+//!
 //! Invariants
 //! * A commit ends between two chains, and the copy then has both accounts of each of its events.
 //! * Each session begins at the stored position. So neither a commit of unknown outcome nor a restored database makes
 //!   a duplicate or a gap.
-//! * One page of events and one page of accounts are in memory.
+//! * At most two pages of events and one page of accounts are in memory. A failed commit discards all of them.
 //! * A session touches the copy only after this publisher's earlier sessions have ended, so sessions don't pile up.
 
 use std::time::{Duration, Instant};
 
-use jangbu_client::{ChangeEvent, ChangeEvents, Cursor};
+use futures_util::{FutureExt as _, future::try_join};
+use jangbu_client::{ChangeEvents, Cursor, EventStream};
 use jangbu_program::{
     Failure,
     backoff::Backoff,
@@ -17,14 +20,17 @@ use jangbu_program::{
     names::Names,
     postgres::{Role, Servers},
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 use tracing::{info, warn};
 
 use super::{
     Options,
     books::{AccountCursor, AccountPage, Books},
     database::{Database, Position},
-    rows,
+    rows::{self, EncodedRows, Rows},
 };
 use crate::{
     metrics::Metrics,
@@ -67,9 +73,9 @@ pub(super) async fn run(
         .with_application_name(format!("jangbu-publish {:016x}", rand::random::<u64>()))
         .with_statement_timeout(options.sink_timeout.saturating_add(STATEMENT_GRACE));
     let backoff = metrics.backoff("sink");
-    let mut writer = Writer { books, names, options, rewind_to: options.rewind_to, backoff, metrics };
+    let mut writer = Writer { ledger, names, options, rewind_to: options.rewind_to, backoff, metrics };
     loop {
-        match writer.run_session(&servers).await {
+        match writer.run_session(&mut books, &servers).await {
             Err(failure) if failure.kind == Kind::Unavailable => writer.backoff.failed(&failure.message).await,
             ended => return ended,
         }
@@ -77,7 +83,7 @@ pub(super) async fn run(
 }
 
 struct Writer<'a> {
-    books: Books,
+    ledger: u32,
     names: Option<Names>,
     options: &'a Options,
     /// `--rewind-to` is forgotten at the first commit, because it was meant for a restore before this start.
@@ -93,21 +99,51 @@ struct Session {
     has_written_names: bool,
 }
 
+/// A page of events that ends between two chains, and is ready to be written.
+struct EventPage {
+    rows: [EncodedRows; 2],
+    events_count: usize,
+    /// The timestamp of the newest account that an event names, or 0 if there is no event.
+    account_timestamp_max: u64,
+    /// The next page begins after this cursor.
+    cursor: Cursor,
+    has_more: bool,
+    read_at: Instant,
+}
+
+impl EventPage {
+    /// Waits for the next page of a stream that is at `cursor`, and encodes its rows.
+    async fn read(books: &mut Books, stream: &mut EventStream, cursor: Cursor) -> Result<EventPage, Failure> {
+        // The box keeps the client's deeply nested future out of the writer's future.
+        let ChangeEvents { events, cursor, has_more } = Box::pin(books.events(stream, cursor)).await?;
+        let read_at = Instant::now();
+        let events_count = events.len();
+        let accounts = events.iter().flat_map(|event| [&event.debit_account, &event.credit_account]);
+        let account_timestamp_max = accounts.map(|account| account.timestamp).max().unwrap_or(0);
+
+        // On this thread, encoding would delay the statements of the commit in progress.
+        let encoding = spawn_blocking(move || rows::of_events(&events).map(Rows::encode));
+        let rows = encoding.await.expect("encoding rows doesn't panic");
+        Ok(EventPage { rows, events_count, account_timestamp_max, cursor, has_more, read_at })
+    }
+}
+
 /// What one transaction adds to the copy.
 struct Batch<'a> {
     accounts: &'a AccountPage,
-    events: &'a [ChangeEvent],
+    event_rows: &'a [EncodedRows],
+    events_count: usize,
     cursor: Cursor,
     /// When the events were read, if the batch leaves out no event or account that the cluster had then.
     caught_up_at: Option<Instant>,
 }
 
 impl Writer<'_> {
-    async fn run_session(&mut self, servers: &Servers) -> Result<(), Failure> {
+    async fn run_session(&mut self, books: &mut Books, servers: &Servers) -> Result<(), Failure> {
         let mut session = self.open(servers).await?;
         loop {
-            match self.follow(&mut session).await {
-                Err(changed) if changed.kind == Kind::Conflict => self.rewind(&mut session, changed).await?,
+            match self.follow(books, &mut session).await {
+                Err(changed) if changed.kind == Kind::Conflict => self.rewind(books, &mut session, changed).await?,
                 ended => return ended,
             }
         }
@@ -126,10 +162,10 @@ impl Writer<'_> {
         }
         let position = match in_time(self.options, database.state()).await? {
             Some(state) => {
-                state.check_ledger(self.books.ledger)?;
+                state.check_ledger(self.ledger)?;
                 state.position
             }
-            None => in_time(self.options, database.create(self.books.ledger, self.options.allow_subscribers)).await?,
+            None => in_time(self.options, database.create(self.ledger, self.options.allow_subscribers)).await?,
         };
         if let Some(publications) = in_time(self.options, database.publications()).await? {
             warn!(%publications, "the copy's tables are published: a subscribing PostgreSQL stops unless it has them");
@@ -157,7 +193,7 @@ impl Writer<'_> {
         info!(process_id, "another session has this copy's lock; waiting to take over");
         while !in_time(self.options, database.try_lock()).await? {
             if let Some(state) = in_time(self.options, database.state()).await? {
-                state.check_ledger(self.books.ledger)?;
+                state.check_ledger(self.ledger)?;
                 if let Some(caught_up_at) = state.age.and_then(|age| Instant::now().checked_sub(age)) {
                     self.metrics.caught_up(caught_up_at);
                 }
@@ -169,58 +205,66 @@ impl Writer<'_> {
     }
 
     /// Copies page after page. Fails with `Kind::Conflict` if the cluster's history has changed.
-    async fn follow(&mut self, session: &mut Session) -> Result<(), Failure> {
-        let mut stream = self.books.follow(session.position.event);
+    async fn follow(&mut self, books: &mut Books, session: &mut Session) -> Result<(), Failure> {
+        let mut stream = books.follow(session.position.event);
         let mut reported_at = Instant::now();
         let mut accounts_due_at = Instant::now();
+        let mut page = EventPage::read(books, &mut stream, session.position.event).await?;
         loop {
-            let cursor = session.position.event;
-            let page = self.books.events(&mut stream, cursor).await?;
-            let read_at = Instant::now();
+            let EventPage { events_count, cursor, has_more, read_at, .. } = page;
 
             // The accounts are read after the events, and so include the accounts of these events.
             let reads_accounts = read_at >= accounts_due_at || self.needs_accounts(&page, session.position.account);
             let accounts = if reads_accounts {
-                let accounts = self.last_account_page(session).await?;
+                let accounts = self.last_account_page(books, session).await?;
                 accounts_due_at = Instant::now() + ACCOUNTS_INTERVAL;
                 accounts
             } else {
                 AccountPage { accounts: Vec::new(), cursor: session.position.account, has_more: false }
             };
-            let caught_up_at = (reads_accounts && !page.has_more).then_some(read_at);
-            let batch = Batch { accounts: &accounts, events: &page.events, cursor: page.cursor, caught_up_at };
-            in_time(self.options, self.commit(session, batch)).await?;
+            let caught_up_at = (reads_accounts && !has_more).then_some(read_at);
+            let batch = Batch { accounts: &accounts, event_rows: &page.rows, events_count, cursor, caught_up_at };
 
-            if !page.has_more {
+            if has_more {
+                // A failed commit cancels the read. A failed read must not cancel the commit, because a rewind reuses
+                // the session and its position.
+                let commit = in_time(self.options, self.commit(session, batch));
+                let read = EventPage::read(books, &mut stream, cursor).map(Ok::<_, Failure>);
+                let ((), next_page) = try_join(commit, read).await?;
+                page = next_page?;
+                if reported_at.elapsed() >= PROGRESS_INTERVAL {
+                    info!(%cursor, "catching up");
+                    reported_at = Instant::now();
+                }
+            } else {
+                in_time(self.options, self.commit(session, batch)).await?;
                 self.metrics.caught_up(read_at);
                 if self.options.once {
-                    info!(cursor = %page.cursor, "caught up");
+                    info!(%cursor, "caught up");
                     return Ok(());
                 }
                 sleep(COMMIT_INTERVAL.saturating_sub(read_at.elapsed())).await;
-            } else if reported_at.elapsed() >= PROGRESS_INTERVAL {
-                info!(cursor = %page.cursor, "catching up");
-                reported_at = Instant::now();
+                page = EventPage::read(books, &mut stream, cursor).await?;
             }
         }
     }
 
     /// Returns whether the accounts after `copied` are read with this page, without waiting for `ACCOUNTS_INTERVAL`.
-    fn needs_accounts(&self, page: &ChangeEvents, copied: AccountCursor) -> bool {
-        let mut named = page.events.iter().flat_map(|event| [&event.debit_account, &event.credit_account]);
-        let names_new_account = named.any(|account| account.timestamp > copied.timestamp);
+    fn needs_accounts(&self, page: &EventPage, copied: AccountCursor) -> bool {
+        let names_new_account = page.account_timestamp_max > copied.timestamp;
         let is_last_page = self.options.once && !page.has_more;
-        self.books.ledger == ALL_LEDGERS || names_new_account || is_last_page
+        self.ledger == ALL_LEDGERS || names_new_account || is_last_page
     }
 
     /// Reads the new accounts. Commits each page but the last, which it returns.
-    async fn last_account_page(&mut self, session: &mut Session) -> Result<AccountPage, Failure> {
+    async fn last_account_page(&mut self, books: &mut Books, session: &mut Session) -> Result<AccountPage, Failure> {
         loop {
-            let accounts = self.books.accounts_after(session.position.account).await?;
+            let accounts = books.accounts_after(session.position.account).await?;
             if !accounts.has_more {
                 return Ok(accounts);
             }
-            let batch = Batch { accounts: &accounts, events: &[], cursor: session.position.event, caught_up_at: None };
+            let cursor = session.position.event;
+            let batch = Batch { accounts: &accounts, event_rows: &[], events_count: 0, cursor, caught_up_at: None };
             in_time(self.options, self.commit(session, batch)).await?;
         }
     }
@@ -229,18 +273,17 @@ impl Writer<'_> {
         let database = &session.database;
         let accounts = &batch.accounts.accounts;
         let position = Position { event: batch.cursor, account: batch.accounts.cursor };
-        let event_rows = rows::of_events(batch.events);
 
         database.begin(session.position, position).await?;
-        database.insert(rows::of_accounts(accounts)).await?;
-        for rows in event_rows {
+        database.insert(&rows::of_accounts(accounts).encode()).await?;
+        for rows in batch.event_rows {
             database.insert(rows).await?;
         }
         if let Some(names) = &self.names {
             // A copy of one ledger gets the name of an account only together with the account.
             let adds_named_account = accounts.iter().any(|account| names.accounts.contains_key(&account.id.0));
             if adds_named_account || !session.has_written_names {
-                database.replace_names(names, self.books.ledger).await?;
+                database.replace_names(names, self.ledger).await?;
             }
         }
         if let Some(caught_up_at) = batch.caught_up_at {
@@ -252,20 +295,20 @@ impl Writer<'_> {
         session.has_written_names = true;
         self.rewind_to = None;
         self.backoff.succeeded();
-        self.metrics.events.inc_by(batch.events.len() as u64);
+        self.metrics.events.inc_by(batch.events_count as u64);
         Ok(())
     }
 
     /// Rewinds the copy to `--rewind-to`. Without that option, or if its event isn't in both histories, fails with
     /// `changed` and advice.
-    async fn rewind(&mut self, session: &mut Session, mut changed: Failure) -> Result<(), Failure> {
+    async fn rewind(&mut self, books: &mut Books, session: &mut Session, mut changed: Failure) -> Result<(), Failure> {
         let from = session.position;
         if let Some(cursor) = self.rewind_to {
-            let objection = match self.common_event(session, cursor).await? {
+            let objection = match self.common_event(books, session, cursor).await? {
                 None => "is not an event of both the cluster and the copy",
-                Some(event) if self.books.is_within_chain(event).await? => "would leave half of a chain in the copy",
+                Some(event) if books.is_within_chain(event).await? => "would leave half of a chain in the copy",
                 Some(event) => {
-                    let to = Position { event, account: self.last_common_account(session).await? };
+                    let to = Position { event, account: self.last_common_account(books, session).await? };
                     warn!(from = %from.event, to = %to.event, "the history has changed: rewinding");
                     // This has no time limit, because it may delete any number of rows.
                     session.database.rewind(from, to).await?;
@@ -277,8 +320,8 @@ impl Writer<'_> {
             changed.message += &format!("; --rewind-to {cursor} {objection}");
         }
 
-        let last = self.books.last_event_until(from.event).await?;
-        let remedy = match self.common_event(session, last).await? {
+        let last = books.last_event_until(from.event).await?;
+        let remedy = match self.common_event(books, session, last).await? {
             Some(Cursor::START) => format!("--rewind-to {last}, which deletes ALL events of the copy"),
             Some(_) => format!("--rewind-to {last}"),
             None => format!("--rewind-to the last event that cluster and copy both have; {last} is not common"),
@@ -289,21 +332,26 @@ impl Writer<'_> {
     /// Returns the copy's last event up to `cursor`, if the copy and the cluster have the same history that far.
     ///
     /// That event is `cursor` itself, except in a copy of one ledger, which lacks the events of the others.
-    async fn common_event(&mut self, session: &Session, cursor: Cursor) -> Result<Option<Cursor>, Failure> {
+    async fn common_event(
+        &self,
+        books: &mut Books,
+        session: &Session,
+        cursor: Cursor,
+    ) -> Result<Option<Cursor>, Failure> {
         let copied = in_time(self.options, session.database.last_event_until(cursor)).await?;
         let may_be_of_other_ledger =
-            self.books.ledger != ALL_LEDGERS && cursor.next_number() <= session.position.event.next_number();
+            self.ledger != ALL_LEDGERS && cursor.next_number() <= session.position.event.next_number();
         let is_common = (copied == cursor || may_be_of_other_ledger)
-            && self.books.last_event_until(cursor).await? == cursor
-            && self.books.last_event_until(copied).await? == copied;
+            && books.last_event_until(cursor).await? == cursor
+            && books.last_event_until(copied).await? == copied;
         Ok(is_common.then_some(copied))
     }
 
     /// Returns the newest account that both the cluster and the copy have.
-    async fn last_common_account(&mut self, session: &Session) -> Result<AccountCursor, Failure> {
+    async fn last_common_account(&self, books: &mut Books, session: &Session) -> Result<AccountCursor, Failure> {
         let mut timestamp_max = session.position.account.timestamp;
         loop {
-            let accounts = self.books.accounts_until(timestamp_max).await?;
+            let accounts = books.accounts_until(timestamp_max).await?;
             let Some(oldest) = accounts.last() else { return Ok(AccountCursor::START) };
             if let Some(common) = in_time(self.options, session.database.newest_account_among(&accounts)).await? {
                 return Ok(common);
