@@ -199,7 +199,7 @@ async fn submit(client: &NodeClient, operation: wire::Operation, Packed { record
     let mut replies = client.ledger().submit(stream::iter([request])).await.expect("the stream opens").into_inner();
     match replies.next().await.expect("a response").expect("a response").outcome.expect("an outcome") {
         wire::submit_reply::Outcome::Failure(failure) => Some(failure.reason),
-        wire::submit_reply::Outcome::Applied(_) => None,
+        wire::submit_reply::Outcome::Applied(_) | wire::submit_reply::Outcome::Steps(_) => None,
     }
 }
 
@@ -325,7 +325,7 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
     exits(SUCCESS, &cluster, &[&as_admin[..], &["token", "revoke", "shop"]].concat());
     let refused = until("the stream is told", async || match pay().await {
         wire::submit_reply::Outcome::Failure(failure) => Some(failure),
-        wire::submit_reply::Outcome::Applied(_) => None,
+        wire::submit_reply::Outcome::Applied(_) | wire::submit_reply::Outcome::Steps(_) => None,
     })
     .await;
     assert_eq!(refused.reason, reason::IDENTITY_REVOKED);

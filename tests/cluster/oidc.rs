@@ -132,7 +132,7 @@ async fn open_stream(client: &NodeClient) -> impl AsyncFnMut() -> Result<(), Str
         let operation = wire::Operation::CreateTransfers as i32;
         requests.send(wire::SubmitRequest { operation, records, texts, ..Default::default() }).await.unwrap();
         match replies.next().await.unwrap().unwrap().outcome.unwrap() {
-            Outcome::Applied(_) => Ok(()),
+            Outcome::Applied(_) | Outcome::Steps(_) => Ok(()),
             Outcome::Failure(failure) => Err(failure.reason),
         }
     }

@@ -50,6 +50,7 @@ async fn a_stream_stays_open_while_the_leader_is_killed_and_each_request_is_answ
                 }
                 (applied_count < 100).then(|| new_batch(&history))
             }
+            Outcome::Steps(_) => unreachable!("no steps were sent"),
             Outcome::Failure(failure) => {
                 let passing = [Code::Unavailable as i32, Code::DeadlineExceeded as i32];
                 assert!(passing.contains(&failure.code), "{failure:?}");
@@ -77,7 +78,7 @@ fn new_batch(history: &History) -> Vec<Transfer> {
 
 fn request(tag: u64, batch: &[Transfer]) -> SubmitRequest {
     let Packed { records, texts } = Packed::of_transfers(batch);
-    SubmitRequest { tag, operation: Operation::CreateTransfers.into(), records, texts, deadline_ms: 3_000 }
+    SubmitRequest { tag, operation: Operation::CreateTransfers.into(), records, texts, deadline_ms: 3_000, steps: None }
 }
 
 fn record(history: &History, batch: &[Transfer], applied: &Applied) {

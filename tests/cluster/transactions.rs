@@ -7,8 +7,9 @@ use std::{
 
 use futures_util::future::join_all;
 use jangbu_client::{
-    Account, AccountFlags, AccountId, Amount, Client, ClientConfig, Item, ItemAmount, Portion, RefundItem, Selection,
-    Source, Split, StepError, StepResult, StepStatus, Transaction, TransactionState, Transactions,
+    Account, AccountFlags, AccountId, Action, Amount, Client, ClientConfig, Item, ItemAmount, Portion, RefundItem,
+    Selection, Source, Split, Step, StepError, StepResult, StepStatus, Transaction, TransactionState, Transactions,
+    item_amounts,
 };
 use jangbu_tests::{Cluster, DEADLINE, Settings, jangbu, replicas_agree, until};
 use serde_json::{Value, json};
@@ -89,7 +90,7 @@ async fn a_caller_that_repeats_its_steps_after_a_crash_learns_the_truth() {
     let orders = client.transactions(LEDGER);
     let new_wallet = AccountId(6);
 
-    let paid = orders.pay("paid", [fare(600)]).await.unwrap();
+    let paid = orders.with_legs().pay("paid", [fare(600)]).await.unwrap();
     orders.hold("expiring", [fare(100)], 1).await.unwrap();
     refusal(orders.pay("forgotten", [fare(2_000)]).await);
     refusal(orders.with_attempt(2).pay("forgotten", [fare(2_000)]).await);
@@ -102,7 +103,7 @@ async fn a_caller_that_repeats_its_steps_after_a_crash_learns_the_truth() {
 
     // The promo account is empty now, so the retry lists other sources.
     let without_promo = Item { sources: vec![Source::new(WALLET)], ..fare(600) };
-    let repeated = orders.pay("paid", [without_promo]).await;
+    let repeated = orders.with_legs().pay("paid", [without_promo]).await;
     assert!(matches!(&repeated, Err(StepError::AlreadyBooked(result)) if result.legs == paid.legs), "{repeated:?}");
 
     // The retry of a hold that has expired is not a success.
@@ -144,7 +145,8 @@ async fn steps_that_are_sent_twice_while_the_leader_is_killed_are_booked_once() 
 
     let (mut cluster, client) = start(3, 1_000_000).await;
     let leader = cluster.leader().await;
-    let callers = [leader, cluster.other_than(&[leader])].map(|node| connect(&cluster, node).transactions(LEDGER));
+    let nodes = [leader, cluster.other_than(&[leader])];
+    let callers = nodes.map(|node| connect(&cluster, node).transactions(LEDGER).with_legs());
     let fee = Split { account_id: FEES, code: 2, portion: Portion::Share { numerator: 1, denominator: 10 } };
     let tip = Item { name: "tip".parse().unwrap(), ..fare(30) };
     let captured = Selection::Listed(vec![Item { splits: vec![fee], ..fare(220) }, tip]);
@@ -171,6 +173,60 @@ async fn steps_that_are_sent_twice_while_the_leader_is_killed_are_booked_once() 
     cluster.node_mut(leader).start();
     cluster.until_serving().await;
     replicas_agree(&cluster).await;
+}
+
+/// Books a step or a group whose steps each have a fare of `amount`, and checks that the results belong to these steps.
+async fn book_fares(client: &Client, steps: &[Step], amount: u128) {
+    let results = client.create_steps(steps).await.unwrap();
+    assert_eq!(results.len(), steps.len());
+    for (step, result) in steps.iter().zip(results) {
+        assert!(matches!(result.status, StepStatus::Created | StepStatus::Exists), "{result:?}");
+        assert!(result.booked, "{result:?}");
+        assert_eq!(result.items, [(fare(amount).name, Amount(amount))]);
+        if step.include_legs {
+            assert_eq!(item_amounts(&result.legs), result.items);
+            assert_eq!(result.legs[0].text.leg().unwrap().transaction_id, step.transaction_id);
+        } else {
+            assert!(result.legs.is_empty(), "{result:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_steps_through_a_follower_get_their_own_amounts_and_legs_only_on_request() {
+    const CALLERS: u128 = 24;
+
+    let (mut cluster, _) = start(3, 1_000_000).await;
+    let leader = cluster.leader().await;
+    let client = connect(&cluster, cluster.other_than(&[leader]));
+
+    // Each caller has its own amount, so that swapped results are detected.
+    let run_caller = async |amount: u128, include_legs: bool| {
+        let step = |name: &str, action: Action| {
+            let id = format!("{name}-{amount}").parse().unwrap();
+            Step { include_legs, ..Step::new(LEDGER, id, action) }
+        };
+        let hold = Action::Hold { items: vec![fare(amount)], timeout: 0 };
+        let replace_hold = vec![
+            Step { linked: true, ..step("first", Action::Void) },
+            Step { include_legs: !include_legs, ..step("second", hold.clone()) },
+        ];
+        let capture = step("second", Action::Capture { items: Selection::All });
+        let mut calls = vec![vec![step("first", hold)], replace_hold, vec![capture]];
+
+        // The callers pay at different points, so that different kinds of steps are concurrent.
+        let payment = step("order", Action::Pay { items: vec![fare(amount)] });
+        calls.insert(amount as usize % 3, vec![payment]);
+        for steps in &calls {
+            book_fares(&client, steps, amount).await;
+        }
+    };
+    join_all((1..=CALLERS).map(|amount| run_caller(amount, amount <= CALLERS / 2))).await;
+    // Each step is repeated with the opposite choice of legs.
+    join_all((1..=CALLERS).map(|amount| run_caller(amount, amount > CALLERS / 2))).await;
+
+    let fares: u128 = (1..=CALLERS).sum();
+    assert_eq!(available(&client, &[DRIVER]).await, [2 * fares]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -245,7 +301,7 @@ async fn effective_balances_include_backdated_legs_until_their_period_is_closed(
     let orders = client.transactions(LEDGER);
     let before_accounts = client.lookup_accounts(&[BANK]).await.unwrap().value[0].timestamp - 1;
     // The period ends between the two legs of this payment, which are both effective with the first.
-    let end = orders.pay("ride", [fare(600)]).await.unwrap().legs[0].timestamp;
+    let end = orders.with_legs().pay("ride", [fare(600)]).await.unwrap().legs[0].timestamp;
 
     shows(&cluster, SUCCESS, "account create --id 6 --code 1 --reference newcomer", "created");
     let pay = |id: &str, amount: u32, at: u64| {

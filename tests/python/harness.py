@@ -219,6 +219,7 @@ class World(contextlib.ExitStack):
         item = dict(name="fare", amount="100", code=1, sources=[dict(account_id=str(payer))], to=str(payee))
         item["splits"] = [dict(account_id=str(account), code=1, share="1/10") for account in splits]
         steps = [dict(ledger=ledger, transaction_id=f"order-{n}", step="pay", items=[item]) for n in range(count)]
+        steps[0]["include_legs"] = True
 
         reply = self.call_api("POST", "/v1/transactions", dict(steps=steps), token="orders.token")
         assert reply["refused_count"] == 0, reply

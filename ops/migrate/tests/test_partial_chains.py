@@ -51,7 +51,8 @@ class PartialChains(unittest.TestCase):
         for ledger in ledgers:
             item = dict(amount="1", code=1, sources=[dict(account_id=PAYER[ledger])], to=PAYEE[ledger])
             order = f"order-{next(self.ids)}"
-            steps.append(dict(ledger=ledger, transaction_id=order, step="pay", items=[item], linked=True))
+            payment = dict(ledger=ledger, transaction_id=order, step="pay", items=[item])
+            steps.append(payment | dict(linked=True, include_legs=True))
         del steps[-1]["linked"]
         return [result["legs"][0] for result in self.post("/v1/transactions", steps=steps)]
 

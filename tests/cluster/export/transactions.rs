@@ -3,7 +3,7 @@
 use jangbu_client::{Client, ClientConfig};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Action, Amount, Author, CreateTransferStatus, Item, ItemAmount, Portion,
-    RefundItem, Selection, Source, Split, Step, StepStatus, Text, Transfer, TransferFlags, TransferId, item_amounts,
+    RefundItem, Selection, Source, Split, Step, StepStatus, Text, Transfer, TransferFlags, TransferId,
 };
 use jangbu_tests::{Cluster, DEADLINE, until};
 
@@ -103,7 +103,7 @@ impl Written {
         let capture = self.step("open", Action::Capture { items: Selection::All });
         let rest = self.step("paid", refund("case-2", Selection::All));
         let results = client.create_steps(&[capture, rest]).await.unwrap();
-        let amounts = results.iter().flat_map(|result| item_amounts(&result.legs)).map(|(_, amount)| amount.0);
+        let amounts = results.iter().flat_map(|result| &result.items).map(|(_, amount)| amount.0);
         assert_eq!(Vec::from_iter(amounts), [2_000, 1_300]);
 
         let late = Step { effective_at: Some(PAST), ..self.payment("late") };
@@ -143,7 +143,7 @@ impl Written {
     }
 
     fn step(&self, transaction_id: &str, action: Action) -> Step {
-        Step::new(self.ledger, transaction_id.parse().unwrap(), action)
+        Step { include_legs: true, ..Step::new(self.ledger, transaction_id.parse().unwrap(), action) }
     }
 
     fn payment(&self, transaction_id: &str) -> Step {

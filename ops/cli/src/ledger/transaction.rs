@@ -12,7 +12,7 @@ use arguments::{CaptureArgs, HoldArgs, PayArgs, RefundArgs, StepArgs, Transactio
 use clap::Subcommand;
 use jangbu_client::{Client, StepError};
 use jangbu_cluster::connection::{self, GlobalOptions};
-use jangbu_ledger::{Name, Step, StepResult, Transaction, TransactionLookup, Transfer, item_amounts};
+use jangbu_ledger::{Name, Step, StepResult, Transaction, TransactionLookup, Transfer};
 use jangbu_program::{
     failure::{Failure, Kind},
     interruption, output,
@@ -88,6 +88,8 @@ impl Command {
                 return show(&client, transaction.ledger, &transaction.transaction_id, global).await;
             }
         };
+        // The command prints the legs.
+        let step = Step { include_legs: true, ..step };
         book(&global.client()?, &step, global).await
     }
 }
@@ -150,8 +152,8 @@ fn result_text(step: &Step, result: &StepResult) -> String {
     if let Some(state) = result.state {
         text += &format!("  the transaction is {}", state.name());
     }
-    if result.is_booked() {
-        let items = item_amounts(&result.legs).into_iter().map(|(name, amount)| [name.to_string(), amount.to_string()]);
+    if result.booked {
+        let items = result.items.iter().map(|(name, amount)| [name.to_string(), amount.to_string()]);
         text += &format!("\n\n{}\n\n{}", output::table(&["item", "amount"], items), legs_text(&result.legs));
     }
     text

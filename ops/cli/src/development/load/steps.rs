@@ -29,12 +29,12 @@ pub(super) fn item(payer: AccountId, payee: AccountId, amount: Amount) -> Item {
 /// Returns the payment of an item, with a split for each recipient.
 pub(super) fn order(ledger: u32, id: u128, item: Item, recipients: [AccountId; 2]) -> Step {
     let items = vec![with_splits(item, recipients)];
-    Step::new(ledger, transaction_id(id), Action::Pay { items })
+    step_with_legs(ledger, transaction_id(id), Action::Pay { items })
 }
 
 /// Returns a hold that never expires.
 pub(super) fn hold(ledger: u32, id: u128, item: Item) -> Step {
-    Step::new(ledger, transaction_id(id), Action::Hold { items: vec![item], timeout: 0 })
+    step_with_legs(ledger, transaction_id(id), Action::Hold { items: vec![item], timeout: 0 })
 }
 
 /// Returns the capture of a hold's whole amount, with a split for each recipient.
@@ -42,7 +42,7 @@ pub(super) fn capture(hold: &Step, recipients: [AccountId; 2]) -> Step {
     // An overloaded node prefers only captures without sources.
     let item = Item { sources: Vec::new(), ..hold.items()[0].clone() };
     let items = Selection::Listed(vec![with_splits(item, recipients)]);
-    Step::new(hold.ledger, hold.transaction_id.clone(), Action::Capture { items })
+    step_with_legs(hold.ledger, hold.transaction_id.clone(), Action::Capture { items })
 }
 
 /// Returns whether `legs` belong to a step from this module, and have the accounts and amounts that the step names.
@@ -61,6 +61,11 @@ pub(super) fn is_booked_as_sent(step: &Step, legs: &[Transfer]) -> bool {
             && split.portion == Portion::Amount(leg.amount)
     });
     step_matches && source_matches && splits_match && split_legs.len() == item.splits.len()
+}
+
+/// Returns a step that requests its legs, because the load verifies them and writes them to the ack log.
+fn step_with_legs(ledger: u32, transaction_id: Name, action: Action) -> Step {
+    Step { include_legs: true, ..Step::new(ledger, transaction_id, action) }
 }
 
 fn with_splits(item: Item, recipients: [AccountId; 2]) -> Item {
