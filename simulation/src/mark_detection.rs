@@ -101,6 +101,7 @@ pub fn in_history(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<MarkC
         marks::EXPIRY_CLOSE.times(count_posts_close_to_expiry(books)),
         marks::STEP_REPEATED
             .times(count_steps(history, |_, result| result.status == codes::step::EXISTS_WITH_DIFFERENT_BODY)),
+        marks::REPEATED_WITHOUT_LEGS.times(count_steps(history, is_repeat_without_legs)),
         marks::ATTEMPT_LATE
             .times(count_steps(history, |_, result| result.status == codes::step::ATTEMPT_ALREADY_REFUSED)),
         marks::ATTEMPT_BOOKED.times(count_steps(history, |step, result| step.attempt > 1 && result.status == CREATED)),
@@ -154,6 +155,10 @@ fn count_leader_changes_during_writes(history: &[Call], leaders_seen_ns: &[u64])
 
 fn is_unavailable_with(call: &Call, words: &str) -> bool {
     matches!(&call.answer, Answer::Unavailable(message) if message.contains(words))
+}
+
+fn is_repeat_without_legs(step: &Step, result: &StepResult) -> bool {
+    result.booked && result.status != CREATED && !step.include_legs
 }
 
 fn is_acknowledged_late(call: &Call) -> bool {

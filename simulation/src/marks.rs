@@ -173,6 +173,7 @@ marks! {
     NOTE_EXPIRED = "a paper note was expired" within 60;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
     STEP_REPEATED = "a step was repeated with another body" within 30;
+    REPEATED_WITHOUT_LEGS = "a booked step was repeated without requesting its legs" within 30;
     ATTEMPT_LATE = "a step came after the refusal of its attempt or a higher one" within 30;
     ATTEMPT_BOOKED = "a later attempt of a step was booked" within 30;
     VOID_OVERTOOK = "a payment or hold came after its void" within 30;

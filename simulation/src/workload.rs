@@ -256,13 +256,17 @@ pub struct Generator {
     client: u32,
     plan: ClientPlan,
     rng: Rng,
+    /// Decides which steps request their legs, independently of what the steps book.
+    legs_rng: Rng,
     workload: SharedWorkload,
     ids_count: u128,
 }
 
 impl Generator {
     pub fn new(client: u32, plan: ClientPlan, seed: u64, workload: SharedWorkload) -> Self {
-        Self { client, plan, rng: Rng::new(seed, &format!("client {client}")), workload, ids_count: 0 }
+        let rng = Rng::new(seed, &format!("client {client}"));
+        let legs_rng = Rng::new(seed, &format!("legs of client {client}"));
+        Self { client, plan, rng, legs_rng, workload, ids_count: 0 }
     }
 
     /// Draws the pause before the next request, in milliseconds.

@@ -45,6 +45,8 @@ pub struct WriteResult {
     timestamp: Unused,
     state: Unused,
     refusal: Unused,
+    booked: Unused,
+    items: Unused,
     legs: Unused,
 }
 
@@ -81,6 +83,7 @@ pub struct Step {
     pub id: String,
     pub attempt: u32,
     pub action: Action,
+    include_legs: Unused,
     ledger: Unused,
 }
 

@@ -72,7 +72,7 @@ impl History {
         let mut lines = text.lines();
         let first = lines.next().ok_or("the history is empty")?;
         let header: Header = serde_json::from_str(first).map_err(|error| format!("line 1: {error}"))?;
-        if header.format != "jangbu-history-1" {
+        if header.format != "jangbu-history-2" {
             return Err(format!("the format {} is unknown", header.format).into());
         }
 

@@ -45,7 +45,7 @@ fn read(time: Range<i64>, spent: u32) -> Value {
 /// Returns a history that creates the unlimited account 1 and wallet 7, tops the wallet up, and then has `calls`.
 fn file(calls: &[Value]) -> String {
     let setup = [
-        json!({ "format": "jangbu-history-1", "calls": calls.len() + 3 }),
+        json!({ "format": "jangbu-history-2", "calls": calls.len() + 3 }),
         call(0..1, "create_accounts", json!({ "id": "1" }), response("created")),
         call(0..1, "create_accounts", json!({ "id": "7", "flags": 2 }), response("created")),
         top_up(2..3, "100"),

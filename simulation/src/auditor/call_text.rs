@@ -129,6 +129,9 @@ pub fn describe_step(step: &Step) -> String {
     if step.attempt != 1 {
         text += &format!(", attempt {}", step.attempt);
     }
+    if step.include_legs {
+        text += ", with legs";
+    }
     if step.linked {
         text += ", linked";
     }

@@ -53,7 +53,7 @@ fn bookings_of(call: &Call) -> Vec<Booking> {
         }
         (Op::CreateSteps(steps), Answer::Written { steps: results, .. }) => {
             // A void that has nothing to release books nothing.
-            let has_booked = |result: &StepResult| result.status == CREATED && !result.legs.is_empty();
+            let has_booked = |result: &StepResult| result.status == CREATED && result.booked;
             let created = steps.iter().zip(results).filter(|(_, result)| has_booked(result));
             created.map(|(step, _)| Booking::Step(step.key())).collect()
         }

@@ -9,7 +9,7 @@ use super::{codes, records::*, status_name};
 
 /// Returns the whole file. Its first line has the number of calls, so that a reader notices a truncated file.
 pub fn json_lines(history: &[Call]) -> String {
-    let mut text = format!("{}\n", json!({ "format": "jangbu-history-1", "calls": history.len() }));
+    let mut text = format!("{}\n", json!({ "format": "jangbu-history-2", "calls": history.len() }));
     for (index, call) in history.iter().enumerate() {
         let line = Line {
             call: index,
@@ -160,6 +160,7 @@ records! {
     Item: name, amount, code, to, sources, splits;
     Split: account_id, code, portion;
     Leg: transaction, step, item, role, index, count, effective_at;
+    BookedAmount: name, amount;
     ItemTotal: name, amount, refunded;
 }
 
@@ -220,6 +221,7 @@ impl ToJson for Step {
             ledger: self.transaction.ledger,
             attempt: self.attempt,
             linked: self.linked,
+            include_legs: self.include_legs,
             action: action,
             effective_at: self.body.effective_at,
             text: self.body.text,
@@ -260,7 +262,14 @@ impl ToJson for Portion {
 impl ToJson for StepResult {
     fn to_json(&self) -> Value {
         let status = codes::step_status_name(self.status).to_lowercase();
-        object! { status: status, state: self.state, refusal: self.refusal, legs: self.legs }
+        object! {
+            status: status,
+            state: self.state,
+            refusal: self.refusal,
+            booked: self.booked,
+            items: self.items,
+            legs: self.legs,
+        }
     }
 }
 

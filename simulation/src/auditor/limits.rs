@@ -72,7 +72,7 @@ pub(super) fn check(history: &[Call], books: &Books, responses: &Responses, limi
 fn wrong_admission(call: &Call, parts: &[Part<'_>]) -> Option<String> {
     let Answer::Written { steps: results, .. } = &call.answer else { return None };
     let is_disk_low = parts.iter().any(|part| part.limit == Some(LOW_DISK_SPACE));
-    let has_void_without_hold = results.iter().any(|result| result.status == CREATED && result.legs.is_empty());
+    let has_void_without_hold = results.iter().any(|result| result.status == CREATED && !result.booked);
     if is_disk_low && has_void_without_hold {
         return Some("a void without a hold was stored on a low disk".into());
     }

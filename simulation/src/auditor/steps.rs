@@ -76,7 +76,12 @@ impl<'a> Auditor<'a> {
             }
         }
 
-        let expected = self.model.create_group(now, members);
+        let mut expected = self.model.create_group(now, members);
+        for (member, result) in members.iter().zip(&mut expected) {
+            if !member.include_legs {
+                result.legs.clear();
+            }
+        }
         if let Some(index) = (0..members.len()).find(|&index| results[index] != expected[index]) {
             let difference = describe_result(&results[index], &expected[index]);
             let key = members[index].key();
@@ -189,7 +194,8 @@ impl<'a> Auditor<'a> {
 
 /// Describes the first difference between two results, as the predicate of a sentence.
 fn describe_result(actual: &StepResult, expected: &StepResult) -> String {
-    let aspects: [fn(&StepResult) -> String; 3] = [describe_status, describe_state, describe_refusal];
+    let aspects: [fn(&StepResult) -> String; 5] =
+        [describe_status, describe_state, describe_refusal, describe_booked, describe_amounts];
     for describe in aspects {
         if describe(actual) != describe(expected) {
             return format!("has {}, but should have {}", describe(actual), describe(expected));
@@ -207,6 +213,15 @@ fn describe_state(result: &StepResult) -> String {
         Some(state) => format!("the state {state:?}").to_lowercase(),
         None => "no state".to_owned(),
     }
+}
+
+fn describe_booked(result: &StepResult) -> String {
+    format!("booked = {}", result.booked)
+}
+
+fn describe_amounts(result: &StepResult) -> String {
+    let amounts = Vec::from_iter(result.items.iter().map(|item| format!("{} for item {}", item.amount, item.name)));
+    format!("the amounts [{}]", amounts.join(", "))
 }
 
 fn describe_refusal(result: &StepResult) -> String {
@@ -239,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_wrong_result_is_described_by_its_first_difference() {
-        let right = StepResult { status: CREATED, state: Some(TransactionState::Posted), refusal: None, legs: vec![] };
+        let right = StepResult::new(CREATED, Some(TransactionState::Posted), None, Vec::new());
         let wrong = StepResult { state: None, ..right.clone() };
         assert_eq!(describe_result(&wrong, &right), "has no state, but should have the state posted");
     }

@@ -9,7 +9,15 @@ use crate::auditor::{records::*, text::spell_name};
 
 /// Creates a step, labelled with the fingerprint that the product will store for it.
 pub fn labelled_step(transaction: TransactionId, attempt: u32, body: Body) -> Step {
-    let step = Step { transaction, attempt, body, fingerprint: 0, linked: false, group_fingerprint: None };
+    let step = Step {
+        transaction,
+        attempt,
+        body,
+        fingerprint: 0,
+        linked: false,
+        group_fingerprint: None,
+        include_legs: false,
+    };
     Step { fingerprint: fingerprint_in(step_out(&step).fingerprint()), ..step }
 }
 
@@ -51,6 +59,7 @@ pub fn step_out(step: &Step) -> product::Step {
     product::Step {
         attempt: step.attempt.try_into().expect("clients make few attempts"),
         linked: step.linked,
+        include_legs: step.include_legs,
         effective_at: step.body.effective_at,
         text: text_out(step.body.text),
         ..product::Step::new(step.transaction.ledger, name_out(step.transaction.name), action)
@@ -168,8 +177,14 @@ pub fn step_result_in(result: &product::StepResult) -> StepResult {
         status: result.status.code(),
         state: result.state.map(state_in),
         refusal: result.refusal.as_ref().map(refusal_in),
+        booked: result.booked,
+        items: result.items.iter().map(booked_amount_in).collect(),
         legs: result.legs.iter().map(transfer_in).collect(),
     }
+}
+
+fn booked_amount_in((name, amount): &(product::Name, product::Amount)) -> BookedAmount {
+    BookedAmount { name: name_in(name), amount: amount.0 }
 }
 
 pub(super) fn lookup_in(lookup: &product::TransactionLookup) -> TransactionLookup {

@@ -102,7 +102,7 @@ impl Items<'_> {
     }
 
     /// Draws a capture below, at or above the held amounts, perhaps with a tip. A few captures don't fit their hold.
-    pub(super) fn of_capture(&mut self, held: &[BookedItem]) -> Vec<Item> {
+    pub(super) fn of_capture(&mut self, held: &[BookedAmount]) -> Vec<Item> {
         const TIP: Name = 9;
         const WRONG_CODE: u16 = 99;
 
@@ -119,13 +119,13 @@ impl Items<'_> {
     }
 
     /// Draws mostly small parts of the paid items, so that an item is refunded several times.
-    pub(super) fn of_refund(&mut self, paid: &[BookedItem]) -> Vec<(Name, ItemAmount)> {
+    pub(super) fn of_refund(&mut self, paid: &[BookedAmount]) -> Vec<(Name, ItemAmount)> {
         const UNKNOWN: Name = 77;
         let mut items = Vec::new();
         for item in paid {
             let amount = match self.rng.below(10) {
                 0 => ItemAmount::All,
-                1..4 => ItemAmount::Exactly(item.amount() / 3 + 1),
+                1..4 => ItemAmount::Exactly(item.amount / 3 + 1),
                 _ => ItemAmount::Exactly(self.rng.range(1, 4).into()),
             };
             items.push((item.name, amount));
@@ -140,17 +140,17 @@ impl Items<'_> {
     }
 
     /// Draws the capture of one held item. Its sources pay what the capture takes beyond the held amount.
-    fn captured(&mut self, held: &BookedItem) -> Item {
+    fn captured(&mut self, held: &BookedAmount) -> Item {
         let amount = match self.rng.below(8) {
             0 => ItemAmount::Exactly(0),
             1 => ItemAmount::All,
-            2 | 3 => ItemAmount::Exactly(held.amount() / 2),
-            4 | 5 => ItemAmount::Exactly(held.amount().saturating_add(3)),
-            _ => ItemAmount::Exactly(held.amount()),
+            2 | 3 => ItemAmount::Exactly(held.amount / 2),
+            4 | 5 => ItemAmount::Exactly(held.amount.saturating_add(3)),
+            _ => ItemAmount::Exactly(held.amount),
         };
         let mut item = Item::held(held.name, amount);
         // A split of a large amount would make the balances of the ordinary accounts large.
-        if held.amount() < LARGE_AMOUNT_MIN {
+        if held.amount < LARGE_AMOUNT_MIN {
             item.splits = self.splits();
         }
         if self.rng.percent(70) {

@@ -151,13 +151,18 @@ fn compare_steps(books: &mut product::Books, model: &mut Model, time: u64, steps
     expected
 }
 
-/// Returns the result that a client would get for a step, with the legs that the step has just booked.
+/// Returns the result that a client would get for a step that requests its legs.
 fn step_result(books: &product::Books, outcome: product::StepOutcome) -> StepResult {
-    let product::StepOutcome { status, state, record } = outcome;
-    let mut actual = product::StepResult { status, state, legs: Vec::new(), refusal: None };
+    let product::StepOutcome { status, state, record, items } = outcome;
+    let mut actual = product::StepResult { status, state, booked: false, items, legs: Vec::new(), refusal: None };
     match record {
         Some(product::StepRecord::Booked(range)) => {
             actual.legs.extend(range.numbers().map(|leg| books.recent_event(leg).unwrap().transfer.clone()));
+            actual.booked = true;
+            // The rules return amounts only for a new booking. For a repeat, a node derives them from the legs.
+            if status != product::StepStatus::Created {
+                actual.items = product::item_amounts(&actual.legs);
+            }
         }
         Some(product::StepRecord::Refused(refusal)) => actual.refusal = Some(refusal),
         None => {}

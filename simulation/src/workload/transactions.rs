@@ -39,12 +39,21 @@ pub(super) struct Transactions {
     refused_groups: Vec<Vec<Step>>,
     /// The transactions that a group has tried to pay together with the same id in the other ledger.
     in_two_ledgers: Vec<TransactionId>,
-    /// The legs of each hold that no response has shown as ended.
-    held: Vec<Vec<Transfer>>,
-    /// The legs of each payment and capture.
-    posted: Vec<Vec<Transfer>>,
+    /// The holds that no response has shown as ended.
+    held: Vec<Booking>,
+    /// The payments and captures.
+    posted: Vec<Booking>,
     /// The time up to which the latest closing has asked to close a ledger.
     closed_until: Option<u64>,
+}
+
+/// A booked step, as its result has shown it.
+#[derive(Clone)]
+struct Booking {
+    transaction: TransactionId,
+    items: Vec<BookedAmount>,
+    /// The legs are known only if the step has requested them.
+    legs: Vec<Transfer>,
 }
 
 impl Transactions {
@@ -68,21 +77,21 @@ impl Transactions {
         }
     }
 
-    /// Forgets a hold that has ended, and remembers the legs that later steps can capture, void or refund.
+    /// Forgets a hold that has ended, and remembers the bookings that later steps can capture, void or refund.
     fn learn_state(&mut self, step: &Step, result: &StepResult) {
         if result.state.is_some_and(|state| state != TransactionState::Held) {
-            self.held.retain(|legs| transaction_of(legs) != step.transaction);
+            self.held.retain(|hold| hold.transaction != step.transaction);
         }
-        match (result.status, step.kind()) {
-            (CREATED, StepKind::Hold) => self.held.push(result.legs.clone()),
-            (CREATED, StepKind::Pay | StepKind::Capture) => self.posted.push(result.legs.clone()),
+        if result.status != CREATED || result.items.is_empty() {
+            return;
+        }
+        let booking = Booking { transaction: step.transaction, items: result.items.clone(), legs: result.legs.clone() };
+        match step.kind() {
+            StepKind::Hold => self.held.push(booking),
+            StepKind::Pay | StepKind::Capture => self.posted.push(booking),
             _ => {}
         }
     }
-}
-
-fn transaction_of(legs: &[Transfer]) -> TransactionId {
-    legs[0].leg.expect("a step books only legs").transaction
 }
 
 impl Generator {
@@ -114,10 +123,19 @@ impl Generator {
             }
             _ => {
                 let count = self.rng.range(1, self.plan.events_max);
-                Op::CreateSteps((0..count).map(|_| self.step()).collect())
+                let steps = (0..count).map(|_| self.step()).collect();
+                Op::CreateSteps(self.draw_include_legs(steps))
             }
         };
         Request::linearizable(op)
+    }
+
+    /// Decides for each step whether it requests its legs. A repeated step may differ from its first request in that.
+    fn draw_include_legs(&mut self, mut steps: Vec<Step>) -> Vec<Step> {
+        for step in &mut steps {
+            step.include_legs = self.legs_rng.percent(50);
+        }
+        steps
     }
 
     /// Draws a read of recent change events. Its page is small, so that it often ends between the legs of a step.
@@ -169,12 +187,12 @@ impl Generator {
     fn follow_up_step(&mut self) -> Option<Step> {
         match self.rng.below(40) {
             0..6 => {
-                let legs = self.recall(|known| &known.held)?;
-                Some(self.capture_or_void(&legs))
+                let held = self.recall(|known| &known.held)?;
+                Some(self.capture_or_void(&held))
             }
             6..15 => {
-                let legs = self.recall(|known| &known.posted)?;
-                Some(self.refund_step(&legs))
+                let paid = self.recall(|known| &known.posted)?;
+                Some(self.refund_step(&paid))
             }
             15..18 => self.recall(|known| &known.drawn),
             18..20 => {
@@ -235,25 +253,25 @@ impl Generator {
         self.first_attempt(id, Action::Hold { items, timeout })
     }
 
-    /// Draws a step that ends the hold with these legs.
-    fn capture_or_void(&mut self, held: &[Transfer]) -> Step {
-        let id = transaction_of(held);
+    /// Draws a step that captures or voids a hold.
+    fn capture_or_void(&mut self, held: &Booking) -> Step {
+        let id = held.transaction;
         let action = match self.rng.below(6) {
             0 => Action::Void,
             1 => Action::CaptureAll,
-            _ => Action::Capture(self.items(id).of_capture(&BookedItem::list(held))),
+            _ => Action::Capture(self.items(id).of_capture(&held.items)),
         };
         self.first_attempt(id, action)
     }
 
-    /// Draws a refund of the payment or capture with these legs. The refund's id may have been used before.
-    fn refund_step(&mut self, paid: &[Transfer]) -> Step {
-        let transaction = transaction_of(paid);
+    /// Draws a refund of a payment or capture. The refund's id may have been used before.
+    fn refund_step(&mut self, paid: &Booking) -> Step {
+        let transaction = paid.transaction;
         let id = self.rng.range(1, REFUNDS_MAX) as Name;
         let action = if self.rng.percent(10) {
             Action::RefundAll { id }
         } else {
-            Action::Refund { id, items: self.items(transaction).of_refund(&BookedItem::list(paid)) }
+            Action::Refund { id, items: self.items(transaction).of_refund(&paid.items) }
         };
         self.first_attempt(transaction, action)
     }
@@ -349,11 +367,14 @@ impl Generator {
     /// Draws a transfer that takes an id of a leg, or that posts, voids or refunds one leg alone.
     fn transfer_targeting_leg(&mut self) -> Option<Transfer> {
         let flags = *self.rng.pick(&[tf::POST, tf::VOID, tf::REFUND, tf::REFUND]);
-        let legs = match flags {
+        let booking = match flags {
             tf::REFUND => self.recall(|known| &known.posted)?,
             _ => self.recall(|known| &known.held)?,
         };
-        let leg = *self.rng.pick(&legs);
+        if booking.legs.is_empty() {
+            return None;
+        }
+        let leg = *self.rng.pick(&booking.legs);
 
         if self.rng.percent(30) {
             // A leg's id contains its timestamp, so this is either the leg's id or that of a possible later leg.

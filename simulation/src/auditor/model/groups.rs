@@ -28,7 +28,8 @@ struct GroupAnswer {
 }
 
 impl Model {
-    /// Executes one group, or one lone step. `now` is the first of its nanoseconds.
+    /// Executes one group, or one lone step. `now` is the first of its nanoseconds. The results contain the legs
+    /// regardless of `include_legs`.
     pub fn create_group(&mut self, now: u64, members: &[Step]) -> Vec<StepResult> {
         if let [step] = members {
             return vec![self.create_step(now, step)];
@@ -43,11 +44,10 @@ impl Model {
             None => self.decide_group(now, end, members),
         };
 
-        let result_of = |member: &Step| StepResult {
-            status: answer.status,
-            state: self.transactions[&member.transaction].state(end),
-            refusal: answer.refusal,
-            legs: self.booked_answer(member).map(|booked| booked.legs).unwrap_or_default(),
+        let result_of = |member: &Step| {
+            let state = self.transactions[&member.transaction].state(end);
+            let legs = self.booked_answer(member).map(|booked| booked.legs).unwrap_or_default();
+            StepResult::new(answer.status, state, answer.refusal, legs)
         };
         members.iter().map(result_of).collect()
     }

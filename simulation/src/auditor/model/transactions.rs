@@ -104,11 +104,11 @@ impl Transaction {
     fn stored_answer(&self, now: u64, step: &Step) -> Option<StepResult> {
         let state = self.state(now);
         if let Some(BookedAnswer { status, legs }) = self.booked_answer(step) {
-            return Some(StepResult { status, state, refusal: None, legs });
+            return Some(StepResult::new(status, state, None, legs));
         }
         if self.is_given_up && matches!(step.kind(), StepKind::Pay | StepKind::Hold) {
             let refusal = Some(Refusal::Final { cause: Cause::of_step(sc::TRANSACTION_VOIDED) });
-            return Some(StepResult { status: sc::TRANSACTION_VOIDED, state, refusal, legs: Vec::new() });
+            return Some(StepResult::new(sc::TRANSACTION_VOIDED, state, refusal, Vec::new()));
         }
 
         let RefusedStep { step: refused, cause } = self.refused.get(&step.key())?;
@@ -117,7 +117,7 @@ impl Transaction {
         }
         let is_retry = step.attempt == refused.attempt && step.body == refused.body;
         let status = if is_retry { cause.status } else { sc::ATTEMPT_ALREADY_REFUSED };
-        Some(StepResult { status, state, refusal: self.refusal(step.key()), legs: Vec::new() })
+        Some(StepResult::new(status, state, self.refusal(step.key()), Vec::new()))
     }
 }
 
@@ -140,7 +140,7 @@ impl Model {
                 transaction.is_given_up = true;
             }
             let status = if comes_first { CREATED } else { tc::EXISTS };
-            return StepResult { status, state: transaction.state(end), refusal: None, legs: Vec::new() };
+            return StepResult::new(status, transaction.state(end), None, Vec::new());
         }
 
         let booking = self.book_step(now, step, state);
@@ -148,11 +148,11 @@ impl Model {
         match booking {
             Ok(legs) => {
                 transaction.add_booked(step, legs.clone());
-                StepResult { status: CREATED, state: transaction.state(end), refusal: None, legs }
+                StepResult::new(CREATED, transaction.state(end), None, legs)
             }
             Err(cause) => {
                 transaction.refused.insert(step.key(), RefusedStep { step: step.clone(), cause });
-                StepResult { status: cause.status, state, refusal: transaction.refusal(step.key()), legs: Vec::new() }
+                StepResult::new(cause.status, state, transaction.refusal(step.key()), Vec::new())
             }
         }
     }

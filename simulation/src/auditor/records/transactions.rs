@@ -68,6 +68,8 @@ pub struct Step {
     pub linked: bool,
     /// The fingerprint of the step's group. A lone step has none.
     pub group_fingerprint: Option<Fingerprint>,
+    /// Whether the result should contain the legs. This is not part of the body, so a retry may differ in it.
+    pub include_legs: bool,
 }
 
 impl Step {
@@ -285,7 +287,39 @@ pub struct StepResult {
     pub status: u32,
     pub state: Option<TransactionState>,
     pub refusal: Option<Refusal>,
+    /// Whether the step's key has legs, from this request or an earlier one.
+    pub booked: bool,
+    pub items: Vec<BookedAmount>,
     pub legs: Vec<Transfer>,
+}
+
+impl StepResult {
+    /// Creates the full result of a step whose key has these legs, which may be none.
+    pub fn new(status: u32, state: Option<TransactionState>, refusal: Option<Refusal>, legs: Vec<Transfer>) -> Self {
+        StepResult { status, state, refusal, booked: !legs.is_empty(), items: BookedAmount::list(&legs), legs }
+    }
+}
+
+/// The amount of one item that a step has paid, held, captured, released or refunded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BookedAmount {
+    pub name: Name,
+    pub amount: u128,
+}
+
+impl BookedAmount {
+    /// Returns the amount of each item in the legs of one step, in the order of booking.
+    fn list(legs: &[Transfer]) -> Vec<BookedAmount> {
+        let mut amounts = Vec::new();
+        for item in BookedItem::list(legs) {
+            // A void reports what it has released. A capture reports only what it has posted.
+            let is_release = |leg: Leg| leg.step == StepKind::Void && leg.item == item.name;
+            let releases = legs.iter().filter(|transfer| transfer.leg.is_some_and(is_release));
+            let released: u128 = releases.map(|transfer| transfer.amount).sum();
+            amounts.push(BookedAmount { name: item.name, amount: item.amount() + released });
+        }
+        amounts
+    }
 }
 
 /// What a ledger has under a transaction's id.

@@ -7,7 +7,8 @@ use crate::{
 };
 
 fn step(name: Name, action: Action) -> Step {
-    labelled_step(TransactionId { ledger: 1, name }, 1, Body { action, effective_at: None, text: Text::default() })
+    let body = Body { action, effective_at: None, text: Text::default() };
+    Step { include_legs: true, ..labelled_step(TransactionId { ledger: 1, name }, 1, body) }
 }
 
 fn goods(payer: u128, payee: u128, amount: u128) -> Vec<Item> {

@@ -7,7 +7,15 @@ const ID: TransactionId = TransactionId { ledger: 1, name: 17 };
 
 fn step(action: Action) -> Step {
     let body = Body { action, effective_at: None, text: Text::default() };
-    Step { transaction: ID, attempt: 1, body, fingerprint: 7, linked: false, group_fingerprint: None }
+    Step {
+        transaction: ID,
+        attempt: 1,
+        body,
+        fingerprint: 7,
+        linked: false,
+        group_fingerprint: None,
+        include_legs: true,
+    }
 }
 
 /// Returns an item that account 1 pays to account 2, with two legs if the amount is above 500.
@@ -38,6 +46,42 @@ fn a_ride_is_split_and_refunded_in_proportion() {
     assert_eq!(amounts[..2], [500, 1_500], "the hold has two sources");
     assert_eq!(amounts[2..8], [500, 1_500, 150, 343, 401, 1_406], "the capture has three sources and three splits");
     assert_eq!(amounts[8..], [111, 130, 459, 150, 550], "the refund takes from each split, and repays two sources");
+}
+
+#[test]
+fn a_void_reports_what_it_released_and_a_capture_what_it_posted() {
+    let small_capture = Action::Capture(vec![Item::held(1, ItemAmount::Exactly(300))]);
+    for (action, amount) in [(Action::Void, 2_000), (small_capture, 300)] {
+        let mut model = model();
+        model.create_step(100, &hold());
+        assert_eq!(model.create_step(200, &step(action)).items, [BookedAmount { name: 1, amount }]);
+    }
+}
+
+#[test]
+fn a_repeated_step_must_have_its_amounts_and_has_legs_exactly_on_request() {
+    let is_accepted = |include_legs: bool, change: fn(&mut StepResult)| {
+        let mut model = Model::default();
+        let accounts = vec![account(1, 0), account(2, 0)];
+        let created = model.create_accounts(10, &accounts);
+        model.create_step(100, &hold());
+        let mut steps = vec![model.create_step(200, &hold())];
+        change(&mut steps[0]);
+
+        let answer = Answer::Written { log_index: 3, term: 1, timestamp: 263, results: Vec::new(), steps };
+        let history = vec![
+            call(Op::CreateAccounts(accounts), 0, written(1, 10, created)),
+            call(Op::CreateSteps(vec![hold()]), 10, Answer::Unknown("late".into())),
+            call(Op::CreateSteps(vec![Step { include_legs, ..hold() }]), 20, answer),
+        ];
+        violated(&Run { history, books: books_of(&model) }).is_empty()
+    };
+    assert!(is_accepted(true, |_| {}));
+    assert!(is_accepted(false, |result| result.legs.clear()));
+    assert!(!is_accepted(false, |_| {}));
+    assert!(!is_accepted(true, |result| result.legs.clear()));
+    assert!(!is_accepted(true, |result| result.items.clear()));
+    assert!(!is_accepted(true, |result| result.booked = false));
 }
 
 #[test]

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use super::transaction_of;
 use crate::{
     auditor::records::*,
     client_adapter::linked_steps,
@@ -31,7 +30,7 @@ impl Generator {
                 steps.push(self.step());
             }
         }
-        Op::CreateSteps(steps)
+        Op::CreateSteps(self.draw_include_legs(steps))
     }
 
     /// Draws the members of a well-formed group. A single member is a lone step.
@@ -75,7 +74,7 @@ impl Generator {
     /// Draws the group with which an application raises a hold: the void of an open hold, and a new hold.
     fn raise(&mut self) -> Option<Vec<Step>> {
         let held = self.recall(|known| &known.held)?;
-        Some(vec![self.first_attempt(transaction_of(&held), Action::Void), self.new_hold()])
+        Some(vec![self.first_attempt(held.transaction, Action::Void), self.new_hold()])
     }
 
     /// Draws a raise whose void comes last, and seldom finds an open hold.
@@ -87,9 +86,9 @@ impl Generator {
     /// Draws the capture of half of an open hold, and a new hold that stands for the remainder.
     fn partial_capture(&mut self) -> Option<Vec<Step>> {
         let held = self.recall(|known| &known.held)?;
-        let half_of = |item: &BookedItem| Item::held(item.name, ItemAmount::Exactly(item.amount() / 2));
-        let capture = Action::Capture(BookedItem::list(&held).iter().map(half_of).collect());
-        Some(vec![self.first_attempt(transaction_of(&held), capture), self.new_hold()])
+        let half_of = |item: &BookedAmount| Item::held(item.name, ItemAmount::Exactly(item.amount / 2));
+        let capture = Action::Capture(held.items.iter().map(half_of).collect());
+        Some(vec![self.first_attempt(held.transaction, capture), self.new_hold()])
     }
 
     /// Draws two payments with the same id, one in each ledger.
