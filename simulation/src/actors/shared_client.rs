@@ -7,7 +7,7 @@
 //! Invariants
 //! * A call ends by its own deadline, and isn't timed out by a much shorter one of another call.
 //! * An unknown outcome names the ids of its own call.
-//! * A call with one step is refused as malformed exactly if that step is malformed.
+//! * A call with a step or a group is refused as malformed exactly if one of its own steps is malformed.
 //! * A read with bounded staleness shows all that the client had seen before.
 
 use std::{cell::Cell, time::Duration};
@@ -63,10 +63,11 @@ struct Callers {
     client: Client,
     /// The highest log index in a response so far.
     seen_index: Cell<u64>,
-    last_acknowledgement: Cell<Option<Acknowledgement>>,
+    last_write: Cell<Option<Acknowledgement>>,
+    last_history_read: Cell<Option<Acknowledgement>>,
 }
 
-/// When a write was answered, and at which log index. Two writes that agree in both count as batched.
+/// When a call was answered, and at which log index. Two calls that agree in both count as batched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Acknowledgement {
     answered_ns: u64,
@@ -77,8 +78,15 @@ struct Acknowledgement {
 pub async fn callers(recorder: Recorder, config: CallerConfig, count: u32, workload: SharedWorkload) {
     let client = config.client();
     let numbers = config.number..config.number + count;
-    let callers =
-        Callers { recorder, config, workload, client, seen_index: Cell::new(0), last_acknowledgement: Cell::new(None) };
+    let callers = Callers {
+        recorder,
+        config,
+        workload,
+        client,
+        seen_index: Cell::new(0),
+        last_write: Cell::new(None),
+        last_history_read: Cell::new(None),
+    };
 
     callers.recorder.data().callers_running += 1;
     join_all(numbers.map(|number| callers.run(number))).await;
@@ -105,7 +113,8 @@ impl Callers {
         }
     }
 
-    /// Makes one or two calls in sequence. A few are replaced by a burst, or by a payment that is cancelled at once.
+    /// Makes one or two calls in sequence. A few are replaced by a burst, by a payment that is cancelled
+    /// immediately, or by concurrent history reads.
     async fn send_small_requests(&self, number: u32, generator: &mut Generator, rng: &mut Rng) {
         for _ in 0..rng.range(1, 2) {
             if !self.recorder.is_under_load() {
@@ -114,21 +123,32 @@ impl Callers {
             match rng.below(50) {
                 0 => burst(&self.recorder, &self.client, &self.config, generator, &self.workload).await,
                 1 => self.cancel_at_once(number, Op::CreateTransfers(vec![small_payment(generator.new_id())])),
+                2..6 => self.read_histories(number, generator, rng).await,
                 _ => self.call(number, generator.small_request(), rng).await,
             }
         }
     }
 
-    /// Makes several calls at once, each with one step. The client has a queue for each kind of step, so it takes more
-    /// calls to form a batch than with transfers.
+    /// Reads several histories concurrently, each with its own account, filter and limit.
+    async fn read_histories(&self, number: u32, generator: &mut Generator, rng: &mut Rng) {
+        let mut calls = Vec::new();
+        for _ in 0..rng.range(2, 4) {
+            let request = Request::linearizable(generator.history_query());
+            let mut call_rng = Rng::new(rng.next_u64(), "history");
+            calls.push(async move { self.call(number, request, &mut call_rng).await });
+        }
+        join_all(calls).await;
+    }
+
+    /// Makes several concurrent calls, each with one step or one group.
     async fn send_steps(&self, number: u32, generator: &mut Generator, rng: &mut Rng) {
         if let Some(op) = generator.missing_accounts() {
             return self.call(number, Request::linearizable(op), rng).await;
         }
 
         let mut calls = Vec::new();
-        for step in generator.concurrent_steps() {
-            calls.push(self.send_step(number, step, Rng::new(rng.next_u64(), "step")));
+        for steps in generator.concurrent_steps() {
+            calls.push(self.send_step_or_group(number, steps, Rng::new(rng.next_u64(), "step")));
         }
 
         // In a batch, this step would be linked to the step of another caller.
@@ -136,27 +156,27 @@ impl Callers {
             if rng.percent(25) { Some(Step { linked: true, ..generator.new_payment_or_hold() }) } else { None };
         let send_open_link = async {
             if let Some(step) = open_link {
-                self.send_malformed(step).await;
+                self.send_malformed(vec![step]).await;
             }
         };
         join(send_open_link, join_all(calls)).await;
     }
 
-    /// Sends one step. A few steps are cancelled at once, or made malformed by an empty transaction id.
-    async fn send_step(&self, number: u32, step: Step, mut rng: Rng) {
+    /// Sends a step or a group. A few are cancelled immediately, or made malformed by an empty transaction id.
+    async fn send_step_or_group(&self, number: u32, mut steps: Vec<Step>, mut rng: Rng) {
         match rng.below(30) {
-            0 => self.cancel_at_once(number, Op::CreateSteps(vec![step])),
+            0 => self.cancel_at_once(number, Op::CreateSteps(steps)),
             1 => {
-                let unnamed = TransactionId { name: 0, ..step.transaction };
-                self.send_malformed(Step { transaction: unnamed, ..step }).await;
+                steps[0].transaction.name = 0;
+                self.send_malformed(steps).await;
             }
-            _ => self.call(number, Request::linearizable(Op::CreateSteps(vec![step])), &mut rng).await,
+            _ => self.call(number, Request::linearizable(Op::CreateSteps(steps)), &mut rng).await,
         }
     }
 
-    /// Sends a step that the client must refuse. The call isn't recorded, so any effect is a phantom to the auditor.
-    async fn send_malformed(&self, step: Step) {
-        let op = Op::CreateSteps(vec![step]);
+    /// Sends steps that the client must refuse. The call isn't recorded, so any effect is a phantom to the auditor.
+    async fn send_malformed(&self, steps: Vec<Step>) {
+        let op = Op::CreateSteps(steps);
         let answer = client_adapter::call(&self.client, &op, Level::Linearizable).await;
         if !matches!(answer, Answer::Malformed(_)) {
             let text =
@@ -248,7 +268,12 @@ impl Callers {
                     format!("a valid step was refused as malformed: {why}; the call was {}", call_text::request(op));
                 self.recorder.violation("a_call_has_its_own_errors", text);
             }
-            ClientError::Overloaded { .. } => self.recorder.mark(&marks::CALL_NOT_SENT),
+            ClientError::Overloaded { .. } => {
+                self.recorder.mark(&marks::CALL_NOT_SENT);
+                if matches!(op, Op::CreateSteps(_)) {
+                    self.recorder.mark(&marks::STEPS_OVERLOADED);
+                }
+            }
             _ => {}
         }
     }
@@ -258,9 +283,7 @@ impl Callers {
         let answered_ns = now_ns();
         if let Answer::Written { log_index, .. } | Answer::Read { log_index, .. } = answer {
             self.seen_index.set(self.seen_index.get().max(log_index));
-            if op.is_write() {
-                self.mark_if_batched(&op, Acknowledgement { answered_ns, log_index });
-            }
+            self.mark_if_batched(&op, Acknowledgement { answered_ns, log_index });
         }
         self.workload.borrow_mut().learn(&op, &answer);
 
@@ -269,14 +292,18 @@ impl Callers {
         self.recorder.call(call);
     }
 
-    /// Marks the run if a write was acknowledged together with the write before it.
+    /// Marks the run if a write or a history read was answered together with the previous one.
     fn mark_if_batched(&self, op: &Op, acknowledgement: Acknowledgement) {
-        let previous = self.last_acknowledgement.replace(Some(acknowledgement));
+        let (last, mark) = match op {
+            Op::CreateSteps(steps) if steps.len() > 1 => (&self.last_write, &marks::GROUP_BATCHED),
+            Op::CreateSteps(_) => (&self.last_write, &marks::STEPS_BATCHED),
+            Op::CreateTransfers(_) => (&self.last_write, &marks::CALLS_BATCHED),
+            Op::AccountTransfers(_) => (&self.last_history_read, &marks::HISTORIES_BATCHED),
+            _ => return,
+        };
+        let previous = last.replace(Some(acknowledgement));
         if previous == Some(acknowledgement) {
-            match op {
-                Op::CreateSteps(_) => self.recorder.mark(&marks::STEPS_BATCHED),
-                _ => self.recorder.mark(&marks::CALLS_BATCHED),
-            }
+            self.recorder.mark(mark);
         }
     }
 }

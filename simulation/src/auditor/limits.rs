@@ -346,9 +346,14 @@ fn may_share_request(call: &Call, other: &Call) -> bool {
     }
     match (&call.op, &other.op) {
         (Op::CreateTransfers(_), Op::CreateTransfers(_)) => true,
-        (Op::CreateSteps(steps), Op::CreateSteps(others)) if steps.len() == 1 => others.len() == 1,
+        (Op::CreateSteps(steps), Op::CreateSteps(others)) if is_one_group(steps) => is_one_group(others),
         _ => std::ptr::eq(call, other),
     }
+}
+
+/// Returns whether a call has a lone step or a single group.
+fn is_one_group(steps: &[Step]) -> bool {
+    groups_of(steps).count() == 1
 }
 
 /// Lists every step that any call has sent, by its transaction.

@@ -72,6 +72,12 @@ impl Generator {
         })
     }
 
+    /// Draws a query for one page of an account's transfers, with any filter and order.
+    pub fn history_query(&mut self) -> Op {
+        let limit = *self.rng.pick(&[1, 3, 10, 100]);
+        Op::AccountTransfers(self.account_filter(&TimeRange { min: 0, max: 0 }, limit))
+    }
+
     /// Draws a read of history: accounts, transfers, change events or balances, mostly by a filter.
     pub(super) fn query(&mut self) -> Op {
         let log_time = self.workload.borrow().log_time;

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     auditor::records::{transfer_flags as tf, *},
-    client_adapter::labelled_step,
+    client_adapter::{labelled_step, linked_steps},
     random::Rng,
     time::NS_PER_SECOND,
 };
@@ -152,8 +152,8 @@ impl Generator {
         if has_accounts { None } else { Some(Op::CreateAccounts(items::accounts())) }
     }
 
-    /// Draws two lone steps that are sent at the same moment. Often both belong to the same transaction.
-    pub fn concurrent_steps(&mut self) -> [Step; 2] {
+    /// Draws the steps of concurrent calls: two lone steps, often of the same transaction, and sometimes a group.
+    pub fn concurrent_steps(&mut self) -> Vec<Vec<Step>> {
         let first = self.step();
         let second = match self.rng.below(10) {
             0 => self.with_nearby_attempt(first.clone()),
@@ -161,7 +161,13 @@ impl Generator {
             2 => self.step_in_any_state(first.transaction),
             _ => self.step(),
         };
-        [first, second]
+
+        let mut calls = vec![vec![first], vec![second]];
+        if self.rng.percent(50) {
+            calls.push(linked_steps(&self.group()));
+        }
+        self.rng.shuffle(&mut calls);
+        calls.into_iter().map(|steps| self.draw_include_legs(steps)).collect()
     }
 
     /// Draws from one of the shared lists: mostly one of its last elements, and otherwise any.

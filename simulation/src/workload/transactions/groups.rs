@@ -34,7 +34,7 @@ impl Generator {
     }
 
     /// Draws the members of a well-formed group. A single member is a lone step.
-    fn group(&mut self) -> Vec<Step> {
+    pub(super) fn group(&mut self) -> Vec<Step> {
         let earlier = match self.rng.below(10) {
             0..2 => self.recall(|known| &known.drawn_groups),
             2..6 => self.recall(|known| &known.refused_groups),
