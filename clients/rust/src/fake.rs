@@ -16,8 +16,8 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use jangbu_ledger::{
-    Account, AccountId, Amount, Books, CreateTransferStatus, Cursor, EventNumber, EventsStart, HashKey, IdState, Step,
-    StepOutcome, StepRecord, StepResult, StepStatus, Transfer, TransferId,
+    Account, AccountId, Amount, Books, CreateTransferStatus, Cursor, EventNumber, EventsStart, HashKey, IdState, Item,
+    ItemAmount, Source, Step, StepOutcome, StepRecord, StepResult, StepStatus, Transfer, TransferId, item_amounts,
 };
 use jangbu_proto::{
     batch::{Operation, Packed, Replies, RepliesBuilder, ReplyView},
@@ -386,7 +386,12 @@ impl Node {
                 books.create_steps(time, &steps, &mut outcomes);
                 for (step, outcome) in steps.iter().zip(&mut outcomes) {
                     if step.ledger == LEDGER_AT_ITS_QUOTA {
-                        *outcome = StepOutcome { status: StepStatus::QuotaExceeded, state: None, record: None };
+                        *outcome = StepOutcome {
+                            status: StepStatus::QuotaExceeded,
+                            state: None,
+                            record: None,
+                            items: Vec::new(),
+                        };
                     }
                 }
                 replies.push_steps(time, &outcomes);
@@ -410,13 +415,39 @@ impl Node {
         (convert::applied_at(*log_index, 1, &reply), reply)
     }
 
-    /// Returns a step's result, with the legs that its outcome refers to.
-    fn step_result(&self, outcome: StepOutcome) -> v1::StepResult {
+    /// Serves a request of steps, from a unary call or from a stream.
+    async fn create_steps(
+        &self,
+        request: &v1::CreateTransactionStepsRequest,
+        headers: MetadataMap,
+    ) -> Result<v1::CreateTransactionStepsReply, Status> {
+        let steps: Vec<Step> = request.steps.iter().map(|step| step.try_into().unwrap()).collect();
+        let packed = PackedRequest::of_steps(&steps).map_err(|malformed| reason::malformed(&malformed))?.packed;
+        if steps.iter().any(|step| step.ledger == LEDGER_NOT_GRANTED) {
+            return Err(ledger_not_granted());
+        }
+        let (at, reply) = self.create(Operation::CreateSteps, Received { packed, headers }).await?;
+        let outcomes = reply.step_outcomes();
+        let results = steps.iter().zip(outcomes).map(|(step, outcome)| self.step_result(step, outcome)).collect();
+        Ok(v1::CreateTransactionStepsReply { applied_at: Some(at), results })
+    }
+
+    /// Returns a step's result, with its legs if the step asks for them.
+    fn step_result(&self, step: &Step, outcome: StepOutcome) -> v1::StepResult {
         let guard = self.replicated.lock().unwrap();
         let leg = |number| guard.books.recent_event(number).expect("all are in memory").transfer.clone();
-        let mut result = StepResult { status: outcome.status, state: outcome.state, legs: Vec::new(), refusal: None };
-        match outcome.record {
-            Some(StepRecord::Booked(legs)) => result.legs = legs.numbers().map(leg).collect(),
+        let StepOutcome { status, state, record, .. } = outcome;
+        let mut result =
+            StepResult { status, state, booked: false, items: Vec::new(), legs: Vec::new(), refusal: None };
+        match record {
+            Some(StepRecord::Booked(range)) => {
+                let legs: Vec<Transfer> = range.numbers().map(leg).collect();
+                result.booked = true;
+                result.items = item_amounts(&legs);
+                if step.include_legs {
+                    result.legs = legs;
+                }
+            }
             Some(StepRecord::Refused(refusal)) => result.refusal = Some(refusal),
             None => {}
         }
@@ -480,14 +511,7 @@ impl Ledger for Node {
         &self,
         request: Request<v1::CreateTransactionStepsRequest>,
     ) -> Result<Response<v1::CreateTransactionStepsReply>, Status> {
-        let steps: Vec<Step> = request.get_ref().steps.iter().map(|step| step.try_into().unwrap()).collect();
-        let packed = PackedRequest::of_steps(&steps).map_err(|malformed| reason::malformed(&malformed))?;
-        if steps.iter().any(|step| step.ledger == LEDGER_NOT_GRANTED) {
-            return Err(ledger_not_granted());
-        }
-        let (at, reply) = self.create(packed.operation, received(&request, packed.packed)).await?;
-        let results = reply.step_outcomes().into_iter().map(|outcome| self.step_result(outcome)).collect();
-        Ok(Response::new(v1::CreateTransactionStepsReply { applied_at: Some(at), results }))
+        self.create_steps(request.get_ref(), request.metadata().clone()).await.map(Response::new)
     }
 
     async fn get_transaction(
@@ -617,15 +641,18 @@ impl Ledger for Node {
 }
 
 impl Node {
-    /// Serves one request of a packed stream. An error of the request becomes its reply, and doesn't end the stream.
+    /// Serves one request of a stream. An error of the request becomes its reply, and doesn't end the stream.
     async fn submitted(&self, request: v1::SubmitRequest) -> Result<v1::SubmitReply, Status> {
         let tag = request.tag;
-        let packed = convert::submitted(request).expect("the client checks first");
-        let received = Received { packed: packed.packed, headers: MetadataMap::new() };
-        let outcome = match self.create(packed.operation, received).await {
-            Ok((at, reply)) => Outcome::Applied(convert::applied(at, &reply)),
-            Err(status) => Outcome::Failure(reason::failure(&status)),
+        let headers = MetadataMap::new();
+        let served = if let Some(steps) = &request.steps {
+            self.create_steps(steps, headers).await.map(Outcome::Steps)
+        } else {
+            let packed = convert::submitted(request).expect("the client checks first");
+            let created = self.create(packed.operation, Received { packed: packed.packed, headers }).await;
+            created.map(|(at, reply)| Outcome::Applied(convert::applied(at, &reply)))
         };
+        let outcome = served.unwrap_or_else(|status| Outcome::Failure(reason::failure(&status)));
         Ok(v1::SubmitReply { tag, outcome: Some(outcome) })
     }
 }
@@ -647,5 +674,17 @@ pub(crate) fn payment(id: u128, amount: u128) -> Transfer {
         ledger: 1,
         code: 1,
         ..Transfer::default()
+    }
+}
+
+/// Returns an item in which account 1 pays account 2.
+pub(crate) fn fare(amount: u128) -> Item {
+    Item {
+        name: "fare".parse().unwrap(),
+        amount: ItemAmount::Exactly(Amount(amount)),
+        code: Some(1),
+        to: Some(AccountId(2)),
+        sources: vec![Source::new(AccountId(1))],
+        splits: Vec::new(),
     }
 }

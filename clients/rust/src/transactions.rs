@@ -85,9 +85,9 @@ pub enum StepError {
     },
 
     /// An earlier request with another body has booked the step. This is not a refusal: don't ask the payer to pay
-    /// again. The result has the legs that were booked, and the transaction's present state.
+    /// again. The result has the amounts that were booked, and the transaction's present state.
     ///
-    /// Take what was paid from [`Transactions::get`]: the legs may be those of a hold that was captured for less.
+    /// Take what was paid from [`Transactions::get`]: the amounts may be those of a hold that was captured for less.
     #[error("the step is booked already, by an earlier request with another body")]
     AlreadyBooked(Box<StepResult>),
 
@@ -180,6 +180,12 @@ impl Transactions {
         Self { client: self.client.clone(), steps: self.steps.with_effective_at(effective_at) }
     }
 
+    /// Returns a clone whose results include the [legs](StepResult::legs) that were booked. That costs the node a read
+    /// for each step. Every result has the [amount of each item](StepResult::items), also without this setting.
+    pub fn with_legs(&self) -> Self {
+        Self { client: self.client.clone(), steps: self.steps.with_legs() }
+    }
+
     async fn book(&self, step: Step) -> Result<StepResult, StepError> {
         let kind = step.kind();
         let result = self.client.create_steps(&[step]).await?.pop().expect("each step has a result");
@@ -193,7 +199,7 @@ impl Transactions {
 impl StepError {
     /// Returns the error that `result` means for a step of this kind, or `None` if the step has succeeded.
     pub fn of(kind: StepKind, result: &StepResult) -> Option<StepError> {
-        // Such a step may have legs, but its group has not succeeded, and never will.
+        // Such a step may be booked, but its group has not succeeded, and never will.
         if result.status == StepStatus::StepAlreadyBooked {
             return Some(StepError::refusal_in(result));
         }
@@ -216,7 +222,7 @@ impl StepError {
         if matches!(result.status, StepStatus::Created | StepStatus::Exists) {
             return None;
         }
-        if result.is_booked() {
+        if result.booked {
             return Some(StepError::AlreadyBooked(Box::new(result.clone())));
         }
         if let Some(limit) = crate::reason::of_not_admitted(result.status.code()) {

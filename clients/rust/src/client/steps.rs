@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use jangbu_ledger::{Name, Step, StepKind, StepResult, TransactionLookup};
-use jangbu_proto::{Malformed, convert, jangbu::v1, reason, request::Priority};
+use jangbu_proto::{Malformed, jangbu::v1, reason, request::Priority};
 
-use super::{batching::Batcher, missing, stub};
+use super::{batching::Batcher, missing, streamed, stub};
 use crate::{
     AppliedAt, Client, ClientError, Read, RetryTimer, SessionToken,
     attempts::{Kind, TimeLimit},
@@ -93,14 +93,11 @@ impl Client {
     /// Books steps with one request, and its retries.
     pub(super) async fn create_steps_now(&self, steps: &[Step]) -> Result<Reply<AppliedSteps>, ClientError> {
         let kind = if steps.iter().all(only_ends_a_hold) { Kind::PostOrVoid } else { Kind::Write };
-        let send = |node: Arc<Endpoint>, limit: TimeLimit| {
-            let request = self.request(limit, convert::steps_to_wire(steps));
-            async move { stub(&node).create_transaction_steps(request).await }
-        };
+        let send = |node, limit| streamed::create_steps(node, limit, &self.headers, steps);
         let reply = self.write("CreateTransactionSteps", kind, Vec::new, send).await?;
 
         let at = reply.value.applied_at.ok_or_else(|| missing("applied_at"))?;
-        let results = decode_results(&reply.value.results, steps.len()).map_err(ClientError::InvalidReply)?;
+        let results = decode_results(&reply.value.results, steps).map_err(ClientError::InvalidReply)?;
         self.observe(&SessionToken::of_voter(at.log_index));
         Ok(Reply { value: (at, results), in_doubt: reply.in_doubt })
     }
@@ -128,11 +125,19 @@ fn only_ends_a_hold(step: &Step) -> bool {
     Priority::of_step(step) == Priority::PostOrVoid
 }
 
-fn decode_results(results: &[v1::StepResult], steps_count: usize) -> Result<Vec<StepResult>, Malformed> {
-    if results.len() != steps_count {
-        return Err(Malformed::new("results", format!("has {} results for {steps_count} steps", results.len())));
+fn decode_results(results: &[v1::StepResult], steps: &[Step]) -> Result<Vec<StepResult>, Malformed> {
+    if results.len() != steps.len() {
+        return Err(Malformed::new("results", format!("has {} results for {} steps", results.len(), steps.len())));
     }
-    results.iter().map(StepResult::try_from).collect()
+    results.iter().zip(steps).map(|(result, step)| decode_result(result, step)).collect()
+}
+
+fn decode_result(result: &v1::StepResult, step: &Step) -> Result<StepResult, Malformed> {
+    let result = StepResult::try_from(result)?;
+    if step.include_legs && result.booked && result.legs.is_empty() {
+        return Err(Malformed::new("legs", "are missing, although the step is booked and asked for them"));
+    }
+    Ok(result)
 }
 
 fn decode_lookup(reply: &v1::GetTransactionReply) -> Result<TransactionLookup, Malformed> {
@@ -155,4 +160,26 @@ fn check_admitted(reply: Reply<AppliedSteps>, timer: &RetryTimer) -> Result<Appl
     }
     let is_any_admitted = results.iter().any(|result| limit_of(result).is_none());
     if is_any_admitted { Ok(reply.value) } else { Err(error) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Amount, StepStatus, Steps, TransactionState};
+
+    #[test]
+    fn a_booked_result_without_the_requested_legs_is_invalid() {
+        let result = StepResult {
+            status: StepStatus::Created,
+            state: Some(TransactionState::Voided),
+            booked: true,
+            items: vec![(Name::EMPTY, Amount(5))],
+            legs: Vec::new(),
+            refusal: None,
+        };
+        let wire = v1::StepResult::from(&result);
+        let steps = Steps::new(1);
+        assert_eq!(decode_result(&wire, &steps.void("a").unwrap()), Ok(result));
+        assert_eq!(decode_result(&wire, &steps.with_legs().void("a").unwrap()).unwrap_err().field, "legs");
+    }
 }

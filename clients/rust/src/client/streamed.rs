@@ -1,4 +1,4 @@
-//! Sends one attempt of a payment: on an open stream if calls follow each other closely, else as a unary call.
+//! Sends one attempt of a write: on an open stream if calls follow each other closely, else as a unary call.
 //!
 //! Invariants
 //! * Results and errors are the same either way.
@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::Transfer;
+use jangbu_ledger::{Step, Transfer};
 use jangbu_proto::{
     Malformed,
     batch::{EVENTS_MAX, Packed},
@@ -27,23 +27,75 @@ pub(super) async fn create_transfers(
     headers: &Headers,
     transfers: &[Transfer],
 ) -> Result<Response<v1::CreateTransfersReply>, Status> {
+    let node: &Endpoint = &node;
+    let encode = || {
+        let operation = v1::Operation::CreateTransfers.into();
+        let Packed { records, texts } = Packed::of_transfers(transfers);
+        v1::SubmitRequest { tag: 0, operation, records, texts, deadline_ms: limit.deadline_ms(), steps: None }
+    };
+    let decode = |outcome: Option<Outcome>| decode_transfers_reply(outcome, transfers.len());
+    let send_unary = move || {
+        let request = headers.add_to(limit.request(convert::transfers_to_wire(transfers)));
+        let mut stub = stub(node);
+        async move { stub.create_transfers(request).await }
+    };
+    // A request of an invalid size is sent as a unary call, because only the error of a unary call names the field.
+    let has_valid_size = (1..=EVENTS_MAX).contains(&transfers.len());
+    send(node, has_valid_size && headers.is_empty(), encode, decode, send_unary).await
+}
+
+/// Sends valid `steps` to `node` once: on the node's `Submit` stream if that is available, otherwise as a unary call.
+pub(super) async fn create_steps(
+    node: Arc<Endpoint>,
+    limit: TimeLimit,
+    headers: &Headers,
+    steps: &[Step],
+) -> Result<Response<v1::CreateTransactionStepsReply>, Status> {
+    let node: &Endpoint = &node;
+    let encode = || v1::SubmitRequest {
+        steps: Some(convert::steps_to_wire(steps)),
+        deadline_ms: limit.deadline_ms(),
+        ..v1::SubmitRequest::default()
+    };
+    let decode = |outcome: Option<Outcome>| match outcome {
+        Some(Outcome::Steps(reply)) => Ok(reply),
+        _ => Err(Malformed::new("steps", "is missing")),
+    };
+    let send_unary = move || {
+        let request = headers.add_to(limit.request(convert::steps_to_wire(steps)));
+        let mut stub = stub(node);
+        async move { stub.create_transaction_steps(request).await }
+    };
+    send(node, headers.is_empty(), encode, decode, send_unary).await
+}
+
+/// Sends a request on the node's stream, or else with `send_unary`. A request with headers doesn't fit the stream.
+///
+/// `encode` builds the stream's message, and `decode` converts its outcome to the reply of a unary call.
+async fn send<R, F>(
+    node: &Endpoint,
+    fits_stream: bool,
+    encode: impl FnOnce() -> v1::SubmitRequest,
+    decode: impl FnOnce(Option<Outcome>) -> Result<R, Malformed>,
+    send_unary: impl FnOnce() -> F,
+) -> Result<Response<R>, Status>
+where
+    F: Future<Output = Result<Response<R>, Status>>,
+{
     let mut call = node.submits.begin(|requests| {
-        let mut stub = stub(&node);
+        let mut stub = stub(node);
         async move { stub.submit(requests).await }
     });
 
-    // A request of an invalid size is sent as a unary call, because only the error of a unary call names the field.
-    let has_valid_size = (1..=EVENTS_MAX).contains(&transfers.len());
-    // A message of a stream can't have headers.
-    let fits_stream = has_valid_size && headers.is_empty();
     if let Some(stream) = call.stream.as_mut()
         && fits_stream
     {
-        let operation = v1::Operation::CreateTransfers.into();
-        let deadline_ms = limit.deadline_ms();
-        let Packed { records, texts } = Packed::of_transfers(transfers);
-        let request = v1::SubmitRequest { tag: 0, operation, records, texts, deadline_ms };
-        match stream.call(request).await.and_then(|reply| decode_reply(reply, transfers.len())) {
+        let reply = stream.call(encode()).await.and_then(|reply| match reply.outcome {
+            Some(Outcome::Failure(failure)) => Err(reason::status_of_failure(&failure)),
+            // A reply that can't be decoded leaves the outcome unknown.
+            outcome => decode(outcome).map_err(|malformed| Status::internal(malformed.to_string())),
+        });
+        match reply {
             Ok(reply) => {
                 call.succeeded();
                 return Ok(Response::new(reply));
@@ -54,20 +106,17 @@ pub(super) async fn create_transfers(
         }
     }
 
-    let request = headers.add_to(limit.request(convert::transfers_to_wire(transfers)));
-    let reply = Box::pin(stub(&node).create_transfers(request)).await?;
+    let reply = Box::pin(send_unary()).await?;
     call.succeeded();
     Ok(reply)
 }
 
-/// Converts a stream's reply to that of a unary call. A reply that can't be decoded leaves the outcome unknown.
-fn decode_reply(reply: v1::SubmitReply, events_count: usize) -> Result<v1::CreateTransfersReply, Status> {
-    let applied = match reply.outcome {
-        Some(Outcome::Applied(applied)) => convert::view_of_applied(&applied, events_count),
-        Some(Outcome::Failure(failure)) => return Err(reason::status_of_failure(&failure)),
-        None => Err(Malformed::new("outcome", "is missing")),
-    };
-    let (at, reply) = applied.map_err(|malformed| Status::internal(malformed.to_string()))?;
+fn decode_transfers_reply(
+    outcome: Option<Outcome>,
+    events_count: usize,
+) -> Result<v1::CreateTransfersReply, Malformed> {
+    let Some(Outcome::Applied(applied)) = outcome else { return Err(Malformed::new("applied", "is missing")) };
+    let (at, reply) = convert::view_of_applied(&applied, events_count)?;
     Ok(convert::create_transfers_reply(at, &reply))
 }
 

@@ -67,7 +67,7 @@ fn step_at_fault(steps: &[Step], results: &[StepResult]) -> Option<usize> {
         return refusal.step_index.map(usize::from).filter(|index| *index < steps.len());
     }
     if results[0].status == StepStatus::StepAlreadyBooked {
-        return results.iter().position(StepResult::is_booked);
+        return results.iter().position(|result| result.booked);
     }
 
     // All steps are booked. But a hold may have ended since, or a payment's id may be that of an open hold.
@@ -89,7 +89,7 @@ impl fmt::Display for GroupError {
             write!(f, "steps[{index}]: ")?;
         }
         write!(f, "{}", self.error)?;
-        let booked_count = self.results.iter().filter(|result| result.is_booked()).count();
+        let booked_count = self.results.iter().filter(|result| result.booked).count();
         if booked_count > 0 {
             write!(f, "; of the group's {} steps, earlier calls have booked {booked_count}", self.results.len())?;
         }

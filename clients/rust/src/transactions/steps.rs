@@ -15,12 +15,13 @@ pub struct Steps {
     attempt: u16,
     effective_at: Option<u64>,
     text: Text,
+    include_legs: bool,
 }
 
 impl Steps {
     /// Creates a builder of first attempts, without text, that are effective when they are booked.
     pub fn new(ledger: u32) -> Steps {
-        Steps { ledger, attempt: 1, effective_at: None, text: Text::NONE }
+        Steps { ledger, attempt: 1, effective_at: None, text: Text::NONE, include_legs: false }
     }
 
     /// Builds a payment.
@@ -74,6 +75,12 @@ impl Steps {
         Self { effective_at: Some(effective_at), ..self.clone() }
     }
 
+    /// Returns a clone whose steps ask for their [legs](crate::StepResult::legs), which are otherwise empty in a
+    /// result. The steps of a group may differ in this setting, and so may a step and its retry.
+    pub fn with_legs(&self) -> Self {
+        Self { include_legs: true, ..self.clone() }
+    }
+
     fn build(&self, transaction_id: &str, action: Action) -> Result<Step, ClientError> {
         Ok(Step {
             ledger: self.ledger,
@@ -83,6 +90,7 @@ impl Steps {
             effective_at: self.effective_at,
             text: self.text.clone(),
             linked: false,
+            include_legs: self.include_legs,
         })
     }
 }

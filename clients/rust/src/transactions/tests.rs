@@ -3,26 +3,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use jangbu_proto::{batch::Operation, request::PackedRequest};
 
 use super::*;
 use crate::{
-    Amount, ItemAmount, STEPS_MAX, Source,
-    fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, LEDGER_NOT_GRANTED, unknown},
+    Amount, STEPS_MAX,
+    fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, LEDGER_NOT_GRANTED, fare, unknown},
     reason,
 };
-
-/// Returns an item in which account 1 pays account 2.
-fn fare(amount: u128) -> Item {
-    Item {
-        name: "fare".parse().unwrap(),
-        amount: ItemAmount::Exactly(Amount(amount)),
-        code: Some(1),
-        to: Some(AccountId(2)),
-        sources: vec![Source::new(AccountId(1))],
-        splits: Vec::new(),
-    }
-}
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_payments_share_requests_and_each_gets_its_own_result() {
@@ -30,7 +17,7 @@ async fn concurrent_payments_share_requests_and_each_gets_its_own_result() {
     let orders = &cluster.client().transactions(1);
     join_all((1..=300).map(|amount| async move {
         let result = orders.pay(&format!("order-{amount}"), [fare(amount)]).await.unwrap();
-        assert_eq!(result.legs[0].amount, Amount(amount));
+        assert_eq!(result.items[0].1, Amount(amount));
     }))
     .await;
     let requests_count = cluster.nodes[0].received().len();
@@ -38,31 +25,18 @@ async fn concurrent_payments_share_requests_and_each_gets_its_own_result() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn steps_share_requests_only_with_steps_that_a_node_treats_alike() {
+async fn only_the_steps_of_a_batch_that_ask_for_legs_get_them() {
     let cluster = Cluster::start(1).await;
-    let orders = &cluster.client().transactions(1);
-    // The first letter of an id names the batch in which the step belongs.
-    join_all((0..3).map(|number| async move {
-        let ids = ["p", "h", "e-capture", "e-void", "s", "r"].map(|name| format!("{name}-{number}"));
-        let _results = tokio::join!(
-            biased;
-            orders.pay(&ids[0], [fare(5)]),
-            orders.hold(&ids[1], [fare(5)], 0),
-            orders.capture(&ids[2], Selection::All),
-            orders.void(&ids[3]),
-            orders.capture(&ids[4], Selection::Listed(vec![fare(5)])),
-            orders.refund(&ids[5], "1", Selection::All),
-        );
-    }))
-    .await;
+    let orders = cluster.client().transactions(1);
+    let with_legs = orders.with_legs();
+    let (plain, detailed) = tokio::try_join!(orders.pay("a", [fare(5)]), with_legs.pay("b", [fare(7)])).unwrap();
+    assert_eq!(cluster.nodes[0].received().len(), 1);
+    assert!(plain.booked && plain.legs.is_empty(), "{plain:?}");
+    assert_eq!(detailed.legs[0].amount, Amount(7));
 
-    let mut batches: Vec<String> = Vec::new();
-    for received in cluster.nodes[0].received() {
-        let steps = PackedRequest::new(Operation::CreateSteps, received.packed).unwrap().steps();
-        batches.push(steps.iter().map(|step| step.transaction_id.to_string().remove(0)).collect());
-    }
-    batches.sort();
-    assert_eq!(batches, ["eeeeee", "hhh", "ppp", "rrr", "sss"]);
+    let repeated = with_legs.pay("a", [fare(5)]).await.unwrap();
+    assert_eq!((repeated.status, repeated.legs.len()), (StepStatus::Exists, 1));
+    assert_eq!(repeated.items, plain.items);
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,7 +144,7 @@ async fn a_group_reports_the_step_at_fault_with_all_results() {
         let hold_the_rest = steps.hold("rest", [fare(2)], 0).unwrap();
         [hold_the_rest, steps.capture("order", Selection::All).unwrap()]
     };
-    let steps = Steps::new(1);
+    let steps = Steps::new(1).with_legs();
 
     let refused = client.together(ship_a_part(steps.clone())).await.unwrap_err();
     assert_eq!(refused.step_index, Some(1));

@@ -8,8 +8,8 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::{
-    Client, ClientConfig, ClientError, TokenSource,
-    fake::{Act, Cluster, payment},
+    Client, ClientConfig, ClientError, StepError, TokenSource,
+    fake::{Act, Cluster, fare, payment},
     read_endpoints::WithToken,
 };
 
@@ -55,6 +55,27 @@ async fn a_busy_client_sends_text_on_its_stream() {
     busy_client(&cluster, 1).await.create_transfers(&transfers).await.unwrap();
     let received = cluster.nodes[0].received().pop().unwrap();
     assert_eq!((received.header("grpc-timeout"), received.transfers()), (None, transfers.to_vec()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_client_sends_steps_on_its_stream_unless_they_have_headers() {
+    let cluster = Cluster::start(1).await;
+    let client = busy_client(&cluster, 1).await;
+    let paid = client.transactions(1).with_legs().pay("a", [fare(5)]).await.unwrap();
+    assert_eq!(paid.legs[0].amount, Amount(5));
+    assert_eq!(cluster.nodes[0].received().last().unwrap().header("grpc-timeout"), None);
+
+    client.with_headers([("baggage", "b")]).unwrap().transactions(1).pay("b", [fare(5)]).await.unwrap();
+    assert_eq!(cluster.nodes[0].received().last().unwrap().header("baggage"), Some("b"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_breaks_leaves_its_step_in_doubt() {
+    let cluster = Cluster::start(1).await;
+    let client = busy_client(&cluster, 1).await;
+    cluster.nodes[0].script([Act::DoAndDie]);
+    let outcome = client.transactions(1).pay("a", [fare(10)]).await;
+    assert!(matches!(outcome, Err(StepError::Client(ClientError::OutcomeUnknown { .. }))), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]
