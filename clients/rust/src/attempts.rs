@@ -19,10 +19,12 @@ pub(crate) enum Kind {
     Write,
     /// A write that only posts and voids pending transfers. An overloaded node admits these for longest.
     PostOrVoid,
+    /// A batch of writes that differ in urgency. After a refusal for overload it is split, instead of being retried.
+    Mixed,
 }
 
 impl Kind {
-    pub(crate) const COUNT: usize = 4;
+    pub(crate) const COUNT: usize = 5;
 
     pub(crate) fn of_read(consistency: Consistency) -> Self {
         if consistency == Consistency::Linearizable { Self::Read } else { Self::StaleRead }

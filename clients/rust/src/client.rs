@@ -3,6 +3,7 @@
 mod batching;
 mod event_stream;
 mod pages;
+mod step_queues;
 mod steps;
 mod streamed;
 
@@ -42,7 +43,7 @@ use crate::{
 use batching::Batcher;
 pub use event_stream::{EventStream, has_gaps};
 pub use pages::Pages;
-use steps::StepBatchers;
+use step_queues::StepQueues;
 
 /// The settings of a client, and its sources of connections, time and randomness.
 #[derive(Clone)]
@@ -153,7 +154,7 @@ struct Shared {
     /// The batcher for calls that only post or void pending transfers. Nodes admit these calls first.
     posts_and_voids: Arc<Batcher<Transfer>>,
     other_transfers: Arc<Batcher<Transfer>>,
-    steps: StepBatchers,
+    steps: StepQueues,
     lookups: Arc<Batcher<AccountId>>,
     stale_lookups: Arc<Batcher<AccountId>>,
     ids: IdGenerator,
@@ -213,7 +214,7 @@ impl Client {
             read_endpoints,
             posts_and_voids: Batcher::new(Kind::PostOrVoid),
             other_transfers: Batcher::new(Kind::Write),
-            steps: StepBatchers::new(),
+            steps: StepQueues::new(),
             lookups: Batcher::new(Kind::Read),
             stale_lookups: Batcher::new(Kind::StaleRead),
             ids: IdGenerator::new(config.clock, config.entropy),

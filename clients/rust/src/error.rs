@@ -5,7 +5,10 @@
 use std::time::Duration;
 
 use jangbu_ledger::Cursor;
-use jangbu_proto::{Malformed, reason::WRONG_CLUSTER};
+use jangbu_proto::{
+    Malformed,
+    reason::{LOW_DISK_SPACE, QUOTA_EXCEEDED, WRONG_CLUSTER},
+};
 
 /// Why a call has no result, and whether it may have been carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -62,6 +65,11 @@ impl ClientError {
         let message =
             format!("the cluster has reached a limit ({reason}); an operator must raise the limit or add capacity");
         Self::NotAllowed { reason: reason.to_owned(), message }
+    }
+
+    /// Returns whether a quota or low disk space has refused the call.
+    pub(crate) fn is_at_limit(&self) -> bool {
+        matches!(self, Self::NotAllowed { reason, .. } if reason == QUOTA_EXCEEDED || reason == LOW_DISK_SPACE)
     }
 
     /// Adds the address of the last node that was tried.

@@ -191,6 +191,10 @@ impl Received {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
 
+    pub(crate) fn steps(&self) -> Vec<Step> {
+        PackedRequest::new(Operation::CreateSteps, self.packed.clone()).unwrap().steps()
+    }
+
     pub(crate) fn transfers(&self) -> Vec<Transfer> {
         self.packed.transfers().collect()
     }

@@ -249,7 +249,7 @@ impl Retrier {
     fn response_time(&self, kind: Kind) -> &ResponseTime {
         match kind {
             Kind::StaleRead => &self.stale_read_response_time,
-            Kind::Read | Kind::Write | Kind::PostOrVoid => &self.quorum_response_time,
+            Kind::Read | Kind::Write | Kind::PostOrVoid | Kind::Mixed => &self.quorum_response_time,
         }
     }
 
@@ -413,8 +413,11 @@ impl Retrier {
         // A read may try to connect to each node once: even the last running node can serve stale reads.
         let is_read = matches!(call.kind, Kind::Read | Kind::StaleRead);
         let is_free_read = is_read && !failure.was_sent && attempts.count() < self.endpoints.len();
+        // The captures of a mixed request must not back off with its holds (`client/step_queues.rs`).
+        let must_be_split = call.kind == Kind::Mixed && matches!(failure.next, Next::After(_));
         // The last condition may spend from the budget, so it is checked only if all others hold.
         let may_retry = call.retry_at.is_none()
+            && !must_be_split
             && retry_at < call.deadline
             && (attempts.in_flight.is_empty() || is_one_of_several || self.has_alternative(attempts))
             && attempts.received_count < call.policy.attempts_max

@@ -13,6 +13,9 @@
 //! because the oldest calls would be too late. If a node refuses a very small batch for overload, the next calls are
 //! held back for as long as the node has asked. Posts and voids are never held back in this way.
 //!
+//! A *guest* is an urgent call that waits in the queue of other calls, to save a request. A guest that would be delayed
+//! there is evicted unsent, and its caller moves it to its own queue (`step_queues`).
+//!
 //! Invariants
 //! * A call has the results and errors that it would have had alone. A batch that a node refuses because of one call is
 //!   sent again call by call. There are two exceptions:
@@ -45,6 +48,7 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
+use super::step_queues::Class;
 use crate::{
     AppliedAt, Client, ClientError, Created, Read,
     attempts::Kind,
@@ -57,7 +61,7 @@ const SLOTS: u32 = 4;
 
 /// A response is late if it takes this much longer than the fastest response. Only one request is then in flight at a
 /// time, because with thousands of clients, each further request per client lengthens the node's queue.
-const LATE: Duration = Duration::from_millis(100);
+pub(super) const LATE: Duration = Duration::from_millis(100);
 
 /// The most of a response time that counts as distance. A client that starts amid an overload sees no fast response.
 const DISTANCE_US_MAX: u64 = 150_000;
@@ -79,10 +83,31 @@ const CALLS_FEW: usize = 4;
 /// is answered within that target, the load of all clients together is answered within the target too.
 const LATENCY_TARGET_DIVISOR: u32 = 5;
 
-/// How often a sender task yields before it sends a batch. The number is small, as the callers may never call again.
+/// How often a sender task yields without a new call before it sends a batch. The number is small, as the callers may
+/// never call again.
 const YIELDS_MAX: usize = 8;
 
+/// A call with at most this time limit doesn't wait for urgent calls, because a mere burst of them could outlast it.
+const SHORT_DEADLINE: Duration = Duration::from_secs(1);
+
+/// How often a sender task checks whether a backlog of urgent calls has ended. It is short compared with [`LATE`].
+const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 type Outcome<R> = Result<R, ClientError>;
+
+/// How a queued call has ended.
+pub(super) struct Delivery<R> {
+    pub(super) outcome: Outcome<R>,
+    /// Whether the call was evicted, or was in a [mixed](Kind::Mixed) request. A refusal is then not final.
+    pub(super) may_resend: bool,
+}
+
+/// Whether a call belongs to the queue in which it waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Member,
+    Guest,
+}
 
 /// A transfer to create, a step to book, or the id of an account to look up.
 pub(crate) trait Item: Clone + Send + Sync + 'static {
@@ -92,12 +117,20 @@ pub(crate) trait Item: Clone + Send + Sync + 'static {
     /// The most calls of a batch, so that it fits into one request.
     const CALLS_MAX: usize = CALLS_MAX;
 
+    /// The most items of a request.
+    const ITEMS_MAX: usize = EVENTS_MAX;
+
     /// Returns the id by which an unknown outcome names the item, if the item has a numeric id.
     fn id(&self) -> Option<u128>;
 
     /// Returns whether a small call may share a request. For that, the call's results and those of the rest of the
     /// request must not depend on each other.
     fn can_be_batched(items: &[Self]) -> bool;
+
+    /// Returns whether a request with the items of these two calls is [mixed](Kind::Mixed).
+    fn differ_in_urgency(_: &[Self], _: &[Self]) -> bool {
+        false
+    }
 
     fn send(client: &Client, kind: Kind, items: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send;
 
@@ -140,17 +173,23 @@ impl Item for Step {
     type Reply = Reply<(AppliedAt, Vec<StepResult>)>;
 
     const CALLS_MAX: usize = STEPS_MAX;
+    const ITEMS_MAX: usize = STEPS_MAX;
 
     fn id(&self) -> Option<u128> {
         None
     }
 
     fn can_be_batched(steps: &[Self]) -> bool {
-        steps.len() == 1
+        let groups_count = steps.iter().filter(|step| !step.linked).count();
+        groups_count == 1 && Class::of(steps) != Class::EndsHoldWithRefund
     }
 
-    fn send(client: &Client, _: Kind, steps: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {
-        client.create_steps_now(steps)
+    fn differ_in_urgency(steps: &[Self], other_steps: &[Self]) -> bool {
+        Class::of(steps) != Class::of(other_steps)
+    }
+
+    fn send(client: &Client, kind: Kind, steps: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {
+        client.create_steps_now(kind, steps)
     }
 
     fn split_off(reply: &mut Self::Reply, steps: &[Self]) -> Self::Reply {
@@ -196,6 +235,8 @@ impl Item for AccountId {
 /// The queue for the calls of one kind, and the state that decides the size and the pace of its batches.
 pub(crate) struct Batcher<T: Item> {
     kind: Kind,
+    /// The batchers whose backlog this batcher waits for.
+    more_urgent: Vec<Arc<Batcher<T>>>,
     slots: Semaphore,
     /// The time of the fastest successful request, which is mostly the distance between the data centres.
     fastest_us: AtomicU64,
@@ -213,19 +254,24 @@ struct Queue<T: Item> {
     calls: VecDeque<Call<T>>,
     /// Whether a task waits for a slot to send the next batch.
     has_sender: bool,
+    /// Whether a guest has arrived since the last eviction. It saves searching a long queue.
+    may_have_guests: bool,
     /// The number of callers of the last batch that may be about to call again.
     returning_count: usize,
 }
 
 struct Call<T: Item> {
+    /// The call's items. They are moved into the request while that is in flight.
     items: Vec<T>,
+    items_count: usize,
+    role: Role,
     client: Client,
     deadline: Instant,
     /// Whether the call was claimed: by a sender task to send it, or by the caller to give up. The first claim wins.
     is_claimed: Arc<AtomicBool>,
     /// Whether the call was in a batch that was refused, and may have been the cause.
     must_go_alone: bool,
-    reply: oneshot::Sender<Outcome<T::Reply>>,
+    reply: oneshot::Sender<Delivery<T::Reply>>,
 }
 
 /// The calls that were taken from the queue for one request.
@@ -245,14 +291,25 @@ impl<T: Item> Call<T> {
             && self.client.uses_read_endpoints == other.client.uses_read_endpoints;
         is_similar && reads_alike && !self.must_go_alone && !other.must_go_alone
     }
+
+    /// Ends a call that has had no effect, with [`ClientError::Overloaded`].
+    fn refuse(self, message: &str) {
+        let _ = self.reply.send(Delivery { outcome: Err(overloaded(message)), may_resend: self.role == Role::Guest });
+    }
 }
 
 impl<T: Item> Batcher<T> {
     pub(crate) fn new(kind: Kind) -> Arc<Self> {
-        let queue = Queue { calls: VecDeque::new(), has_sender: false, returning_count: 0 };
+        Self::giving_way_to(kind, Vec::new())
+    }
+
+    /// Returns a batcher that sends nothing while one of the `more_urgent` batchers has a backlog.
+    pub(super) fn giving_way_to(kind: Kind, more_urgent: Vec<Arc<Self>>) -> Arc<Self> {
+        let queue = Queue { calls: VecDeque::new(), has_sender: false, may_have_guests: false, returning_count: 0 };
         let slots = Semaphore::new(SLOTS as usize);
         Arc::new(Self {
             kind,
+            more_urgent,
             slots,
             fastest_us: AtomicU64::new(DISTANCE_US_MAX),
             is_late: AtomicBool::new(false),
@@ -266,18 +323,29 @@ impl<T: Item> Batcher<T> {
     ///
     /// A call that stays in the queue for too long fails with [`ClientError::Overloaded`], and is never sent.
     pub(crate) async fn call(self: &Arc<Self>, client: &Client, items: &[T]) -> Outcome<T::Reply> {
-        let is_small = (1..=CALL_ITEMS_MAX).contains(&items.len());
-        if !is_small || !T::can_be_batched(items) || !client.is_batching() {
+        if !Self::accepts(client, items) {
             // Boxed, so that the future of a small call is small.
             return Box::pin(T::send(client, self.kind, items)).await;
         }
+        self.call_as(Role::Member, client, items).await.outcome
+    }
 
-        let (reply, mut outcome) = oneshot::channel();
+    /// Returns whether a call may be queued.
+    pub(super) fn accepts(client: &Client, items: &[T]) -> bool {
+        let is_small = (1..=CALL_ITEMS_MAX).contains(&items.len());
+        is_small && T::can_be_batched(items) && client.is_batching()
+    }
+
+    /// Queues a call that the batcher [accepts](Self::accepts), and waits for it to end.
+    pub(super) async fn call_as(self: &Arc<Self>, role: Role, client: &Client, items: &[T]) -> Delivery<T::Reply> {
+        let (reply, mut delivery) = oneshot::channel();
         let is_claimed = Arc::new(AtomicBool::new(false));
         let called_at = Instant::now();
         let deadline = called_at + client.deadline;
         self.enqueue(Call {
             items: items.to_vec(),
+            items_count: items.len(),
+            role,
             client: client.clone(),
             deadline,
             is_claimed: is_claimed.clone(),
@@ -288,21 +356,46 @@ impl<T: Item> Batcher<T> {
         // A call that is sent after half of its time would hardly be answered in time. If there are more calls than can
         // be sent, the newest calls fill the batches, so this call gives up sooner.
         let is_hurried = self.has_excess.load(Ordering::Relaxed) && self.kind != Kind::PostOrVoid;
-        let queue_wait_max = if is_hurried { client.deadline / 4 } else { client.deadline / 2 };
+        let queue_wait_max = match role {
+            Role::Guest => LATE.min(client.deadline / LATENCY_TARGET_DIVISOR),
+            Role::Member if is_hurried => client.deadline / 4,
+            Role::Member => client.deadline / 2,
+        };
         let send_by = called_at + queue_wait_max;
-        let ended = |_| Err(unknown(items, "the runtime has ended"));
+        let ended = |_| Delivery { outcome: Err(unknown(items, "the runtime has ended")), may_resend: false };
         // The claim is checked again at the deadline, because the calls of a refused batch return to the queue.
         for limit in [send_by, deadline] {
-            if let Ok(outcome) = timeout_at(limit, &mut outcome).await {
-                return outcome.unwrap_or_else(ended);
+            if let Ok(delivery) = timeout_at(limit, &mut delivery).await {
+                return delivery.unwrap_or_else(ended);
             }
             let was_sent = is_claimed.swap(true, Ordering::Relaxed);
             if !was_sent {
-                return Err(overloaded("earlier requests have no response yet, or were refused"));
+                let outcome = Err(overloaded("earlier requests have no response yet, or were refused"));
+                return Delivery { outcome, may_resend: role == Role::Guest };
             }
         }
         // The call is in flight, and its batch ends by the call's deadline.
-        outcome.await.unwrap_or_else(ended)
+        delivery.await.unwrap_or_else(ended)
+    }
+
+    /// Removes all guests from the queue, and tells their callers that they weren't sent.
+    pub(super) fn evict_guests(&self) {
+        let mut queue = self.lock();
+        if !queue.may_have_guests {
+            return;
+        }
+        queue.may_have_guests = false;
+        for call in std::mem::take(&mut queue.calls) {
+            match call.role {
+                Role::Member => queue.calls.push_back(call),
+                Role::Guest => call.refuse("its queue is congested"),
+            }
+        }
+    }
+
+    /// Announces that an unknown number of calls is about to arrive, so that the first of them isn't sent alone.
+    pub(super) fn expect_callers(&self) {
+        self.lock().returning_count = T::CALLS_MAX;
     }
 
     /// Adds a call to the queue, and starts a sender task unless one is waiting already.
@@ -317,6 +410,7 @@ impl<T: Item> Batcher<T> {
             self.spawn_sender(call.client.clone(), SLOTS);
         }
         queue.returning_count = queue.returning_count.saturating_sub(1);
+        queue.may_have_guests |= call.role == Role::Guest;
         queue.calls.push_back(call);
     }
 
@@ -336,8 +430,13 @@ impl<T: Item> Batcher<T> {
         };
 
         self.let_callers_return().await;
+        while self.must_give_way() {
+            self.evict_guests();
+            sleep(BACKLOG_POLL_INTERVAL).await;
+        }
         let Batch { mut calls, has_left_calls_behind } = self.take();
         if has_left_calls_behind {
+            self.evict_guests();
             // This task keeps one slot, and releases the others. If responses are late, the next task needs all slots,
             // so it waits for this request. Posts and voids don't wait, because they must catch up with their holds.
             let must_wait = self.is_late.load(Ordering::Relaxed) && self.kind != Kind::PostOrVoid;
@@ -348,13 +447,18 @@ impl<T: Item> Batcher<T> {
         }
 
         let Some(deadline) = calls.iter().map(|call| call.deadline).min() else { return };
-        let items: Vec<T> = calls.iter().flat_map(|call| &call.items).cloned().collect();
+        let is_mixed = calls.iter().any(|call| T::differ_in_urgency(&calls[0].items, &call.items));
+        let kind = if is_mixed { Kind::Mixed } else { self.kind };
+        let mut items = Vec::with_capacity(calls.len());
+        for call in &mut calls {
+            items.append(&mut call.items);
+        }
         let mut sender = calls[0].client.until(deadline);
         for call in &calls[1..] {
             sender.headers.keep_common(&call.client.headers);
         }
         let sent_at = Instant::now();
-        let mut outcome = T::send(&sender, self.kind, &items).await;
+        let outcome = T::send(&sender, kind, &items).await;
         let took = sent_at.elapsed();
 
         let latency_target = calls[0].client.deadline / LATENCY_TARGET_DIVISOR;
@@ -374,12 +478,12 @@ impl<T: Item> Batcher<T> {
         if outcome.is_ok() {
             self.fastest_us.fetch_min(took.as_micros() as u64, Ordering::Relaxed);
         }
-        let was_late = took > Duration::from_micros(self.fastest_us.load(Ordering::Relaxed)) + LATE;
+        let was_late = took > self.late_after();
         let is_overloaded = pause.is_some();
         self.is_late.store(was_late || is_overloaded, Ordering::Relaxed);
         self.has_excess.store((was_late && has_left_calls_behind) || is_overloaded, Ordering::Relaxed);
 
-        self.deliver(&mut calls, items.len(), &mut outcome);
+        self.deliver(calls, items, kind, outcome);
 
         // The slots stay taken during the backoff, so that the calls which arrive meanwhile gather for the next batch.
         if let Some(pause) = pause {
@@ -391,16 +495,25 @@ impl<T: Item> Batcher<T> {
         drop(slots);
     }
 
-    /// Gives each call its part of the outcome of a batch that had `items_count` items, from the last call to the
-    /// first. If one of several calls may have caused a refusal, each call is queued again instead, to be sent alone.
-    fn deliver(self: &Arc<Self>, calls: &mut Vec<Call<T>>, items_count: usize, outcome: &mut Outcome<T::Reply>) {
+    /// Gives each call its part of the outcome of a request, from the last call to the first. If one of several calls
+    /// may have caused a refusal, each call is queued again instead, to be sent alone.
+    fn deliver(
+        self: &Arc<Self>,
+        mut calls: Vec<Call<T>>,
+        mut items: Vec<T>,
+        kind: Kind,
+        mut outcome: Outcome<T::Reply>,
+    ) {
         let is_refused = outcome.as_ref().is_err_and(may_be_caused_by_one_call);
+        let has_shared_request = calls.len() > 1;
         self.lock().returning_count = calls.len();
-        while let Some(call) = calls.pop() {
-            let has_shared_request = items_count > call.items.len();
+        while let Some(mut call) = calls.pop() {
+            let first_item = items.len() - call.items_count;
+            call.items.extend(items.drain(first_item..));
             if is_refused && has_shared_request {
-                if call.deadline <= Instant::now() {
-                    let _ = call.reply.send(Err(overloaded("its batch was refused, and no time is left")));
+                // A guest is queued again by its caller, in its own queue.
+                if call.role == Role::Guest || call.deadline <= Instant::now() {
+                    call.refuse("its batch was refused, and no time is left");
                     continue;
                 }
                 call.is_claimed.store(false, Ordering::Relaxed);
@@ -408,14 +521,38 @@ impl<T: Item> Batcher<T> {
                 continue;
             }
 
-            let call_outcome = match &mut *outcome {
+            let call_outcome = match &mut outcome {
                 Ok(reply) => Ok(T::split_off(reply, &call.items)),
                 Err(ClientError::OutcomeUnknown { message, .. }) => Err(unknown(&call.items, message)),
                 Err(error) => Err(error.clone()),
             };
             // Sending fails only if the caller has dropped its future.
-            let _ = call.reply.send(call_outcome);
+            let _ = call.reply.send(Delivery { outcome: call_outcome, may_resend: kind == Kind::Mixed });
         }
+    }
+
+    /// Returns the time after which a response is late.
+    fn late_after(&self) -> Duration {
+        Duration::from_micros(self.fastest_us.load(Ordering::Relaxed)) + LATE
+    }
+
+    /// Returns whether the next batch must wait for more urgent calls. A node can prefer only the captures that it has
+    /// received, so it would keep admitting holds while their captures expire in the client.
+    fn must_give_way(&self) -> bool {
+        let has_short_deadline = |call: &Call<T>| call.client.deadline <= SHORT_DEADLINE && !call.reply.is_closed();
+        self.more_urgent.iter().any(|batcher| batcher.has_backlog())
+            && !self.lock().calls.iter().any(has_short_deadline)
+    }
+
+    /// Returns whether enough calls for a batch are queued, and either the last response or the oldest call is late.
+    fn has_backlog(&self) -> bool {
+        let queue = self.lock();
+        if queue.calls.len() < CALLS_MIN {
+            return false;
+        }
+        let oldest = &queue.calls[0];
+        let called_at = oldest.deadline - oldest.client.deadline;
+        self.is_late.load(Ordering::Relaxed) || called_at.elapsed() > self.late_after()
     }
 
     /// Waits until the delay that a node has asked for is over, or until enough calls have gathered for a batch.
@@ -430,11 +567,16 @@ impl<T: Item> Batcher<T> {
     /// Without this wait, two batches of half the size would alternate.
     async fn let_callers_return(&self) {
         let is_complete = |queue: &Queue<T>| queue.returning_count == 0 || queue.calls.len() >= T::CALLS_MAX;
-        for _ in 0..YIELDS_MAX {
+        let mut idle_yields_count = 0;
+        while idle_yields_count < YIELDS_MAX {
             if is_complete(&self.lock()) || self.is_late.load(Ordering::Relaxed) {
                 return;
             }
+            let queued_count = self.lock().calls.len();
             yield_now().await;
+            if self.lock().calls.len() <= queued_count {
+                idle_yields_count += 1;
+            }
         }
     }
 
@@ -452,6 +594,7 @@ impl<T: Item> Batcher<T> {
     fn take(&self) -> Batch<T> {
         let mut queue = self.lock();
         let mut batch: Vec<Call<T>> = Vec::new();
+        let mut items_count = 0;
         let mut others = VecDeque::new();
         let calls_max = self.calls_max.load(Ordering::Relaxed);
         while batch.len() < calls_max
@@ -461,9 +604,14 @@ impl<T: Item> Batcher<T> {
                 others.push_front(call);
                 continue;
             }
+            if items_count + call.items_count > T::ITEMS_MAX {
+                queue.calls.push_back(call);
+                break;
+            }
             // Once the call is claimed here, its caller can no longer report that nothing was done.
             let has_caller_given_up = call.reply.is_closed() || call.is_claimed.swap(true, Ordering::Relaxed);
             if !has_caller_given_up {
+                items_count += call.items_count;
                 batch.push(call);
             }
         }
@@ -482,10 +630,7 @@ impl<T: Item> Batcher<T> {
 /// Returns whether a single call may have caused the error of its batch. That isn't so for a quota or low disk space,
 /// where a node refuses a whole request only if it refuses each event.
 fn may_be_caused_by_one_call(error: &ClientError) -> bool {
-    match error {
-        ClientError::NotAllowed { reason: why, .. } => why != reason::QUOTA_EXCEEDED && why != reason::LOW_DISK_SPACE,
-        error => matches!(error, ClientError::InvalidRequest(_)),
-    }
+    matches!(error, ClientError::NotAllowed { .. } | ClientError::InvalidRequest(_)) && !error.is_at_limit()
 }
 
 fn unknown<T: Item>(items: &[T], message: &str) -> ClientError {

@@ -1,13 +1,14 @@
 //! The two calls for transactions as the protocol has them: one books steps, and one reads a page of a transaction.
 //!
-//! Not here: a method for each kind of step, with refusals as errors (`transactions.rs`).
+//! Not here: a method for each kind of step, with refusals as errors (`transactions.rs`), and which steps share a
+//! request (`step_queues.rs`).
 
 use std::sync::Arc;
 
-use jangbu_ledger::{Name, Step, StepKind, StepResult, TransactionLookup};
+use jangbu_ledger::{Name, Step, StepResult, TransactionLookup};
 use jangbu_proto::{Malformed, jangbu::v1, reason, request::Priority};
 
-use super::{batching::Batcher, missing, streamed, stub};
+use super::{missing, streamed, stub};
 use crate::{
     AppliedAt, Client, ClientError, Read, RetryTimer, SessionToken,
     attempts::{Kind, TimeLimit},
@@ -18,48 +19,11 @@ use crate::{
 /// The log position of a request of steps, and the result of each step.
 pub(super) type AppliedSteps = (AppliedAt, Vec<StepResult>);
 
-/// A batcher for each kind of step, so that steps share a request only with steps that a node treats alike.
-pub(super) struct StepBatchers {
-    payments: Arc<Batcher<Step>>,
-    /// Holds count against a quota and against the disk's reserve.
-    holds: Arc<Batcher<Step>>,
-    /// A node admits a request first if it has only voids, and captures without sources.
-    captures_and_voids: Arc<Batcher<Step>>,
-    captures_with_sources: Arc<Batcher<Step>>,
-    /// Refunds read the disk.
-    refunds: Arc<Batcher<Step>>,
-}
-
-impl StepBatchers {
-    pub(super) fn new() -> Self {
-        Self {
-            payments: Batcher::new(Kind::Write),
-            holds: Batcher::new(Kind::Write),
-            captures_and_voids: Batcher::new(Kind::PostOrVoid),
-            // A node treats these as new work, but the client holds back no capture.
-            captures_with_sources: Batcher::new(Kind::PostOrVoid),
-            refunds: Batcher::new(Kind::Write),
-        }
-    }
-
-    fn batcher_for(&self, steps: &[Step]) -> &Arc<Batcher<Step>> {
-        // Any batcher sends a list of steps directly.
-        let [step] = steps else { return &self.payments };
-        match step.kind() {
-            StepKind::Pay => &self.payments,
-            StepKind::Hold => &self.holds,
-            StepKind::Capture if step.has_sources() => &self.captures_with_sources,
-            StepKind::Capture | StepKind::Void => &self.captures_and_voids,
-            StepKind::Refund => &self.refunds,
-        }
-    }
-}
-
 /// Steps of transactions. Most applications use these calls through [`Client::transactions`].
 impl Client {
     /// Books 1 to [`STEPS_MAX`](crate::STEPS_MAX) steps, and waits for a quorum. Returns a result for each step, in
     /// order. The steps are independent, unless they are [linked](Step::linked). Concurrent calls that have one step
-    /// each are batched.
+    /// each, or one group of up to 16 steps, are batched.
     ///
     /// Check each result: a refusal by the ledger's rules isn't an error. [`StepError::of`](crate::StepError::of) says
     /// what a result means.
@@ -82,17 +46,24 @@ impl Client {
 
         let mut timer = RetryTimer::start(self.retry_timeout);
         loop {
-            let reply = self.shared.steps.batcher_for(steps).call(self, steps).await;
-            match reply.and_then(|reply| check_admitted(reply, &timer)) {
+            match self.shared.steps.call(self, steps, &timer).await {
                 Ok(applied) => return Ok(applied),
                 Err(error) => timer.wait_or_give_up(error).await?,
             }
         }
     }
 
-    /// Books steps with one request, and its retries.
-    pub(super) async fn create_steps_now(&self, steps: &[Step]) -> Result<Reply<AppliedSteps>, ClientError> {
-        let kind = if steps.iter().all(only_ends_a_hold) { Kind::PostOrVoid } else { Kind::Write };
+    /// Books steps with one request, and its retries. Unless `kind` is [`Kind::Mixed`], the steps decide the kind.
+    pub(super) async fn create_steps_now(
+        &self,
+        kind: Kind,
+        steps: &[Step],
+    ) -> Result<Reply<AppliedSteps>, ClientError> {
+        let kind = match kind {
+            Kind::Mixed => Kind::Mixed,
+            _ if steps.iter().all(only_ends_a_hold) => Kind::PostOrVoid,
+            _ => Kind::Write,
+        };
         let send = |node, limit| streamed::create_steps(node, limit, &self.headers, steps);
         let reply = self.write("CreateTransactionSteps", kind, Vec::new, send).await?;
 
@@ -121,7 +92,7 @@ impl Client {
 }
 
 /// Returns whether a step takes no money but what is held. An overloaded node admits such steps for longest.
-fn only_ends_a_hold(step: &Step) -> bool {
+pub(super) fn only_ends_a_hold(step: &Step) -> bool {
     Priority::of_step(step) == Priority::PostOrVoid
 }
 
@@ -150,7 +121,7 @@ fn decode_lookup(reply: &v1::GetTransactionReply) -> Result<TransactionLookup, M
 
 /// Returns the results, or an error because the node didn't admit steps at a limit, such as a quota. Such a step has no
 /// stored refusal, so the rules are the same as for transfers ([`super::check_admitted`]).
-fn check_admitted(reply: Reply<AppliedSteps>, timer: &RetryTimer) -> Result<AppliedSteps, ClientError> {
+pub(super) fn check_admitted(reply: Reply<AppliedSteps>, timer: &RetryTimer) -> Result<AppliedSteps, ClientError> {
     let (_, results) = &reply.value;
     let limit_of = |result: &StepResult| reason::of_not_admitted(result.status.code());
     let Some(limit) = results.iter().find_map(limit_of) else { return Ok(reply.value) };
