@@ -11,6 +11,8 @@
 //!     repeated_ids  requests that repeat flushed transfers with random ids, likewise without memory for filters
 //!     text_…        four of these stages, on transfers with a reference of 20 bytes and a memo of 40
 //!     transaction   like state_write, for a payment with two splits; its three legs count as one transfer
+//!     order         that payment, from the bytes of its request to the bytes of a reply without legs
+//!     ride          like order, for a hold and its capture with two splits; both steps count as one transfer
 //! ```
 //!
 //! Calls shipped code in the way the node does. Not here: gRPC, Raft, the network, and RocksDB's own compactions: how
@@ -23,7 +25,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use jangbu_ledger::{
     Account, AccountId, Action, Amount, Author, Books, CreateTransferStatus, HashKey, Item, ItemAmount, Name, Portion,
-    STEPS_MAX, Source, Split, Step, Text, Transfer, TransferId,
+    STEPS_MAX, Selection, Source, Split, Step, StepResult, StepStatus, Text, Transfer, TransferId,
 };
 use jangbu_proto::batch::{Batch, BatchBuilder, EventResult, Operation, Packed, Replies, RepliesBuilder};
 use jangbu_proto::convert;
@@ -70,10 +72,12 @@ pub(crate) enum Stage {
     TextLogRecord,
     TextStateWrite,
     Transaction,
+    Order,
+    Ride,
 }
 
 impl Stage {
-    pub(crate) const ALL: [Stage; 12] = [
+    pub(crate) const ALL: [Stage; 14] = [
         Stage::Decode,
         Stage::Apply,
         Stage::Encode,
@@ -86,6 +90,8 @@ impl Stage {
         Stage::TextLogRecord,
         Stage::TextStateWrite,
         Stage::Transaction,
+        Stage::Order,
+        Stage::Ride,
     ];
 
     pub(crate) const fn name(self) -> &'static str {
@@ -102,6 +108,8 @@ impl Stage {
             Stage::TextLogRecord => "text_log_record",
             Stage::TextStateWrite => "text_state_write",
             Stage::Transaction => "transaction",
+            Stage::Order => "order",
+            Stage::Ride => "ride",
         }
     }
 
@@ -116,7 +124,9 @@ impl Stage {
             Stage::RandomIds => 64,
             Stage::RepeatedIds => TWO_FLUSHES_ROUNDS,
             // Four flushes, then eight.
-            Stage::Transaction => 24,
+            Stage::Transaction | Stage::Order => 24,
+            // A ride has four legs, so it needs fewer rounds for as many flushes.
+            Stage::Ride => 16,
         }
     }
 
@@ -134,6 +144,8 @@ impl Stage {
             Stage::TextLogRecord => block_on(log_record(rounds, text_body)),
             Stage::TextStateWrite => block_on(state_write(rounds, text_body)),
             Stage::Transaction => block_on(transaction(rounds)),
+            Stage::Order => block_on(serve_steps(self, rounds, &[payment])),
+            Stage::Ride => block_on(serve_steps(self, rounds, &[hold, capture])),
         }
     }
 }
@@ -244,21 +256,88 @@ async fn transaction(rounds: u64) {
     assert_eq!(store.reader.head().next_event.0, 3 * rounds * TRANSFERS_PER_ROUND, "each payment books three legs");
 }
 
-/// Returns a payment through the clearing account 0, with a fee for the account 1, and the rest for a seller.
+/// Serves transactions that consist of one step of each of the `kinds`.
+async fn serve_steps(stage: Stage, rounds: u64, kinds: &[fn(u64) -> Step]) {
+    // Encoding a request is the client's cost. Both measured runs encode the same requests, so that cost cancels out.
+    let encoded_rounds = rounds.max(2 * stage.rounds());
+    let requests: Vec<Vec<Bytes>> = (0..encoded_rounds).map(|round| step_requests(round, kinds)).collect();
+
+    let directory = tempfile::tempdir().expect("a directory to write to");
+    let mut store = open(directory.path(), StateConfig::default().id_filter_bytes).await;
+    for message in requests[..rounds as usize].iter().flatten() {
+        std::hint::black_box(serve_request(&mut store, message).await);
+    }
+}
+
+/// Returns the encoded requests of one round.
+fn step_requests(round: u64, kinds: &[fn(u64) -> Step]) -> Vec<Bytes> {
+    let first = round * TRANSFERS_PER_ROUND;
+    let mut steps = Vec::new();
+    for kind in kinds {
+        steps.extend((first..first + TRANSFERS_PER_ROUND).map(kind));
+    }
+    steps.chunks(STEPS_MAX).map(|steps| Bytes::from(convert::steps_to_wire(steps).encode_to_vec())).collect()
+}
+
+/// Decodes a request of new steps, applies it as one entry, and returns the encoded reply.
+async fn serve_request(store: &mut Store, message: &[u8]) -> Vec<u8> {
+    let request = v1::CreateTransactionStepsRequest::decode(message).expect("it was encoded just now");
+    let steps = convert::steps(&request).expect("they are well formed");
+    let request = PackedRequest::of_steps(&steps).expect("they are valid");
+    let mut batch = BatchBuilder::new();
+    batch.push_by(&AUTHOR, Operation::CreateSteps, &request.packed);
+
+    let replies = apply_next(store, batch.finish(TIME)).await;
+    let reply = Replies::parse(replies).expect("they were built just now").into_views().remove(0);
+    let applied_at = Some(convert::applied_at(1, 1, &reply));
+    let mut results = Vec::with_capacity(steps.len());
+    for outcome in reply.into_step_outcomes() {
+        assert_eq!(outcome.status, StepStatus::Created);
+        let result = StepResult {
+            status: outcome.status,
+            state: outcome.state,
+            booked: true,
+            items: outcome.items,
+            legs: Vec::new(),
+            refusal: None,
+        };
+        results.push(v1::StepResult::from(&result));
+    }
+    v1::CreateTransactionStepsReply { applied_at, results }.encode_to_vec()
+}
+
 fn payment(number: u64) -> Step {
+    step(number, Action::Pay { items: vec![item(number)] })
+}
+
+fn hold(number: u64) -> Step {
+    let held = Item { splits: Vec::new(), ..item(number) };
+    step(number, Action::Hold { items: vec![held], timeout: 0 })
+}
+
+fn capture(number: u64) -> Step {
+    let captured = Item { code: None, to: None, sources: Vec::new(), ..item(number) };
+    step(number, Action::Capture { items: Selection::Listed(vec![captured]) })
+}
+
+fn step(number: u64, action: Action) -> Step {
+    let id = Name::new(&format!("order-{number:014}")).expect("it is a valid name");
+    Step::new(1, id, action)
+}
+
+/// Returns an item that is paid through the clearing account 0, with a fee for account 1, and the rest for a seller.
+fn item(number: u64) -> Item {
     let customer = |choice: u64| account_id(2 + mixed(choice) % (ACCOUNTS_COUNT - 2));
     let fee = Split { account_id: account_id(1), code: 2, portion: Portion::Share { numerator: 3, denominator: 100 } };
     let seller = Split { account_id: customer(!number), code: 3, portion: Portion::Rest };
-    let item = Item {
+    Item {
         name: Name::EMPTY,
         amount: ItemAmount::Exactly(Amount(u128::from(100 + number % 1_000))),
         code: Some(1),
         to: Some(account_id(0)),
         sources: vec![Source::new(customer(number))],
         splits: vec![fee, seller],
-    };
-    let id = Name::new(&format!("order-{number:014}")).expect("it is a valid name");
-    Step::new(1, id, Action::Pay { items: vec![item] })
+    }
 }
 
 async fn random_ids(rounds: u64) {
