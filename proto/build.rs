@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".jangbu.v1.Transfer.leg")
         .boxed(".jangbu.v1.Transfer.limit")
         .boxed(".jangbu.v1.Transfer.original_id")
+        .boxed(".jangbu.v1.RecordText.leg")
         .extern_path(".jangbu.v1.Uint128", "crate::uint128::Uint128")
         .codec_path("crate::codec::CheckedCodec")
         .compile_fds(all)?;

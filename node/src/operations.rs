@@ -55,6 +55,7 @@ pub const OPERATIONS: &[Operation] = &[
     LOOKUP_TRANSFERS,
     LOOKUP_REFUSALS,
     GET_ACCOUNT_TRANSFERS,
+    BATCH_GET_ACCOUNT_TRANSFERS,
     GET_STATEMENT,
     GET_ACCOUNT_BALANCES,
     GET_BALANCE_AT,
@@ -165,6 +166,14 @@ pub const LOOKUP_REFUSALS: Operation = Operation {
 /// HTTP has no route for this operation, because [`GET_STATEMENT`] returns the same transfers.
 pub const GET_ACCOUNT_TRANSFERS: Operation = Operation {
     grpc_path: "/jangbu.v1.Ledger/GetAccountTransfers",
+    routes: &[],
+    roles: READ,
+    metric: "get_account_transfers",
+};
+
+/// This operation shares its metric with [`GET_ACCOUNT_TRANSFERS`]. Each request of a stream counts as one call.
+pub const BATCH_GET_ACCOUNT_TRANSFERS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/BatchGetAccountTransfers",
     routes: &[],
     roles: READ,
     metric: "get_account_transfers",

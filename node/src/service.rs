@@ -31,7 +31,7 @@ use jangbu_proto::{
     reason,
     request::PackedRequest,
 };
-use jangbu_raft_store::{Page, Read, StateReader, StoreError};
+use jangbu_raft_store::{Page, Read, StateReader, StoreError, blocking::READ_THREADS};
 use tokio_util::sync::CancellationToken;
 
 pub use self::{event_status::EventStatus, single_transfer::CreatedTransfer, transactions::CreatedSteps};
@@ -46,7 +46,10 @@ use crate::{
         read_index::{ReadAt, Reader},
         write::batcher::Batcher,
     },
-    limits::admission::{Admission, QUERY_ITEMS, ReadCost, ReadSource},
+    limits::{
+        admission::{Admission, QUERY_ITEMS, ReadCost, ReadSource},
+        tenant::Scope,
+    },
     process::Process,
 };
 
@@ -205,6 +208,25 @@ impl LedgerService {
     ) -> Result<(ReadAt, Option<Page<Transfer>>), CallError> {
         let query = self.state.get_account_transfers(filter);
         self.read(call, consistency, QUERY_ITEMS, self.of_granted_account(&call.caller, filter.account_id, query)).await
+    }
+
+    /// Returns a page of transfers for each filter, all from the same state. An absent account has an empty page.
+    /// The batch is admitted once, at the cost of all its queries. No filter may ask for open holds.
+    pub async fn batch_get_account_transfers(
+        &self,
+        call: &CallContext,
+        consistency: Consistency,
+        filters: Vec<AccountFilter>,
+    ) -> Result<(ReadAt, Vec<Page<Transfer>>), CallError> {
+        let items_count = filters.len() * QUERY_ITEMS;
+        let parallel_max = match call.caller.scope() {
+            // The batch takes one turn in its tenant's queue, so it may occupy only one read thread.
+            Scope::Tenant(_) => 1,
+            Scope::AllLedgers => READ_THREADS,
+        };
+        let query =
+            self.state.batch_get_account_transfers(filters, parallel_max, |ledger| call.caller.includes(ledger));
+        self.read(call, consistency, items_count, query).await
     }
 
     /// Returns a page of an account's transfers, each with the account's balances right after it, or `None` if there is

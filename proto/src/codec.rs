@@ -68,6 +68,7 @@ const LIST_FIELD: u32 = 1;
 /// Returns the name of a request's list, if it has one.
 fn list_of(message: TypeId) -> Option<&'static str> {
     let lists = [
+        (TypeId::of::<v1::BatchGetAccountTransfersRequest>(), "filters"),
         (TypeId::of::<v1::CreateAccountsRequest>(), "accounts"),
         (TypeId::of::<v1::CreateTransfersRequest>(), "transfers"),
         (TypeId::of::<v1::LookupAccountsRequest>(), "ids"),
@@ -132,6 +133,7 @@ mod tests {
         let file = files.iter().find(|file| file.package() == "jangbu.v1").unwrap();
         for method in &file.service[0].method {
             let request = match method.name() {
+                "BatchGetAccountTransfers" => TypeId::of::<v1::BatchGetAccountTransfersRequest>(),
                 "CreateAccounts" => TypeId::of::<v1::CreateAccountsRequest>(),
                 "CreateTransfers" => TypeId::of::<v1::CreateTransfersRequest>(),
                 "LookupAccounts" => TypeId::of::<v1::LookupAccountsRequest>(),

@@ -47,6 +47,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         "jangbu.v1.Ledger/LookupAccounts"
         | "jangbu.v1.Ledger/LookupTransfers"
         | "jangbu.v1.Ledger/GetAccountTransfers"
+        | "jangbu.v1.Ledger/BatchGetAccountTransfers"
         | "jangbu.v1.Ledger/GetStatement"
         | "jangbu.v1.Ledger/GetTransfer"
         | "jangbu.v1.Ledger/GetTransaction"
@@ -595,6 +596,9 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
     };
     let request = wire::GetAccountTransfersRequest { filter: Some(filter), ..Default::default() };
     assert!(shop.ledger().get_account_transfers(request).await.unwrap().into_inner().transfers.is_empty());
+    let request = wire::BatchGetAccountTransfersRequest { filters: vec![filter], ..Default::default() };
+    let mut batches = shop.ledger().batch_get_account_transfers(stream::iter([request])).await.unwrap().into_inner();
+    assert_eq!(batches.next().await.unwrap().unwrap().pages, [wire::PackedPage::default()]);
     let request = wire::GetStatementRequest { filter: Some(filter), read: None };
     let statement = shop.ledger().get_statement(request).await.unwrap().into_inner();
     assert!(statement.lines.is_empty() && !statement.account_found);

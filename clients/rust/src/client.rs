@@ -2,6 +2,7 @@
 
 mod batching;
 mod event_stream;
+mod histories;
 mod pages;
 mod step_queues;
 mod steps;
@@ -157,6 +158,8 @@ struct Shared {
     steps: StepQueues,
     lookups: Arc<Batcher<AccountId>>,
     stale_lookups: Arc<Batcher<AccountId>>,
+    histories: Arc<Batcher<AccountFilter>>,
+    stale_histories: Arc<Batcher<AccountFilter>>,
     ids: IdGenerator,
     attempts_max: u32,
     batching: bool,
@@ -217,6 +220,8 @@ impl Client {
             steps: StepQueues::new(),
             lookups: Batcher::new(Kind::Read),
             stale_lookups: Batcher::new(Kind::StaleRead),
+            histories: Batcher::new(Kind::Read),
+            stale_histories: Batcher::new(Kind::StaleRead),
             ids: IdGenerator::new(config.clock, config.entropy),
             attempts_max: config.attempts_max,
             batching: config.batching,
@@ -464,7 +469,18 @@ impl Client {
     /// Returns the transfers of one account. The page is empty if there is no such account.
     ///
     /// With the flags [`OPEN`](crate::AccountFilterFlags::OPEN) and `REVERSED`, it returns the account's open holds.
+    ///
+    /// Concurrent calls share a request if their filters have a `limit` of at most 100, and select only by side and
+    /// time.
     pub async fn get_account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
+        let is_stale = Kind::of_read(self.consistency) == Kind::StaleRead;
+        let batcher = if is_stale { &self.shared.stale_histories } else { &self.shared.histories };
+        let Read { at, value: mut pages } = batcher.call(self, std::slice::from_ref(filter)).await?;
+        Ok(Read { at, value: pages.pop().expect("each filter has a page") })
+    }
+
+    /// Reads the transfers of one account with a unary request, and its retries.
+    async fn get_account_transfers_now(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let filter = Some(convert::account_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let request = self.request(limit, v1::GetAccountTransfersRequest { filter, read });

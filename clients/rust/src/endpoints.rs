@@ -14,7 +14,7 @@ use std::{
 
 use jangbu_proto::{
     Malformed,
-    jangbu::v1::{SubmitReply, SubmitRequest},
+    jangbu::v1::{BatchGetAccountTransfersReply, BatchGetAccountTransfersRequest, SubmitReply, SubmitRequest},
 };
 use jangbu_transport::{CallStream, Channel, Http2Settings, Transport, channel};
 use tokio::time::Instant;
@@ -82,6 +82,13 @@ pub(crate) struct Endpoint {
     /// The client's cluster, which all endpoints share.
     pub(crate) cluster: ClusterPin,
     pub(crate) submits: CallStream<SubmitRequest, SubmitReply>,
+    pub(crate) histories: CallStream<BatchGetAccountTransfersRequest, BatchGetAccountTransfersReply>,
+}
+
+impl Endpoint {
+    pub(crate) fn new(address: String, channel: Channel, cluster: ClusterPin) -> Self {
+        Self { address, channel, cluster, submits: CallStream::default(), histories: CallStream::default() }
+    }
 }
 
 impl Endpoints {
@@ -102,7 +109,7 @@ impl Endpoints {
         for (index, address) in addresses.into_iter().enumerate() {
             let channel = channel(transport.clone(), &address, http2)
                 .map_err(|refusal| Malformed::new(format!("endpoints[{index}]"), refusal.reason))?;
-            let endpoint = Endpoint { address, channel, cluster: cluster.clone(), submits: CallStream::default() };
+            let endpoint = Endpoint::new(address, channel, cluster.clone());
             endpoints.push(Arc::new(endpoint));
         }
         if endpoints.is_empty() {

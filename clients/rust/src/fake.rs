@@ -169,6 +169,7 @@ struct NodeState {
     acts: VecDeque<Act>,
     received: Vec<Received>,
     lookups_count: usize,
+    history_streams_count: usize,
     lookup_headers: MetadataMap,
     /// The reply to each read of change events, instead of the true one.
     events_reply: Option<v1::GetChangeEventsReply>,
@@ -284,6 +285,11 @@ impl Node {
     /// Returns how many reads of accounts, of their transfers, and of change events have reached the node.
     pub(crate) fn lookups_count(&self) -> usize {
         self.lock().lookups_count
+    }
+
+    /// Returns how many streams of `BatchGetAccountTransfers` were opened.
+    pub(crate) fn history_streams_count(&self) -> usize {
+        self.lock().history_streams_count
     }
 
     /// Returns a header of the latest lookup of accounts.
@@ -481,6 +487,22 @@ impl Node {
         ChangeEvents { cursor: event.cursor(), events: vec![event], has_more: number + 1 < end }
     }
 
+    /// Returns an account's newest transfers, newest first.
+    fn history(&self, id: AccountId, limit: u32) -> Vec<Transfer> {
+        let guard = self.replicated.lock().unwrap();
+        let Some(slot) = guard.books.slot(id) else { return Vec::new() };
+        guard.books.history(slot).take(limit as usize).map(|(_, event)| event.transfer.clone()).collect()
+    }
+
+    fn histories(&self, request: v1::BatchGetAccountTransfersRequest) -> v1::BatchGetAccountTransfersReply {
+        self.lock().lookups_count += 1;
+        let mut pages = Vec::new();
+        for filter in convert::batch_filters(&request.filters).expect("the client checks first") {
+            pages.push(convert::pack_page(&self.history(filter.account_id, filter.limit), 77));
+        }
+        v1::BatchGetAccountTransfersReply { read_at: Some(self.read_at()), pages }
+    }
+
     fn read_at(&self) -> v1::ReadAt {
         let log_index = self.replicated.lock().unwrap().log_index - self.lock().lag;
         v1::ReadAt { log_index, term: 1, timestamp: 0, staleness_ns: 0 }
@@ -555,8 +577,22 @@ impl Ledger for Node {
         request: Request<v1::GetAccountTransfersRequest>,
     ) -> Result<Response<v1::GetAccountTransfersReply>, Status> {
         self.lock().lookups_count += 1;
-        convert::account_filter(request.get_ref().filter.as_ref()).map_err(|refusal| reason::malformed(&refusal))?;
-        Ok(Response::new(convert::account_transfers_reply(self.read_at(), &[], 77)))
+        let filter = convert::account_filter(request.get_ref().filter.as_ref())
+            .map_err(|refusal| reason::malformed(&refusal))?;
+        let transfers = self.history(filter.account_id, filter.limit);
+        Ok(Response::new(convert::account_transfers_reply(self.read_at(), &transfers, 77)))
+    }
+
+    type BatchGetAccountTransfersStream = BoxStream<'static, Result<v1::BatchGetAccountTransfersReply, Status>>;
+
+    async fn batch_get_account_transfers(
+        &self,
+        request: Request<Streaming<v1::BatchGetAccountTransfersRequest>>,
+    ) -> Result<Response<Self::BatchGetAccountTransfersStream>, Status> {
+        self.lock().history_streams_count += 1;
+        let node = self.clone();
+        let replies = request.into_inner().map(move |request| request.map(|batch| node.histories(batch)));
+        Ok(Response::new(replies.boxed()))
     }
 
     async fn create_transfer(

@@ -21,7 +21,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use jangbu_proto::{Malformed, reason};
-use jangbu_transport::{CallStream, Io, TokenSource, Transport, channel};
+use jangbu_transport::{Io, TokenSource, Transport, channel};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Response, Status};
 
@@ -108,7 +108,7 @@ impl ReadEndpoints {
             for (index, address) in config.read_endpoints.iter().cloned().enumerate() {
                 let channel = channel(transport.clone(), &address, http2)
                     .map_err(|refusal| Malformed::new(format!("read_endpoints[{index}]"), refusal.reason))?;
-                let endpoint = Endpoint { address, channel, cluster: cluster.clone(), submits: CallStream::default() };
+                let endpoint = Endpoint::new(address, channel, cluster.clone());
                 connections.push(Connection { endpoint: Arc::new(endpoint), avoided_until: Instant::now().into() });
             }
         }

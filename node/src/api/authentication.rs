@@ -118,7 +118,7 @@ impl Authorizer for ClientAuthorizer {
 
     fn call_kind(&self, path: &str) -> CallKind {
         let messages = match path {
-            "/jangbu.v1.Ledger/Submit" | REFLECTION => Messages::Stream,
+            "/jangbu.v1.Ledger/Submit" | "/jangbu.v1.Ledger/BatchGetAccountTransfers" | REFLECTION => Messages::Stream,
             // A backup stores one file before it asks for the next (`backup.rs`).
             "/cluster.v1.Operator/ReadSnapshot" => Messages::UntimedStream,
             _ => Messages::Unary,

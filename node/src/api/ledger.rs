@@ -1,7 +1,8 @@
 //! gRPC's `jangbu.v1.Ledger`: decodes requests, calls the [`LedgerService`] and encodes its responses.
 //!
-//! Not here: what the operations do (`service.rs`), the packed stream (`ledger/submit.rs`).
+//! Not here: what the operations do (`service.rs`), the streams (`ledger/submit.rs`, `ledger/histories.rs`).
 
+mod histories;
 mod submit;
 
 use std::{sync::Arc, time::Duration};
@@ -46,6 +47,7 @@ struct StreamCaller {
 
 #[tonic::async_trait]
 impl Ledger for LedgerApi {
+    type BatchGetAccountTransfersStream = BoxStream<'static, Result<v1::BatchGetAccountTransfersReply, Status>>;
     type SubmitStream = BoxStream<'static, Result<v1::SubmitReply, Status>>;
 
     async fn create_accounts(
@@ -179,6 +181,14 @@ impl Ledger for LedgerApi {
         self.answer(&operations::GET_ACCOUNT_TRANSFERS, request, work).await
     }
 
+    async fn batch_get_account_transfers(
+        &self,
+        request: Request<Streaming<v1::BatchGetAccountTransfersRequest>>,
+    ) -> Result<Response<Self::BatchGetAccountTransfersStream>, Status> {
+        let caller = self.stream_caller(&request);
+        Ok(Response::new(histories::serve(self.clone(), caller, request.into_inner())))
+    }
+
     async fn get_statement(
         &self,
         request: Request<v1::GetStatementRequest>,
@@ -268,7 +278,8 @@ impl Ledger for LedgerApi {
         &self,
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<Self::SubmitStream>, Status> {
-        Ok(Response::new(submit::serve(self.clone(), self.stream_caller(&request), request.into_inner())))
+        let caller = self.stream_caller(&request);
+        Ok(Response::new(submit::serve(self.clone(), caller, request.into_inner())))
     }
 }
 
@@ -307,7 +318,7 @@ impl LedgerApi {
         StreamCaller { authorization: authorization_of(request), parent, connection }
     }
 
-    /// Runs one request of a `Submit` stream as a call of its own, in the trace that the stream belongs to.
+    /// Runs one request of a stream as a call of its own, in the trace that the stream belongs to.
     async fn answer_message<A>(
         &self,
         operation: &Operation,

@@ -18,6 +18,7 @@ mod fast_failover;
 mod gray_failures;
 mod harness;
 mod health;
+mod histories;
 mod http;
 mod membership;
 mod metrics;

@@ -119,7 +119,7 @@ pub fn transfer_to_wire(transfer: &Transfer) -> v1::Transfer {
     }
 }
 
-fn leg_from_wire(wire: &v1::Leg) -> Result<Leg, Malformed> {
+pub(super) fn leg_from_wire(wire: &v1::Leg) -> Result<Leg, Malformed> {
     let to_u8 = |field: &str, number: u32| u8::try_from(number).map_err(|_| Malformed::new(field, "is too large"));
     let fingerprint = match &wire.fingerprint[..] {
         [] => None,
@@ -140,7 +140,7 @@ fn leg_from_wire(wire: &v1::Leg) -> Result<Leg, Malformed> {
 
 // This isn't inlined, so that it costs nothing for a transfer that is not a leg.
 #[inline(never)]
-fn leg_to_wire(leg: &Leg) -> Box<v1::Leg> {
+pub(super) fn leg_to_wire(leg: &Leg) -> Box<v1::Leg> {
     Box::new(v1::Leg {
         transaction_id: leg.transaction_id.as_str().to_owned(),
         step: leg.step.code().into(),

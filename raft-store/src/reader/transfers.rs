@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::{StreamExt as _, stream};
 use jangbu_ledger::{
     AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances, EventNumber, IdState,
     JournalEvent, PendingState, Slot, Transfer, TransferFlags, TransferId,
@@ -102,6 +103,52 @@ impl StateReader {
 
     pub async fn get_account_transfers(&self, filter: AccountFilter) -> Result<Read<Page<Transfer>>, StoreError> {
         self.account_events(filter, AccountFlags::NONE, |_, event| event.transfer.clone()).await
+    }
+
+    /// Returns a page of transfers for each filter, all from the same state. The page is empty, and no history is read,
+    /// if no granted ledger has the account. Up to `parallel_max` queries (at least 1) read the disk simultaneously.
+    ///
+    /// Panics if a filter asks for open holds, which can only be read from the latest state.
+    pub async fn batch_get_account_transfers(
+        &self,
+        filters: Vec<AccountFilter>,
+        parallel_max: usize,
+        is_granted: impl Fn(u32) -> bool,
+    ) -> Result<Read<Vec<Page<Transfer>>>, StoreError> {
+        let mut queries = Vec::with_capacity(filters.len());
+        let at = {
+            // A walk ignores events that are newer than its start, so all walks start under one lock.
+            let state = self.shared.read();
+            for filter in filters {
+                assert!(!filter.flags.contains(AccountFilterFlags::OPEN), "a batch has no filter for open holds");
+                let mut walk = None;
+                if let Some(slot) = state.books.slot(filter.account_id)
+                    && is_granted(state.books.record_at(slot).ledger)
+                {
+                    prefetch_history(&state, slot, EVENTS_AT_ONCE.min(filter.limit as usize));
+                    walk = Some(Walk::new(&state, slot));
+                }
+                queries.push(self.page_of_batch(walk, filter));
+            }
+            state.point()
+        };
+
+        let mut pages = Vec::with_capacity(queries.len());
+        let mut results = stream::iter(queries).buffered(parallel_max);
+        while let Some(page) = results.next().await {
+            pages.push(page?);
+        }
+        Ok(Read { at, value: pages })
+    }
+
+    /// Runs one query of a batch. An absent account has no walk.
+    async fn page_of_batch(&self, walk: Option<Walk>, filter: AccountFilter) -> Result<Page<Transfer>, StoreError> {
+        let Some(walk) = walk else { return Ok(Page::whole(Vec::new())) };
+        if !asks_for_newest(&filter) {
+            // A walk yields only after thousands of events, so a batch of shorter walks could block the thread.
+            yield_now().await;
+        }
+        self.history_page(walk, filter, |_, event| event.transfer.clone()).await
     }
 
     /// The transfers of an account, each with the account's balances right after it, whatever its flags.
@@ -222,6 +269,19 @@ impl StateReader {
             let holds = self.open_holds(slot, filter).await?;
             return Ok(Read { at: holds.at, value: holds.value.map(|event| row(slot, &event)) });
         }
+        let page = self.history_page(walk, filter, row).await?;
+        Ok(Read { at, value: page })
+    }
+
+    /// Returns a row for each matching transfer that an account had when `walk` was created, in the filter's order.
+    async fn history_page<T>(
+        &self,
+        walk: Walk,
+        filter: AccountFilter,
+        row: impl Fn(Slot, &JournalEvent) -> T,
+    ) -> Result<Page<T>, StoreError> {
+        let limit = filter.limit as usize;
+        let slot = walk.slot;
 
         // The walk goes from newest to oldest. `recent` keeps the first `limit` rows in the filter's order.
         let mut recent = VecDeque::new();
@@ -264,7 +324,7 @@ impl StateReader {
             }
             page
         };
-        Ok(Read { at, value })
+        Ok(value)
     }
 
     /// Visits an account's events in memory, newest first, until `visit` breaks. Returns the event before which the
@@ -340,6 +400,12 @@ fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot)
         }
     }
     Ok(PendingOutcome { state, by: None })
+}
+
+/// Returns whether a filter selects an account's newest transfers unconditionally, so its walk ends after one page.
+fn asks_for_newest(filter: &AccountFilter) -> bool {
+    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
+    *filter == AccountFilter { account_id: filter.account_id, limit: filter.limit, flags, ..AccountFilter::default() }
 }
 
 /// Loads an account's newest events into the CPU's cache in a short loop, so that the misses overlap.

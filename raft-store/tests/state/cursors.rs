@@ -209,6 +209,22 @@ fn a_query_of_a_busy_account_yields_and_finds_what_was_flushed_meanwhile() {
 }
 
 #[test]
+fn all_pages_of_a_batch_are_from_the_state_in_which_it_began() {
+    let replica = &mut replica(&[account(1), account(2)]);
+    create(replica, 2 * SECOND, 1..4, wanted);
+    let reader = replica.store().reader.clone();
+    let flags = AccountFilterFlags::DEBITS;
+    let oldest = AccountFilter { account_id: AccountId(1), limit: 10, flags, ..Default::default() };
+    let newest = AccountFilter { flags: flags.with(AccountFilterFlags::REVERSED), ..oldest };
+    let alone = [oldest, newest].map(|filter| now(reader.get_account_transfers(filter)).unwrap());
+
+    let batch = reader.batch_get_account_transfers(vec![oldest, newest], 1, |_| true);
+    let read = interrupted(batch, || create_and_flush(replica)).unwrap();
+    assert_eq!(read.at, alone[0].at);
+    assert_eq!(read.value, alone.map(|single| single.value));
+}
+
+#[test]
 fn a_scan_of_recent_transfers_yields_and_finds_what_was_flushed_meanwhile() {
     for (flags, expected) in [(QueryFilterFlags::NONE, [1, 9_999]), (QueryFilterFlags::REVERSED, [9_999, 1])] {
         let replica = &mut replica(&[account(1), account(2)]);
