@@ -42,8 +42,8 @@ def of_call(call):
 
 def of_group(call):
     """Returns the steps that a group must send."""
-    attempt = {"attempt": call["attempt"]} if "attempt" in call else {}
-    members = [{**of_call(member), **attempt} for member in call["steps"]]
+    shared = {name: call[name] for name in ("attempt", "include_legs") if name in call}
+    members = [{**of_call(member), **shared} for member in call["steps"]]
     for member in members[:-1]:
         member["linked"] = True
     return members
@@ -63,19 +63,34 @@ def of_request(method, path, body):
 
 
 def names(steps):
-    """Yields the transaction ids of a request, with `+` after a linked step. A run of three times `a` is `a*3`."""
-    marked_ids = [step["transaction_id"] + ("+" if step.get("linked") else "") for step in steps]
-    for transaction_id, run in groupby(marked_ids):
+    """Yields the transaction ids of a request, with `+` after a linked step. Runs are `a*3`, or `(a+ b)*3`."""
+    groups = []
+    linked_ids = []
+    for step in steps:
+        linked_ids.append(step["transaction_id"])
+        if not step.get("linked"):
+            groups.append("+ ".join(linked_ids))
+            linked_ids = []
+    groups += [f"{transaction_id}+" for transaction_id in linked_ids]  # a faulty library has split a group
+
+    for group, run in groupby(groups):
         count = len(list(run))
-        yield transaction_id if count == 1 else f"{transaction_id}*{count}"
+        if count == 1:
+            yield group
+        else:
+            yield f"({group})*{count}" if "+" in group else f"{group}*{count}"
 
 
 def result(step, given):
     """Returns a step's result as a node sends it, with the fields that the script gives."""
     fields = {**key_of(step), **given}
     fields["items"] = [{"name": name, "amount": amount} for name, amount in fields.pop("amounts", {}).items()]
-    lines = given.get("legs", [])
-    fields["booked"] = bool(lines)
+    lines = fields.pop("legs", [])
+    fields.setdefault("booked", bool(lines))
+    omits_legs = fields.pop("omit_legs", False)
+    if omits_legs or not step.get("include_legs"):
+        return fields
+
     fields["legs"] = []
     for index, line in enumerate(lines):
         item, debit, credit, amount = line.split()
