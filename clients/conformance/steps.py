@@ -63,22 +63,25 @@ def of_request(method, path, body):
 
 
 def names(steps):
-    """Yields the transaction ids of a request, with `+` after a linked step. Runs are `a*3`, or `(a+ b)*3`."""
-    groups = []
-    linked_ids = []
+    """Returns the transaction ids of a request, with `+` after a linked step."""
+    groups = [[]]
     for step in steps:
-        linked_ids.append(step["transaction_id"])
-        if not step.get("linked"):
-            groups.append("+ ".join(linked_ids))
-            linked_ids = []
-    groups += [f"{transaction_id}+" for transaction_id in linked_ids]  # a faulty library has split a group
+        if step.get("linked"):
+            groups[-1].append(step["transaction_id"] + "+")
+        else:
+            groups[-1].append(step["transaction_id"])
+            groups.append([])
+    return abbreviated(" ".join(abbreviated(group)) for group in groups if group)
 
-    for group, run in groupby(groups):
+
+def abbreviated(texts):
+    """Yields the texts, with `a*3` for a run of three times `a`, and `(a+ b)*3` for a repeated group."""
+    for text, run in groupby(texts):
         count = len(list(run))
         if count == 1:
-            yield group
+            yield text
         else:
-            yield f"({group})*{count}" if "+" in group else f"{group}*{count}"
+            yield f"({text})*{count}" if " " in text else f"{text}*{count}"
 
 
 def result(step, given):
