@@ -324,7 +324,7 @@ export interface StepResult {
   /** What the legs paid, held, captured, released or refunded for each item. */
   items: ItemAmount[];
   /** The transfers that are booked under the step's key, by this request or by an earlier one. */
-  legs: Transfer[];
+  legs?: Transfer[];
   /** The stored refusal. With `attempt_already_refused` it is the earlier refusal. */
   refusal?: StepRefusal;
 }

@@ -356,12 +356,12 @@ class StepResult(_codec.StepResultBase):
     booked: bool
     #: What the legs paid, held, captured, released or refunded for each item.
     items: Sequence[ItemAmount]
-    #: The transfers that are booked under the step's key, by this request or by an earlier one.
-    legs: Sequence[Transfer]
     #: The application's id for the refund, which is unique within the transaction. Only a refund has it.
     refund_id: str | None = None
     #: The transaction's present state. It is absent if the transaction is neither paid, held nor voided.
     state: str | None = None
+    #: The transfers that are booked under the step's key, by this request or by an earlier one.
+    legs: Sequence[Transfer] = ()
     #: The stored refusal. With `attempt_already_refused` it is the earlier refusal.
     refusal: StepRefusal | None = None
 
