@@ -154,6 +154,7 @@ scripts_python() {
     planted python src/jangbu/_calls.py 's/results = iter(/results = reversed(/' 30
     planted python src/jangbu/_calls.py 's/return not is_chain_open/return True/' 31
     planted python src/jangbu/_dispatcher.py 's/self._resend(ticket)/&; ticket.in_doubt = False/' 32
+    planted python src/jangbu/_request.py '/ticket.in_doubt |= self.in_doubt/d' 124
 }
 
 scripts_typescript() {

@@ -29,6 +29,20 @@ async def until(condition):
         await asyncio.sleep(0.01)
 
 
+async def pay_in_separate_turns(client, *ids):
+    return await start_in_separate_turns(client.create_transfer(payment(id)) for id in ids)
+
+
+async def start_in_separate_turns(calls):
+    """Starts a task for each call, and returns the tasks when all calls are submitted."""
+    tasks = []
+    for call in calls:
+        tasks.append(asyncio.create_task(call))
+        await asyncio.sleep(0)  # the task starts
+        await asyncio.sleep(0)  # its turn is submitted
+    return tasks
+
+
 class Client(unittest.IsolatedAsyncioTestCase):
     def start(self, kind, answers, **settings):
         """Returns a client of a node that responds to no request while `self.gate` is clear."""
@@ -83,7 +97,7 @@ class Client(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_cancelled_call_is_dropped_from_its_batch(self):
         client = self.start(jangbu.AsyncClient, ["created", {"statuses": ["created", "created"]}])
-        calls = [asyncio.create_task(client.create_transfer(payment(id))) for id in (1, 2, 3, 4)]
+        calls = await pay_in_separate_turns(client, 1, 2, 3, 4)
         await until(lambda: self.requests)
         calls[0].cancel()
         calls[2].cancel()
@@ -92,9 +106,46 @@ class Client(unittest.IsolatedAsyncioTestCase):
         self.assertEqual([(await calls[1]).id, (await calls[3]).id], [2, 4])
         self.assertEqual(self.requests, ["PUT /v1/transfers/1", "POST /v1/transfers 2 4"])
 
+    async def test_callers_that_share_a_response_share_their_next_request(self):
+        client = self.start(jangbu.AsyncClient, [{"steps": [{"status": "created"}] * 64}] * 2)
+        self.gate.set()
+        orders = client.transactions(700)
+
+        async def ride():
+            await orders.hold("a", [jangbu.Item(amount=5)])
+            await orders.capture("a", jangbu.ALL)
+
+        await asyncio.gather(*(ride() for _ in range(64)))
+        self.assertEqual(self.requests, ["POST /v1/transactions a*64"] * 2)
+
+    async def test_a_call_that_is_cancelled_before_its_turn_is_submitted_is_never_sent(self):
+        client = self.start(jangbu.AsyncClient, ["created"])
+        self.gate.set()
+        calls = [asyncio.create_task(client.create_transfer(payment(id))) for id in (1, 2)]
+        await asyncio.sleep(0)
+        calls[0].cancel()
+        await calls[1]
+        self.assertEqual(self.requests, ["PUT /v1/transfers/2"])
+
+    async def test_the_calls_of_one_turn_keep_their_own_timeouts(self):
+        client = self.start(jangbu.AsyncClient, ["created", "created"])
+        (first,) = await pay_in_separate_turns(client, 1)
+        patient = asyncio.create_task(client.create_transfer(payment(2)))
+        hurried = [client.with_timeout(seconds).create_transfer(payment(3)) for seconds in (0.1, 0.05)]
+        errors = await asyncio.gather(*hurried, return_exceptions=True)
+        self.assertEqual(list(map(type, errors)), [jangbu.Overloaded] * 2)
+        self.gate.set()
+        await asyncio.gather(first, patient)
+
+    async def test_a_turn_uses_the_free_slots_even_if_no_call_may_wait(self):
+        client = self.start(jangbu.AsyncClient, ["created"], queue_max=0)
+        self.gate.set()
+        outcomes = await asyncio.gather(*(client.create_transfer(payment(id)) for id in (1, 2)), return_exceptions=True)
+        self.assertEqual(list(map(type, outcomes)), [jangbu.Created, jangbu.Overloaded])
+
     async def test_close_ends_each_call_truthfully(self):
         client = self.start(jangbu.AsyncClient, [])
-        calls = [asyncio.create_task(client.create_transfer(payment(id))) for id in (1, 2)]
+        calls = await pay_in_separate_turns(client, 1, 2)
         await until(lambda: self.requests)
         await client.close()
         errors = await asyncio.gather(*calls, client.get_account(1), return_exceptions=True)
@@ -150,7 +201,7 @@ class Client(unittest.IsolatedAsyncioTestCase):
         client = self.start(
             jangbu.AsyncClient, ["created", {"status": 403, "reason": "X", "done": "no"}, "hang", "hang"]
         )
-        calls = asyncio.gather(*(client.create_transfer(payment(id)) for id in (1, 2, 3)), return_exceptions=True)
+        calls = asyncio.gather(*await pay_in_separate_turns(client, 1, 2, 3), return_exceptions=True)
         await until(lambda: self.requests)
         self.gate.set()
         await until(lambda: len(self.requests) == 4)
@@ -163,7 +214,7 @@ class Client(unittest.IsolatedAsyncioTestCase):
         answers = {f"PUT /v1/transfers/{id}": [overloaded, "hang"] for id in (2, 3)}
         answers |= {f"PUT /v1/transfers/{id}": ["created"] for id in (1, 4)} | {"POST /v1/transfers 2 3": [forbidden]}
         client = self.start(jangbu.AsyncClient, answers, connections_max=2)
-        calls = asyncio.gather(*(client.create_transfer(payment(id)) for id in (1, 2, 3)), return_exceptions=True)
+        calls = asyncio.gather(*await pay_in_separate_turns(client, 1, 2, 3), return_exceptions=True)
         await until(lambda: self.requests)
         self.gate.set()
         await until(lambda: len(self.requests) >= 5)
@@ -186,7 +237,7 @@ class Client(unittest.IsolatedAsyncioTestCase):
     async def test_a_paused_batch_frees_its_slot_when_its_last_call_is_cancelled(self):
         overloaded = {"status": 429, "reason": "OVERLOADED", "done": "no", "retry_after_ms": 10_000}
         client = self.start(jangbu.AsyncClient, ["created", overloaded, "created"])
-        calls = [asyncio.create_task(client.create_transfer(payment(id))) for id in (1, 2, 3)]
+        calls = await pay_in_separate_turns(client, 1, 2, 3)
         await until(lambda: self.requests)
         self.gate.set()
         await until(lambda: client._dispatcher()._paused)

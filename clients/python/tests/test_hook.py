@@ -17,7 +17,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 clients = Path(__file__).parent.parent.parent
 sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
 from node import Node
-from test_client import payment, until
+from test_client import payment, start_in_separate_turns, until
 
 import jangbu
 
@@ -107,7 +107,7 @@ class Traces(unittest.IsolatedAsyncioTestCase):
                 await client.create_transfer(payment(id))
 
         async with self.client(jangbu.AsyncClient, batching) as client:
-            calls = [asyncio.create_task(pay(id)) for id in range(1, CALLERS + 1)]
+            calls = await start_in_separate_turns(pay(id) for id in range(1, CALLERS + 1))
             await self.check(client, calls, batching)
 
     async def test_queued_threads_keep_their_traces(self):

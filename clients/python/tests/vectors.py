@@ -175,8 +175,9 @@ async def make(client, call):
         return step_report(await done(step(client.transactions(call["ledger"]), call)))
     if name == "group":
         members = [step(jangbu.Steps(member["ledger"]), member) for member in call["steps"]]
-        results = await done(client.together(*members, attempt=call.get("attempt")))
-        return [result.state for result in results]
+        include_legs = call.get("include_legs", False)
+        results = await done(client.together(*members, attempt=call.get("attempt"), include_legs=include_legs))
+        return [step_report(result) if include_legs else result.state for result in results]
     if name == "account_id":
         return str(jangbu.account_id(bytes.fromhex(call["secret"]), call["ledger"], call["key"]))
     if name == "close_period":

@@ -15,6 +15,7 @@ from ._records import Account, BalanceAt, Created, Events, StepResult, Transfer
 from ._request import Ticket
 from ._steps import Step
 from ._transactions import AsyncTransactions
+from ._turn import current_turn
 
 T = TypeVar("T")
 
@@ -39,8 +40,8 @@ class AsyncClient(BaseClient):
     def transactions(self, ledger: int) -> AsyncTransactions:
         return AsyncTransactions(ledger, self._read, self._call)
 
-    async def together(self, *steps: Step, attempt: int | None = None) -> list[StepResult]:
-        return await self._call(_steps.together(steps, attempt))
+    async def together(self, *steps: Step, attempt: int | None = None, include_legs: bool = False) -> list[StepResult]:
+        return await self._call(_steps.together(steps, attempt, include_legs))
 
     async def create_account(self, account: Account) -> Created:
         return await self._call(_calls.create("accounts", account))
@@ -130,13 +131,12 @@ class AsyncClient(BaseClient):
         dispatcher = self._dispatcher()
         loop = asyncio.get_running_loop()
         ticket = Ticket(call, self._timeout, loop.create_future())
-        deadline = loop.call_later(self._timeout + call.wait, dispatcher.leave, ticket)
+        turn = current_turn(dispatcher, loop)
+        turn.add(ticket)
         try:
-            if request := dispatcher.submit(ticket):
-                dispatcher.start(request)
             await ticket.waiter
         finally:
-            deadline.cancel()
+            turn.remove(ticket)
             if not ticket.has_ended:
                 dispatcher.leave(ticket)
         result: T = ticket.result()

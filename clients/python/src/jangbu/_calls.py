@@ -65,6 +65,8 @@ class BatchKind:
     #: Joins calls into one call, whose result lists each call's outcome or `SEND_ALONE`. The second argument is the
     #: consistency of reads.
     join: Callable[[Sequence[Call[Any]], str], Call[list[Any]]]
+    #: Kinds that have a rank can share a mixed request, lowest rank first. They must have the same `join`.
+    rank: int | None = None
 
 
 class Call(Generic[T]):
@@ -87,7 +89,7 @@ class Call(Generic[T]):
 
     #: The kind is `None` if the call is never batched.
     batch_kind: BatchKind | None = None
-    #: The step, the transfers or the ids that the call adds to the request of a batch.
+    #: The steps, the transfers or the ids that the call adds to the request of a batch.
     events: Sequence[Any] = ()
     #: Returns the call's outcome, given its own part of the batch's response.
     share: Callable[[list[Any]], T | Error]

@@ -39,15 +39,16 @@ class Client(BaseClient):
         """Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger."""
         return Transactions(ledger, self._read, self._call)
 
-    def together(self, *steps: Step, attempt: int | None = None) -> list[StepResult]:
+    def together(self, *steps: Step, attempt: int | None = None, include_legs: bool = False) -> list[StepResult]:
         """Books all of the steps or none, in order, and returns their results. The call is safe to repeat.
 
         The errors are those of a lone step. Look at their `results`: an earlier call may have booked some steps.
 
         steps: 1 to 127 steps that `Steps` has built, each of another transaction, in any ledgers.
         attempt: the `next_attempt` of a refusal, to have a refused group decided again. The default is 1.
+        include_legs: whether each result has its `legs`. By default they are empty.
         """
-        return self._call(_steps.together(steps, attempt))
+        return self._call(_steps.together(steps, attempt, include_legs))
 
     def create_account(self, account: Account) -> Created:
         """Creates an account, or finds that it exists."""

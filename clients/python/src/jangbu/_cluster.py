@@ -12,7 +12,7 @@
 A read first makes one short attempt at a read endpoint, if there is any. That attempt and its error don't count.
 
 Invariants
-* A retry has the same ids and the same content, byte for byte.
+* A retry has the same ids and the same content, byte for byte, unless the dispatcher has divided the request.
 * Every request names the client's cluster, so no node carries one out before that cluster is fixed.
 * Every request ends by its deadline, unless a DNS lookup hangs while no thread can be started.
 
@@ -48,6 +48,8 @@ _ATTEMPTS_MAX = 3
 #: The bounds of the random pauses, in seconds: the longest is about as long as an election takes.
 _PAUSE_MIN = 0.02
 _PAUSE_MAX = 0.5
+#: An overload always causes a pause, because the dispatcher divides a mixed request during that pause. In seconds.
+_RETRY_AFTER_MIN = 0.001
 #: How long a failed node is avoided, on average: about as long as a restart takes.
 _AVOIDED_FOR = 5.0
 #: The outcome of a request that no read replica has served.
@@ -185,7 +187,7 @@ class Cluster:
                         request.status = 429
                         return failed.error
                     # Callers that were refused together must not return together.
-                    pause = failed.error.retry_after * (1 + random.random())
+                    pause = max(failed.error.retry_after, _RETRY_AFTER_MIN) * (1 + random.random())
                 else:
                     self._avoid_if_at_fault(node, request, failed, time_limit)
                     node = self._pick(request.tries)

@@ -152,6 +152,8 @@ def _template(record: Any) -> tuple[set[str], dict[str, object]]:
 
 def checked_int(name: str, value: object, bits: int = 128) -> int:
     """Returns a number for a body or a URL. Raises unless it is an unsigned integer of at most `bits` bits."""
+    if type(value) is int and value >> bits == 0:  # the common case; a negative number never shifts to 0
+        return value
     if not isinstance(value, int) or isinstance(value, bool):  # 0.1 + 0.2 is not an amount, and neither is True
         raise InvalidRequest(name, f"must be an int, and is {value!r}")
     if value < 0 or value.bit_length() > bits:

@@ -5,6 +5,9 @@
 A ticket is a call in progress. A slot is the right to have a request in flight: there are `connections_max` slots, and
 each lane may use only a certain number of them. A long poll needs no slot.
 
+A mixed request has the waiting steps of several lanes, and uses a slot of the least urgent one. The lanes themselves
+stay separate, so captures keep their own slots and are never shed. clients/README.md has the rules.
+
 A request blocks a thread: that of a blocking caller who found a free slot, or else a worker. There are about as many
 workers as requests in flight, and an idle one ends. A request that pauses before a retry has no thread and no
 connection's slot; one timer thread resumes them all.
@@ -25,14 +28,14 @@ import copy
 import queue
 import threading
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
 from ._calls import SEND_ALONE, BatchKind, CallClass
 from ._cluster import Absent, Cluster
 from ._errors import Error, NotAllowed, OutcomeUnknown, Overloaded, Unavailable
-from ._lane import Lane
+from ._lane import Lane, take_all
 from ._refused import AlreadyBooked, Refused
 from ._request import Request, Ticket
 from ._schema import AT_LIMIT, Reason
@@ -70,36 +73,72 @@ class Dispatcher:
         #: The paused requests, sorted by `resumes_at`. Only the batches among them are also in `_requests`.
         self._paused: list[Request] = []
         self._has_timer = False
+        #: Until this time the client is under pressure, and starts no mixed request.
+        self._pressure_ends_at = 0.0
         self._for_workers: queue.SimpleQueue[Request] = queue.SimpleQueue()
         self._idle_workers = 0
 
     def submit(self, ticket: Ticket) -> Request | None:
         """Queues a call. If it needn't wait, returns its request, which the caller must `run` or `start`."""
-        call = ticket.call
-
-        # Reclaim the slots of requests that an exception from a signal handler has orphaned.
+        self._reclaim_slots()
         with self.lock:
-            expired = [request for request in self._requests if request.expires_at < ticket.started]
+            return self._admit(ticket)
+
+    def submit_all(self, tickets: Sequence[Ticket]) -> None:
+        """Queues calls, and only then starts requests, so that the calls share them. A refused call ends."""
+        self._reclaim_slots()
+        refused = []
+        with self.lock:
+            remaining = self._queue_while_room(tickets)
+            requests = self._fill_slots()
+            for ticket in remaining:
+                try:
+                    if request := self._admit(ticket):
+                        requests.append(request)
+                except (Overloaded, Unavailable) as error:
+                    refused.append((ticket, error.with_traceback(None)))
+            ended = _end(refused)
+        _wake(ended)
+        self.start(*requests)
+
+    def _reclaim_slots(self) -> None:
+        """Frees the slots of requests that an exception from a signal handler has orphaned."""
+        now = time.monotonic()
+        with self.lock:
+            expired = [request for request in self._requests if request.expires_at < now]
         if expired:
             self.start(*self._release(*expired))
 
-        with self.lock:
-            if self.is_closed:
-                raise Unavailable("the client is closed")
-            lane = self._lane(call.call_class, call.batch_kind)
-            self._note_arrival(lane, ticket)
-
-            # Urgent writes have as much room again, so that a queue full of new holds keeps no capture out.
-            queue_max = 2 * self._queue_max if lane.is_urgent else self._queue_max
-            # Free slots alone would let the paused requests grow without a bound.
-            has_room = len(self._paused) < queue_max + self._connections_max
-            if call.is_long_poll or (has_room and self._has_slot(lane)):
-                return self._new_request(lane, [ticket])
-            if self._queued_count() >= queue_max:
-                raise Overloaded(_RETRY_AFTER, f"the client's queue is full (queue_max is {self._queue_max})")
+    def _queue_while_room(self, tickets: Sequence[Ticket]) -> list[Ticket]:
+        """Queues calls up to `queue_max`, and returns the other calls and the long polls. Needs the lock."""
+        room_count = 0 if self.is_closed else self._queue_max - self._queued_count()
+        remaining = []
+        for ticket in tickets:
+            if room_count <= 0 or ticket.call.is_long_poll:
+                remaining.append(ticket)
+                continue
+            lane = self._assign_lane(ticket)
             lane.push(ticket)
-            self._shed()
-            return None
+            room_count -= 1
+        return remaining
+
+    def _admit(self, ticket: Ticket) -> Request | None:
+        """Returns a request for a new call, or queues the call, or raises its refusal. Needs the lock."""
+        if self.is_closed:
+            raise Unavailable("the client is closed")
+        lane = self._assign_lane(ticket)
+
+        # Urgent writes have as much room again, so that a queue full of new holds keeps no capture out.
+        queue_max = 2 * self._queue_max if lane.is_urgent else self._queue_max
+        # Free slots alone would let the paused requests grow without a bound.
+        has_room = len(self._paused) < queue_max + self._connections_max
+        if ticket.call.is_long_poll or (has_room and self._has_slot(lane)):
+            return self._new_request(lane, [ticket])
+        if self._queued_count() >= queue_max:
+            raise Overloaded(_RETRY_AFTER, f"the client's queue is full (queue_max is {self._queue_max})")
+        lane.push(ticket)
+        self._shed()
+        return None
 
     def start(self, *requests: Request) -> None:
         """Hands each request to an idle or a new worker. If no thread can be started, ends the request's calls."""
@@ -193,11 +232,14 @@ class Dispatcher:
         self._lanes.append(lane)
         return lane
 
-    def _note_arrival(self, lane: Lane, ticket: Ticket) -> None:
-        """Counts a new call, even if the queue has no room for it. Needs the lock."""
+    def _assign_lane(self, ticket: Ticket) -> Lane:
+        """Returns a new call's lane, and counts its arrival, even if the queue has no room for it. Needs the lock."""
+        lane = self._lane(ticket.call.call_class, ticket.call.batch_kind)
+        ticket.lane = lane
         if not lane.waiting and self._requests_count(lane) == 0:
             lane.overload.reset(ticket.started)
         lane.overload.note_arrival()
+        return lane
 
     def _shed(self) -> None:
         """Ends the calls that have waited too long in an overloaded lane. Needs the lock."""
@@ -294,7 +336,26 @@ class Dispatcher:
         if not ready:
             return None
         lane = min(ready, key=lambda lane: lane.oldest().started)
+        if lane.rank and (request := self._take_mixed()):
+            return request
         return self._new_request(lane, lane.take())
+
+    def _take_mixed(self) -> Request | None:
+        """Returns one request for the waiting calls of all ranked lanes, if they may share it. Needs the lock."""
+        by_rank = {lane.rank: lane for lane in self._lanes if lane.rank and lane.waiting}
+        if len(by_rank) < 2 or time.monotonic() < self._pressure_ends_at:
+            return None
+        lanes = [by_rank[rank] for rank in sorted(by_rank)]
+        least_urgent = lanes[-1]
+        if not self._has_slot(least_urgent):
+            return None
+        tickets = take_all(lanes, least_urgent.events_max())
+        return self._new_request(least_urgent, tickets) if tickets else None
+
+    def _note_pressure(self, request: Request) -> None:
+        """Suspends mixed requests, because this request was refused or late. Needs the lock."""
+        if request.lane.rank:
+            self._pressure_ends_at = time.monotonic() + self._cluster.attempt_timeout
 
     def _work(self, requests: list[Request]) -> None:
         """Runs a worker thread, until it has been idle for `_WORKER_IDLE_MAX`.
@@ -338,6 +399,14 @@ class Dispatcher:
                 outcome = Unavailable(f"the client failed: {error!r}")
 
         with self.lock:
+            is_late = time.monotonic() - request.started > request.lane.overload.late_after
+            is_overloaded = isinstance(outcome, Overloaded)
+            if is_late or is_overloaded:
+                self._note_pressure(request)
+            # With a final status, `_settle` resends every call alone.
+            if is_overloaded and request.status is None:
+                request.unmix(outcome)
+
             if request.is_paused and request.has_open_calls():
                 ended = []
                 self._pause(request)
@@ -407,6 +476,7 @@ class Dispatcher:
         ended = _end((ticket, own) for ticket, own in zip(tickets, outcome) if own is not SEND_ALONE)
         for ticket in tickets:
             if not ticket.has_ended:
+                self._note_pressure(request)
                 self._resend(ticket)
         return ended
 

@@ -30,7 +30,7 @@ class Source:
         body: dict[str, Any] = {"account_id": _decimal(f"{path}.account_id", self.account_id)}
         if self.max is not None:
             body["max"] = _decimal(f"{path}.max", self.max)
-        if _checked_bool(f"{path}.up_to_balance", self.up_to_balance):
+        if checked_bool(f"{path}.up_to_balance", self.up_to_balance):
             body["up_to_balance"] = True
         return body
 
@@ -58,7 +58,7 @@ class Split:
             body["amount"] = _decimal(f"{path}.amount", self.amount)
         if self.share is not None:
             body["share"] = checked_text(f"{path}.share", self.share)
-        if _checked_bool(f"{path}.rest", self.rest):
+        if checked_bool(f"{path}.rest", self.rest):
             body["rest"] = True
         return body
 
@@ -127,7 +127,7 @@ def _decimal(field: str, value: object) -> str:
     return str(checked_int(field, value))
 
 
-def _checked_bool(field: str, value: object) -> bool:
+def checked_bool(field: str, value: object) -> bool:
     if not isinstance(value, bool):
         raise InvalidRequest(field, "must be a bool")
     return value

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections import OrderedDict
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ._calls import BatchKind, CallClass
@@ -25,6 +26,8 @@ class Lane:
         self.is_urgent = call_class is CallClass.URGENT_WRITES
         #: The kind is `None` if each call is sent alone.
         self.batch_kind = batch_kind
+        #: The position of the lane's calls in a mixed request, or `None` if they never join one.
+        self.rank = batch_kind.rank if batch_kind else None
         self._requests_max = requests_max
         #: The calls, oldest first. This is an ordered set, so that a call can leave from the middle.
         self.waiting: OrderedDict[Ticket, None] = OrderedDict()
@@ -39,6 +42,15 @@ class Lane:
         ticket.lane = self
         self.waiting[ticket] = None
 
+    def push_front(self, ticket: Ticket) -> None:
+        self.push(ticket)
+        self.waiting.move_to_end(ticket, last=False)
+
+    def events_max(self) -> int:
+        """Returns the most events that the lane's next batch may have."""
+        assert self.batch_kind, "only a lane with batches has this limit"
+        return self.overload.batch_size(self.batch_kind.events_max)
+
     def oldest(self) -> Ticket:
         return next(iter(self.waiting))
 
@@ -49,7 +61,7 @@ class Lane:
         if self.batch_kind is None:
             return tickets
 
-        events_max = self.overload.batch_size(self.batch_kind.events_max)
+        events_max = self.events_max()
         events_count = len(first.call.events)
         while self.waiting:
             events_count += len(self.oldest().call.events)
@@ -74,6 +86,24 @@ class Lane:
         """Counts the end of a request. A request that has run out of attempts or time has served no call."""
         if self.call_class is not CallClass.NEW_WRITES:
             return
+        own_tickets = request.own_tickets()
+        if not own_tickets:
+            return
         is_served = request.status is not None and not isinstance(outcome, Overloaded)
-        served_count = len(request.tickets) if is_served else 0
-        self.overload.note_end(time.monotonic(), request.tickets[0].started, request.started, served_count)
+        served_count = len(own_tickets) if is_served else 0
+        self.overload.note_end(time.monotonic(), own_tickets[0].started, request.started, served_count)
+
+
+def take_all(lanes: Sequence[Lane], events_max: int) -> list[Ticket]:
+    """Removes and returns all waiting calls of the lanes, or no call if they have more than `events_max` events."""
+    tickets = []
+    events_count = 0
+    for lane in lanes:
+        for ticket in lane.waiting:
+            events_count += len(ticket.call.events)
+            if events_count > events_max:
+                return []
+            tickets.append(ticket)
+    for lane in lanes:
+        lane.waiting.clear()
+    return tickets

@@ -32,7 +32,7 @@ class OverloadDetector:
 
     def __init__(self, attempt_timeout: float) -> None:
         #: The least length of a round, and the time after which a call is late and a request is slow.
-        self._late_after = max(LATE_AFTER_MIN, attempt_timeout / 4)
+        self.late_after = max(LATE_AFTER_MIN, attempt_timeout / 4)
         #: Whether even the last request that ended in time took more than a third of `late_after`.
         self._was_strained = False
         self.reset(0.0)
@@ -60,12 +60,12 @@ class OverloadDetector:
     def note_end(self, now: float, called_at: float, sent_at: float, served_count: int) -> None:
         """Records the end of a request that left its lane at `sent_at`. Its oldest call was made at `called_at`."""
         took = now - sent_at
-        if now - called_at <= self._late_after:
-            self._was_strained = took > self._late_after / 3
+        if now - called_at <= self.late_after:
+            self._was_strained = took > self.late_after / 3
             self.reset(now)
             return
         self._served_count += served_count
-        if now - self._started_at >= self._late_after:
+        if now - self._started_at >= self.late_after:
             # Shedding goes on until the queue is short, or the backlog would outlast the overload.
             is_behind = self._has_shed or self._arrived_count > ARRIVALS_PER_SERVED_MAX * self._served_count
             self._rounds_behind = self._rounds_behind + 1 if is_behind else 0
@@ -79,12 +79,12 @@ class OverloadDetector:
         # A single round may be a failover, but only an overload slows requests down before they are late.
         is_overloaded = self._rounds_behind > 1 or (self._rounds_behind == 1 and self._was_strained)
         # If requests are fast, the limit is the distance or the client, and small batches would only lower the rate.
-        is_slow = took > self._late_after
+        is_slow = took > self.late_after
         if not is_overloaded or not is_slow:
             self._halvings = max(0, self._halvings - 1)
         elif self._halvings < HALVINGS_SMALL:
             self._halvings = HALVINGS_SMALL
-        elif took > 2 * self._late_after:
+        elif took > 2 * self.late_after:
             self._halvings = min(HALVINGS_MAX, self._halvings + 1)
 
     def has_shrunk(self) -> bool:

@@ -1,7 +1,8 @@
 """The state of a call in progress (`Ticket`), and of the request that carries one or more calls (`Request`).
 
 A request is sealed when it has a connection: its content is fixed then, so that each retry sends the same bytes. A call
-that has ended before that is left out. All times are seconds of `time.monotonic`.
+that has ended before that is left out. Only a mixed request that was refused for overload is sealed a second time,
+without its urgent calls. All times are seconds of `time.monotonic`.
 
 Not here: the queues (`_dispatcher.py`), and the attempts (`_cluster.py`).
 """
@@ -35,7 +36,7 @@ class Ticket:
 
     has_ended = False
     outcome: Any = None
-    #: The last lane in which the call has waited.
+    #: The lane in which the call waits, or from which it was last sent.
     lane: Lane | None = None
     #: Whether the call is in an attempt, or in a sealed batch, which may be sent again after the call has ended.
     is_sent = False
@@ -105,6 +106,25 @@ class Request:
     def context(self) -> Context:
         """Returns the context in which to send the request. A batch must appear in none of its callers' traces."""
         return self.tickets[0].context if len(self.tickets) == 1 else Context()
+
+    def own_tickets(self) -> list[Ticket]:
+        """Returns the calls of the request's own lane. A mixed request also has calls of more urgent lanes."""
+        return [ticket for ticket in self.tickets if ticket.lane is self.lane]
+
+    def unmix(self, error: Error) -> None:
+        """Returns the calls of other lanes to the front of those lanes, after a refusal. Needs the lock."""
+        own_tickets = self.own_tickets()
+        if len(own_tickets) == len(self.tickets):
+            return
+        for ticket in reversed(self.tickets):
+            ticket.in_doubt |= self.in_doubt
+            ticket.is_sent = False
+            ticket.error = error
+            if ticket.lane and ticket.lane is not self.lane and not ticket.has_ended:
+                ticket.lane.push_front(ticket)
+        self.tickets = own_tickets
+        self._sealed = None
+        self._sent_count = 0
 
     def has_open_calls(self) -> bool:
         """Returns whether any call still waits for the response."""

@@ -3,7 +3,7 @@
 Invariants
 * A result counts only if it has the key of the step that was sent: its ledger, transaction id, kind and refund id.
 * A step has only the `attempt` that the caller has given.
-* A group of linked steps is one request, which is never batched or split.
+* A group of linked steps is never split between requests.
 
 Not here: the documentation of the calls (`_transactions.py`).
 """
@@ -13,12 +13,13 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Any
 
 from ._calls import BATCHED_MAX, SEND_ALONE, BatchKind, Body, Call
 from ._codec import ALL, checked_int, checked_text, checked_time
 from ._errors import Error, InvalidRequest, NotAllowed
-from ._items import Item, checked_name, list_to_json
+from ._items import Item, checked_bool, checked_name, list_to_json
 from ._records import BookedStep, StepResult, Transaction
 from ._refused import AlreadyBooked, HoldEnded, StepRefused
 from ._schema import AT_LIMIT, Status
@@ -29,6 +30,8 @@ _STEPS_MAX = 127
 _KEY_FIELDS = ("ledger", "transaction_id", "step", "refund_id")
 #: In these states, a hold reserves nothing any more. Each has the status that a capture would get.
 _ENDED = {"voided": Status.TRANSACTION_VOIDED, "expired": Status.TRANSACTION_EXPIRED}
+#: The state in which each kind of step leaves its transaction.
+_STATE_AFTER = {"pay": "posted", "hold": "held", "capture": "posted", "void": "voided", "refund": "posted"}
 #: With these statuses, all steps of a group have legs.
 _BOOKED = (Status.CREATED, Status.EXISTS, Status.EXISTS_WITH_DIFFERENT_BODY)
 
@@ -82,25 +85,26 @@ def refund(ledger: int, transaction_id: str, refund_id: str, items: Mapping[str,
 def alone(step: Step) -> Call[StepResult]:
     """Returns the call that sends one step, and a small step perhaps in a batch."""
     key = step._key
+    events = [{**key, **step._body}]
 
     def parse(body: Body) -> StepResult | Error:
-        results = _results([body], [key])
-        return _error(results) or results[0]
+        return _step_outcome(_results([body], events))
 
     path = _path(key["ledger"], key["transaction_id"]) + step._route
     call: Call[StepResult] = Call("PUT", path, parse, step._body)
     call.transaction_id = key["transaction_id"]
     call.is_urgent = _is_urgent(step)
-    call.batch_kind = _batch_kind(key["step"], step._body.get("items", ()))
-    call.events = [{**key, **step._body}]
+    call.events = events
+    call.batch_kind = _batch_kind(call)
+    call.share = _step_outcome
     return call
 
 
-def together(steps: Sequence[Step], attempt: int | None) -> Call[list[StepResult]]:
-    """Returns the call that sends the steps as one group."""
+def together(steps: Sequence[Step], attempt: int | None, include_legs: bool) -> Call[list[StepResult]]:
+    """Returns the call that sends the steps as one group, and a small group perhaps in a batch."""
     if not 1 <= len(steps) <= _STEPS_MAX:
         raise InvalidRequest("steps", f"has {len(steps)} elements; 1 to {_STEPS_MAX} are allowed")
-    shared_fields = _checked_details({"attempt": attempt})
+    shared_fields = _checked_details({"attempt": attempt, "include_legs": include_legs})
     members: list[dict[str, Any]] = []
     for index, step in enumerate(steps):
         if not isinstance(step, Step):
@@ -110,14 +114,14 @@ def together(steps: Sequence[Step], attempt: int | None) -> Call[list[StepResult
         member["linked"] = True
 
     def parse(body: Body) -> list[StepResult] | Error:
-        results = _results(body["results"], members)
-        if len(results) > 1 and not _is_one_decision(results):
-            raise ValueError("the results are not those of one group")
-        return _error(results) or results
+        return _group_outcome(_results(body["results"], members))
 
     call: Call[list[StepResult]] = Call("POST", "/v1/transactions", parse, {"steps": members})
     call.is_group = True
     call.is_urgent = any(map(_is_urgent, steps))
+    call.events = members
+    call.batch_kind = _batch_kind(call)
+    call.share = _group_outcome
     return call
 
 
@@ -151,65 +155,78 @@ def get(ledger: int, transaction_id: str, read: str) -> Call[Any]:
     return page(f"{path}?read={read}", ())
 
 
-def _join(steps: Sequence[Call[Any]], _read: str) -> Call[list[Any]]:
-    """Joins steps into one call, whose result lists each step's outcome or `SEND_ALONE`."""
+def _join(calls: Sequence[Call[Any]], _read: str) -> Call[list[Any]]:
+    """Joins steps and groups into one call, whose result lists each call's outcome or `SEND_ALONE`."""
+    steps = [step for call in calls for step in call.events]
 
     def parse(body: Body) -> list[Any]:
+        results = iter(_results(body["results"], steps))
         outcomes = []
-        for result in _results(body["results"], [step.events[0] for step in steps]):
-            if result.status in AT_LIMIT:
-                # The other steps of the batch may have taken room at a limit that they didn't use.
-                outcomes.append(SEND_ALONE)
-            else:
-                outcomes.append(_error([result]) or result)
+        for call in calls:
+            own_results = list(islice(results, len(call.events)))
+            outcome = call.share(own_results)
+            # The other steps of the batch may have taken room at a limit that they didn't use.
+            outcomes.append(SEND_ALONE if own_results[0].status in AT_LIMIT else outcome)
         return outcomes
 
-    return Call("POST", "/v1/transactions", parse, {"steps": [step.events[0] for step in steps]})
+    return Call("POST", "/v1/transactions", parse, {"steps": steps})
 
 
-# Steps share a request only with steps that a node treats alike.
-_PAYMENT_BATCHES = BatchKind(_STEPS_MAX, _join)
-#: Holds count against a quota and against the disk's reserve.
-_HOLD_BATCHES = BatchKind(_STEPS_MAX, _join)
 #: A node admits a request first if it has only voids, and captures without sources.
-_CAPTURE_AND_VOID_BATCHES = BatchKind(_STEPS_MAX, _join)
-_CAPTURE_WITH_SOURCES_BATCHES = BatchKind(_STEPS_MAX, _join)
-#: Refunds read the disk.
+_CAPTURE_AND_VOID_BATCHES = BatchKind(_STEPS_MAX, _join, rank=1)
+#: Captures with sources, and groups with a capture or a void, are urgent in the client but may be new work for a node.
+_OTHER_URGENT_BATCHES = BatchKind(_STEPS_MAX, _join, rank=2)
+_PAYMENT_AND_HOLD_BATCHES = BatchKind(_STEPS_MAX, _join, rank=3)
+#: Refunds read the disk, so they would delay the other steps of a mixed request.
 _REFUND_BATCHES = BatchKind(_STEPS_MAX, _join)
 
 
-def _batch_kind(step: str, items: Sequence[Body]) -> BatchKind | None:
-    """Returns the kind of batch that a step may join, or `None` if the step is too large."""
+def _batch_kind(call: Call[Any]) -> BatchKind | None:
+    """Returns the kind of batch that a step or a group may join, or `None` if the call is too large."""
     sources_count = 0
     splits_count = 0
-    for item in items:
-        sources_count += len(item.get("sources", ()))
-        splits_count += len(item.get("splits", ()))
-    if sources_count + splits_count > BATCHED_MAX:
+    has_refund = False
+    for step in call.events:
+        has_refund |= step["step"] == "refund"
+        for item in step.get("items", ()):
+            sources_count += len(item.get("sources", ()))
+            splits_count += len(item.get("splits", ()))
+    if len(call.events) > BATCHED_MAX or sources_count + splits_count > BATCHED_MAX:
         return None
 
-    if step == "pay":
-        return _PAYMENT_BATCHES
-    if step == "hold":
-        return _HOLD_BATCHES
-    if step == "refund":
+    if has_refund:
         return _REFUND_BATCHES
-    return _CAPTURE_WITH_SOURCES_BATCHES if sources_count else _CAPTURE_AND_VOID_BATCHES
+    if not call.is_urgent:
+        return _PAYMENT_AND_HOLD_BATCHES
+    return _OTHER_URGENT_BATCHES if call.is_group or sources_count else _CAPTURE_AND_VOID_BATCHES
 
 
 def _is_urgent(step: Step) -> bool:
     return step._key["step"] in ("capture", "void")
 
 
-def _results(results: Sequence[Body], keys: Sequence[Body]) -> list[StepResult]:
-    """Returns the results in a response. Raises unless they have the request's keys, in the same order."""
-    if len(results) != len(keys):
+def _results(results: Sequence[Body], steps: Sequence[Body]) -> list[StepResult]:
+    """Returns the results in a response. Raises unless they have the steps' keys in order, and the requested legs."""
+    if len(results) != len(steps):
         raise ValueError("the results are of another request")
-    for result, key in zip(results, keys):
+    for result, step in zip(results, steps):
         for field in _KEY_FIELDS:
-            if result.get(field) != key.get(field):
+            if result.get(field) != step.get(field):
                 raise ValueError("the result is of another step")
+        if "include_legs" in step and result["booked"] and not result.get("legs"):
+            raise ValueError("the result is missing its legs")
     return [StepResult.from_json(result) for result in results]
+
+
+def _step_outcome(results: list[StepResult]) -> StepResult | Error:
+    return _error(results) or results[0]
+
+
+def _group_outcome(results: list[StepResult]) -> list[StepResult] | Error:
+    """Returns a group's results or its error. Raises if the results disagree."""
+    if len(results) > 1 and not _is_one_decision(results):
+        raise ValueError("the results are not those of one group")
+    return _error(results) or results
 
 
 def _is_one_decision(results: Sequence[StepResult]) -> bool:
@@ -228,6 +245,8 @@ def _is_one_decision(results: Sequence[StepResult]) -> bool:
 def _error(results: Sequence[StepResult]) -> Error | None:
     """Returns the error of a lone step or of a group, or `None` if the caller can proceed as it has planned."""
     first = results[0]
+    if len(results) == 1 and first.status == Status.CREATED and first.state == _STATE_AFTER[first.step]:
+        return None  # the common case
     if first.status in AT_LIMIT:
         return NotAllowed(first.status.upper(), "the cluster has reached a limit")
     if first.status == Status.STEP_ALREADY_BOOKED:
@@ -278,12 +297,15 @@ def _checked_details(details: Body) -> Body:
     """Returns a step's keywords as JSON, without those that are `None`. Raises if one is unknown or invalid."""
     body: dict[str, Any] = {}
     for name, value in details.items():
-        if name not in ("attempt", "effective_at", "reference", "memo"):
+        if name not in ("attempt", "include_legs", "effective_at", "reference", "memo"):
             raise InvalidRequest(name, "is not a field of this step")
         if value is None:
             continue
         if name == "attempt":
             body[name] = checked_int(name, value, 16)
+        elif name == "include_legs":
+            if checked_bool(name, value):
+                body[name] = True
         elif name == "effective_at":
             body[name] = checked_time(name, value)
         else:

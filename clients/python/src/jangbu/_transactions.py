@@ -31,6 +31,7 @@ class Transactions:
     it, and `AlreadyBooked` if an earlier call has booked it with other arguments. Its `details` are these keywords:
 
     attempt: the `next_attempt` of a refusal, to have a refused step decided again. The default is 1.
+    include_legs: whether the result has its `legs`. By default they are empty, which is faster.
     reference, memo: the texts that each leg gets.
     effective_at: the past time at which a payment, a capture or a refund counts in reports, as a `datetime` with a
         time zone, or as nanoseconds since 1970.
@@ -113,7 +114,7 @@ class AsyncTransactions:
 class Steps:
     """Builds the steps of one ledger for `Client.together`, and sends nothing.
 
-    The arguments are those of `Transactions`, except `attempt`, which belongs to the whole group.
+    The arguments are those of `Transactions`, except `attempt` and `include_legs`, which belong to the whole group.
     """
 
     def __init__(self, ledger: int):
@@ -137,6 +138,7 @@ class Steps:
 
 
 def _member_details(details: Body) -> Body:
-    if "attempt" in details:
-        raise InvalidRequest("attempt", "belongs to the whole group: pass it to `together`")
+    for name in ("attempt", "include_legs"):
+        if name in details:
+            raise InvalidRequest(name, "belongs to the whole group: pass it to `together`")
     return details
