@@ -35,14 +35,41 @@ class Transactions(unittest.TestCase):
 
     def test_a_retry_with_other_promo_accounts_is_already_booked(self):
         promo = self.open_prepaid(500)
-        paid = self.call("pay", items=self.fare(800, promo))
+        paid = self.call("pay", items=self.fare(800, promo), include_legs=True)
         self.assertEqual(paid["legs"], [f"fare {promo} {self.shop} 500", f"fare {self.wallet} {self.shop} 300"])
 
         # The promo account is empty now, so the restarted application no longer lists it.
-        retried = self.call("pay", items=self.fare(800))
+        retried = self.call("pay", items=self.fare(800), include_legs=True)
         original = {**paid, "status": "exists_with_different_body"}
         self.assertEqual(retried, {"error": "AlreadyBooked", "result": original})
         self.assertEqual(self.available(self.wallet), 1700)
+
+    def test_a_retry_may_ask_for_the_legs_that_the_first_call_did_not(self):
+        paid = self.call("pay", items=self.fare(800))
+        self.assert_has(paid, status="created", amounts={"fare": "800"}, legs=[])
+        self.assertEqual(self.call("pay", items=self.fare(800)), {**paid, "status": "exists"})
+        retried = self.call("pay", items=self.fare(800), include_legs=True)
+        self.assert_has(retried, status="exists", legs=[f"fare {self.wallet} {self.shop} 800"])
+
+    def test_concurrent_steps_and_groups_each_have_their_own_outcome(self):
+        self.call("hold", items=self.fare(800), hold={})
+        payments = [self.member("pay", f":{index}", items=self.fare(1)) for index in range(4)]
+        too_large = self.member("pay", ":large", items=self.fare(5000))
+        calls = [
+            payments[0],
+            {"call": "group", "steps": payments[1:3]},
+            {"call": "group", "steps": [payments[3], too_large]},
+            self.member("capture", all=True, include_legs=True),
+        ]
+        (reports,) = self.runner.run(
+            {"call": "together", "calls": list(map(steps.with_defaults, calls))}, connections_max=1
+        )
+
+        self.assert_has(reports[0], amounts={"fare": "1"}, legs=[])
+        self.assertEqual(reports[1], ["posted", "posted"])
+        self.assert_has(reports[2], cause="exceeds_credits", step_index=1)
+        self.assert_has(reports[3], state="posted", legs=[f"fare {self.wallet} {self.shop} 800"])
+        self.assertEqual(self.available(self.wallet), 2000 - 803)
 
     def test_a_retry_of_an_expired_hold_fails(self):
         hold = {"items": self.fare(800), "hold": {"timeout": 1}}

@@ -74,12 +74,13 @@ def check_default_transactions(client):
     portions = [{"amount": "0"}, {"amount": "5"}, {"share": "1/10"}, {"rest": True}]
     splits = [{"account_id": partner, "code": 2, **portion} for portion in portions]
     steps = [
-        {**new_key(), "step": "pay", "items": [item(payer, payee, splits=splits)]},
+        {**new_key(), "step": "pay", "items": [item(payer, payee, splits=splits)], "include_legs": True},
         {**captured, "step": "refund", "refund_id": "1", "all": True},
     ]
     created = client.call(200, "createTransactionSteps", {"steps": steps})
     assert created["refused_count"] == 0
     assert [leg["amount"] for leg in created["results"][0]["legs"]] == ["100", "5", "10", "85"]
+    assert "legs" not in created["results"][1]
 
     # The void of an unknown transaction refuses its group. A client that dropped `linked` would book both steps.
     linked = {**new_key(), **payment, "step": "pay", "linked": True}
@@ -145,7 +146,7 @@ def check_largest_transactions(client):
     # The sums of the first two accounts are at their maximum now.
     payer, payee = (new_account(client, U32_MAX) for _ in range(2))
     items = [item(payer, payee, name=new_name()) for _ in range(LEGS_MAX)]
-    assert len(write("payOrHold", {"items": items}, **new_key(U32_MAX))["legs"]) == LEGS_MAX
+    assert len(write("payOrHold", {"items": items, "include_legs": True}, **new_key(U32_MAX))["legs"]) == LEGS_MAX
     payment = {**fields, "step": "pay", "items": [item(payer, payee, splits=[split])]}
     steps = [{**new_key(U32_MAX), **payment} for _ in range(BATCH_STEPS_MAX)]
     assert client.call(200, "createTransactionSteps", {"steps": steps}, **WRITE_OPTIONS)["refused_count"] == 0
@@ -212,7 +213,8 @@ def check_refusals(client):
 
     paid = new_key()
     client.call(201, "payOrHold", {"items": [item(payee, payer)]}, **paid)
-    assert client.call(409, "payOrHold", payment, **paid)["legs"]
+    assert client.call(409, "payOrHold", payment, **paid)["booked"]
+    assert client.call(409, "payOrHold", {**payment, "include_legs": True}, **paid)["legs"]
     client.call(422, "captureHold", {"all": True}, **paid)
     client.call(422, "voidHold", {}, **paid)
     client.call(422, "refundTransaction", {"items": [{"amount": "101"}]}, **paid, refund_id="1")
@@ -220,7 +222,7 @@ def check_refusals(client):
 
 def check_newer_node(client):
     """Checks that a client reads a booking with a field, a flag, a state and a role that its document lacks."""
-    payment = {"items": [item(new_account(client), new_account(client))]}
+    payment = {"items": [item(new_account(client), new_account(client))], "include_legs": True}
     booked = client.call(201, "payOrHold", payment, **new_key())
     booked.update(state="new_state", step="new_step")
     booked["legs"][0]["flags"].append("new_flag")
