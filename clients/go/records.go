@@ -270,7 +270,8 @@ type StepResult struct {
 	State TransactionState `json:"state,omitzero"`
 	// What the legs paid, held, captured, released or refunded for each item.
 	Items []ItemAmount `json:"items,omitzero"`
-	// The transfers that are booked under the step's key, by this request or by an earlier one.
+	// The transfers that are booked under the step's key, by this request or by an earlier one. Present only if the
+	// step had `include_legs`.
 	Legs []Transfer `json:"legs,omitzero"`
 	// The stored refusal. With `attempt_already_refused` it is the earlier refusal.
 	Refusal *StepRefusal `json:"refusal,omitzero"`

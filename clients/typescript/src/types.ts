@@ -323,7 +323,10 @@ export interface StepResult {
   state?: "held" | "posted" | "voided" | "expired";
   /** What the legs paid, held, captured, released or refunded for each item. */
   items: ItemAmount[];
-  /** The transfers that are booked under the step's key, by this request or by an earlier one. */
+  /**
+   * The transfers that are booked under the step's key, by this request or by an earlier one. Present only if the step
+   * had `include_legs`.
+   */
   legs?: Transfer[];
   /** The stored refusal. With `attempt_already_refused` it is the earlier refusal. */
   refusal?: StepRefusal;

@@ -360,7 +360,8 @@ class StepResult(_codec.StepResultBase):
     refund_id: str | None = None
     #: The transaction's present state. It is absent if the transaction is neither paid, held nor voided.
     state: str | None = None
-    #: The transfers that are booked under the step's key, by this request or by an earlier one.
+    #: The transfers that are booked under the step's key, by this request or by an earlier one. Present only if the
+    #: step had `include_legs`.
     legs: Sequence[Transfer] = ()
     #: The stored refusal. With `attempt_already_refused` it is the earlier refusal.
     refusal: StepRefusal | None = None

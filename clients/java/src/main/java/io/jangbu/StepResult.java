@@ -20,7 +20,8 @@ import java.util.Map;
  *     posted.
  * @param state The transaction's present state. It is absent if the transaction is neither paid, held nor voided.
  * @param items What the legs paid, held, captured, released or refunded for each item.
- * @param legs The transfers that are booked under the step's key, by this request or by an earlier one.
+ * @param legs The transfers that are booked under the step's key, by this request or by an earlier one. Present
+ *     only if the step had {@code include_legs}.
  * @param refusal The stored refusal. With {@code attempt_already_refused} it is the earlier refusal.
  */
 public record StepResult(
