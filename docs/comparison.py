@@ -14,19 +14,24 @@ TITLE = "Operations per second"
 SUBTITLE = "Three replicas on two shared cores, without TLS. Longer is better. Each panel has its own scale."
 FOOTNOTES = [
     "A bar is the median of three rounds. Its line runs from the slowest round to the fastest.",
+    "Jangbu has a client at each node. With 1 client, 1 caller or Python, it has one at the leader, like TigerBeetle.",
     "Unbatched and stale reads change only how Jangbu is called. The other systems repeat their ordinary result.",
 ]
 
+# A row whose name has this ending is drawn as a second bar for Jangbu, in the panel of the row without the ending.
+ONE_CLIENT = ", one client"
+# The rows with these endings have no panel.
+WITHOUT_PANEL = (ONE_CLIENT, ", as a chain", ", random ids")
+
 COLUMNS = 3
-ROWS = 3
 
 # These sizes are in pixels.
 MARGIN = 20
 HEADER_HEIGHT = 92
 PANEL_WIDTH = 290
-PANEL_HEIGHT = 112
-LABEL_WIDTH = 84
-LONGEST_BAR = 125
+PANEL_HEIGHT = 126
+LABEL_WIDTH = 108
+LONGEST_BAR = 110
 LINE_HEIGHT = 22
 
 
@@ -59,19 +64,34 @@ def check_ratio(name, rates, cell):
 
 
 def read_workloads():
-    """Yields each workload's name, and its rates by system."""
+    """Yields each workload's name, and its rates by system. A dash marks a system that wasn't measured."""
     blocks = (DOCS / "benchmarks.md").read_text("utf-8").split("\n\n")
     tables = [block for block in blocks if block.startswith(TABLE_HEADER)]
     if len(tables) != 1:
         raise SystemExit(f"benchmarks.md must have exactly one table that begins with {TABLE_HEADER}")
-    rows = tables[0].splitlines()[2:]
-    if len(rows) != COLUMNS * ROWS:
-        raise SystemExit(f"the chart has {COLUMNS * ROWS} panels, but the table in benchmarks.md has {len(rows)} rows")
-    for row in rows:
+    for row in tables[0].splitlines()[2:]:
         name, *cells = (cell.strip(" *") for cell in row.strip("|").split("|"))
-        rates = {system: read_rate(cells[column]) for column, system in enumerate(COLOURS)}
-        check_ratio(name, rates, cells[-1])
+        rates = {system: read_rate(cell) for system, cell in zip(COLOURS, cells) if cell != "-"}
+        if len(rates) > 1:
+            check_ratio(name, rates, cells[-1])
         yield name, rates
+
+
+def read_panels():
+    """Returns each panel's name, and its rates by label."""
+    workloads = dict(read_workloads())
+    panels = []
+    for name, rates in workloads.items():
+        if name.endswith(WITHOUT_PANEL):
+            continue
+        bars = {}
+        if name + ONE_CLIENT in workloads:
+            bars["Jangbu, 1 client"] = workloads[name + ONE_CLIENT]["Jangbu"]
+            bars["Jangbu, 3 clients"] = rates.pop("Jangbu")
+        panels.append((name, bars | rates))
+    if len(panels) % COLUMNS != 0:
+        raise SystemExit(f"the table in benchmarks.md has {len(panels)} rows to draw, not a multiple of {COLUMNS}")
+    return panels
 
 
 def text(x, y, content, size=13, bold=False):
@@ -85,12 +105,13 @@ def panel(x, y, name, rates):
     best_median = max(rate.median for rate in rates.values())
     pixels_per_operation = LONGEST_BAR / max(rate.highest for rate in rates.values())
     bar_x = x + LABEL_WIDTH
-    for system, rate in rates.items():
+    for label, rate in rates.items():
+        system = label.partition(",")[0]
         y += LINE_HEIGHT
         length = round(rate.median * pixels_per_operation)
         lowest_x = bar_x + round(rate.lowest * pixels_per_operation)
         highest_x = bar_x + round(rate.highest * pixels_per_operation)
-        yield text(x, y, system)
+        yield text(x, y, label)
         yield f'<rect x="{bar_x}" y="{y - 12}" width="{length}" height="15" fill="{COLOURS[system]}"/>'
         yield f'<path d="M{lowest_x} {y - 8} v8 m0 -4 H{highest_x} m0 -4 v8" stroke="#1f2328" fill="none"/>'
         yield text(highest_x + 6, y, f"{rate.median:,}", bold=rate.median == best_median)
@@ -99,7 +120,7 @@ def panel(x, y, name, rates):
 def chart(workloads):
     """Yields the lines of the SVG file."""
     width = 2 * MARGIN + COLUMNS * PANEL_WIDTH
-    footnotes_y = HEADER_HEIGHT + ROWS * PANEL_HEIGHT
+    footnotes_y = HEADER_HEIGHT + len(workloads) // COLUMNS * PANEL_HEIGHT
     height = footnotes_y + len(FOOTNOTES) * LINE_HEIGHT
     yield f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}"'
     yield '     font-family="Helvetica, Arial, sans-serif" fill="#1f2328">'
@@ -115,5 +136,5 @@ def chart(workloads):
 
 
 if __name__ == "__main__":
-    lines = chart(list(read_workloads()))
+    lines = chart(read_panels())
     (DOCS / "comparison.svg").write_text("\n".join(lines) + "\n", "utf-8")

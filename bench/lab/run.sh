@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds and runs `jangbu-lab`, and installs what the experiment needs. Use an idle machine.
 #
-#   bench/lab/run.sh compare [--all]     beside PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
+#   bench/lab/run.sh compare             beside PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
 #   bench/lab/run.sh overload            goodput at up to 20 times the capacity; two CPUs, and root
 #   bench/lab/run.sh rush                a rush of holds and captures through each client library; two CPUs, and root
 #   bench/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
@@ -30,7 +30,7 @@ prepare_build
 launcher='exec'
 case " $* " in
     *" --help "* | *" -h "*) ;;
-    *" compare "*) use_postgres ;;
+    *" compare "*) need python3; use_postgres ;;
     *" rush "*) need python3 node:nodejs npm javac:default-jdk-headless; use_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime; launcher=as_root ;;
     *" soak "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; use_postgres; launcher=as_root_with_path ;;

@@ -4,9 +4,9 @@
 //!     workload   what is requested: pure, the same for every system
 //!     system     what a system must be able to do          jangbu  postgres  tigerbeetle
 //!     name       starts a system by its name
-//!     driver     clients in closed and open loops
+//!     driver     callers in a closed loop;  python: the same loop in a Python process
 //!     measure    one workload on one system
-//!     report     medians, spreads, ratios: tables or JSON
+//!     report     medians, spreads, ratios and targets: tables or JSON
 //! ```
 //!
 //! Runs of the systems are interleaved, round by round, each with three fresh replicas that sync what they acknowledge.
@@ -14,7 +14,7 @@
 //!
 //! Invariants
 //! * The highest rate and the latency of reads are measured on the same data in every system.
-//! * A highest rate, and the latency below it, count only if all three replicas still run at the end of the load.
+//! * A result counts only if all three replicas are still running at the end of the load.
 //! * An interrupted or failed run still reports what it has measured.
 //! * A system other than Jangbu that fails or hangs ends only its own round. The run then exits with an error.
 //!
@@ -25,6 +25,7 @@ mod jangbu;
 mod measure;
 mod name;
 mod postgres;
+mod python;
 mod report;
 mod system;
 mod tigerbeetle;
@@ -51,7 +52,7 @@ use self::{
     name::Name,
     report::{FailedRound, Report},
     system::System,
-    workload::{ACCOUNTS_COUNT, MAIN_ROWS, PRELOAD, Row},
+    workload::{FAILOVER, PRELOAD, ROWS, Row},
 };
 use crate::nodes;
 
@@ -64,28 +65,27 @@ const PHASE_PATIENCE: Duration = Duration::from_secs(180);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu-lab compare                                the main workloads, three rounds of ten seconds
-  jangbu-lab compare --all                          every workload, with latency, a killed follower and recovery
+  jangbu-lab compare                                all workloads, and the failover
   jangbu-lab compare --systems jangbu --rounds 1    Jangbu alone
   jangbu-lab compare --rows orders                  workloads whose name contains a word
 
-TigerBeetle must be 0.17.9 or later, and needs 10 GiB of memory.")]
+TigerBeetle must be 0.17.9 or later, and needs 10 GiB of memory.
+Its Python rows are skipped unless python3 can import `tigerbeetle`.")]
 pub struct Arguments {
-    /// Measure every workload. Also measure latency in an open loop, the rate after a follower is killed, and recovery.
-    #[arg(long)]
-    all: bool,
     /// What to compare. By default TigerBeetle is included if `tigerbeetle` is on the PATH.
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = Name::usual())]
     systems: Vec<Name>,
-    /// Only workloads whose name contains this, whether or not they are main workloads. May be repeated.
+    /// Only workloads whose name contains this, such as `rides` or `failover`. May be repeated.
     #[arg(long, value_name = "WORD")]
     rows: Vec<String>,
+    /// Skip workloads whose name contains this. May be repeated.
+    #[arg(long, value_name = "WORD")]
+    skip: Vec<String>,
     /// How often each system is started and measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=20))]
     rounds: u32,
-    /// Duration of each measurement, after a warm-up of half a second. With --all, the default is 2.
+    /// Duration of each measurement, after a warm-up of half a second.
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=600))]
-    #[arg(default_value_if("all", "true", "2"))]
     seconds: u32,
     /// A directory for the data of the systems; created, and removed at the end. Needs up to 20 GB.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
@@ -127,17 +127,16 @@ impl Arguments {
     }
 
     async fn measure(&self, report: &mut Report) -> Result<()> {
-        for word in &self.rows {
-            ensure!(workload::all_rows().any(|row| row.name.contains(word)), "no workload has `{word}` in its name");
+        for word in self.rows.iter().chain(&self.skip) {
+            let is_known = ROWS.iter().any(|row| row.name.contains(word)) || FAILOVER.name.contains(word);
+            ensure!(is_known, "no workload has `{word}` in its name");
         }
-        let rows = self.chosen();
-        let steps = u64::from(self.rounds) * self.systems.len() as u64 * rows.len() as u64;
+        let steps = u64::from(self.rounds) * self.systems.len() as u64;
         let bar = progress::bar("measuring", steps);
         let announce = |text: String| bar.set_message(text);
         for round in 1..=self.rounds {
             let note = |outcome: &Outcome| {
                 bar.suspend(|| output::note(format!("round {round}: {}", outcome.text())));
-                bar.inc(1);
             };
             for &name in &self.systems {
                 let directory = self.directory(name)?;
@@ -150,6 +149,7 @@ impl Arguments {
                         report.failed_rounds.push(failed);
                     }
                 }
+                bar.inc(1);
                 fs::remove_dir_all(&directory).during(|| directory.display().to_string())?;
             }
         }
@@ -171,53 +171,18 @@ impl Arguments {
         let mut system = self.phase("starting", &announce, name.start(directory)).await?;
         self.phase(PRELOAD.name, &announce, preload(system.as_ref())).await?;
         let able: Vec<_> = self.chosen().into_iter().filter(|row| system.can(row)).collect();
-        for rows in able.chunk_by(|one, next| one.accounts_count == next.accounts_count) {
-            if rows[0].accounts_count > ACCOUNTS_COUNT {
-                self.phase("opening accounts", &announce, system.open_accounts(rows[0].accounts_count)).await?;
-            }
-            let groups = groups(name, rows);
-            self.measure_rows(system.as_mut(), &groups, round, report, &announce, note).await?;
-        }
-        if self.all {
-            let recovery = self.phase("recovery", &announce, measure::recovery(system.as_mut(), self.times())).await?;
-            report.recoveries.push(recovery);
-        }
-        Ok(())
-    }
-
-    /// Measures the first row of each group, for all of it. Replicas are killed last: one that has rejoined may still
-    /// repair itself.
-    async fn measure_rows(
-        &self,
-        system: &mut dyn System,
-        groups: &[Vec<&'static Row>],
-        round: u32,
-        report: &mut Report,
-        announce: &dyn Fn(&str),
-        note: &dyn Fn(&Outcome),
-    ) -> Result<()> {
-        let name = system.name();
-        let seed = u64::from(round) << 8;
-        let times = self.times();
-        for rows in groups {
-            let row = rows[0];
-            let outcome = if self.all {
-                self.phase(row.name, announce, measure::rate_and_latency(system, row, seed, times)).await?
-            } else {
-                self.phase(row.name, announce, measure::highest_rate(system, row, seed, times)).await?
-            };
-            for outcome in rows.iter().map(|row| Outcome { row: row.name, ..outcome.clone() }) {
-                note(&outcome);
-                report.outcomes.push(outcome);
+        for rows in groups(name, &able) {
+            let measuring = measure::highest_rate(system.as_ref(), rows[0], u64::from(round), self.times());
+            let outcome = self.phase(rows[0].name, &announce, measuring).await?;
+            note(&outcome);
+            for row in rows {
+                report.outcomes.push(Outcome { row: row.name, ..outcome.clone() });
             }
         }
-        if !self.all {
-            return Ok(());
-        }
-        for rows in groups {
-            let title = format!("{}, a follower is killed", rows[0].name);
-            let per_second = self.phase(&title, announce, measure::while_killed(system, rows[0], seed, times)).await?;
-            rows.iter().for_each(|row| report.add_while_killed(name, row.name, per_second));
+        // The failover is last, because the killed leader isn't restarted.
+        if self.is_chosen(&FAILOVER) {
+            let failover = self.phase(FAILOVER.name, &announce, measure::failover(system.as_mut())).await?;
+            report.failovers.extend(failover);
         }
         Ok(())
     }
@@ -237,17 +202,15 @@ impl Arguments {
     /// Returns the workloads in the order of their measurement. Reads come first, because a faster system holds more
     /// data after a timed write.
     fn chosen(&self) -> Vec<&'static Row> {
-        let mut rows: Vec<&'static Row> = workload::all_rows().filter(|row| self.is_chosen(row)).collect();
+        let mut rows: Vec<&'static Row> = ROWS.iter().filter(|row| self.is_chosen(row)).collect();
         rows.sort_by_key(|row| !row.is_read());
         rows
     }
 
     fn is_chosen(&self, row: &Row) -> bool {
-        if self.rows.is_empty() {
-            self.all || MAIN_ROWS.iter().any(|main| main.name == row.name)
-        } else {
-            self.rows.iter().any(|word| row.name.contains(word))
-        }
+        let is_selected = self.rows.is_empty() || self.rows.iter().any(|word| row.name.contains(word));
+        let is_skipped = self.skip.iter().any(|word| row.name.contains(word));
+        is_selected && !is_skipped
     }
 
     fn directory(&self, name: Name) -> Result<PathBuf> {
@@ -261,7 +224,7 @@ impl Arguments {
 
 /// Gives a new system the accounts and transfers with which every system begins.
 async fn preload(system: &dyn System) -> Result<()> {
-    system.open_accounts(ACCOUNTS_COUNT).await?;
+    system.open_accounts().await?;
     let mut caller = system.callers(&PRELOAD).await?.remove(0);
     for request in workload::preload_requests() {
         caller.ask(&request).await?;
@@ -300,7 +263,7 @@ mod tests {
 
     #[test]
     fn reads_are_measured_before_all_writes() {
-        let rows = chosen("compare --all");
+        let rows = chosen("compare");
         let first_write = rows.iter().position(|row| !row.is_read()).unwrap();
         let last_read = rows.iter().rposition(|row| row.is_read()).unwrap();
         assert!(last_read < first_write);
@@ -308,8 +271,8 @@ mod tests {
 
     #[test]
     fn only_jangbu_is_measured_for_each_variant_of_a_workload() {
-        let rows = chosen("compare --rows orders --rows rides");
-        assert_eq!(groups(Name::Jangbu, &rows).len(), 3);
-        assert_eq!(groups(Name::Postgres, &rows).len(), 2);
+        let rows = chosen("compare --rows orders --skip spread");
+        assert_eq!(groups(Name::Jangbu, &rows).len(), 4);
+        assert_eq!(groups(Name::Tigerbeetle, &rows).len(), 2, "from Rust, and from Python");
     }
 }

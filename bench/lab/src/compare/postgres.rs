@@ -18,12 +18,14 @@ use anyhow::{Context as _, Result, bail};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_cli::development::{dev, load::Ids};
 use jangbu_cluster::{local_cluster::free_ports, process::ProcessHandle};
-use tokio_postgres::{Client, NoTls, Statement, error::SqlState};
+use jangbu_program::output;
+use tokio_postgres::{Client, NoTls, Statement};
 
 use super::{
+    driver::Load,
     jangbu::one_found,
     system::{Caller, System, check_history},
-    workload::{Freshness, Mix, Payment, Request, Row, Work},
+    workload::{ACCOUNTS_COUNT, Payment, Request, Row, Work},
 };
 use crate::{postgres::Programs, process};
 
@@ -34,6 +36,10 @@ const CONNECTIONS_MAX: u32 = 64;
 /// Each order or ride locks the fee account until it commits. With more connections, PostgreSQL spends its CPU time on
 /// waking those that wait for this lock, and books fewer orders.
 const CONTENDED_CONNECTIONS_MAX: u32 = 4;
+/// With spread fees, the best number of connections depends on the disk and the CPUs, so each of these is tried.
+const TRIAL_CONNECTIONS: [u32; 5] = [4, 8, 16, 32, 64];
+/// A trial runs twice this long, and its first half is a warm-up.
+const TRIAL_MEASURED: Duration = Duration::from_millis(750);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Of all three replicas. Everything is synced; the other settings favour throughput.
@@ -57,9 +63,8 @@ pub struct Postgres {
     programs: Programs,
     directory: PathBuf,
     ports: Vec<u16>,
-    /// The primary first; `None` while killed.
+    /// The primary first; `None` while stopped.
     processes: Vec<Option<ProcessHandle>>,
-    killed: Option<usize>,
     /// Ids are unique over all workloads.
     next_caller: AtomicI64,
 }
@@ -71,7 +76,6 @@ impl Postgres {
             directory: directory.to_path_buf(),
             ports: free_ports(3).context("looking for free ports")?,
             processes: (0..3).map(|_| None).collect(),
-            killed: None,
             next_caller: AtomicI64::new(0),
         };
         postgres.programs.initialize(&postgres.data(0)).await?;
@@ -167,12 +171,45 @@ impl Postgres {
         Ok(())
     }
 
-    async fn kill(&mut self, replica: usize) -> Result<()> {
-        if let Some(process) = self.processes[replica].take() {
-            process::kill_tree(process, START_TIMEOUT).await?;
+    /// Returns the number of connections that the callers of a workload share.
+    async fn connections_count(&self, row: &Row) -> Result<u32> {
+        match row.work {
+            Work::Order | Work::Ride if row.fee_accounts_count == 1 => Ok(CONTENDED_CONNECTIONS_MAX),
+            Work::Order | Work::Ride => self.best_connections_count(row).await,
+            _ => Ok(row.callers_count.min(CONNECTIONS_MAX)),
         }
-        self.killed = Some(replica);
-        Ok(())
+    }
+
+    /// Runs a short trial with each number of connections, and returns the number with the highest rate.
+    async fn best_connections_count(&self, row: &Row) -> Result<u32> {
+        let mut best_count = TRIAL_CONNECTIONS[0];
+        let mut best_rate = 0.0;
+        for count in TRIAL_CONNECTIONS {
+            let callers = self.connect_callers(row, count).await?;
+            let answers = Load::begin(callers, row, 0, 2 * TRIAL_MEASURED).finish().await?;
+            let from = answers.from + TRIAL_MEASURED;
+            let rate = answers.between(from, from + TRIAL_MEASURED).per_second();
+            if rate > best_rate {
+                best_count = count;
+                best_rate = rate;
+            }
+        }
+        output::note(format!("{}: PostgreSQL is fastest with {best_count} connections", row.name));
+        Ok(best_count)
+    }
+
+    async fn connect_callers(&self, row: &Row, connections_count: u32) -> Result<Vec<Box<dyn Caller>>> {
+        let mut connections = Vec::new();
+        for _ in 0..connections_count {
+            let client = self.connect(0).await?;
+            connections.push(Arc::new(Connection::prepare(client, row).await?));
+        }
+        let mut callers: Vec<Box<dyn Caller>> = Vec::new();
+        for connection in connections.into_iter().cycle().take(row.callers_count as usize) {
+            let number = self.next_caller.fetch_add(1, Ordering::Relaxed);
+            callers.push(Box::new(PostgresCaller { connection, ids: row.ids, next_id: number << 40 }));
+        }
+        Ok(callers)
     }
 }
 
@@ -194,19 +231,15 @@ impl System for Postgres {
         process::running_pids(&self.processes)
     }
 
-    /// Chains within one transaction would each need a savepoint, and the other workloads have fewer accounts than the
-    /// large one.
     fn can(&self, row: &Row) -> bool {
-        !matches!(row.work, Work::Pay { mix: Mix::Chains, .. })
-            && row.accounts_count == crate::compare::workload::ACCOUNTS_COUNT
-            && row.work != Work::Lookup(Freshness::BoundedStaleness)
+        !row.is_python()
     }
 
-    fn open_accounts(&self, count: u64) -> BoxFuture<'_, Result<()>> {
+    fn open_accounts(&self) -> BoxFuture<'_, Result<()>> {
         async move {
             let client = self.until_it_serves(0).await?;
-            let last = count as i64 - 1;
-            let open = "insert into accounts (id) select generate_series(0, $1::bigint) on conflict do nothing";
+            let last = ACCOUNTS_COUNT as i64 - 1;
+            let open = "insert into accounts (id) select generate_series(0, $1::bigint)";
             client.execute(open, &[&last]).await?;
             client.batch_execute("vacuum analyze accounts").await?;
             Ok(())
@@ -226,57 +259,8 @@ impl System for Postgres {
 
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
         async move {
-            let connections_max = match row.work {
-                Work::Order | Work::Ride => CONTENDED_CONNECTIONS_MAX,
-                _ => CONNECTIONS_MAX,
-            };
-            let mut opened = Vec::new();
-            for number in 0..row.callers_count.min(connections_max) as usize {
-                // Standbys answer from their own state; only the primary has all commits.
-                let replica = if row.work == Work::Lookup(Freshness::Local) { number % 3 } else { 0 };
-                let client = self.connect(replica).await?;
-                opened.push(Arc::new(Connection::prepare(client, row).await?));
-            }
-            let connections: Arc<[Arc<Connection>]> = opened.into();
-            let caller = |number: usize| {
-                let connection = connections[number % connections.len()].clone();
-                let number = self.next_caller.fetch_add(1, Ordering::Relaxed);
-                let others = connections.clone();
-                Box::new(PostgresCaller { connection, others, ids: row.ids, next_id: number << 40, held: Vec::new() })
-                    as Box<dyn Caller>
-            };
-            Ok((0..row.callers_count as usize).map(caller).collect())
-        }
-        .boxed()
-    }
-
-    /// A checkpoint on all replicas, so that the killed one has less to replay. Not before other measurements: after a
-    /// checkpoint PostgreSQL logs whole pages.
-    fn make_ready_for_a_kill(&self) -> BoxFuture<'_, Result<()>> {
-        async move {
-            for replica in 0..self.ports.len() {
-                self.until_it_serves(replica).await?.batch_execute("checkpoint").await?;
-            }
-            Ok(())
-        }
-        .boxed()
-    }
-
-    fn kill_follower(&mut self) -> BoxFuture<'_, Result<()>> {
-        self.kill(1).boxed()
-    }
-
-    fn kill_leader(&mut self) -> Option<BoxFuture<'_, Result<()>>> {
-        None
-    }
-
-    fn revive(&mut self) -> BoxFuture<'_, Result<Option<Duration>>> {
-        async move {
-            let Some(replica) = self.killed.take() else { return Ok(None) };
-            self.spawn(replica, &[])?;
-            self.until_it_serves(replica).await?;
-            self.until_standbys_follow().await?;
-            Ok(None)
+            let connections_count = self.connections_count(row).await?;
+            self.connect_callers(row, connections_count).await
         }
         .boxed()
     }
@@ -291,12 +275,11 @@ struct Connection {
 impl Connection {
     async fn prepare(client: Client, row: &Row) -> Result<Connection> {
         let texts: &[&str] = match row.work {
-            Work::Pay { per_request: 1, .. } => &["select pay($1, $2, $3, $4)"],
-            Work::Pay { .. } => &["select pay_many($1, $2, $3, $4, hold => false)"],
-            Work::TwoPhase { .. } => &["select pay_many($1, $2, $3, $4, hold => true)", "select post_many($1, $2)"],
+            Work::Pay { per_request: 1 } => &["select pay($1, $2, $3, $4)"],
+            Work::Pay { .. } => &["select pay_many($1, $2, $3, $4)"],
             Work::Order => &["select pay_order($1, $2, $3, $4)"],
             Work::Ride => &["select hold_ride($1, $2, $3, $4)", "select capture_ride($1, $2, $3, $4)"],
-            Work::Lookup(_) => &["select * from accounts where id = $1"],
+            Work::Lookup => &["select * from accounts where id = $1"],
             Work::History(_) => &["(select * from transfers where debit_id = $1 order by id desc limit 10) \
                 union all (select * from transfers where credit_id = $1 order by id desc limit 10) \
                 order by id desc limit 10"],
@@ -311,11 +294,8 @@ impl Connection {
 
 struct PostgresCaller {
     connection: Arc<Connection>,
-    /// To fall back to when its replica is killed.
-    others: Arc<[Arc<Connection>]>,
     ids: Ids,
     next_id: i64,
-    held: Vec<i64>,
 }
 
 /// A request's payments, field by field.
@@ -362,38 +342,18 @@ impl PostgresCaller {
         all_done(row.get(0), ids.len())
     }
 
-    async fn many(&mut self, payments: &[Payment]) -> Result<Vec<i64>> {
+    async fn many(&mut self, payments: &[Payment]) -> Result<()> {
         let Columns { ids, debits, credits, amounts } = self.columns(payments);
         let Connection { client, statements } = &*self.connection;
         let row = client.query_one(&statements[0], &[&ids, &debits, &credits, &amounts]).await?;
-        all_done(row.get(0), ids.len())?;
-        Ok(ids)
-    }
-
-    /// Returns how many were found. A standby may be killed meanwhile; the primary isn't.
-    async fn lookup(&mut self, number: u64) -> Result<usize> {
-        let ask = async |connection: &Connection| {
-            connection.client.query(&connection.statements[0], &[&(number as i64)]).await.map(|found| found.len())
-        };
-        loop {
-            match ask(&self.connection).await {
-                Ok(count) => return Ok(count),
-                Err(error) if !is_replica_killed(&error) => return Err(error.into()),
-                Err(error) => {
-                    let asked = self.connection.clone();
-                    let live = |other: &&Arc<Connection>| !other.client.is_closed() && !Arc::ptr_eq(other, &asked);
-                    self.connection = self.others.iter().find(live).ok_or(error)?.clone();
-                }
-            }
-        }
-    }
-
-    async fn post(&mut self) -> Result<()> {
-        let held = std::mem::take(&mut self.held);
-        let ids = self.ids(held.len());
-        let Connection { client, statements } = &*self.connection;
-        let row = client.query_one(&statements[1], &[&ids, &held]).await?;
         all_done(row.get(0), ids.len())
+    }
+
+    /// Runs the workload's query for an account, and returns the number of rows.
+    async fn read(&self, number: u64) -> Result<usize> {
+        let Connection { client, statements } = &*self.connection;
+        let rows = client.query(&statements[0], &[&(number as i64)]).await?;
+        Ok(rows.len())
     }
 }
 
@@ -402,29 +362,15 @@ impl Caller for PostgresCaller {
         async move {
             match request {
                 Request::Pay(payments) if payments.len() == 1 => self.one(&payments[0]).await.map(drop),
-                Request::Pay(payments) => self.many(payments).await.map(drop),
-                Request::Order(legs) => self.many(legs).await.map(drop),
+                Request::Pay(payments) => self.many(payments).await,
+                Request::Order(legs) => self.many(legs).await,
                 Request::Ride(legs) => self.ride(legs).await,
-                Request::Hold(payments) => {
-                    self.held = self.many(payments).await?;
-                    Ok(())
-                }
-                Request::Post => self.post().await,
-                Request::Lookup(number) => one_found(self.lookup(*number).await?, *number),
-                Request::History(number) => {
-                    let Connection { client, statements } = &*self.connection;
-                    let history = client.query(&statements[0], &[&(*number as i64)]).await?;
-                    check_history(history.len(), *number)
-                }
+                Request::Lookup(number) => one_found(self.read(*number).await?, *number),
+                Request::History(number) => check_history(self.read(*number).await?, *number),
             }
         }
         .boxed()
     }
-}
-
-/// A killed replica closes its connections, or sends a last error.
-fn is_replica_killed(error: &tokio_postgres::Error) -> bool {
-    error.is_closed() || matches!(error.code(), Some(&SqlState::ADMIN_SHUTDOWN | &SqlState::CRASH_SHUTDOWN))
 }
 
 fn all_done(created: i64, asked: usize) -> Result<()> {

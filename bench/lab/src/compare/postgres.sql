@@ -41,7 +41,7 @@ begin
 end $$;
 
 -- A buyer pays a seller, who pays a courier and a fee. The ids of these four accounts ascend, so orders can't deadlock. The
--- fee account, which all orders share, is locked last.
+-- fee account, which all orders may share, is locked last.
 create function pay_order(ids bigint[], debits bigint[], credits bigint[], amounts bigint[]) returns bigint
 language plpgsql as $$
 declare
@@ -104,16 +104,15 @@ begin
     return created;
 end $$;
 
--- `hold`: the amounts are kept pending until post_many posts them.
-create function pay_many(ids bigint[], debits bigint[], credits bigint[], amounts bigint[], hold boolean) returns bigint
+create function pay_many(ids bigint[], debits bigint[], credits bigint[], amounts bigint[]) returns bigint
 language plpgsql as $$
 declare
     created bigint;
 begin
     perform 1 from accounts where id = any (debits || credits) order by id for update;
     with fresh as (
-        insert into transfers (id, debit_id, credit_id, amount, state)
-            select *, hold::int from unnest(ids, debits, credits, amounts)
+        insert into transfers (id, debit_id, credit_id, amount)
+            select * from unnest(ids, debits, credits, amounts)
             on conflict (id) do nothing
             returning debit_id, credit_id, amount
     ), change as (
@@ -124,42 +123,10 @@ begin
         ) sides group by id
     ), changed as (
         update accounts a set
-            debits_posted = a.debits_posted + case when hold then 0 else c.debit end,
-            credits_posted = a.credits_posted + case when hold then 0 else c.credit end,
-            debits_pending = a.debits_pending + case when hold then c.debit else 0 end,
-            credits_pending = a.credits_pending + case when hold then c.credit else 0 end
+            debits_posted = a.debits_posted + c.debit,
+            credits_posted = a.credits_posted + c.credit
             from change c where a.id = c.id
     )
     select count(*) into created from fresh;
-    return created;
-end $$;
-
-create function post_many(new_ids bigint[], holds bigint[]) returns bigint language plpgsql as $$
-declare
-    created bigint;
-begin
-    perform 1 from accounts where id in (
-        select debit_id from transfers where id = any (holds) union select credit_id from transfers where id = any (holds)
-    ) order by id for update;
-    with resolved as (
-        update transfers t set state = 2 from unnest(new_ids, holds) as asked (id, hold)
-            where t.id = asked.hold and t.state = 1
-            returning asked.id, t.id as hold, t.debit_id, t.credit_id, t.amount
-    ), fresh as (
-        insert into transfers (id, debit_id, credit_id, amount, pending_id)
-            select id, debit_id, credit_id, amount, hold from resolved
-    ), change as (
-        select id, sum(debit)::bigint as debit, sum(credit)::bigint as credit from (
-            select debit_id as id, amount as debit, 0 as credit from resolved
-            union all
-            select credit_id, 0, amount from resolved
-        ) sides group by id
-    ), changed as (
-        update accounts a set
-            debits_pending = a.debits_pending - c.debit, debits_posted = a.debits_posted + c.debit,
-            credits_pending = a.credits_pending - c.credit, credits_posted = a.credits_posted + c.credit
-            from change c where a.id = c.id
-    )
-    select count(*) into created from resolved;
     return created;
 end $$;

@@ -1,22 +1,51 @@
-//! Result of the comparison: medians over the rounds, spreads, ratios.
+//! The result of the comparison: medians over the rounds, spreads, ratios and targets.
+//!
+//! The tables are Markdown, in the format of `docs/benchmarks.md`.
 //!
 //! Invariants
-//! * Ratios are between medians of the same workload in the same run.
+//! * Ratios are between medians of the same run.
 
-use std::collections::BTreeMap;
-
-use jangbu_cli::development::load::tally::Quantiles;
-use jangbu_program::output;
+use jangbu_program::text::grouped;
 use serde::Serialize;
 
 use super::{
-    measure::{Outcome, Place, Recovery},
-    system::PLACES,
-    workload::all_rows,
+    measure::{Failover, Outcome},
+    workload::{CHAINS, HISTORIES, ORDERS, PYTHON_ORDERS, PYTHON_RIDES, RIDES, ROWS, Row},
 };
 use crate::results::{Spread, machine, short};
 
 const OURS: &str = "jangbu";
+const POSTGRES: &str = "postgres";
+const TIGERBEETLE: &str = "tigerbeetle";
+const SYSTEMS: [&str; 3] = [OURS, POSTGRES, TIGERBEETLE];
+const SYSTEMS_HEADING: &str = "Jangbu | PostgreSQL | TigerBeetle";
+
+/// A lower bound for Jangbu's rate in a workload, divided by the rate of a baseline.
+struct Target {
+    row: Row,
+    baseline: Baseline,
+    ratio_min: f64,
+}
+
+enum Baseline {
+    /// The same workload on another system.
+    System(&'static str),
+    /// Jangbu's own orders as linked chains.
+    Chains,
+}
+
+const TARGETS: [Target; 7] = [
+    Target { row: ORDERS, baseline: Baseline::System(POSTGRES), ratio_min: 5.0 },
+    Target { row: ORDERS, baseline: Baseline::System(TIGERBEETLE), ratio_min: 2.0 },
+    Target { row: RIDES, baseline: Baseline::System(TIGERBEETLE), ratio_min: 1.7 },
+    Target { row: PYTHON_ORDERS, baseline: Baseline::System(TIGERBEETLE), ratio_min: 1.5 },
+    Target { row: PYTHON_RIDES, baseline: Baseline::System(TIGERBEETLE), ratio_min: 2.0 },
+    Target { row: ORDERS, baseline: Baseline::Chains, ratio_min: 0.75 },
+    Target { row: HISTORIES, baseline: Baseline::System(POSTGRES), ratio_min: 1.1 },
+];
+
+/// The target for the p99.9 latency of orders, as the median of the rounds.
+const ORDERS_P999_MS_MAX: f64 = 130.0;
 
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
@@ -30,7 +59,7 @@ pub struct Report {
     pub cut_short: Option<String>,
     pub failed_rounds: Vec<FailedRound>,
     pub outcomes: Vec<Outcome>,
-    pub recoveries: Vec<Recovery>,
+    pub failovers: Vec<Failover>,
 }
 
 /// A round of another system that ended early. What was measured before the failure counts.
@@ -52,26 +81,9 @@ impl Report {
         Report { machine: machine(), rounds, seconds, ..Report::default() }
     }
 
-    /// Completes the latest outcome of a workload on a system.
-    pub fn add_while_killed(&mut self, system: &str, row: &str, per_second: f64) {
-        let latest = self.outcomes.iter_mut().rfind(|outcome| (outcome.system, outcome.row) == (system, row));
-        latest.expect("its highest rate was measured before").per_second_while_killed = Some(per_second);
-    }
-
-    /// In the order in which they were measured.
-    fn systems(&self) -> Vec<&'static str> {
-        let mut systems: Vec<&'static str> = Vec::new();
-        for outcome in &self.outcomes {
-            if !systems.contains(&outcome.system) {
-                systems.push(outcome.system);
-            }
-        }
-        systems
-    }
-
     fn rows(&self) -> Vec<&'static str> {
         let is_there = |name: &&str| self.outcomes.iter().any(|outcome| outcome.row == *name);
-        all_rows().map(|row| row.name).filter(is_there).collect()
+        ROWS.iter().map(|row| row.name).filter(is_there).collect()
     }
 
     /// The outcome of each round.
@@ -90,7 +102,7 @@ impl Report {
     /// The rate of Jangbu relative to the best other system.
     fn ratio(&self, row: &str) -> Option<f64> {
         let ours = self.rate(row, OURS)?.median;
-        let others = self.systems().into_iter().filter(|system| *system != OURS);
+        let others = [POSTGRES, TIGERBEETLE].into_iter();
         let best = others.filter_map(|system| self.rate(row, system)).map(|spread| spread.median).reduce(f64::max)?;
         Some(ours / best)
     }
@@ -105,142 +117,95 @@ impl Report {
         }
         parts.extend(self.failed_rounds.iter().map(FailedRound::text));
         if !self.outcomes.is_empty() {
-            parts.push(format!(
-                "Operations (orders, rides, transfers or reads) per second; the replicas' CPU time per request\n{}",
-                self.rates_text()
-            ));
-            if self.outcomes.iter().all(|outcome| outcome.open.is_some()) {
-                parts.push(format!("Latency in ms at 80 % of that rate, p50 / p99 / p99.9\n{}", self.latency_text()));
-                parts.push(format!("Throughput after a follower is killed\n{}", self.killed_text()));
-            } else {
-                parts.push(format!("Latency in ms at that rate, p50 / p99 / p99.9\n{}", self.latency_text()));
-            }
-            parts.push(format!("Reads at each replica: per second, p50 / p99 in ms\n{}", self.places_text()));
-            parts.push(format!(
-                "Per operation and replica: CPU in µs, bytes written; memory of the largest replica\n{}",
-                self.cost_text()
-            ));
+            parts.push(self.rates_table());
+            parts.push(self.table("latency, median / p99 / p99.9", Report::latency_cell));
+            parts.push(self.table("CPU time of all replicas per request", Report::cpu_cell));
+            parts.push(self.targets_table());
         }
-        if !self.recoveries.is_empty() {
-            parts.push(format!("Recovery, in ms. From its start, a killed replica serves (a payment and a balance), and has caught up\n{}", self.recovery_text()));
+        for system in SYSTEMS {
+            let failovers = self.failovers.iter().filter(|failover| failover.system == system);
+            if let Some(pause) = Spread::of(failovers.map(|failover| failover.pause_ms)) {
+                parts.push(format!("Pause of {system} when its leader is killed: {} ms", pause.text()));
+            }
         }
         parts.join("\n\n")
     }
 
-    fn rates_text(&self) -> String {
-        self.table(
-            &["to the best other"],
-            |row, system| {
-                let cpu_us = self.spread(row, system, |outcome| outcome.cpu_us_per_request)?;
-                Some(format!("{}; {} µs", self.rate(row, system)?.text(), short(cpu_us.median)))
-            },
-            |row| vec![self.ratio(row).map_or("-".into(), |ratio| format!("{ratio:.2} x"))],
-        )
+    fn rates_table(&self) -> String {
+        let mut lines = vec![format!("| workload | {SYSTEMS_HEADING} | ratio |\n|---|--:|--:|--:|--:|")];
+        for row in self.rows() {
+            let ratio = self.ratio(row).map_or("-".into(), short);
+            lines.push(format!("{} {ratio} |", self.line(row, Report::rate_cell)));
+        }
+        lines.join("\n")
     }
 
-    fn latency_text(&self) -> String {
-        let cell = |row: &str, system: &str| {
-            let at = |quantile: fn(&Quantiles) -> f64| {
-                self.spread(row, system, |outcome| quantile(&outcome.open.unwrap_or(outcome.closed)))
-                    .map(|spread| short(spread.median))
+    fn targets_table(&self) -> String {
+        let verdict = |is_met: bool| if is_met { "met" } else { "**missed**" };
+        let mut lines = vec!["| measure | result | target | verdict |\n|---|--:|--:|---|".to_owned()];
+        for Target { row, baseline, ratio_min } in TARGETS {
+            let (against, base) = match baseline {
+                Baseline::System(system) => (system, self.rate(row.name, system)),
+                Baseline::Chains => ("linked chains", self.rate(CHAINS.name, OURS)),
             };
-            let p50 = at(|quantiles| quantiles.p50_ms)?;
-            let p99 = at(|quantiles| quantiles.p99_ms)?;
-            Some(format!("{p50} / {p99} / {}", at(|quantiles| quantiles.p999_ms)?))
-        };
-        self.table(&[], cell, |_| vec![])
-    }
-
-    fn killed_text(&self) -> String {
-        let cell = |row: &str, system: &str| {
-            Some(Spread::of(self.rounds_of(row, system).filter_map(|outcome| outcome.per_second_while_killed))?.text())
-        };
-        self.table(&[], cell, |_| vec![])
-    }
-
-    fn places_text(&self) -> String {
-        let mut lines = Vec::new();
-        for (row, system) in
-            self.rows().into_iter().flat_map(|row| self.systems().into_iter().map(move |system| (row, system)))
-        {
-            let cells: Vec<String> = PLACES.iter().filter_map(|place| self.place_text(row, system, place)).collect();
-            if !cells.is_empty() {
-                lines.push([row.to_string(), system.to_string()].into_iter().chain(cells).collect::<Vec<_>>());
-            }
+            let Some((ours, base)) = self.rate(row.name, OURS).zip(base) else { continue };
+            let ratio = ours.median / base.median;
+            let verdict = verdict(ratio >= ratio_min);
+            lines.push(format!("| {}, against {against} | {ratio:.2} × | {ratio_min} × | {verdict} |", row.name));
         }
-        output::table(&[&["row", "system"], PLACES.as_slice()].concat(), lines)
-    }
-
-    fn place_text(&self, row: &str, system: &str, place: &str) -> Option<String> {
-        let median = |metric: fn(&Place) -> f64| {
-            let places = self.rounds_of(row, system).flat_map(|outcome| &outcome.places);
-            Some(short(Spread::of(places.filter(|measured| measured.place == place).map(metric))?.median))
-        };
-        let rate = median(|place| place.per_second)?;
-        let p50 = median(|place| place.closed.p50_ms)?;
-        Some(format!("{rate}, {p50} / {}", median(|place| place.closed.p99_ms)?))
-    }
-
-    fn cost_text(&self) -> String {
-        let cell = |row: &str, system: &str| {
-            let median = |metric: fn(&Outcome) -> f64| Some(short(self.spread(row, system, metric)?.median));
-            Some(format!(
-                "{} µs, {} B, {} MiB",
-                median(|outcome| outcome.cpu_us_per_operation_and_replica)?,
-                median(|outcome| outcome.bytes_written_per_operation_and_replica)?,
-                median(|outcome| outcome.memory_mib_largest_replica)?
-            ))
-        };
-        self.table(&[], cell, |_| vec![])
-    }
-
-    /// A line per workload, a column per system, and additional columns.
-    fn table(
-        &self,
-        more: &[&str],
-        cell: impl Fn(&str, &str) -> Option<String>,
-        beside: impl Fn(&str) -> Vec<String>,
-    ) -> String {
-        let systems = self.systems();
-        let heading: Vec<&str> =
-            std::iter::once("row").chain(systems.iter().copied()).chain(more.iter().copied()).collect();
-        let lines = self.rows().into_iter().map(|row| {
-            let cells = systems.iter().map(|system| cell(row, system).unwrap_or_else(|| "-".into()));
-            std::iter::once(row.to_string()).chain(cells).chain(beside(row)).collect::<Vec<_>>()
-        });
-        output::table(&heading, lines)
-    }
-
-    fn recovery_text(&self) -> String {
-        let mut systems: BTreeMap<&str, Vec<&Recovery>> = BTreeMap::new();
-        for recovery in &self.recoveries {
-            systems.entry(recovery.system).or_default().push(recovery);
+        if let Some(p999) = self.spread(ORDERS.name, OURS, |outcome| outcome.latency.p999_ms) {
+            let verdict = verdict(p999.median <= ORDERS_P999_MS_MAX);
+            lines.push(format!("| p99.9 of orders | {} ms | {ORDERS_P999_MS_MAX} ms | {verdict} |", p999.text()));
         }
-        let text = |values: Vec<f64>| Spread::of(values).map_or("-".into(), |spread| spread.text());
-        let lines = systems.into_iter().map(|(system, recoveries)| {
-            [
-                system.to_string(),
-                text(recoveries.iter().filter_map(|recovery| recovery.leader_killed_pause_ms).collect()),
-                text(recoveries.iter().filter_map(|recovery| recovery.start_after_crash_serving_ms).collect()),
-                text(recoveries.iter().map(|recovery| recovery.start_after_crash_ms).collect()),
-                text(recoveries.iter().filter_map(|recovery| recovery.immediate_restart_serving_ms).collect()),
-                text(recoveries.iter().map(|recovery| recovery.immediate_restart_ms).collect()),
-            ]
-        });
-        let heading = [
-            "system",
-            "pause when the leader is killed",
-            "down 3 s: serves",
-            "down 3 s: caught up",
-            "restarted at once: serves",
-            "restarted at once: caught up",
-        ];
-        output::table(&heading, lines)
+        lines.join("\n")
     }
+
+    /// Returns a table with a line for each workload, and a column for each system.
+    fn table(&self, title: &str, cell: Cell) -> String {
+        let mut lines = vec![format!("| {title} | {SYSTEMS_HEADING} |\n|---|--:|--:|--:|")];
+        lines.extend(self.rows().into_iter().map(|row| self.line(row, cell)));
+        lines.join("\n")
+    }
+
+    fn line(&self, row: &str, cell: Cell) -> String {
+        let cells = SYSTEMS.map(|system| cell(self, row, system).unwrap_or_else(|| "-".into()));
+        format!("| {row} | {} |", cells.join(" | "))
+    }
+
+    fn rate_cell(&self, row: &str, system: &str) -> Option<String> {
+        let Spread { median, min, max } = self.rate(row, system)?;
+        Some(format!("{} ({}–{})", rounded(median), rounded(min), rounded(max)))
+    }
+
+    fn latency_cell(&self, row: &str, system: &str) -> Option<String> {
+        let p50 = self.spread(row, system, |outcome| outcome.latency.p50_ms)?.median;
+        let p99 = self.spread(row, system, |outcome| outcome.latency.p99_ms)?.median;
+        let p999 = self.spread(row, system, |outcome| outcome.latency.p999_ms)?.median;
+        Some(format!("{} / {} / {} ms", short(p50), short(p99), short(p999)))
+    }
+
+    fn cpu_cell(&self, row: &str, system: &str) -> Option<String> {
+        let cpu_us = self.spread(row, system, |outcome| outcome.cpu_us_per_request)?.median;
+        Some(format!("{} µs", short(cpu_us)))
+    }
+}
+
+/// Formats the result of a workload on a system, or returns `None` if it wasn't measured.
+type Cell = fn(&Report, &str, &str) -> Option<String>;
+
+/// Formats a rate as a whole number with three significant digits.
+fn rounded(rate: f64) -> String {
+    let mut unit: f64 = 1.0;
+    while rate / unit >= 1_000.0 {
+        unit *= 10.0;
+    }
+    grouped(((rate / unit).round() * unit) as u128)
 }
 
 #[cfg(test)]
 mod tests {
+    use jangbu_cli::development::load::tally::Quantiles;
+
     use super::*;
 
     const ONE_CALLER: &str = "transfers, 1 caller";
@@ -253,13 +218,7 @@ mod tests {
                 system,
                 per_second: *per_second,
                 cpu_us_per_request: 0.0,
-                closed: Quantiles::default(),
-                open: None,
-                per_second_while_killed: None,
-                places: Vec::new(),
-                cpu_us_per_operation_and_replica: 0.0,
-                bytes_written_per_operation_and_replica: 0.0,
-                memory_mib_largest_replica: 0.0,
+                latency: Quantiles::default(),
             });
         }
         report
@@ -280,9 +239,16 @@ mod tests {
     #[test]
     fn a_failed_round_is_reported_and_not_counted_as_zero() {
         let mut report = report(&[(ONE_CALLER, "postgres", 5.0), (ONE_CALLER, "postgres", 5.0)]);
-        report.add_while_killed("postgres", ONE_CALLER, 4.0);
         report.failed_rounds.push(FailedRound { system: "postgres".into(), round: 1, cause: "no answer".into() });
         assert!(report.text().contains("Failed: postgres, round 1: no answer"));
-        assert!(report.killed_text().contains("4.00 (4.00–4.00)"));
+        assert!(report.text().contains("| transfers, 1 caller | - | 5 (5–5) | - | - |"));
+    }
+
+    #[test]
+    fn a_target_has_a_verdict_only_if_its_baseline_was_measured() {
+        let report = report(&[(ORDERS.name, OURS, 700.0), (CHAINS.name, OURS, 1_000.0)]);
+        let table = report.targets_table();
+        assert!(table.contains("against linked chains | 0.70 × | 0.75 × | **missed** |"), "{table}");
+        assert!(!table.contains(TIGERBEETLE), "{table}");
     }
 }

@@ -5,30 +5,25 @@
 use std::{
     env, fs,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
     time::Duration,
 };
 
-use ::tigerbeetle::{
-    Account, AccountFilter, AccountFilterFlags, Client, CreateAccountStatus, CreateTransferStatus, Transfer,
-    TransferFlags, id,
-};
+use ::tigerbeetle::{Account, Client, CreateAccountStatus, CreateTransferStatus, Transfer, TransferFlags, id};
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_cli::development::{dev, load::Ids};
 use jangbu_cluster::{local_cluster::free_ports, process::ProcessHandle};
+use jangbu_program::output;
 use tokio::{
     process::Command,
     time::{sleep, timeout},
 };
 
 use super::{
-    jangbu::{account_id, one_found},
-    system::{Caller, System, check_history},
-    workload::{ACCOUNTS_COUNT, Freshness, HISTORY_TRANSFERS_COUNT, LARGEST, Payment, Request, Row, Work},
+    jangbu::{LEDGER, account_id, one_found},
+    system::{Caller, System},
+    workload::{ACCOUNTS_COUNT, Access, LARGEST, Payment, Request, Row, Work},
 };
 use crate::process;
 
@@ -42,7 +37,7 @@ pub struct TigerBeetle {
     client: Arc<Client>,
     /// `None` while killed.
     processes: [Option<ProcessHandle>; 3],
-    accounts_count: AtomicU64,
+    has_python_client: bool,
 }
 
 pub fn program() -> Option<PathBuf> {
@@ -70,9 +65,31 @@ impl TigerBeetle {
         }
         let client = Arc::new(Client::new(1, &addresses)?);
         let directory = directory.to_owned();
-        let mut system = Self { program, directory, addresses, client, processes: [None; 3], accounts_count: 0.into() };
-        system.revive().await?;
+        let has_python_client = has_python_client().await;
+        if !has_python_client {
+            output::note("python3 can't import `tigerbeetle`, so TigerBeetle's Python rows are skipped");
+        }
+        let mut system = Self { program, directory, addresses, client, processes: [None; 3], has_python_client };
+        system.start_replicas().await?;
         Ok(system)
+    }
+
+    /// Starts the replicas, and waits until all have joined a view.
+    async fn start_replicas(&mut self) -> Result<()> {
+        let addresses = format!("--addresses={}", self.addresses);
+        for replica in 0..3 {
+            let log = self.log(replica);
+            let arguments = ["start", &addresses, &file(replica)];
+            self.processes[replica] = Some(process::start(&self.program, &arguments, &self.directory, &log, None)?);
+        }
+        let began = std::time::Instant::now();
+        while let Some(replica) = (0..3).find(|replica| self.view(*replica).is_none()) {
+            if began.elapsed() > TIMEOUT || !self.processes[replica].is_some_and(|process| process.is_running()) {
+                bail!("TigerBeetle does not serve: {}", dev::last_log_message(&self.log(replica)));
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
     }
 
     fn log(&self, replica: usize) -> PathBuf {
@@ -86,12 +103,17 @@ impl TigerBeetle {
         line.split_once("view=")?.1.split_whitespace().next()?.rsplit('.').next()?.parse().ok()
     }
 
-    /// Replicas lead in turn, view by view.
-    async fn kill(&mut self, places_after_leader: usize) -> Result<()> {
+    /// Kills the leader. Replicas lead in turn, view by view.
+    async fn kill(&mut self) -> Result<()> {
         let view = (0..3).filter_map(|replica| self.view(replica)).max().context("no log names a view")?;
-        let process = self.processes[(view + places_after_leader) % 3].take().context("it was killed before")?;
+        let process = self.processes[view % 3].take().context("it was killed before")?;
         process::end(process, libc::SIGKILL, TIMEOUT).await
     }
+}
+
+async fn has_python_client() -> bool {
+    let import = Command::new("python3").args(["-c", "from tigerbeetle import ClientAsync"]).output().await;
+    import.is_ok_and(|import| import.status.success())
 }
 
 fn file(replica: usize) -> String {
@@ -113,16 +135,19 @@ impl System for TigerBeetle {
         process::running_pids(&self.processes)
     }
 
-    /// All its reads are linearizable. Like the other systems, it leaves out the large workload.
+    /// Unbatched lookups and histories are compared only with PostgreSQL.
     fn can(&self, row: &Row) -> bool {
-        row.accounts_count == ACCOUNTS_COUNT
-            && !matches!(row.work, Work::Lookup(Freshness::BoundedStaleness | Freshness::Local))
+        match row.access {
+            Access::Python => self.has_python_client,
+            Access::Unbatched => false,
+            Access::ClientPerNode | Access::OneClient => !matches!(row.work, Work::History(_)),
+        }
     }
 
-    fn open_accounts(&self, count: u64) -> BoxFuture<'_, Result<()>> {
+    fn open_accounts(&self) -> BoxFuture<'_, Result<()>> {
         async move {
-            let account = |number| Account { id: account_id(number).0, ledger: 1, code: 1, ..Account::default() };
-            let new: Vec<_> = (self.accounts_count.fetch_max(count, Ordering::Relaxed)..count).map(account).collect();
+            let account = |number| Account { id: account_id(number).0, ledger: LEDGER, code: 1, ..Account::default() };
+            let new: Vec<_> = (0..ACCOUNTS_COUNT).map(account).collect();
             for accounts in new.chunks(LARGEST as usize) {
                 for result in timeout(TIMEOUT, self.client.create_accounts(accounts)).await?? {
                     ensure!(result.status == CreateAccountStatus::Created, "an account is refused: {}", result.status);
@@ -134,42 +159,16 @@ impl System for TigerBeetle {
     }
 
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
-        let caller = |_| {
-            Box::new(BeetleCaller { client: self.client.clone(), ids: row.ids, held: Vec::new() }) as Box<dyn Caller>
-        };
+        let caller = |_| Box::new(BeetleCaller { client: self.client.clone(), ids: row.ids }) as Box<dyn Caller>;
         std::future::ready(Ok((0..row.callers_count).map(caller).collect())).boxed()
     }
 
-    fn kill_follower(&mut self) -> BoxFuture<'_, Result<()>> {
-        self.kill(2).boxed()
+    fn python_addresses(&self) -> BoxFuture<'_, Result<String>> {
+        std::future::ready(Ok(self.addresses.clone())).boxed()
     }
 
     fn kill_leader(&mut self) -> Option<BoxFuture<'_, Result<()>>> {
-        Some(self.kill(0).boxed())
-    }
-
-    fn revive(&mut self) -> BoxFuture<'_, Result<Option<Duration>>> {
-        async move {
-            for replica in 0..3 {
-                if self.processes[replica].is_none() {
-                    let addresses = format!("--addresses={}", self.addresses);
-                    let log = self.log(replica);
-                    fs::write(&log, "")?;
-                    let arguments = ["start", &addresses, &file(replica)];
-                    self.processes[replica] =
-                        Some(process::start(&self.program, &arguments, &self.directory, &log, None)?);
-                }
-            }
-            let began = std::time::Instant::now();
-            while let Some(replica) = (0..3).find(|replica| self.view(*replica).is_none()) {
-                if began.elapsed() > TIMEOUT || !self.processes[replica].is_some_and(|process| process.is_running()) {
-                    bail!("TigerBeetle does not serve: {}", dev::last_log_message(&self.log(replica)));
-                }
-                sleep(Duration::from_millis(20)).await;
-            }
-            Ok(None)
-        }
-        .boxed()
+        Some(self.kill().boxed())
     }
 }
 
@@ -179,7 +178,7 @@ fn transfers(payments: &[Payment], flags: TransferFlags, ids: Ids) -> Vec<Transf
         debit_account_id: account_id(payment.debit).0,
         credit_account_id: account_id(payment.credit).0,
         amount: payment.amount.into(),
-        ledger: 1,
+        ledger: LEDGER,
         code: 1,
         flags: if payment.linked { flags | TransferFlags::Linked } else { flags },
         ..Transfer::default()
@@ -190,41 +189,18 @@ fn transfers(payments: &[Payment], flags: TransferFlags, ids: Ids) -> Vec<Transf
 struct BeetleCaller {
     client: Arc<Client>,
     ids: Ids,
-    /// The pending transfers of the last `Hold`.
-    held: Vec<Transfer>,
 }
 
 impl BeetleCaller {
-    async fn send(&mut self, request: &Request) -> Result<()> {
+    async fn send(&self, request: &Request) -> Result<()> {
         match request {
             Request::Pay(payments) => self.create(&transfers(payments, TransferFlags::empty(), self.ids)).await,
             Request::Order(legs) => self.create(&transfers(legs, TransferFlags::empty(), self.ids)).await,
             Request::Ride(legs) => self.ride(legs).await,
-            Request::Hold(payments) => {
-                self.held = transfers(payments, TransferFlags::Pending, self.ids);
-                self.create(&self.held).await
-            }
-            Request::Post => {
-                let flags = TransferFlags::PostPendingTransfer;
-                let post =
-                    |hold: &Transfer| Transfer { id: self.ids.generate(id), pending_id: hold.id, flags, ..*hold };
-                let posts: Vec<Transfer> = self.held.iter().map(post).collect();
-                self.create(&posts).await
-            }
             Request::Lookup(number) => {
                 one_found(self.client.lookup_accounts(&[account_id(*number).0]).await?.len(), *number)
             }
-            Request::History(number) => {
-                let flags = AccountFilterFlags::Debits | AccountFilterFlags::Credits | AccountFilterFlags::Reversed;
-                let filter = AccountFilter {
-                    account_id: account_id(*number).0,
-                    limit: HISTORY_TRANSFERS_COUNT,
-                    flags,
-                    ..Default::default()
-                };
-                let history = self.client.get_account_transfers(filter).await?;
-                check_history(history.len(), *number)
-            }
+            Request::History(_) => bail!("histories are compared only with PostgreSQL"),
         }
     }
 

@@ -3,10 +3,11 @@
 use jangbu_cli::development::load::Ids;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-/// Accounts of most workloads: all fit into the memory of any system.
+/// The number of accounts. They fit into the memory of any system.
 pub const ACCOUNTS_COUNT: u64 = 10_000;
-/// Accounts of the large workload.
-pub const ACCOUNTS_COUNT_LARGE: u64 = 5_000_000;
+
+/// The number of fee accounts when fees are spread. Concurrent orders then rarely share an account.
+const SPREAD_FEE_ACCOUNTS_COUNT: u64 = ACCOUNTS_COUNT / 4;
 
 /// Transfers in the largest request.
 pub const LARGEST: u32 = 8_189;
@@ -15,7 +16,7 @@ pub const LARGEST: u32 = 8_189;
 pub const HISTORY_TRANSFERS_COUNT: u32 = 10;
 
 /// The workload that loads the initial transfers. It has one caller, so that all systems book them in the same order.
-pub const PRELOAD: Row = pay("loading transfers", 1, 7_500, Mix::Uniform);
+pub const PRELOAD: Row = pay("loading transfers", 1, 7_500);
 /// So many requests load 300,000 transfers. Jangbu then has flushed most of them, as it flushes every 131,072.
 const PRELOAD_REQUESTS_COUNT: usize = 40;
 
@@ -25,14 +26,15 @@ pub struct Row {
     /// Number of callers, each with one request in flight.
     pub callers_count: u32,
     pub work: Work,
-    pub accounts_count: u64,
+    /// The number of accounts that receive the fees of orders and rides.
+    pub fee_accounts_count: u64,
     pub access: Access,
     pub ids: Ids,
     /// Whether Jangbu books an order as a linked chain of transfers, instead of a transaction.
     pub is_chain: bool,
 }
 
-/// How callers reach Jangbu. The other systems have one way each.
+/// How callers reach Jangbu. For the other systems, only Python makes a difference.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Access {
     /// Three programs with the client library, each of which prefers another node.
@@ -41,43 +43,28 @@ pub enum Access {
     OneClient,
     /// Without the library: each lookup is a gRPC call, on one connection per node.
     Unbatched,
-    /// Without the library: each lookup is an HTTP/1.1 request, on one connection per caller.
-    Http,
+    /// The tasks of one Python process share one client of the system's own library, which prefers the leader.
+    Python,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Work {
     /// Transfers.
-    Pay { per_request: u32, mix: Mix },
-    /// A request with pending transfers, then one that posts them all.
-    TwoPhase { per_request: u32 },
+    Pay { per_request: u32 },
     /// One order per request, whose three legs are booked together or not at all.
     Order,
     /// One ride per request, which takes two calls: a hold, and then its capture with two splits.
     Ride,
     /// One account per request.
-    Lookup(Freshness),
-    /// The newest transfers of one account. Only Jangbu uses the freshness: the other systems read at their leader.
+    Lookup,
+    /// The newest transfers of one account. Only Jangbu uses the freshness: PostgreSQL reads at its primary.
     History(Freshness),
-}
-
-/// Which accounts pay which.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Mix {
-    Uniform,
-    /// One account in every tenth transfer.
-    Hot,
-    /// The probability of the n-th account is proportional to 1/n.
-    Zipf,
-    /// Every tenth transfer begins a linked pair.
-    Chains,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Freshness {
     Linearizable,
     BoundedStaleness,
-    Local,
 }
 
 const fn row(name: &'static str, callers_count: u32, work: Work) -> Row {
@@ -85,75 +72,50 @@ const fn row(name: &'static str, callers_count: u32, work: Work) -> Row {
         name,
         callers_count,
         work,
-        accounts_count: ACCOUNTS_COUNT,
+        fee_accounts_count: 1,
         access: Access::ClientPerNode,
         ids: Ids::Time,
         is_chain: false,
     }
 }
 
-const fn pay(name: &'static str, callers_count: u32, per_request: u32, mix: Mix) -> Row {
-    row(name, callers_count, Work::Pay { per_request, mix })
+const fn pay(name: &'static str, callers_count: u32, per_request: u32) -> Row {
+    row(name, callers_count, Work::Pay { per_request })
 }
 
-const LINEARIZABLE: Work = Work::Lookup(Freshness::Linearizable);
-const LOCAL: Work = Work::Lookup(Freshness::Local);
+// The workloads that have targets.
+pub const ORDERS: Row = row("orders, 100 callers", 100, Work::Order);
+pub const RIDES: Row = row("rides, 100 callers", 100, Work::Ride);
+pub const CHAINS: Row = Row { name: "orders, 100 callers, as a chain", is_chain: true, ..ORDERS };
+pub const PYTHON_ORDERS: Row = row("orders from Python, 64 callers", 64, Work::Order).by(Access::Python);
+pub const PYTHON_RIDES: Row = row("rides from Python, 64 callers", 64, Work::Ride).by(Access::Python);
+pub const HISTORIES: Row = row("histories, 16 callers", 16, Work::History(Freshness::Linearizable));
 
-/// The workloads that are measured by default.
-pub const MAIN_ROWS: &[Row] = &[
-    row("orders, 100 callers", 100, Work::Order),
-    row("rides, 100 callers", 100, Work::Ride),
-    Row { is_chain: true, ..row("orders, 100 callers, as a chain", 100, Work::Order) },
-    pay("transfers, 1 caller", 1, 1, Mix::Uniform),
-    pay("transfers, 100 callers", 100, 1, Mix::Uniform),
-    pay("transfers, largest requests", 4, LARGEST, Mix::Uniform),
-    row("lookups, linearizable, 1,000 callers", 1_000, LINEARIZABLE),
-    row("lookups, linearizable, 1,000 callers, unbatched", 1_000, LINEARIZABLE).by(Access::Unbatched),
-    row("histories, linearizable, 16 callers", 16, Work::History(Freshness::Linearizable)),
-    row("histories, bounded staleness, 16 callers", 16, Work::History(Freshness::BoundedStaleness)),
+/// All workloads, in the order of the report. Random ids are last, because they remain in the indexes.
+pub const ROWS: &[Row] = &[
+    ORDERS,
+    RIDES,
+    CHAINS,
+    row("orders, 100 callers, one client", 100, Work::Order).by(Access::OneClient),
+    row("rides, 100 callers, one client", 100, Work::Ride).by(Access::OneClient),
+    Row { name: "orders, 100 callers, spread fees", fee_accounts_count: SPREAD_FEE_ACCOUNTS_COUNT, ..ORDERS },
+    PYTHON_ORDERS,
+    PYTHON_RIDES,
+    pay("transfers, 1 caller", 1, 1),
+    pay("transfers, 100 callers", 100, 1),
+    pay("transfers, 100 callers, one client", 100, 1).by(Access::OneClient),
+    pay("transfers, 8,189 in a request", 4, LARGEST),
+    row("lookups, 1,000 callers", 1_000, Work::Lookup),
+    row("lookups, 1,000 callers, one client", 1_000, Work::Lookup).by(Access::OneClient),
+    row("lookups, 1,000 callers, unbatched", 1_000, Work::Lookup).by(Access::Unbatched),
+    HISTORIES,
+    row("histories, 16 callers, stale", 16, Work::History(Freshness::BoundedStaleness)),
+    pay("transfers, 100 callers, random ids", 100, 1).with_random_ids(),
+    pay("transfers, 8,189 in a request, random ids", 4, LARGEST).with_random_ids(),
 ];
 
-/// The workloads that `--all` adds. Random ids come late, because they remain in the indexes. The large workload is
-/// last, because its accounts remain.
-const OTHER_ROWS: &[Row] = &[
-    SIXTEEN_CALLERS,
-    pay("transfers, 16 callers, one client", 16, 1, Mix::Uniform).by(Access::OneClient),
-    pay("transfers, 100 callers, one client", 100, 1, Mix::Uniform).by(Access::OneClient),
-    pay("transfers, 256 callers", 256, 1, Mix::Uniform),
-    pay("transfers, 1,000 callers", 1_000, 1, Mix::Uniform),
-    pay("transfers, 4,000 callers", 4_000, 1, Mix::Uniform),
-    pay("transfers, requests of 10", 16, 10, Mix::Uniform),
-    pay("transfers, requests of 100", 16, 100, Mix::Uniform),
-    pay("transfers, requests of 1,000", 8, 1_000, Mix::Uniform),
-    row("transfers, two-phase, largest requests", 4, Work::TwoPhase { per_request: LARGEST }),
-    pay("transfers, 10 % on one account, 16 callers", 16, 1, Mix::Hot),
-    pay("transfers, 10 % on one account, requests of 1,000", 8, 1_000, Mix::Hot),
-    pay("transfers, Zipf, requests of 1,000", 8, 1_000, Mix::Zipf),
-    pay("transfers, 10 % chains, requests of 1,000", 8, 1_000, Mix::Chains),
-    row("lookups, linearizable, 100 callers", 100, LINEARIZABLE),
-    row("lookups, linearizable, 100 callers, one client", 100, LINEARIZABLE).by(Access::OneClient),
-    row("lookups, linearizable, 100 callers, unbatched", 100, LINEARIZABLE).by(Access::Unbatched),
-    row("lookups, linearizable, 100 callers, HTTP", 100, LINEARIZABLE).by(Access::Http),
-    row("lookups, linearizable, 1,000 callers, one client", 1_000, LINEARIZABLE).by(Access::OneClient),
-    row("lookups, linearizable, 1,000 callers, HTTP", 1_000, LINEARIZABLE).by(Access::Http),
-    row("lookups, bounded staleness, 1,000 callers", 1_000, Work::Lookup(Freshness::BoundedStaleness)),
-    row("lookups, local, 1,000 callers", 1_000, LOCAL),
-    row("lookups, local, 1,000 callers, unbatched", 1_000, LOCAL).by(Access::Unbatched),
-    row("lookups, local, 1,000 callers, HTTP", 1_000, LOCAL).by(Access::Http),
-    row("histories, linearizable, 16 callers, one client", 16, Work::History(Freshness::Linearizable))
-        .by(Access::OneClient),
-    pay("transfers, random ids, 100 callers", 100, 1, Mix::Uniform).with_random_ids(),
-    pay("transfers, random ids, largest requests", 4, LARGEST, Mix::Uniform).with_random_ids(),
-    Row { accounts_count: ACCOUNTS_COUNT_LARGE, ..pay("transfers, 5 million accounts, Zipf", 4, LARGEST, Mix::Zipf) },
-];
-
-/// The workload under which recovery is measured.
-pub const SIXTEEN_CALLERS: Row = pay("transfers, 16 callers", 16, 1, Mix::Uniform);
-
-/// Returns all workloads, in the order of the report.
-pub fn all_rows() -> impl Iterator<Item = &'static Row> {
-    MAIN_ROWS.iter().chain(OTHER_ROWS)
-}
+/// The workload under which the leader is killed.
+pub const FAILOVER: Row = pay("failover", 16, 1);
 
 /// Returns the requests that every system books before it is measured.
 pub fn preload_requests() -> impl Iterator<Item = Request> {
@@ -174,10 +136,7 @@ pub struct Payment {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Pay(Vec<Payment>),
-    Hold(Vec<Payment>),
-    /// Post all pending transfers of the last `Hold`.
-    Post,
-    /// A buyer pays a seller, who pays a courier, and a fee to the account that all orders share.
+    /// A buyer pays a seller, who pays a courier and a fee.
     Order([Payment; 3]),
     /// A ride has the legs of an order. One call holds the first leg. A second call posts it, and books the others.
     Ride([Payment; 3]),
@@ -189,54 +148,38 @@ pub enum Request {
 pub struct Requests {
     row: Row,
     random: StdRng,
-    /// Whether the last request was a `Hold`.
-    held: bool,
 }
 
 impl Requests {
     pub fn new(row: Row, seed: u64) -> Requests {
-        Requests { row, random: StdRng::seed_from_u64(seed), held: false }
+        Requests { row, random: StdRng::seed_from_u64(seed) }
     }
 
     pub fn draw(&mut self) -> Request {
         match self.row.work {
-            Work::Pay { per_request, mix } => Request::Pay(self.payments(per_request, mix)),
-            Work::TwoPhase { .. } if std::mem::take(&mut self.held) => Request::Post,
-            Work::TwoPhase { per_request } => {
-                self.held = true;
-                Request::Hold(self.payments(per_request, Mix::Uniform))
-            }
+            Work::Pay { per_request } => Request::Pay((0..per_request).map(|_| self.payment()).collect()),
             Work::Order => Request::Order(self.order()),
             Work::Ride => Request::Ride(self.order()),
-            Work::Lookup(_) => Request::Lookup(self.account(Mix::Uniform)),
-            Work::History(_) => Request::History(self.account(Mix::Uniform)),
+            Work::Lookup => Request::Lookup(self.account()),
+            Work::History(_) => Request::History(self.account()),
         }
     }
 
-    fn payments(&mut self, count: u32, mix: Mix) -> Vec<Payment> {
-        (0..count)
-            .map(|place| {
-                let is_hot = mix == Mix::Hot && self.random.random_range(0..10) == 0;
-                let debit = if is_hot { 0 } else { self.account(mix) };
-                let credit = loop {
-                    let account = self.account(mix);
-                    if account != debit {
-                        break account;
-                    }
-                };
-                let linked = mix == Mix::Chains && place % 10 == 0 && place + 1 < count;
-                Payment { debit, credit, amount: self.random.random_range(1..=1_000), linked }
-            })
-            .collect()
+    fn payment(&mut self) -> Payment {
+        let debit = self.account();
+        let distance = self.random.random_range(1..ACCOUNTS_COUNT);
+        let credit = (debit + distance) % ACCOUNTS_COUNT;
+        Payment { debit, credit, amount: self.random.random_range(1..=1_000), linked: false }
     }
 
     fn order(&mut self) -> [Payment; 3] {
         // PostgreSQL locks accounts in the order of their numbers, so it holds the last one for the shortest time.
-        let fees = self.row.accounts_count - 1;
-        let third = fees / 3;
+        let first_fee_account = ACCOUNTS_COUNT - self.row.fee_accounts_count;
+        let third = first_fee_account / 3;
         let buyer = self.random.random_range(0..third);
         let seller = self.random.random_range(third..2 * third);
-        let courier = self.random.random_range(2 * third..fees);
+        let courier = self.random.random_range(2 * third..first_fee_account);
+        let fees = self.random.random_range(first_fee_account..ACCOUNTS_COUNT);
         let price = self.random.random_range(100..=1_000);
         [
             Payment { debit: buyer, credit: seller, amount: price, linked: true },
@@ -245,16 +188,8 @@ impl Requests {
         ]
     }
 
-    fn account(&mut self, mix: Mix) -> u64 {
-        let count = self.row.accounts_count;
-        match mix {
-            // The inverse of the harmonic numbers' growth, which is that of the logarithm.
-            Mix::Zipf => {
-                let place = (count as f64).powf(self.random.random::<f64>());
-                (place as u64 - 1).min(count - 1)
-            }
-            _ => self.random.random_range(0..count),
-        }
+    fn account(&mut self) -> u64 {
+        self.random.random_range(0..ACCOUNTS_COUNT)
     }
 }
 
@@ -273,19 +208,24 @@ impl Row {
         let is_same_work = self.work == other.work || are_histories;
         is_same_work
             && self.callers_count == other.callers_count
-            && self.accounts_count == other.accounts_count
+            && self.fee_accounts_count == other.fee_accounts_count
+            && self.is_python() == other.is_python()
             && self.ids == other.ids
     }
 
+    pub fn is_python(&self) -> bool {
+        self.access == Access::Python
+    }
+
     pub fn is_read(&self) -> bool {
-        matches!(self.work, Work::Lookup(_) | Work::History(_))
+        matches!(self.work, Work::Lookup | Work::History(_))
     }
 
     /// Returns the number of operations in a request. An operation is a transfer, an order, a ride or a read.
     pub fn per_request(&self) -> u32 {
         match self.work {
-            Work::Pay { per_request, .. } | Work::TwoPhase { per_request } => per_request,
-            Work::Order | Work::Ride | Work::Lookup(_) | Work::History(_) => 1,
+            Work::Pay { per_request } => per_request,
+            Work::Order | Work::Ride | Work::Lookup | Work::History(_) => 1,
         }
     }
 }
@@ -294,20 +234,9 @@ impl Row {
 mod tests {
     use super::*;
 
-    fn payments(mix: Mix, count: u32) -> Vec<Payment> {
-        match Requests::new(pay("", 1, count, mix), 7).draw() {
-            Request::Pay(payments) => payments,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    fn share(payments: &[Payment], is_so: impl Fn(&Payment) -> bool) -> f64 {
-        payments.iter().filter(|payment| is_so(payment)).count() as f64 / payments.len() as f64
-    }
-
     #[test]
     fn every_system_is_asked_for_the_same() {
-        for row in all_rows() {
+        for row in ROWS {
             let mut one = Requests::new(*row, 1);
             let mut other = Requests::new(*row, 1);
             assert!((0..4).all(|_| one.draw() == other.draw()), "{}", row.name);
@@ -329,36 +258,18 @@ mod tests {
 
     #[test]
     fn rows_with_other_ids_are_measured_separately() {
-        assert!(!SIXTEEN_CALLERS.has_requests_of(&SIXTEEN_CALLERS.with_random_ids()));
+        assert!(!ORDERS.has_requests_of(&ORDERS.with_random_ids()));
     }
 
     #[test]
-    fn a_hot_account_pays_in_a_tenth_of_all_transfers() {
-        let hot = share(&payments(Mix::Hot, 8_000), |payment| payment.debit == 0);
-        assert!((0.08..0.12).contains(&hot), "{hot}");
-    }
-
-    #[test]
-    fn zipf_prefers_the_first_accounts_and_reaches_the_last() {
-        let payments = payments(Mix::Zipf, 8_000);
-        let first = share(&payments, |payment| payment.debit < 10);
-        let last = share(&payments, |payment| payment.debit > ACCOUNTS_COUNT / 2);
-        assert!((0.2..0.3).contains(&first) && (0.05..0.1).contains(&last), "{first} {last}");
-    }
-
-    #[test]
-    fn a_chain_never_runs_out_of_its_request() {
-        let payments = payments(Mix::Chains, 1);
-        assert!(!payments[0].linked);
-        assert!(!self::payments(Mix::Chains, 101).last().unwrap().linked);
-    }
-
-    #[test]
-    fn holds_and_posts_take_turns() {
-        let row = all_rows().find(|row| matches!(row.work, Work::TwoPhase { .. })).unwrap();
-        let mut requests = Requests::new(*row, 1);
-        assert!(matches!(requests.draw(), Request::Hold(_)));
-        assert_eq!(requests.draw(), Request::Post);
-        assert!(matches!(requests.draw(), Request::Hold(_)));
+    fn the_accounts_of_an_order_ascend_so_that_postgres_cannot_deadlock() {
+        for fee_accounts_count in [1, SPREAD_FEE_ACCOUNTS_COUNT] {
+            let mut requests = Requests::new(Row { fee_accounts_count, ..ORDERS }, 1);
+            for _ in 0..1_000 {
+                let [price, delivery, fee] = requests.order();
+                let accounts = [price.debit, price.credit, delivery.credit, fee.credit, ACCOUNTS_COUNT];
+                assert!(accounts.is_sorted_by(|one, next| one < next), "{accounts:?}");
+            }
+        }
     }
 }

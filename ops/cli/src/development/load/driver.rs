@@ -100,7 +100,6 @@ pub struct Pace {
 enum Mode {
     Closed,
     Open,
-    Queued,
 }
 
 impl Pace {
@@ -129,11 +128,6 @@ impl Pace {
             Some((due, (schedule, now)))
         });
         Pace { began, mode: Mode::Open, arrivals: Box::pin(arrivals), in_flight_max, timeout: Duration::MAX }
-    }
-
-    /// An open loop with one request in flight: the others wait. `arrivals` yields each due time once it has come.
-    pub fn queued(began: Instant, arrivals: BoxStream<'static, Instant>) -> Pace {
-        Pace { began, mode: Mode::Queued, arrivals, in_flight_max: 1, timeout: Duration::MAX }
     }
 
     /// Counts responses whose latency exceeds `timeout` as failures.
@@ -246,13 +240,6 @@ mod tests {
         let summary = tally.summary(0, 0..usize::MAX);
         // If each waited for tokio's timer, half of them would take more than a quarter of its tick.
         assert!(summary.answered == 1_000 && summary.p50_ms < 0.25, "{summary:?}");
-    }
-
-    #[tokio::test]
-    async fn a_queued_request_counts_from_when_it_was_due() {
-        let began = Instant::now();
-        let tally = driven(Pace::queued(began, Box::pin(stream::repeat(began))), 10, 20 * MS).await;
-        assert!(tally.summary(0, 0..1).p99_ms >= 200.0, "the last one waits for nine others");
     }
 
     #[tokio::test]
