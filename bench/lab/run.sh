@@ -2,7 +2,7 @@
 # Builds and runs `jangbu-lab`, and installs what the experiment needs. Use an idle machine.
 #
 #   bench/lab/run.sh compare             beside PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
-#   bench/lab/run.sh overload            goodput at up to 20 times the capacity; two CPUs, and root
+#   bench/lab/run.sh overload            goodput at up to 10 times the capacity; two CPUs, and root
 #   bench/lab/run.sh rush                a rush of holds and captures through each client library; two CPUs, and root
 #   bench/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
 #   bench/lab/run.sh soak                an hour of rides under faults, with a backup and the SQL copy; needs root

@@ -43,7 +43,7 @@ use jangbu_cli::{
     monitoring::verify,
 };
 use jangbu_drill_plan as plan;
-use jangbu_drill_plan::{Event, Plan, What};
+use jangbu_drill_plan::{Event, Plan, Requests, What};
 use jangbu_program::{
     failure::{Failure, IoContext as _, Kind},
     output::{self, Output},
@@ -61,7 +61,7 @@ use self::{
     stage::{Setting, Stage},
     timeline::Timeline,
 };
-use crate::{confinement::Confinement, network};
+use crate::{capacity, confinement::Confinement, network};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -111,13 +111,6 @@ struct Summary {
 
 /// For stopping the nodes.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// With so many requests in flight, the capacity is looked for.
-const IN_FLIGHT: [usize; 4] = [16, 32, 64, 128];
-const SATURATED: Duration = Duration::from_secs(4);
-
-/// The part by which more requests in flight must raise the rate, or it is the capacity.
-const GAIN_MIN: f64 = 0.1;
 
 impl Arguments {
     pub async fn run(self, output: Output) -> Result<(), Failure> {
@@ -171,7 +164,7 @@ impl Arguments {
         output::note(stage.import("people", of_people, false).await?);
         let codes = stage.sell_notes(plan.lasts().as_secs() * NOTES_PER_SECOND, plan.people).await?;
         output::note(format!("{} paper notes were printed and sold", codes.len()));
-        let (capacity, mut payments) = capacity(&stage, &plan).await?;
+        let (capacity, mut payments) = find_capacity(&stage, &plan).await?;
         let whole: f64 = capacity.iter().sum();
         output::note(format!(
             "the service can answer {whole:.0} requests a second; {:.0} are payments",
@@ -235,31 +228,29 @@ fn vouchers() -> Result<PathBuf, Failure> {
     })
 }
 
-/// The most answers a second, of each kind; and the payments that were made to find it.
-async fn capacity(stage: &Stage<'_>, plan: &Plan) -> Result<(ByAsk<f64>, Vec<people::Payment>), Failure> {
-    let mut best = ByAsk::<f64>::default();
-    let mut payments = Vec::new();
-    for in_flight in IN_FLIGHT {
-        let saturated = move |people: People| async move { people.saturate(in_flight, SATURATED).await };
-        let mut experience = crowd(stage, plan, saturated).await?;
+/// Returns the capacity, split according to the plan's mix of requests, and the payments that were made to measure it.
+async fn find_capacity(stage: &Stage<'_>, plan: &Plan) -> Result<(ByAsk<f64>, Vec<people::Payment>), Failure> {
+    let mut payments: Vec<people::Payment> = Vec::new();
+    let trial = async |rate: u32| -> Result<Vec<Duration>, Failure> {
+        let step = Step { per_second: f64::from(rate), lasts: Duration::from_secs(capacity::TRIAL_SECONDS.into()) };
+        let mut experience = offer(stage, plan, step).await?;
         payments.append(&mut experience.payments);
-        // In the first second, caches and queues fill.
-        let answered = |ask: Ask| {
-            let answered = experience.tally.summary(ask as usize, 1..SATURATED.as_secs() as usize).answered;
-            answered as f64 / (SATURATED.as_secs() - 1) as f64
-        };
-        let found = Ask::ALL.map(answered);
-        let is_better = found.iter().sum::<f64>() > best.iter().sum::<f64>() * (1.0 + GAIN_MIN);
-        if !is_better {
-            break;
-        }
-        best = found;
+        Ok(capacity::success_times(&experience.tally))
+    };
+    let whole = f64::from(capacity::find(trial).await?);
+    if !payments.iter().any(|payment| payment.is_confirmed) {
+        let failure = Failure::general("the voucher service made no payment");
+        return Err(failure.advise("read service-1.log in the drill's directory"));
     }
-    match best[Ask::Payment as usize] > 0.0 {
-        true => Ok((best, payments)),
-        false => Err(Failure::general("the voucher service made no payment")
-            .advise("read service-1.log in the drill's directory")),
-    }
+    let Requests { balance, payment, purchase, refund } = plan.requests;
+    let by_ask = [balance, payment, purchase, refund].map(|percent| whole * f64::from(percent) / 100.0);
+    Ok((by_ask, payments))
+}
+
+/// Offers a constant load in the plan's mix of requests.
+async fn offer(stage: &Stage<'_>, plan: &Plan, step: Step) -> Result<Experience, Failure> {
+    let come = move |people: People| async move { people.come(&[step], Instant::now()).await };
+    crowd(stage, plan, come).await
 }
 
 /// Lets people do something in a thread of their own, so that nothing else delays what they send.

@@ -10,6 +10,7 @@
 //!     drill             an outage scenario under load, through the voucher service
 //!     scalability       a reconnection storm; cost, restart, replacement and restore with a long history
 //!
+//!     capacity          the search for the highest goodput
 //!     nodes             a cluster that ends with the experiment;  confinement, network: its CPUs and its network
 //!     process           starts and ends the programs of other systems;  postgres: PostgreSQL's programs
 //!     http_pool         an HTTP/1.1 client that is cheap enough to overload a server from one CPU
@@ -24,6 +25,7 @@
 
 #![allow(unreachable_pub, reason = "a binary has no public interface")]
 
+mod capacity;
 mod compare;
 mod confinement;
 mod distance;
@@ -62,7 +64,7 @@ struct Cli {
 enum Experiment {
     /// Run the same workloads on Jangbu, PostgreSQL and TigerBeetle, three replicas each.
     Compare(compare::Arguments),
-    /// Measure goodput and latency at up to 20 times the capacity.
+    /// Measure goodput and latency at up to 10 times the capacity.
     Overload(overload::Arguments),
     /// Measure a rush of holds and captures through each client library.
     Rush(rush::Arguments),

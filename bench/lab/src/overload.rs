@@ -4,21 +4,17 @@
 //!     CPU 0          three nodes with TLS, perhaps with a part of it only       confinement
 //!     CPU 1          this program: the clients, and an import beside            client, transport
 //!                    health probes, elections, the nodes' CPU time              observer
-//!                    new clients, beside a loop of connections                  newcomers
 //! ```
 //!
-//! Each kind of client gets fresh nodes. Their capacity is the highest rate at which they answer 99 % of these clients'
-//! requests, with a p99 latency of at most 500 ms. Then follow the steps, from half of the capacity to many times as
-//! much, on the same connections, and at last the recovery. The result is a table or JSON, and a chart.
+//! Each kind of client gets fresh nodes, whose capacity is measured first. The steps then offer multiples of it on the
+//! same connections, and a last step measures the recovery. No client uses a library: `rush` measures the libraries.
 //!
 //! Invariants
 //! * An interrupted run stops its nodes, removes their control group, and reports what it has measured.
 
-mod chart;
 mod client;
 mod grpc_connection;
 mod http_client;
-mod newcomers;
 mod observer;
 mod report;
 mod transport;
@@ -30,7 +26,7 @@ use std::{
 };
 
 use clap::Args;
-use futures_util::future::try_join3;
+use futures_util::future::try_join;
 use jangbu_cli::{
     development::{
         dev::{self, StartArgs},
@@ -41,57 +37,49 @@ use jangbu_cli::{
 use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{
     credentials::SharedTransport,
-    failure::{Failure, IoContext as _},
+    failure::Failure,
     interruption::{self, Shutdown},
     output::{self, Output},
     progress, text,
 };
 
 use crate::{
+    capacity,
     confinement::Confinement,
     nodes,
     overload::{
         client::{Kind, LoadClient},
-        newcomers::Newcomers,
         observer::Observer,
-        report::{Cost, Curve, P99_MS_MAX, Report, StepResult},
+        report::{Curve, Report, StepResult},
         transport::CountingTransport,
     },
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu-lab overload                                          four kinds of clients, several minutes each
-  jangbu-lab overload --clients library --connections 2000     this project's library, on many connections
-  jangbu-lab overload --clients backoff,http --newcomers       how soon a new client pays, on each port
+  jangbu-lab overload                                          three kinds of clients
+  jangbu-lab overload --clients backoff --connections 2000     one kind, on many connections
   jangbu-lab overload --jangbud OTHER                          another build of the node
   jangbu-lab overload --steps 1,3 --seconds 5                  a first look")]
 pub struct Arguments {
     /// The kinds of clients, one after the other.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "library,backoff,retry-storm,http")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "backoff,retry-storm,http")]
     clients: Vec<Kind>,
     /// Number of clients, each with its own connection.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=5_000))]
     connections: u32,
     /// The offered load, in multiples of the capacity.
-    #[arg(long, value_name = "MULTIPLES", value_delimiter = ',', default_value = "0.5,0.8,1,1.5,2,3,5,10,20")]
+    #[arg(long, value_name = "MULTIPLES", value_delimiter = ',', default_value = "1,3,10")]
     steps: Vec<f64>,
     /// Duration of each step.
-    #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(2..=3_600))]
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(2..=3_600))]
     seconds: u32,
     /// The share of a CPU that all nodes have together. Below 100%, this needs root and control groups.
     #[arg(long, value_name = "SHARE", default_value = "20%", value_parser = text::share)]
     cpu: u32,
-    /// During the steps, connect to one node in a loop, and measure how soon new clients from other addresses pay at
-    /// the same port. The loop's handshakes lower the goodput.
-    #[arg(long)]
-    newcomers: bool,
     /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH")]
     jangbud: Option<PathBuf>,
-    /// Write a chart to this file, as SVG.
-    #[arg(long, value_name = "FILE", default_value = "overload.svg")]
-    chart: PathBuf,
     /// A directory for the nodes' data; created, and removed at the end.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
     dir: PathBuf,
@@ -112,21 +100,11 @@ const BYSTANDER: f64 = 0.01;
 /// Of all transfers, those in two phases: half of them are new, and half post or void earlier ones.
 const TWO_PHASE: u32 = 120_000;
 
-/// The numbers of requests in flight with which the capacity is looked for. More requests give larger batches and a
-/// higher rate, until responses come too late. The list is long enough for the latency bound to end the search.
-const IN_FLIGHT: [u32; 11] = [16, 32, 64, 128, 256, 512, 1_024, 2_048, 4_096, 8_192, 16_384];
-const SATURATED_SECONDS: u32 = 4;
-/// More requests per second than any cluster on one CPU answers.
-const ALWAYS_DUE: f64 = 100_000.0;
-
 /// Requests that are due beyond it aren't sent. Each takes some 10 KB.
 const IN_FLIGHT_MAX: u32 = 50_000;
 
 /// The load after the steps, in multiples of the capacity.
-const RECOVERY: f64 = 0.7;
-
-/// Beyond it, clients with a new connection for each attempt need more than this program's CPU for their handshakes.
-const CONNECTION_STORM_MAX: f64 = 3.0;
+const RECOVERY: f64 = 0.5;
 
 impl Arguments {
     pub async fn run(self, output: Output) -> Result<(), Failure> {
@@ -140,7 +118,6 @@ impl Arguments {
             ended = Err(shutdown.failure());
         }
         report.cut_short = ended.as_ref().err().map(|failure| failure.message.clone());
-        std::fs::write(&self.chart, chart::svg(&report)).during(|| self.chart.display().to_string())?;
         output::show(output, &report, Report::text)?;
         ended
     }
@@ -160,7 +137,7 @@ impl Arguments {
             let experiment = Experiment {
                 arguments: self,
                 kind: *kind,
-                observer: shutdown.or(Observer::start(cluster)).await?,
+                observer: Observer::start(cluster)?,
                 ack_log: directory.join("acknowledged"),
             };
             let curve = experiment.run(shutdown, |phase| bar.set_message(format!("{kind}: {phase}"))).await?;
@@ -184,10 +161,8 @@ struct Experiment<'a> {
 impl Experiment<'_> {
     async fn run(self, shutdown: &mut Shutdown, phase: impl Fn(String)) -> Result<Curve, Failure> {
         phase("capacity".into());
-        let (capacity, in_flight) = shutdown.or(self.capacity()).await?;
-        phase("CPU time per request".into());
-        let payment = shutdown.or(self.saturate(in_flight, 0, 0)).await?;
-        let lookup = shutdown.or(self.saturate(in_flight, 1_000_000, 0)).await?;
+        let search = capacity::find(async |rate: u32| self.trial(rate).await);
+        let capacity = f64::from(shutdown.or(search).await?);
         let term = shutdown.or(self.observer.term()).await?;
 
         let multiples = self.multiples();
@@ -199,31 +174,17 @@ impl Experiment<'_> {
         let crowd = shutdown.or(self.prepare(crowd)).await?;
         let bystander = load::Arguments { clients: 1, accounts: 100, ledger: 701, ..self.load(0, 0) };
         let bystander = shutdown.or(self.prepare(bystander)).await?;
-        let newcomers = if self.arguments.newcomers {
-            Some(shutdown.or(Newcomers::prepare(&self.observer.cluster, self.kind)).await?)
-        } else {
-            None
-        };
         let probes_failed_before = self.observer.probes_failed();
-        let load = try_join3(
+        let load = try_join(
             async {
                 let tally = self.send(self.kind, self.offer(&crowd, &steps), counted.clone()).await;
                 bystander.stop();
-                if let Some(newcomers) = &newcomers {
-                    newcomers.stop();
-                }
                 tally
             },
             self.stand_by(&bystander, capacity, seconds * steps.len() as u32),
-            async {
-                match &newcomers {
-                    Some(newcomers) => newcomers.run().await.map(Some),
-                    None => Ok(None),
-                }
-            },
         );
         tokio::pin!(load);
-        let (tally, beside, newcomer_attempts) = tokio::select! {
+        let (tally, beside) = tokio::select! {
             tally = &mut load => tally?,
             () = shutdown.requested() => {
                 crowd.stop();
@@ -253,13 +214,9 @@ impl Experiment<'_> {
         Ok(Curve {
             client: self.kind,
             capacity,
-            idle_cpu: self.observer.idle_cpu,
-            payment,
-            lookup,
             recovered_after_s: report::recovered_after(recovery_seconds),
             recovery,
             steps,
-            newcomers: newcomer_attempts.map(|attempts| attempts.since(tally.began)),
             elections: self.observer.term().await.map_or(0, |now| now - term),
             probes_failed,
             imported: self.observer.imported(),
@@ -278,8 +235,7 @@ impl Experiment<'_> {
 
     /// The steps, and the recovery.
     fn multiples(&self) -> Vec<f64> {
-        let is_possible = |multiple: &f64| self.kind != Kind::ConnectionStorm || *multiple <= CONNECTION_STORM_MAX;
-        self.arguments.steps.iter().copied().filter(is_possible).chain([RECOVERY]).collect()
+        self.arguments.steps.iter().copied().chain([RECOVERY]).collect()
     }
 
     fn step(
@@ -306,43 +262,12 @@ impl Experiment<'_> {
         }
     }
 
-    /// Returns the highest rate that keeps the latency bound, and the number of requests in flight that reached it.
-    async fn capacity(&self) -> Result<(f64, u32), Failure> {
-        let mut best = None;
-        for in_flight in IN_FLIGHT {
-            let measured = self.saturate(in_flight, READ, TWO_PHASE).await?;
-            if measured.keeps_latency_bound {
-                if best.is_none_or(|(per_second, _)| measured.per_second > per_second) {
-                    best = Some((measured.per_second, in_flight));
-                }
-            } else if best.is_some() {
-                break;
-            }
-        }
-        best.ok_or_else(|| {
-            Failure::general(format!("{}: no load was served with a p99 of {P99_MS_MAX} ms", self.kind))
-                .advise("give the nodes more --cpu, or use fewer --connections")
-        })
-    }
-
-    /// The rate and the cost of requests, if so many are always in flight.
-    async fn saturate(&self, in_flight: u32, read: u32, two_phase: u32) -> Result<Cost, Failure> {
-        let run = self.prepare(self.load(read, two_phase)).await?;
-        let steps = [step(ALWAYS_DUE, SATURATED_SECONDS)];
-        let load = Load { in_flight_max: in_flight, ..self.offer(&run, &steps) };
+    /// Runs one trial of the search for the capacity.
+    async fn trial(&self, rate: u32) -> Result<Vec<Duration>, Failure> {
+        let run = self.prepare(self.load(READ, TWO_PHASE)).await?;
+        let load = self.offer(&run, &[step(f64::from(rate), capacity::TRIAL_SECONDS)]);
         let tally = self.send(self.kind, load, self.observer.transport.clone()).await?;
-        // In the first second, caches and queues fill.
-        let summary = Summary::of(&tally, 1..SATURATED_SECONDS as usize);
-        let at = |second: u32| tally.began + Duration::from_secs(second.into());
-        let cpu_seconds = self.observer.cpu_seconds(at(1), at(SATURATED_SECONDS));
-        let answered = summary.all(|class| class.answered);
-        let seconds = f64::from(SATURATED_SECONDS - 1);
-        let used = (cpu_seconds - self.observer.idle_cpu * seconds).max(0.0);
-        Ok(Cost {
-            per_second: answered as f64 / seconds,
-            cpu_us: used * 1e6 / answered.max(1) as f64,
-            keeps_latency_bound: report::keeps_latency_bound(&summary),
-        })
+        Ok(capacity::success_times(&tally))
     }
 
     fn offer(&self, run: &Arc<Run>, steps: &[Step]) -> Load {
@@ -351,13 +276,18 @@ impl Experiment<'_> {
         Load { run: run.clone(), steps: steps.to_vec(), in_flight_max: IN_FLIGHT_MAX, endpoints, transport }
     }
 
-    /// Sends a load through clients of one kind, which prefer the nodes in turn.
+    /// Sends a load through clients of one kind, which are spread over the nodes.
     async fn send(&self, kind: Kind, load: Load, transport: SharedTransport) -> Result<Tally, Failure> {
         let nodes = self.observer.cluster.nodes.iter();
-        let addresses: Vec<String> =
-            if kind.is_http() { nodes.filter_map(|node| node.api.clone()).collect() } else { load.endpoints.clone() };
-        let connect =
-            move |number: usize| LoadClient::new(kind, &load::rotated(&addresses, number), PATIENCE, transport.clone());
+        let addresses: Vec<String> = if kind == Kind::Http {
+            nodes.filter_map(|node| node.api.clone()).collect()
+        } else {
+            load.endpoints.clone()
+        };
+        let connect = move |number: usize| -> Result<LoadClient, Failure> {
+            let address = addresses[number % addresses.len()].clone();
+            Ok(LoadClient::new(kind, address, transport.clone()))
+        };
         load.send(connect).await
     }
 

@@ -8,7 +8,6 @@
 //!     rides             the plan of an open loop, and the result of each ride
 //!     library           builds a library's load generator, from bench/lab/rush/
 //!     generator         runs plans through a load generator;  rust_generator: the Rust library's, in this process
-//!     capacity          searches for the highest rate that the cluster sustains
 //!     run               counts and judges the results of one rush;  report: shows all runs
 //! ```
 //!
@@ -18,7 +17,6 @@
 //!
 //! Not here: overload with plain transfers, and clients that misbehave (`overload`).
 
-mod capacity;
 mod cluster;
 mod generator;
 mod library;
@@ -49,7 +47,7 @@ use self::{
     rides::{Phase, Planner},
     run::{Load, Run},
 };
-use crate::{confinement::Confinement, nodes, results::machine};
+use crate::{capacity, confinement::Confinement, nodes, results::machine};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -64,10 +62,10 @@ pub struct Arguments {
     /// The libraries, one after the other. Each library gets fresh nodes.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "go,python,typescript,java,rust")]
     libraries: Vec<Library>,
-    /// The capacity in rides per second. Default: the highest rate at which 99 % of the rides complete within 1 s.
+    /// The capacity in rides per second. Default: the highest goodput, which is measured first.
     #[arg(long, value_name = "RIDES_PER_S", value_parser = clap::value_parser!(u32).range(10..=100_000))]
     capacity: Option<u32>,
-    /// The load of each rush, as a multiple of the capacity. Default: 3, and for Go and Rust also 10.
+    /// The load of each rush, as a multiple of the capacity. Default: 3 for Go and Rust, and 2 for the others.
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=100))]
     factors: Vec<u32>,
     /// Duration of each rush.
@@ -154,7 +152,7 @@ impl Arguments {
                 None => {
                     bar.set_message(format!("{}: searching for the capacity", library.name()));
                     let mut generator = Generator::start(library, paths, &access)?;
-                    capacity::find(&mut generator, &mut planner).await?
+                    find_capacity(&mut generator, &mut planner).await?
                 }
             };
             for &factor in self.factors_of(library) {
@@ -187,8 +185,21 @@ impl Arguments {
             return &self.factors;
         }
         match library {
-            Library::Go | Library::Rust => &[3, 10],
-            Library::Python | Library::Typescript | Library::Java => &[3],
+            Library::Go | Library::Rust => &[3],
+            // These load generators need more CPU time for each ride.
+            Library::Python | Library::Typescript | Library::Java => &[2],
         }
     }
+}
+
+/// Returns the capacity in rides per second.
+async fn find_capacity(generator: &mut Generator, planner: &mut Planner) -> Result<u32, Failure> {
+    generator.run(&planner.plan(&[Phase::warm_up(capacity::FIRST_RATE)])?).await?;
+    let trial = async |rides_per_second: u32| -> Result<Vec<Duration>, Failure> {
+        let plan = planner.plan(&[Phase { rides_per_second, seconds: capacity::TRIAL_SECONDS }])?;
+        let results = generator.run(&plan).await?;
+        let completed = results.iter().filter(|ride| ride.is_completed());
+        Ok(completed.map(|ride| Duration::from_millis(ride.ended_ms.into())).collect())
+    };
+    capacity::find(trial).await
 }

@@ -2,18 +2,13 @@
 
 use std::fmt::Write as _;
 
-/// The usual width of a chart, in its own units: a page may show it larger or smaller.
+/// The width of a chart, in its own units: a page may show it larger or smaller.
 pub const WIDTH: f64 = 900.0;
 
 /// The beginning of a chart. It ends with `</svg>`.
 pub fn head(height: f64) -> String {
-    head_with_width(WIDTH, height)
-}
-
-/// The beginning of a chart that needs another width than [`WIDTH`].
-pub fn head_with_width(width: f64, height: f64) -> String {
     format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" \
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" \
          font-size=\"11\" fill=\"#333\">\n<rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n"
     )
 }

@@ -1,8 +1,8 @@
 //! An open loop of requests to the voucher service: each is sent when it is due, whether or not earlier ones were
 //! answered.
 //!
-//! As in `jangbu-lab drill`, the capacity is measured first, with a fixed number of requests in flight, and the load of
-//! each phase is a multiple of it.
+//! The capacity is estimated first, with a fixed number of requests in flight, and the load of each phase is a multiple
+//! of it. The estimate can be below the highest goodput, which `jangbu-lab drill` searches for.
 //!
 //! Invariants
 //! * In each phase a part of the possible payments and balance reads is answered in time (`open_under_overload`).

@@ -22,7 +22,7 @@ use super::{
 pub struct Outcome {
     pub plan: Plan,
     pub has_overload_control: bool,
-    /// Answers a second, if there are always people waiting.
+    /// The highest goodput in requests per second, split according to the plan's mix of requests.
     pub capacity: ByAsk<f64>,
     pub experience: Experience,
     /// The shops' checks and redemptions.

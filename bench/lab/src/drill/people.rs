@@ -88,17 +88,9 @@ impl People {
         People { instances, token, requests, count, purchases: RefCell::default(), payments: RefCell::default() }
     }
 
-    /// Keeps so many requests in flight for some time.
-    pub async fn saturate(self, in_flight: usize, lasts: Duration) -> Experience {
-        self.drive(Pace::closed(Instant::now(), lasts, in_flight)).await
-    }
-
     /// Sends the requests of all steps when they are due.
     pub async fn come(self, steps: &[Step], began: Instant) -> Experience {
-        self.drive(Pace::open(began, Schedule::new(steps, 0, 1), IN_FLIGHT_MAX)).await
-    }
-
-    async fn drive(self, pace: Pace) -> Experience {
+        let pace = Pace::open(began, Schedule::new(steps, 0, 1), IN_FLIGHT_MAX);
         let people = &self;
         let mut random = SmallRng::seed_from_u64(1);
         let next = move |due: Instant| {

@@ -387,7 +387,7 @@ fn details(outcome: &Outcome) -> String {
         "<details open>\n<summary>For engineers</summary>\n{checks}{phases}\
          <p>Each request was sent when it was due, whether or not earlier ones were answered, through two instances of the voucher \
          service; times count from when it was due. A person waits for {} s. Refused: status 429 or 503, nothing was done. The capacity \
-         is the most answers a second with a fixed number of requests in flight. Every confirmed payment was compared with the events of \
+         is the highest goodput in trials before the drill. Every confirmed payment was compared with the events of \
          the ledger; {} more were made although their answer came too late or not at all, and the next look at the balance shows them. \
          Requests that failed: {failures}.</p>\n<p>{}</p>\n<pre>\n{}</pre>\n</details>\n</html>\n",
         super::people::PATIENCE.as_secs(),

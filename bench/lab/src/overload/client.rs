@@ -13,9 +13,7 @@ use jangbu_cli::development::load::{
     request::{Request, Results},
     tally::Outcome,
 };
-use jangbu_client::Client;
-use jangbu_cluster::connection;
-use jangbu_program::{credentials::SharedTransport, failure::Failure};
+use jangbu_program::credentials::SharedTransport;
 use jangbu_proto::{
     convert,
     jangbu::v1::{CreateTransfersReply, LookupAccountsReply, LookupAccountsRequest},
@@ -36,24 +34,12 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// This project's client library, as applications use it.
-    Library,
-    /// Another gRPC client, which waits as long as RetryInfo says before it retries.
+    /// A gRPC client that waits as long as RetryInfo says before it retries.
     Backoff,
     /// A gRPC client that retries up to three times, without waiting.
     RetryStorm,
-    /// The same, with a new connection for each attempt.
-    ConnectionStorm,
     /// A client of the HTTP API with a pool of 32 connections, and more for posts and voids. It sends no token.
     Http,
-    /// The same, but it retries up to three times, without waiting.
-    HttpRetryStorm,
-}
-
-impl Kind {
-    pub fn is_http(self) -> bool {
-        matches!(self, Kind::Http | Kind::HttpRetryStorm)
-    }
 }
 
 impl fmt::Display for Kind {
@@ -64,39 +50,24 @@ impl fmt::Display for Kind {
 
 /// A client with its own connection.
 pub enum LoadClient {
-    Library(Client),
     Grpc(GrpcClient),
     Http(HttpClient),
 }
 
 impl LoadClient {
-    /// Prefers the first of `endpoints`; only the library uses the others.
-    pub fn new(
-        kind: Kind,
-        endpoints: &[String],
-        retry_timeout: Duration,
-        transport: SharedTransport,
-    ) -> Result<LoadClient, Failure> {
-        if kind == Kind::Library {
-            return connection::client(endpoints, None, retry_timeout, &transport).map(LoadClient::Library);
+    pub fn new(kind: Kind, address: String, transport: SharedTransport) -> LoadClient {
+        match kind {
+            Kind::Http => LoadClient::Http(HttpClient::new(address, transport)),
+            Kind::Backoff | Kind::RetryStorm => {
+                LoadClient::Grpc(GrpcClient { kind, transport, address, connection: Mutex::default() })
+            }
         }
-        if kind.is_http() {
-            let retries_max = if kind == Kind::Http { 0 } else { RETRIES_MAX };
-            return Ok(LoadClient::Http(HttpClient::new(endpoints[0].clone(), transport, retries_max)));
-        }
-        Ok(LoadClient::Grpc(GrpcClient {
-            kind,
-            transport,
-            address: endpoints[0].clone(),
-            connection: Mutex::default(),
-        }))
     }
 }
 
 impl Sender for LoadClient {
     async fn send(&self, request: &Request, deadline: Instant) -> Result<Results, Outcome> {
         let in_time = match self {
-            LoadClient::Library(client) => Ok(Sender::send(client, request, deadline).await),
             // Boxed, so that a call that isn't sent is small.
             LoadClient::Grpc(client) => timeout_at(deadline.into(), Box::pin(client.call(request, deadline))).await,
             LoadClient::Http(client) => timeout_at(deadline.into(), Box::pin(client.call(request))).await,
@@ -106,9 +77,8 @@ impl Sender for LoadClient {
 
     fn connections_count(&self) -> usize {
         match self {
-            LoadClient::Grpc(client) if client.kind == Kind::ConnectionStorm => 0,
             LoadClient::Http(_) => http_client::CONNECTIONS_MAX,
-            _ => 1,
+            LoadClient::Grpc(_) => 1,
         }
     }
 }
@@ -129,14 +99,13 @@ const BACKOFF_DEFAULT: Duration = Duration::from_millis(100);
 
 impl GrpcClient {
     async fn connection(&self) -> Result<Arc<GrpcConnection>, Status> {
-        let open = async || Box::pin(GrpcConnection::open(&self.transport, &self.address)).await.map(Arc::new);
-        if self.kind == Kind::ConnectionStorm {
-            return open().await;
-        }
         let mut kept = self.connection.lock().await;
         match kept.as_ref().filter(|connection| connection.is_open()) {
             Some(connection) => Ok(connection.clone()),
-            None => Ok(kept.insert(open().await?).clone()),
+            None => {
+                let opened = Box::pin(GrpcConnection::open(&self.transport, &self.address)).await?;
+                Ok(kept.insert(Arc::new(opened)).clone())
+            }
         }
     }
 
@@ -160,7 +129,7 @@ impl GrpcClient {
                     .map(Results::Transfers)
                     .map_err(|malformed| Status::internal(malformed.to_string()))
             }
-            Request::Steps(_) => unreachable!("only the library sends transactions"),
+            Request::Steps(_) => unreachable!("this experiment sends no transactions"),
         }
     }
 
@@ -195,7 +164,7 @@ fn pause(kind: Kind, status: &Status, retries_count: u32, random: f64) -> Option
             let delay = reason::details(status).retry_after.unwrap_or(BACKOFF_DEFAULT);
             Some(delay + delay.mul_f64(random))
         }
-        Kind::RetryStorm | Kind::ConnectionStorm if retries_count < RETRIES_MAX => Some(Duration::ZERO),
+        Kind::RetryStorm if retries_count < RETRIES_MAX => Some(Duration::ZERO),
         _ => None,
     }
 }
@@ -226,7 +195,7 @@ mod tests {
     #[test]
     fn a_storm_waits_for_nothing_and_ends_after_three_retries() {
         let refused = reason::overloaded("full", Duration::from_secs(5));
-        let pauses = [0, 2, 3].map(|retries_count| pause(Kind::ConnectionStorm, &refused, retries_count, 0.7));
+        let pauses = [0, 2, 3].map(|retries_count| pause(Kind::RetryStorm, &refused, retries_count, 0.7));
         assert_eq!(pauses, [Some(Duration::ZERO), Some(Duration::ZERO), None]);
     }
 }

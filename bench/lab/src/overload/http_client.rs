@@ -1,6 +1,6 @@
 //! A client of the HTTP API as services write them: HTTP/1.1, and a pool of connections with a limit.
 //!
-//! One that heeds `Retry-After` retries nothing: that is a second at least.
+//! It never retries, because `Retry-After` is at least a second, which is a request's whole deadline.
 
 use std::cell::Cell;
 
@@ -23,8 +23,6 @@ const FINISHING_CONNECTIONS_MAX: usize = 2 * CONNECTIONS_MAX;
 
 pub struct HttpClient {
     pool: Pool,
-    /// After refusals, without waiting.
-    retries_max: u32,
     in_flight: Cell<usize>,
 }
 
@@ -37,8 +35,8 @@ impl Drop for InFlight<'_> {
 }
 
 impl HttpClient {
-    pub fn new(address: String, transport: SharedTransport, retries_max: u32) -> HttpClient {
-        HttpClient { pool: Pool::new(address, transport), retries_max, in_flight: Cell::new(0) }
+    pub fn new(address: String, transport: SharedTransport) -> HttpClient {
+        HttpClient { pool: Pool::new(address, transport), in_flight: Cell::new(0) }
     }
 
     /// Sends a request of one transfer or id.
@@ -55,14 +53,9 @@ impl HttpClient {
                 let body = serde_json::to_string(&TransferView::from(&transfers[0])).expect("it is plain data");
                 http_pool::request("PUT", &format!("/v1/transfers/{}", transfers[0].id.0), &body)
             }
-            Request::Steps(_) => unreachable!("only the library sends transactions"),
+            Request::Steps(_) => unreachable!("this experiment sends no transactions"),
         };
-        let mut answer = self.pool.send(&text).await;
-        for _ in 0..self.retries_max {
-            if matches!(answer, Ok((429, _))) {
-                answer = self.pool.send(&text).await;
-            }
-        }
+        let answer = self.pool.send(&text).await;
         match (answer, request) {
             (Ok((200, _)), Request::Lookup(_)) => Ok(Results::Lookup),
             (Ok((200, body)), _) => created(CreateTransferStatus::Exists, &body),

@@ -19,9 +19,6 @@ use crate::{nodes::pids, usage};
 
 const CPU_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the nodes are left alone, to see what they use by themselves.
-const IDLE: Duration = Duration::from_secs(2);
-
 /// As in ops/deploy/helm/templates/_node.tpl.
 const PROBES: [(&str, Duration, Duration); 2] = [
     ("/livez", Duration::from_secs(10), Duration::from_secs(5)),
@@ -35,8 +32,6 @@ const IMPORT_BATCH: u64 = 100;
 pub struct Observer {
     pub cluster: LocalCluster,
     pub transport: SharedTransport,
-    /// CPU time of all nodes in a second without clients.
-    pub idle_cpu: f64,
     seen: Arc<Seen>,
     _tasks: JoinSet<()>,
 }
@@ -50,7 +45,7 @@ struct Seen {
 }
 
 impl Observer {
-    pub async fn start(cluster: LocalCluster) -> Result<Observer, Failure> {
+    pub fn start(cluster: LocalCluster) -> Result<Observer, Failure> {
         let transport = cluster.transport()?;
         let seen = Arc::new(Seen::default());
         let mut tasks = JoinSet::new();
@@ -61,11 +56,7 @@ impl Observer {
                 tasks.spawn(probe(node.metrics.clone(), path, interval, limit, seen.clone()));
             }
         }
-        let mut observer = Observer { cluster, transport, idle_cpu: 0.0, seen, _tasks: tasks };
-        let from = Instant::now() + IDLE; // after the work of a start
-        sleep(2 * IDLE).await;
-        observer.idle_cpu = observer.cpu_seconds(from, from + IDLE) / IDLE.as_secs_f64();
-        Ok(observer)
+        Ok(Observer { cluster, transport, seen, _tasks: tasks })
     }
 
     /// The nodes' CPU time between two moments.

@@ -4,14 +4,11 @@ use jangbu_cli::development::load::{report::Summary, tally::ClassSummary};
 use jangbu_program::{output, text};
 use serde::Serialize;
 
-use super::{client::Kind, newcomers::NewcomersResult};
+use super::client::Kind;
 use crate::results::{self, machine};
 
 /// If more requests than this aren't sent, a step shows the limits of this program, not those of the nodes.
 const NOT_SENT_MAX: f64 = 0.05;
-
-/// The p99 latency up to which a rate counts as capacity. It is half of the clients' timeout.
-pub const P99_MS_MAX: f64 = 500.0;
 
 #[derive(Debug, Serialize)]
 pub struct Report {
@@ -30,20 +27,13 @@ pub struct Report {
 #[derive(Debug, Serialize)]
 pub struct Curve {
     pub client: Kind,
-    /// Requests per second.
+    /// The highest goodput, in requests per second.
     pub capacity: f64,
-    /// CPU time of all nodes in a second without clients.
-    pub idle_cpu: f64,
-    /// With payments only, and with lookups only.
-    pub payment: Cost,
-    pub lookup: Cost,
     pub steps: Vec<StepResult>,
     /// The step after them, with less than the capacity.
     pub recovery: Option<StepResult>,
     /// When enough payments were answered again, in seconds after the last step; absent: not within the time measured.
     pub recovered_after_s: Option<usize>,
-    /// The newcomers are measured only with `--newcomers`.
-    pub newcomers: Option<NewcomersResult>,
     pub elections: u64,
     /// Health probes that failed, as Kubernetes makes them.
     pub probes_failed: u64,
@@ -55,16 +45,6 @@ pub struct Curve {
     pub problems: Vec<String>,
 }
 
-/// What the nodes do if as many requests are in flight as for the highest rate.
-#[derive(Debug, Default, Serialize)]
-pub struct Cost {
-    pub per_second: f64,
-    /// CPU time of all nodes together for each request, beyond what they use anyway.
-    pub cpu_us: f64,
-    /// Whether the rate can count as capacity, by [`keeps_latency_bound`].
-    pub keeps_latency_bound: bool,
-}
-
 #[derive(Debug, Serialize)]
 pub struct StepResult {
     /// The offered load, in multiples of the capacity.
@@ -74,20 +54,10 @@ pub struct StepResult {
     pub cpu_seconds: f64,
     /// The payments of a modest client in another ledger.
     pub bystander: ClassSummary,
-    /// Requests on the connections, with retries. Fewer than were offered if the library holds some back or batches
-    /// them.
+    /// Requests on the connections, with retries. Fewer than were offered if a client holds some back.
     pub sent: u64,
     #[serde(flatten)]
     pub summary: Summary,
-}
-
-/// Returns whether 99 % of the requests that were sent were answered, and each class has a p99 within [`P99_MS_MAX`].
-pub fn keeps_latency_bound(summary: &Summary) -> bool {
-    let sent = summary.all(|class| class.offered) - summary.not_sent;
-    let answered = summary.all(|class| class.answered);
-    let classes = &summary.classes;
-    let p99_ms = classes.pay.p99_ms.max(classes.finish.p99_ms).max(classes.read.p99_ms);
-    answered > 0 && answered * 100 >= sent * 99 && p99_ms <= P99_MS_MAX
 }
 
 /// After how many seconds enough payments are answered, and remain so.
@@ -104,7 +74,7 @@ impl Report {
         Report { machine: machine(), connections, seconds, cpu_percent: 100.0, cut_short: None, curves: Vec::new() }
     }
 
-    pub fn settings(&self) -> String {
+    fn settings(&self) -> String {
         format!(
             "three nodes with {:.0} % of one CPU, {} connections, {} s a step",
             self.cpu_percent, self.connections, self.seconds
@@ -115,24 +85,17 @@ impl Report {
         let mut parts = vec![format!("{}\n{}", self.machine, self.settings())];
         parts.extend(self.cut_short.iter().map(|cause| format!("Incomplete: {cause}")));
         parts.extend(self.curves.iter().map(Curve::text));
-        parts.extend(self.handshake_us().map(|us| format!("CPU time of a TLS handshake: {us:.0} µs")));
         parts.join("\n\n")
-    }
-
-    /// What a lookup costs more if each has a new connection.
-    fn handshake_us(&self) -> Option<f64> {
-        let lookup_us = |kind| Some(self.curves.iter().find(|curve| curve.client == kind)?.lookup.cpu_us);
-        Some(lookup_us(Kind::ConnectionStorm)? - lookup_us(Kind::Backoff)?)
     }
 }
 
 impl StepResult {
     /// Transfers answered per second: payments, posts and voids.
-    pub fn paid(&self) -> f64 {
+    fn paid(&self) -> f64 {
         self.per_second(self.summary.classes.pay.answered + self.summary.classes.finish.answered)
     }
 
-    pub fn per_second(&self, count: u64) -> f64 {
+    fn per_second(&self, count: u64) -> f64 {
         count as f64 / f64::from(self.seconds)
     }
 
@@ -143,28 +106,25 @@ impl StepResult {
     }
 
     /// Whether this program was too slow for the step.
-    pub fn is_beyond_this_program(&self) -> bool {
+    fn is_beyond_this_program(&self) -> bool {
         let offered = self.summary.all(|class| class.offered) as f64;
         self.summary.not_sent as f64 > offered * NOT_SENT_MAX
     }
 }
 
 impl Curve {
-    fn best(&self) -> f64 {
-        self.steps.iter().map(StepResult::paid).fold(0.0, f64::max)
-    }
-
     pub fn text(&self) -> String {
-        let best = self.best();
         let rows = self.steps.iter().chain(&self.recovery).map(|step| {
             let classes = &step.summary.classes;
             let rate = |count| text::grouped(step.per_second(count).round() as u128);
+            let answered = step.summary.all(|class| class.answered);
             let mark = if step.is_beyond_this_program() { " *" } else { "" };
             [
                 format!("{} x{mark}", step.multiple),
                 rate(step.summary.all(|class| class.offered) - step.summary.not_sent),
+                rate(answered),
+                percent(step.per_second(answered), self.capacity),
                 text::grouped(step.paid().round() as u128),
-                percent(step.paid(), best),
                 percent(classes.finish.answered as f64, classes.finish.offered as f64),
                 rate(classes.read.answered),
                 rate(step.summary.all(|class| class.refused)),
@@ -180,7 +140,8 @@ impl Curve {
             "load",
             "offered/s",
             "goodput/s",
-            "of peak",
+            "of capacity",
+            "transfers/s",
             "finished",
             "read/s",
             "refused/s",
@@ -197,19 +158,13 @@ impl Curve {
             ("failed health probes", self.probes_failed.to_string()),
             ("accounts imported beside", text::grouped(self.imported)),
             ("memory of a node", format!("up to {} MiB", self.memory_mib)),
-            ("CPU of idle nodes", format!("{:.1} % of a CPU", 100.0 * self.idle_cpu)),
-            ("CPU time of a payment", format!("{:.0} µs", self.payment.cpu_us)),
-            ("CPU time of a lookup", format!("{:.0} µs", self.lookup.cpu_us)),
         ];
-        if let Some(newcomers) = &self.newcomers {
-            pairs.extend(newcomers.pairs());
-        }
         match self.problems.is_empty() {
             true => pairs.push(("verification", "no problems found".into())),
             false => pairs.extend(self.problems.iter().map(|problem| ("PROBLEM", problem.clone()))),
         }
         let mut text = format!(
-            "{}: capacity {} requests per second, with a p99 of at most {P99_MS_MAX} ms\n{}\n{}",
+            "{}: capacity {} requests per second\n{}\n{}",
             self.client,
             text::grouped(self.capacity.round() as u128),
             output::table(&heading, rows),
@@ -227,7 +182,7 @@ fn percent(part: f64, whole: f64) -> String {
 }
 
 #[cfg(test)]
-pub mod tests {
+mod tests {
     use jangbu_cli::development::load::report::ByClass;
 
     use super::*;
@@ -238,7 +193,7 @@ pub mod tests {
         Summary { classes: ByClass { pay, ..ByClass::default() }, ..Summary::default() }
     }
 
-    pub fn report(answered: &[u64]) -> Report {
+    fn report(answered: &[u64]) -> Report {
         let step = |(index, answered): (usize, &u64)| StepResult {
             multiple: (index + 1) as f64,
             seconds: 10,
@@ -250,13 +205,9 @@ pub mod tests {
         let curve = Curve {
             client: Kind::Backoff,
             capacity: 10.0,
-            idle_cpu: 0.1,
-            payment: Cost::default(),
-            lookup: Cost::default(),
             steps: answered.iter().enumerate().map(step).collect(),
             recovery: None,
             recovered_after_s: None,
-            newcomers: None,
             elections: 0,
             probes_failed: 0,
             imported: 0,
@@ -276,19 +227,8 @@ pub mod tests {
     }
 
     #[test]
-    fn a_rate_with_late_or_missing_responses_is_not_the_capacity() {
-        assert!(keeps_latency_bound(&second(100, 99)));
-        assert!(!keeps_latency_bound(&second(100, 98)));
-        assert!(!keeps_latency_bound(&second(0, 0)));
-
-        let mut late = second(100, 100);
-        late.classes.read.p99_ms = P99_MS_MAX + 1.0;
-        assert!(!keeps_latency_bound(&late));
-    }
-
-    #[test]
-    fn goodput_is_shown_relative_to_its_peak() {
-        let text = report(&[100, 150, 75]).text();
+    fn goodput_is_shown_relative_to_the_capacity() {
+        let text = report(&[100, 100, 50]).text();
         let shares: Vec<&str> = text.lines().filter(|line| line.contains(" x ")).collect();
         assert!(shares[1].contains("100.0 %") && shares[2].contains("50.0 %"), "{text}");
     }

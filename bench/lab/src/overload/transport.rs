@@ -1,7 +1,7 @@
 //! Counts the requests that clients really make, with their retries.
 //!
-//! A client library may send a request several times, hold it back, or put several into one. Only what it writes to its
-//! connection tells: each HTTP/2 frame of type HEADERS begins a request, and in HTTP/1.1 its method does.
+//! A client may send a request several times, or hold it back. So requests are counted in the bytes written to the
+//! connection: each HTTP/2 frame of type HEADERS begins a request, and in HTTP/1.1 its method does.
 
 use std::{
     io,

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::run::{Run, percent};
 
 const HEADING: [&str; 10] =
-    ["run", "capacity", "at capacity", "in rush", "share", "captured", "unknown", "p99", "recovery", "started late"];
+    ["run", "capacity", "before rush", "in rush", "share", "captured", "unknown", "p99", "recovery", "started late"];
 
 #[derive(Debug, Serialize)]
 pub struct Report {
@@ -49,7 +49,7 @@ fn row(run: &Run) -> [String; 10] {
     [
         run.name(),
         format!("{}/s", run.load.capacity),
-        format!("{:.0}/s", run.rate_at_capacity),
+        format!("{:.0}/s", run.rate_before_rush),
         format!("{:.0}/s", run.rate_in_rush),
         percent(run.rate_share),
         percent(run.captured_share),

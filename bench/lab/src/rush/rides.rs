@@ -43,7 +43,7 @@ pub struct Phase {
 impl Phase {
     /// Returns a phase that prepares new clients for a load: they connect, and their JIT compiler runs.
     pub fn warm_up(later_rides_per_second: u32) -> Phase {
-        Phase { rides_per_second: later_rides_per_second.div_ceil(2), seconds: 4 }
+        Phase { rides_per_second: later_rides_per_second.div_ceil(4), seconds: 4 }
     }
 
     fn rides_count(&self) -> u64 {

@@ -1,6 +1,6 @@
 //! Counts the results of one run, and compares them with the targets.
 //!
-//! A run has three phases: the capacity, the rush, and a tenth of the capacity.
+//! A run has three phases: half of the capacity, the rush, and a tenth of the capacity.
 //! * A rate counts the rides that completed during a phase. So a backlog that completes later doesn't raise the rate.
 //! * The other results cover every ride that the rush can have harmed: the rides that ended after the rush began.
 
@@ -39,7 +39,7 @@ pub struct Load {
 impl Load {
     pub fn phases(&self) -> [Phase; 3] {
         [
-            Phase { rides_per_second: self.capacity, seconds: SECONDS_BEFORE_RUSH },
+            Phase { rides_per_second: self.capacity.div_ceil(2), seconds: SECONDS_BEFORE_RUSH },
             Phase { rides_per_second: self.capacity * self.factor, seconds: self.rush_seconds },
             Phase { rides_per_second: self.capacity.div_ceil(10), seconds: SECONDS_AFTER_RUSH },
         ]
@@ -53,11 +53,10 @@ pub struct Run {
     #[serde(flatten)]
     pub load: Load,
     /// The rides completed per second before the rush.
-    pub rate_at_capacity: f64,
+    pub rate_before_rush: f64,
     /// The rides completed per second during the rush.
     pub rate_in_rush: f64,
-    /// The rate in the rush, divided by the capacity. The rate before the rush would be a flattering base whenever
-    /// the search has overestimated the capacity.
+    /// The rate in the rush, divided by the capacity.
     pub rate_share: f64,
     /// The share of the successful holds whose capture succeeded too.
     pub captured_share: f64,
@@ -95,7 +94,7 @@ impl Run {
         let (before, rest) = seconds.split_at(SECONDS_BEFORE_RUSH as usize);
         let (rush, after) = rest.split_at(load.rush_seconds as usize);
         // The first second is left out, because it begins with no ride in flight.
-        let rate_at_capacity = completed_per_second(&before[1..]);
+        let rate_before_rush = completed_per_second(&before[1..]);
         let rate_in_rush = completed_per_second(rush);
         let recovered_after_s = recovered_after(after.iter().map(|second| (second.completed_in_time, second.offered)));
 
@@ -109,7 +108,7 @@ impl Run {
         Run {
             library,
             load,
-            rate_at_capacity,
+            rate_before_rush,
             rate_in_rush,
             rate_share: share(rate_in_rush, f64::from(load.capacity)),
             captured_share: share(count(RideResult::is_completed), count(RideResult::is_held)),
@@ -227,7 +226,7 @@ mod tests {
     fn refused_holds_miss_no_target_while_the_rate_stays_high() {
         let run = judge(5..7, refuse);
         assert!(run.problems().is_empty(), "{:?}", run.problems());
-        assert_eq!((run.rate_at_capacity, run.rate_in_rush), (10.0, 8.0));
+        assert_eq!((run.rate_before_rush, run.rate_in_rush), (10.0, 8.0));
         assert_eq!(run.errors["hold Overloaded"], 20);
     }
 
