@@ -14,11 +14,13 @@ import (
 // operation describes what a call sends.
 type operation struct {
 	// alone returns the call's own request. It may read the caller's arguments, because a call that is sent alone
-	// never returns before its flight has stopped. A batch may read only ids, step and events, which are copies.
+	// never returns before its flight has stopped. A batch may read only ids, steps and events, which are copies.
 	alone func() *request
-	// ids are the records that the call creates or looks up, and step is the step that it sends.
-	ids  []ID
-	step stepKey
+	// ids are the records that the call creates or looks up, and steps are the steps that it sends.
+	ids   []ID
+	steps []sentStep
+	// transactionID is set only for a lone step.
+	transactionID string
 	// isWrite tells whether a failed attempt can leave the outcome unknown.
 	isWrite bool
 	// isUrgent tells whether the call captures, posts or voids a hold, or has a control transfer such as a freeze.
@@ -146,7 +148,7 @@ func (c *call) finalError(last Error) *Error {
 	if c.isWrite && c.inDoubt {
 		unknown := &Error{Kind: ErrOutcomeUnknown, detail: last.detail, cause: last.cause}
 		unknown.IDs = slices.Clone(c.ids)
-		unknown.TransactionID = c.step.TransactionID
+		unknown.TransactionID = c.transactionID
 		if !strings.Contains(unknown.detail, c.wrongCluster) {
 			unknown.detail += "; " + c.wrongCluster
 		}

@@ -25,14 +25,15 @@ func (t Transactions) send(ctx context.Context, step PreparedStep) (StepResult, 
 	}
 	key := step.key
 	body := step.body
-	op := operation{step: key, isWrite: true, isUrgent: key.isUrgent()}
+	sent := sentStep{key, body.IncludeLegs}
+	op := operation{steps: []sentStep{sent}, transactionID: key.TransactionID, isWrite: true, isUrgent: key.isUrgent()}
 	op.alone = func() *request {
 		return &request{
 			method:        http.MethodPut,
 			path:          key.path(),
 			body:          encode(body),
 			transactionID: key.TransactionID,
-			parse:         parser(func(received *receivedStep) bool { return received.isOf(key) }),
+			parse:         parser(func(received *receivedStep) bool { return received.isOf(sent) }),
 		}
 	}
 	if body.legsCount() <= batchedEventsMax {
@@ -175,6 +176,7 @@ type stepBody struct {
 	EffectiveAt string     `json:"effective_at,omitzero"`
 	Reference   string     `json:"reference,omitzero"`
 	Memo        string     `json:"memo,omitzero"`
+	IncludeLegs bool       `json:"include_legs,omitzero"`
 	Linked      bool       `json:"linked,omitzero"`
 }
 
@@ -217,6 +219,12 @@ func (b *stepBody) legsCount() int {
 	return count
 }
 
+// sentStep is what a step's result is checked against.
+type sentStep struct {
+	key         stepKey
+	includeLegs bool
+}
+
 // receivedStep is a step's result, or the problem of a refused step. A problem has the step's status in Reason, and an
 // HTTP status in Status.
 type receivedStep struct {
@@ -233,8 +241,13 @@ func (r receivedStep) status() Status {
 	return r.Reason
 }
 
-func (r receivedStep) isOf(key stepKey) bool {
-	return stepKey{r.Ledger, r.TransactionID, r.Step, r.RefundID} == key && r.status() != "" && r.Booked != nil
+func (r receivedStep) isOf(sent sentStep) bool {
+	key := stepKey{r.Ledger, r.TransactionID, r.Step, r.RefundID}
+	if key != sent.key || r.status() == "" || r.Booked == nil {
+		return false
+	}
+	needsLegs := sent.includeLegs && *r.Booked
+	return !needsLegs || len(r.Legs) > 0
 }
 
 func (r receivedStep) result() StepResult {
@@ -253,8 +266,8 @@ type receivedSteps struct {
 	Results []receivedStep `json:"results"`
 }
 
-func (r receivedSteps) areOf(keys []stepKey) bool {
-	return slices.EqualFunc(r.Results, keys, receivedStep.isOf)
+func (r receivedSteps) areOf(sent []sentStep) bool {
+	return slices.EqualFunc(r.Results, sent, receivedStep.isOf)
 }
 
 func (r receivedSteps) results() []StepResult {
@@ -295,17 +308,17 @@ func batchKindOf(step Step, body *stepBody) *batchKind {
 }
 
 func stepBatch(calls []*call) *request {
-	var keys []stepKey
+	var sent []sentStep
 	var steps [][]byte
 	for _, c := range calls {
-		keys = append(keys, c.step)
+		sent = append(sent, c.steps...)
 		steps = append(steps, c.events...)
 	}
 	return &request{
 		method: http.MethodPost,
 		path:   "/v1/transactions",
 		body:   encodeList("steps", steps),
-		parse:  parser(func(r *receivedSteps) bool { return r.areOf(keys) }),
+		parse:  parser(func(r *receivedSteps) bool { return r.areOf(sent) }),
 	}
 }
 

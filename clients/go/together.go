@@ -16,28 +16,28 @@ import (
 )
 
 // Together books all of the steps or none, in order, and returns their results. The call is safe to repeat. It takes 1
-// to 127 steps, each of another transaction, in any ledgers. Its only option is [WithAttempt].
+// to 127 steps, each of another transaction, in any ledgers. Its options are [WithAttempt] and [IncludeLegs].
 //
 // The errors are those of a lone step. Look at the Results of an [Error]: an earlier call may have booked some steps.
 func (c *Client) Together(ctx context.Context, steps []PreparedStep, options ...StepOption) ([]StepResult, error) {
-	members, err := encodeGroup(steps, options)
+	members, err := linkGroup(steps, options)
 	if err != nil {
 		return nil, err
 	}
-	keys := make([]stepKey, len(steps))
-	for index, step := range steps {
-		keys[index] = step.key
+	op := operation{isWrite: true}
+	for _, member := range members {
+		op.steps = append(op.steps, sentStep{member.key, member.body.IncludeLegs})
+		op.events = append(op.events, encode(batchedStep{member.key, member.body}))
+		op.isUrgent = op.isUrgent || member.key.isUrgent()
 	}
 	isOwn := func(received *receivedSteps) bool {
-		return received.areOf(keys) && (len(keys) == 1 || isOneDecision(received.results()))
+		return received.areOf(op.steps) && (len(members) == 1 || isOneDecision(received.results()))
 	}
-
-	op := operation{isWrite: true, isUrgent: slices.ContainsFunc(keys, stepKey.isUrgent)}
 	op.alone = func() *request {
 		return &request{
 			method:  http.MethodPost,
 			path:    "/v1/transactions",
-			body:    encodeList("steps", members),
+			body:    encodeList("steps", op.events),
 			isGroup: true,
 			parse:   parser(isOwn),
 		}
@@ -134,17 +134,17 @@ func (p PreparedStep) check() error {
 	return cmp.Or(p.key.check(), p.body.check())
 }
 
-// encodeGroup checks the arguments of Together, and returns the JSON of each step.
-func encodeGroup(steps []PreparedStep, options []StepOption) ([][]byte, error) {
+// linkGroup checks the arguments of Together, and returns linked copies of the steps with the group's options.
+func linkGroup(steps []PreparedStep, options []StepOption) ([]PreparedStep, error) {
 	if len(steps) < 1 || len(steps) > stepsMax {
 		return nil, invalid("steps", "has %d elements; 1 to %d are allowed", len(steps), stepsMax)
 	}
 	shared := withOptions(stepBody{}, options)
 	if shared.Reference != "" || shared.Memo != "" || shared.EffectiveAt != "" {
-		return nil, invalid("options", "may only be WithAttempt: pass the other options to each step")
+		return nil, invalid("options", "may only be WithAttempt and IncludeLegs: pass the other options to each step")
 	}
 
-	members := make([][]byte, len(steps))
+	members := make([]PreparedStep, len(steps))
 	for index, step := range steps {
 		if err := step.check(); err != nil {
 			return nil, inElement("steps", index, err)
@@ -154,8 +154,9 @@ func encodeGroup(steps []PreparedStep, options []StepOption) ([][]byte, error) {
 			return nil, invalid(field, "belongs to the whole group: pass it to Together")
 		}
 		step.body.Attempt = shared.Attempt
+		step.body.IncludeLegs = step.body.IncludeLegs || shared.IncludeLegs
 		step.body.Linked = index < len(steps)-1
-		members[index] = encode(batchedStep{step.key, step.body})
+		members[index] = step
 	}
 	return members, nil
 }

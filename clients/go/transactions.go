@@ -66,6 +66,12 @@ func WithAttempt(attempt uint16) StepOption {
 	return func(body *stepBody) { body.Attempt = &attempt }
 }
 
+// IncludeLegs requests the step's legs in its result, at the cost of a read on the node. Without it, Legs is empty.
+// A repeated step may differ in this option.
+func IncludeLegs() StepOption {
+	return func(body *stepBody) { body.IncludeLegs = true }
+}
+
 // WithReference gives the step's legs an indexed reference of up to 64 bytes.
 func WithReference(reference string) StepOption {
 	return func(body *stepBody) { body.Reference = reference }

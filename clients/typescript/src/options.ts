@@ -91,6 +91,8 @@ export interface Split {
 export interface AttemptOptions extends CallOptions {
   /** The attempt is 1 if left out. A refusal's `nextAttempt` has a refused step or group decided again. */
   attempt?: number;
+  /** Whether the result has the step's legs, which costs a read on the node. A repeated step may differ in it. */
+  includeLegs?: boolean;
 }
 
 export interface StepDetails {
@@ -117,6 +119,8 @@ export interface HoldOptions extends HoldDetails, AttemptOptions {}
 export interface StepResult extends StepResultFields {
   /** The amount that the step has paid, held, captured, released or refunded, by the name of each item. */
   amounts: Record<string, bigint>;
+  /** The transfers that are booked under the step's key. The list is empty unless the call had `includeLegs`. */
+  legs: NonNullable<StepResultFields["legs"]>;
 }
 
 export interface EventsOptions extends CallOptions {

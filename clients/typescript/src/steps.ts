@@ -18,7 +18,7 @@ export interface StepKey {
   refund_id?: string;
 }
 
-/** The JSON of a step, without its key and its attempt. */
+/** The JSON of a step, without its key and the options of its call. */
 interface StepBody {
   items?: ItemJson[];
   all?: boolean;
@@ -37,7 +37,9 @@ export class Step {
 
   constructor(key: StepKey, route: string, fields: StepBody, details: PostingDetails = {}) {
     const { effectiveAt, reference, memo, ...unknown } = checkedOptions(details);
-    if ("attempt" in unknown) throw new InvalidRequest("attempt", "belongs to the whole group: pass it to `together`");
+    for (const name of ["attempt", "includeLegs"]) {
+      if (name in unknown) throw new InvalidRequest(name, "belongs to the whole group: pass it to `together`");
+    }
     refuseUnknown(unknown);
     this.key = key;
     this.route = route;
@@ -50,7 +52,7 @@ export class Step {
 
 /**
  * Builds the steps of one ledger for `Client.together`, and sends nothing. The arguments are those of `Transactions`,
- * except `attempt`, `timeoutMs` and `signal`, which belong to the whole group.
+ * except `attempt`, `includeLegs`, `timeoutMs` and `signal`, which belong to the whole group.
  */
 export class Steps {
   readonly ledger: number;

@@ -22,7 +22,19 @@ import type { BookedStep, Transaction } from "./types.ts";
 /** Queues a call in the client, and refuses options that it doesn't know. */
 type Submit = <Value>(call: NewCall<Value>, options?: CallOptions) => Promise<Value>;
 
-type StepBatches = BatchKind<StepKey, StepResult[]>;
+/** The fields that every step of a call gets from the call's options. */
+interface CallFields {
+  attempt?: number;
+  include_legs?: true;
+}
+
+/** The JSON of a step in a batch or a group. */
+interface SentStep extends StepKey, CallFields {
+  items?: ItemJson[];
+  linked?: boolean;
+}
+
+type StepBatches = BatchKind<SentStep, StepResult[]>;
 
 /** A transaction with some of its steps. `next` is the path of the next page. */
 interface TransactionPage extends Transaction {
@@ -131,19 +143,20 @@ export class Transactions {
 
   /** Sends one step, and a small step perhaps in a batch. `build` gets the options that describe the step itself. */
   async #put(build: (details: object) => Step, options: AttemptOptions = {}): Promise<StepResult> {
-    const { attempt, timeoutMs, signal, ...details } = checkedOptions(options);
+    const { attempt, includeLegs, timeoutMs, signal, ...details } = checkedOptions(options);
     const { key, route, body: fields } = build(details);
-    const body = { ...fields, ...attemptField(attempt) };
+    const body = { ...fields, ...callFields(attempt, includeLegs) };
+    const sent = { ...key, ...body };
 
     const transactionId = key.transaction_id;
     const path = this.#path(transactionId) + route;
-    const parse = (result: unknown) => checkedResult(result, key);
+    const parse = (result: unknown) => checkedResult(result, sent);
     const isUrgent = resolvesHold(key);
     const request: Request<StepResult> = { method: "PUT", path, transactionId, isStep: true, body, parse };
-    const call: NewCall<StepResult, StepKey, StepResult[]> = { request, isUrgent };
+    const call: NewCall<StepResult, SentStep, StepResult[]> = { request, isUrgent };
     const { items = [] } = body;
     if (legsCount(items) <= BATCHED_EVENTS_MAX) {
-      call.batching = { kind: batchKindOf(key.step, items), events: [{ ...key, ...body }], share };
+      call.batching = { kind: batchKindOf(key.step, items), events: [sent], share };
     }
     const result = await this.#submit(call, { timeoutMs, signal });
     checkOutcome([result]);
@@ -153,14 +166,14 @@ export class Transactions {
 
 /** Sends the steps as one group. `Client.together` documents the call. */
 export async function together(submit: Submit, steps: unknown, options: AttemptOptions = {}): Promise<StepResult[]> {
-  const { attempt, ...callOptions } = checkedOptions(options);
+  const { attempt, includeLegs, ...callOptions } = checkedOptions(options);
   if (!Array.isArray(steps) || steps.length === 0 || steps.length > STEPS_MAX) {
     throw new InvalidRequest("steps", `must be an array of 1 to ${STEPS_MAX} steps`);
   }
   const members = Array.from(steps, (step: unknown, index) => {
     if (!(step instanceof Step)) throw new InvalidRequest(`steps[${index}]`, "must be a step that `Steps` has built");
     const link = index < steps.length - 1 ? { linked: true } : {};
-    return { ...step.key, ...step.body, ...attemptField(attempt), ...link };
+    return { ...step.key, ...step.body, ...callFields(attempt, includeLegs), ...link };
   });
 
   const list = stepBatch(members);
@@ -175,8 +188,12 @@ export async function together(submit: Submit, steps: unknown, options: AttemptO
   return results;
 }
 
-function attemptField(attempt: unknown): { attempt?: number } {
-  return attempt === undefined ? {} : { attempt: toWhole("attempt", attempt, 16) };
+function callFields(attempt: unknown, includeLegs: unknown = false): CallFields {
+  if (typeof includeLegs !== "boolean") throw new InvalidRequest("include_legs", "must be true or false");
+  const fields: CallFields = {};
+  if (attempt !== undefined) fields.attempt = toWhole("attempt", attempt, 16);
+  if (includeLegs) fields.include_legs = true;
+  return fields;
 }
 
 function resolvesHold(key: StepKey): boolean {
@@ -227,13 +244,15 @@ function indexAtFault(results: StepResult[]): number | undefined {
   return results.length === 1 ? 0 : results[0].refusal?.stepIndex;
 }
 
-/** Returns a step's result with its `amounts`. Throws unless it is the result of the step with this key. */
-function checkedResult(result: unknown, key: StepKey): StepResult {
-  const { ledger, transactionId, step, refundId, status, booked, state, items, legs, refusal } = result as StepResult;
-  const isOwnTransaction = ledger === key.ledger && transactionId === key.transaction_id;
-  const isOwnStep = isOwnTransaction && step === key.step && refundId === key.refund_id;
+/** Returns a step's result with its `amounts`. Throws unless it is the result of the step that was sent. */
+function checkedResult(result: unknown, sent: SentStep): StepResult {
+  const { ledger, transactionId, step, refundId, status, booked, state, items, refusal } = result as StepResult;
+  const { legs = [] } = result as Partial<StepResult>;
+  const isOwnTransaction = ledger === sent.ledger && transactionId === sent.transaction_id;
+  const isOwnStep = isOwnTransaction && step === sent.step && refundId === sent.refund_id;
   if (!isOwnStep) throw new TypeError("the result is of another step");
   if (typeof status !== "string" || typeof booked !== "boolean") throw new TypeError("the result is incomplete");
+  if (sent.include_legs && booked && legs.length === 0) throw new TypeError("the result has no legs");
   const amounts = Object.fromEntries(items.map(({ name, amount }) => [name, amount]));
   return { ledger, transactionId, step, refundId, status, booked, state, items, amounts, legs, refusal };
 }
@@ -251,7 +270,7 @@ function batchKindOf(step: StepKind, items: ItemJson[]): StepBatches {
 }
 
 /** Returns the request for a batch of steps, each of which has its key. */
-function stepBatch(steps: StepKey[]): Request<StepResult[]> {
+function stepBatch(steps: SentStep[]): Request<StepResult[]> {
   const parse = (response: unknown) => {
     const { results } = response as { results: unknown[] };
     if (results.length !== steps.length) throw new TypeError("the results are of another request");

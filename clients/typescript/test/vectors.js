@@ -68,9 +68,10 @@ const calls = {
   capture: step,
   void: step,
   refund: step,
-  async group(client, { steps, attempt }, options) {
+  async group(client, { steps, attempt, include_legs: includeLegs }, options) {
     const members = steps.map((member) => callStep(new Steps(member.ledger), member));
-    return (await client.together(members, { ...options, attempt })).map(({ state }) => state);
+    const results = await client.together(members, { ...options, attempt, includeLegs });
+    return includeLegs ? results.map(stepReport) : results.map(({ state }) => state);
   },
   async get_transaction(client, { ledger, transaction_id: id }, options) {
     const found = await client.transactions(ledger).get(id, options);

@@ -53,12 +53,14 @@ type call struct {
 		All             bool
 		Hold            struct{ Timeout int }
 		Attempt         *uint16
+		IncludeLegs     bool             `json:"include_legs"`
 		EffectiveAt     jangbu.Timestamp `json:"effective_at"`
 		Reference, Memo string
 	}
 
-	Steps   []call
-	Attempt *uint16
+	Steps       []call
+	Attempt     *uint16
+	IncludeLegs bool `json:"include_legs"`
 
 	Secret, Key, Randomness string
 	Clock                   []int64
@@ -209,11 +211,17 @@ func (c *call) step(ctx context.Context, orders jangbu.Transactions) (jangbu.Ste
 
 func (c *call) group(ctx context.Context, client *jangbu.Client) (any, error) {
 	var options []jangbu.StepOption
+	if c.IncludeLegs {
+		options = append(options, jangbu.IncludeLegs())
+	}
 	if c.Attempt != nil {
 		options = append(options, jangbu.WithAttempt(*c.Attempt))
 	}
 	steps := mapped(c.Steps, func(member call) jangbu.PreparedStep { return member.prepared() })
 	results, err := client.Together(ctx, steps, options...)
+	if c.IncludeLegs {
+		return mapped(results, stepReport), err
+	}
 	return mapped(results, func(result jangbu.StepResult) any { return result.State }), err
 }
 
@@ -243,6 +251,9 @@ func (c *call) options() []jangbu.StepOption {
 		jangbu.WithReference(c.Body.Reference),
 		jangbu.WithMemo(c.Body.Memo),
 		jangbu.WithEffectiveAt(c.Body.EffectiveAt),
+	}
+	if c.Body.IncludeLegs {
+		options = append(options, jangbu.IncludeLegs())
 	}
 	if c.Body.Attempt != nil {
 		options = append(options, jangbu.WithAttempt(*c.Body.Attempt))

@@ -7,7 +7,6 @@ import java.time.Instant;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.OptionalInt;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
@@ -39,11 +38,11 @@ public final class AsyncClient {
     }
 
     public CompletableFuture<List<StepResult>> together(List<Step> steps) {
-        return start(() -> StepOperations.together(steps, OptionalInt.empty()));
+        return start(() -> StepOperations.together(steps, new StepOptions()));
     }
 
-    public CompletableFuture<List<StepResult>> together(List<Step> steps, int attempt) {
-        return start(() -> StepOperations.together(steps, OptionalInt.of(attempt)));
+    public CompletableFuture<List<StepResult>> together(List<Step> steps, StepOptions options) {
+        return start(() -> StepOperations.together(steps, options));
     }
 
     public CompletableFuture<Created> createAccount(Account account) {

@@ -132,7 +132,7 @@ final class Batch {
         List<BigInteger> ids = parts.stream().flatMap(part -> part.ids().stream()).toList();
         return switch (kind()) {
             case PAYMENTS, HOLDS, CAPTURES_AND_VOIDS, CAPTURES_WITH_SOURCES, REFUNDS ->
-                    StepOperations.post(parts.stream().map(Part::key).toList(), json);
+                    StepOperations.post(parts.stream().flatMap(part -> part.steps().stream()).toList(), json);
             case TRANSFERS -> Writes.post("transfers", ids, json);
             case ACCOUNT_LOOKUPS -> reads.lookup("accounts", Account.class, ids, json);
         };

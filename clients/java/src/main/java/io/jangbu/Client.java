@@ -13,7 +13,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.OptionalInt;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
 import java.util.function.Supplier;
@@ -276,12 +275,12 @@ public final class Client implements AutoCloseable {
      * steps.
      */
     public List<StepResult> together(List<Step> steps) {
-        return call(StepOperations.together(steps, OptionalInt.empty()));
+        return call(StepOperations.together(steps, new StepOptions()));
     }
 
-    /** Has a refused group decided again. {@code attempt} is the refusal's {@code nextAttempt()}. */
-    public List<StepResult> together(List<Step> steps, int attempt) {
-        return call(StepOperations.together(steps, OptionalInt.of(attempt)));
+    /** Books a group with options, which may be {@link StepOptions#attempt} and {@link StepOptions#includeLegs}. */
+    public List<StepResult> together(List<Step> steps, StepOptions options) {
+        return call(StepOperations.together(steps, options));
     }
 
     /** Creates an account, or finds that it exists. */

@@ -57,16 +57,16 @@ record Operation<R, T>(Request<List<R>> request, Function<List<R>, T> result, Pa
      * What a call adds to a batch.
      *
      * @param ids the ids of the transfers or accounts; a step has none
-     * @param json an array element for each id, with commas between them, or the step
-     * @param key the key of a step, and otherwise {@code null}
+     * @param json an array element for each id or step, with commas between them
+     * @param steps a lone step or the steps of a group; empty for other calls
      */
-    record Part(Kind kind, List<BigInteger> ids, String json, Step.Key key) {
+    record Part(Kind kind, List<BigInteger> ids, String json, List<Step.Sent> steps) {
         Part(Kind kind, List<BigInteger> ids, String json) {
-            this(kind, ids, json, null);
+            this(kind, ids, json, List.of());
         }
 
         int eventCount() {
-            return kind.hasSteps() ? 1 : ids.size();
+            return kind.hasSteps() ? steps.size() : ids.size();
         }
     }
 }

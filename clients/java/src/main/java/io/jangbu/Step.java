@@ -9,6 +9,14 @@ public final class Step {
     /** What identifies a step. {@code refundId} is {@code null}, except in a refund. */
     record Key(long ledger, String transactionId, String step, String refundId) {}
 
+    /** What a step's result is checked against. */
+    record Sent(Key key, boolean includeLegs, boolean isLinked) {
+        /** {@code fields} is the step's JSON in the request. */
+        Sent(Key key, Map<String, ?> fields) {
+            this(key, fields.containsKey("include_legs"), fields.containsKey("linked"));
+        }
+    }
+
     final Key key;
     /** The path to which the step is sent if it is alone. */
     final String path;

@@ -10,6 +10,8 @@ import io.jangbu.JangbuException.StepRefused;
 import io.jangbu.Operation.Kind;
 import io.jangbu.Operation.Part;
 import io.jangbu.Step.Key;
+import io.jangbu.Step.Sent;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -38,59 +40,49 @@ final class StepOperations {
 
     /** Returns the operation that sends one step, and a small step perhaps in a batch. */
     static Operation<StepResult, StepResult> alone(Step step) {
-        List<Key> keys = List.of(step.key);
+        List<Sent> sent = List.of(new Sent(step.key, step.body));
         Request<List<StepResult>> request =
-                new Request<>("PUT", step.path, Json.write(step.body), List.of(), json -> results(List.of(json), keys));
-        return new Operation<>(request, results -> outcome(results).get(0), partOf(step), step.isUrgent());
+                new Request<>("PUT", step.path, Json.write(step.body), List.of(), json -> results(List.of(json), sent));
+        return new Operation<>(request, results -> outcome(results).get(0), partOf(step, sent), step.isUrgent());
     }
 
     /** Returns the operation that sends the steps as one group. */
-    static Operation<StepResult, List<StepResult>> together(List<Step> steps, OptionalInt attempt) {
-        String elements = linkedElements(steps, attempt);
-        Request<List<StepResult>> list = post(steps.stream().map(step -> step.key).toList(), elements);
-        Request<List<StepResult>> request = new Request<>(list.method(), list.path(), list.body(), List.of(), json -> {
-            List<StepResult> results = list.parse().apply(json);
-            check(results.size() == 1 || isOneDecision(results), "the results are not those of one group");
-            return results;
-        });
-        return new Operation<>(request, StepOperations::outcome, null, steps.stream().anyMatch(Step::isUrgent));
-    }
-
-    /** Returns the request of a batch. {@code elements} has the JSON of each step, with commas between them. */
-    static Request<List<StepResult>> post(List<Key> keys, String elements) {
-        String body = "{\"steps\":[" + elements + "]}";
-        return new Request<>("POST", Request.STEPS_PATH, body, List.of(), json -> results(json.get("results"), keys));
-    }
-
-    /** Checks a group, and returns the JSON of its steps, with commas between them. */
-    private static String linkedElements(List<Step> steps, OptionalInt attempt) {
+    static Operation<StepResult, List<StepResult>> together(List<Step> steps, StepOptions options) {
         if (steps == null || steps.isEmpty() || steps.size() > STEPS_MAX) {
             throw new InvalidRequest("steps", "must be a list of 1 to " + STEPS_MAX + " steps");
         }
+        options.checkForGroup();
+        List<Sent> sent = new ArrayList<>();
         StringJoiner elements = new StringJoiner(",");
         for (int index = 0; index < steps.size(); index++) {
             if (steps.get(index) == null) {
                 throw new InvalidRequest("steps[" + index + "]", "must not be null");
             }
             Map<String, Object> fields = steps.get(index).toElement();
-            if (attempt.isPresent()) {
-                fields.put("attempt", Records.checkNumber("attempt", attempt.getAsInt(), 16));
-            }
+            options.addTo(fields);
             if (index < steps.size() - 1) {
                 fields.put("linked", true);
             }
+            sent.add(new Sent(steps.get(index).key, fields));
             elements.add(Json.write(fields));
         }
-        return elements.toString();
+        Request<List<StepResult>> request = post(sent, elements.toString());
+        return new Operation<>(request, StepOperations::outcome, null, steps.stream().anyMatch(Step::isUrgent));
+    }
+
+    /** Returns the request of a list of steps. {@code elements} has the JSON of each step, with commas between them. */
+    static Request<List<StepResult>> post(List<Sent> sent, String elements) {
+        String body = "{\"steps\":[" + elements + "]}";
+        return new Request<>("POST", Request.STEPS_PATH, body, List.of(), json -> results(json.get("results"), sent));
     }
 
     /** Returns what a step adds to a batch, or {@code null} if the step is too large for a batch. */
-    private static Part partOf(Step step) {
+    private static Part partOf(Step step, List<Sent> sent) {
         int legsCount = step.items.stream().mapToInt(item -> item.sources().size() + item.splits().size()).sum();
         if (legsCount > Batcher.CALL_EVENTS_MAX) {
             return null;
         }
-        return new Part(kindOf(step.key.step(), step.items), List.of(), Json.write(step.toElement()), step.key);
+        return new Part(kindOf(step.key.step(), step.items), List.of(), Json.write(step.toElement()), sent);
     }
 
     private static Kind kindOf(String step, List<Item> items) {
@@ -106,14 +98,27 @@ final class StepOperations {
         return items.stream().anyMatch(item -> !item.sources().isEmpty());
     }
 
-    /** Returns the results in a response. Throws unless they have the request's keys, in the same order. */
-    private static List<StepResult> results(Object json, List<Key> keys) {
+    /** Returns the results in a response. Throws unless they belong to the sent steps, in the same order. */
+    private static List<StepResult> results(Object json, List<Sent> sent) {
         for (Object result : (List<?>) json) {
             Map<?, ?> fields = (Map<?, ?>) result;
             check(fields.get("status") != null && fields.get("booked") != null, "a result is incomplete");
         }
         List<StepResult> results = Records.listFromJson(StepResult.class, json);
-        check(results.stream().map(StepOperations::keyOf).toList().equals(keys), "the results are of another request");
+        check(results.size() == sent.size(), "the results are of another request");
+        int groupStart = 0;
+        for (int index = 0; index < sent.size(); index++) {
+            Sent step = sent.get(index);
+            StepResult result = results.get(index);
+            check(keyOf(result).equals(step.key()), "the results are of another request");
+            boolean needsLegs = step.includeLegs() && result.booked();
+            check(!needsLegs || !result.legs().isEmpty(), "a result has no legs");
+            if (!step.isLinked()) {
+                List<StepResult> group = results.subList(groupStart, index + 1);
+                check(group.size() == 1 || isOneDecision(group), "the results are not those of one group");
+                groupStart = index + 1;
+            }
+        }
         return results;
     }
 

@@ -1,12 +1,13 @@
 package io.jangbu;
 
+import io.jangbu.JangbuException.InvalidRequest;
 import java.time.Instant;
 import java.util.LinkedHashMap;
 import java.util.Map;
 
 /**
- * The optional fields of a step, for {@link Transactions#with} and {@link Steps#with}. Each method sets a field and
- * returns this object.
+ * The optional fields of a step, for {@link Transactions#with}, {@link Steps#with} and {@code together}. Each method
+ * sets a field and returns this object.
  */
 public final class StepOptions {
     /** The fields that are set, as they are in JSON. */
@@ -17,6 +18,11 @@ public final class StepOptions {
     /** Sets the attempt, which is 1 by default. A refusal's {@code nextAttempt} has a refused step decided again. */
     public StepOptions attempt(int attempt) {
         return set("attempt", Records.checkNumber("attempt", attempt, 16));
+    }
+
+    /** Requests the step's legs in its result, which costs a read on the node. A repeated step may differ in it. */
+    public StepOptions includeLegs() {
+        return set("include_legs", true);
     }
 
     /** Sets the past time at which a payment, a capture or a refund counts in reports. */
@@ -34,6 +40,15 @@ public final class StepOptions {
     public StepOptions memo(String memo) {
         Records.checkText("memo", memo);
         return set("memo", memo);
+    }
+
+    /** Throws unless all options apply to a whole group of linked steps. */
+    void checkForGroup() {
+        for (String name : fields.keySet()) {
+            if (!name.equals("attempt") && !name.equals("include_legs")) {
+                throw new InvalidRequest(name, "belongs to each step: pass it to `Steps.with`");
+            }
+        }
     }
 
     void addTo(Map<String, Object> details) {

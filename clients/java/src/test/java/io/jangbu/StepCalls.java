@@ -13,15 +13,12 @@ import java.util.concurrent.CompletableFuture;
 record StepCalls(Map<String, Object> call) {
     Object make(Client client) {
         if (name().equals("group")) {
-            if (call.get("attempt") instanceof Number attempt) {
-                return states(client.together(members(), attempt.intValue()));
-            }
-            return states(client.together(members()));
+            return groupReport(client.together(members(), options(call)));
         }
         if (name().equals("get_transaction")) {
             return transaction(client.transactions(ledger()).get(id()));
         }
-        Transactions orders = client.transactions(ledger()).with(options());
+        Transactions orders = client.transactions(ledger()).with(options(body()));
         return result(switch (name()) {
             case "pay" -> orders.pay(id(), items());
             case "hold" -> orders.hold(id(), items(), timeout());
@@ -34,15 +31,12 @@ record StepCalls(Map<String, Object> call) {
 
     CompletableFuture<?> start(AsyncClient client) {
         if (name().equals("group")) {
-            if (call.get("attempt") instanceof Number attempt) {
-                return client.together(members(), attempt.intValue()).thenApply(StepCalls::states);
-            }
-            return client.together(members()).thenApply(StepCalls::states);
+            return client.together(members(), options(call)).thenApply(this::groupReport);
         }
         if (name().equals("get_transaction")) {
             return client.transactions(ledger()).get(id()).thenApply(StepCalls::transaction);
         }
-        AsyncTransactions orders = client.transactions(ledger()).with(options());
+        AsyncTransactions orders = client.transactions(ledger()).with(options(body()));
         CompletableFuture<StepResult> started = switch (name()) {
             case "pay" -> orders.pay(id(), items());
             case "hold" -> orders.hold(id(), items(), timeout());
@@ -78,7 +72,7 @@ record StepCalls(Map<String, Object> call) {
     }
 
     private Step build() {
-        Steps steps = new Steps(ledger()).with(options());
+        Steps steps = new Steps(ledger()).with(options(body()));
         return switch (name()) {
             case "pay" -> steps.pay(id(), items());
             case "hold" -> steps.hold(id(), items(), timeout());
@@ -89,7 +83,10 @@ record StepCalls(Map<String, Object> call) {
         };
     }
 
-    private static Object states(List<StepResult> results) {
+    private Object groupReport(List<StepResult> results) {
+        if (call.containsKey("include_legs")) {
+            return results.stream().map(StepCalls::result).toList();
+        }
         return results.stream().map(StepResult::state).toList();
     }
 
@@ -137,11 +134,12 @@ record StepCalls(Map<String, Object> call) {
         return Records.listFromJson(Item.class, items);
     }
 
-    private StepOptions options() {
+    private static StepOptions options(Map<String, Object> fields) {
         StepOptions options = new StepOptions();
-        body().forEach((name, value) -> {
+        fields.forEach((name, value) -> {
             switch (name) {
                 case "attempt" -> options.attempt(((Number) value).intValue());
+                case "include_legs" -> options.includeLegs();
                 case "effective_at" -> options.effectiveAt(Instant.EPOCH.plusNanos(Long.parseLong((String) value)));
                 case "reference" -> options.reference((String) value);
                 case "memo" -> options.memo((String) value);
