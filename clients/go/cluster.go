@@ -7,7 +7,7 @@
 //	cut, silent, or no response of a node     ─► the next node; the request is now in doubt
 //
 // Invariants
-//   - A retry has the same body, byte for byte.
+//   - A retry has the same body, byte for byte, unless a mixed request was divided (mixing.go).
 //   - Every request names the client's cluster, so no node carries one out before that cluster is fixed.
 //   - The doubt of an attempt is reported, whatever the later attempts say.
 
@@ -99,6 +99,7 @@ func (c *cluster) send(ctx context.Context, f *flight) outcome {
 
 		var pause time.Duration
 		if result.err.Kind == ErrOverloaded {
+			f.noteOverload(inDoubt)
 			// Callers that were refused together must not return together.
 			pause = result.err.RetryAfter + rand.N(result.err.RetryAfter)
 		} else {

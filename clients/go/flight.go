@@ -75,6 +75,9 @@ func (f *flight) run(ctx context.Context) {
 	if q.isClosed && result.mayRetry {
 		result.err = unavailable("the client is closed")
 	}
+	if time.Since(f.startedAt) > f.lane.overload.lateAfter {
+		q.notePressureLocked(f.lane)
+	}
 	f.lane.noteOutcome(f, result)
 	offset := 0
 	for _, c := range f.calls {
@@ -104,6 +107,7 @@ func (f *flight) deliverLocked(c *call, result outcome, offset int) {
 		c.end(result)
 		return
 	}
+	f.queue.notePressureLocked(f.lane)
 	f.queue.resendLocked(c)
 }
 
@@ -130,7 +134,7 @@ func (f *flight) leaveLocked(c *call) {
 	c.end(outcome{err: unavailable("no response in time")})
 }
 
-// seal returns the request to send now. From now on the request stays the same.
+// seal returns the request to send now. From now on the request stays the same, unless noteOverload divides it.
 func (f *flight) seal() *request {
 	f.queue.mu.Lock()
 	isFirst := f.sentCount == 0

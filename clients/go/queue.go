@@ -34,6 +34,7 @@ const (
 // batchKind describes the calls that can share a request.
 type batchKind struct {
 	eventsMax int
+	rank      rank
 	request   func(calls []*call) *request
 }
 
@@ -66,6 +67,9 @@ func (l *lane) push(c *call) {
 
 func (l *lane) oldest() *call { return l.waiting.Front().Value.(*call) }
 
+// eventsMax returns the most events of the lane's next batch. The lane must have a kind.
+func (l *lane) eventsMax() int { return l.overload.batchSize(l.kind.eventsMax) }
+
 // noteArrival counts a new call, even if the queue has no room for it.
 func (l *lane) noteArrival(c *call) {
 	if l.waiting.Len() == 0 && len(l.flights) == 0 {
@@ -79,11 +83,15 @@ func (l *lane) noteOutcome(f *flight, result outcome) {
 	if l.class != newWrites {
 		return
 	}
-	servedCount := len(f.calls)
+	own := f.ownCallsLocked()
+	if len(own) == 0 {
+		return
+	}
+	servedCount := len(own)
 	if result.mayRetry {
 		servedCount = 0
 	}
-	l.overload.noteEnd(time.Now(), f.calls[0].calledAt, f.startedAt, servedCount)
+	l.overload.noteEnd(time.Now(), own[0].calledAt, f.startedAt, servedCount)
 }
 
 // shed ends the calls that have waited too long in an overloaded lane.
@@ -110,6 +118,8 @@ type queue struct {
 	due        list.List    // the paused flights that wait for a slot
 	callsCount uint64
 	isClosed   bool
+	// Until pressureEndsAt, the client is under pressure (mixing.go).
+	pressureEndsAt time.Time
 }
 
 func newQueue(cluster *cluster, config *Config) *queue {
@@ -280,10 +290,15 @@ func (q *queue) goesFirstLocked(l *lane) bool {
 func (q *queue) dispatchAmongLocked(isEligible func(*lane) bool) {
 	q.resumeLocked(isEligible)
 	for lane := q.nextLaneLocked(isEligible); lane != nil; lane = q.nextLaneLocked(isEligible) {
-		if calls := q.takeLocked(lane); len(calls) > 0 {
-			started := q.startLocked(lane, calls)
+		var calls []*call
+		for _, sharing := range q.lanesOfRequestLocked(lane) {
+			calls = append(calls, q.takeLocked(sharing)...)
+		}
+		if len(calls) > 0 {
+			leastUrgent := calls[len(calls)-1].lane
+			started := q.startLocked(leastUrgent, calls)
 			q.slots[started] = true
-			lane.flights[started] = true
+			leastUrgent.flights[started] = true
 		}
 	}
 }
@@ -331,7 +346,7 @@ func (q *queue) takeLocked(l *lane) []*call {
 			continue
 		}
 		eventsCount += c.eventsCount()
-		if len(calls) > 0 && (l.kind == nil || eventsCount > l.overload.batchSize(l.kind.eventsMax)) {
+		if len(calls) > 0 && (l.kind == nil || eventsCount > l.eventsMax()) {
 			break
 		}
 		l.waiting.Remove(c.place)

@@ -25,8 +25,8 @@ func (t Transactions) send(ctx context.Context, step PreparedStep) (StepResult, 
 	}
 	key := step.key
 	body := step.body
-	sent := sentStep{key, body.IncludeLegs}
-	op := operation{steps: []sentStep{sent}, transactionID: key.TransactionID, isWrite: true, isUrgent: key.isUrgent()}
+	sent := step.sent()
+	op := operation{steps: []sentStep{sent}, transactionID: key.TransactionID, isWrite: true, isUrgent: step.isUrgent()}
 	op.alone = func() *request {
 		return &request{
 			method:        http.MethodPut,
@@ -36,8 +36,8 @@ func (t Transactions) send(ctx context.Context, step PreparedStep) (StepResult, 
 			parse:         parser(func(received *receivedStep) bool { return received.isOf(sent) }),
 		}
 	}
-	if body.legsCount() <= batchedEventsMax {
-		op.batchKind = batchKindOf(key.Step, &body)
+	op.batchKind = batchKindOf(step)
+	if op.batchKind != nil {
 		op.events = [][]byte{encode(batchedStep{key, body})}
 		op.share = shareStep
 	}
@@ -144,8 +144,6 @@ type stepKey struct {
 	RefundID      string `json:"refund_id,omitzero"`
 }
 
-func (k stepKey) isUrgent() bool { return k.Step == StepCapture || k.Step == StepVoid }
-
 func (k stepKey) check() error {
 	if err := checkName("transaction_id", k.TransactionID); err != nil || k.Step != StepRefund {
 		return err
@@ -223,7 +221,10 @@ func (b *stepBody) legsCount() int {
 type sentStep struct {
 	key         stepKey
 	includeLegs bool
+	isLinked    bool
 }
+
+func (p PreparedStep) sent() sentStep { return sentStep{p.key, p.body.IncludeLegs, p.body.Linked} }
 
 // receivedStep is a step's result, or the problem of a refused step. A problem has the step's status in Reason, and an
 // HTTP status in Status.
@@ -266,8 +267,23 @@ type receivedSteps struct {
 	Results []receivedStep `json:"results"`
 }
 
+// areOf reports whether the results belong to the steps, and whether the results of each group agree.
 func (r receivedSteps) areOf(sent []sentStep) bool {
-	return slices.EqualFunc(r.Results, sent, receivedStep.isOf)
+	if !slices.EqualFunc(r.Results, sent, receivedStep.isOf) {
+		return false
+	}
+	groupStart := 0
+	for index, step := range sent {
+		if step.isLinked {
+			continue
+		}
+		group := receivedSteps{r.Results[groupStart : index+1]}
+		if len(group.Results) > 1 && !isOneDecision(group.results()) {
+			return false
+		}
+		groupStart = index + 1
+	}
+	return true
 }
 
 func (r receivedSteps) results() []StepResult {
@@ -278,33 +294,44 @@ func (r receivedSteps) results() []StepResult {
 	return results
 }
 
-// Steps share a request only with steps that a node treats alike.
+// Steps wait with the steps that a node treats alike.
 var (
-	paymentBatches = newStepBatches()
-	// Holds count against a quota and against the disk's reserve.
-	holdBatches = newStepBatches()
 	// A node admits a request first if it has only voids, and captures without sources.
-	captureAndVoidBatches     = newStepBatches()
-	captureWithSourcesBatches = newStepBatches()
+	captureAndVoidBatches = newStepBatches(rankCapturesAndVoids)
+	otherUrgentBatches    = newStepBatches(rankOtherUrgentSteps)
+	paymentAndHoldBatches = newStepBatches(rankNewSteps)
 	// Refunds read the disk.
-	refundBatches = newStepBatches()
+	refundBatches = newStepBatches(neverMixed)
 )
 
-func newStepBatches() *batchKind { return &batchKind{eventsMax: stepsMax, request: stepBatch} }
+func newStepBatches(rank rank) *batchKind {
+	return &batchKind{eventsMax: stepsMax, rank: rank, request: stepBatch}
+}
 
-func batchKindOf(step Step, body *stepBody) *batchKind {
-	switch step {
-	case StepPay:
-		return paymentBatches
-	case StepHold:
-		return holdBatches
-	case StepRefund:
-		return refundBatches
+// batchKindOf returns the kind of batch for a lone step or a group, or nil if the call is too large for a batch.
+func batchKindOf(steps ...PreparedStep) *batchKind {
+	legsCount := 0
+	for _, step := range steps {
+		legsCount += step.body.legsCount()
 	}
-	if slices.ContainsFunc(body.Items, func(item sentItem) bool { return len(item.Sources) > 0 }) {
-		return captureWithSourcesBatches
+	switch {
+	case max(len(steps), legsCount) > batchedEventsMax:
+		return nil
+	case slices.ContainsFunc(steps, PreparedStep.isRefund):
+		return refundBatches
+	case !slices.ContainsFunc(steps, PreparedStep.isUrgent):
+		return paymentAndHoldBatches
+	case len(steps) > 1 || steps[0].hasSources():
+		return otherUrgentBatches
 	}
 	return captureAndVoidBatches
+}
+
+func (p PreparedStep) isRefund() bool { return p.key.Step == StepRefund }
+func (p PreparedStep) isUrgent() bool { return p.key.Step == StepCapture || p.key.Step == StepVoid }
+
+func (p PreparedStep) hasSources() bool {
+	return slices.ContainsFunc(p.body.Items, func(item sentItem) bool { return len(item.Sources) > 0 })
 }
 
 func stepBatch(calls []*call) *request {

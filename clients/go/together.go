@@ -1,6 +1,6 @@
 // Builds steps, and sends them as a group.
 //
-// Invariant: a group of linked steps is one request, which is never batched or split.
+// Invariant: a group of linked steps is never split between requests.
 
 package jangbu
 
@@ -24,14 +24,15 @@ func (c *Client) Together(ctx context.Context, steps []PreparedStep, options ...
 	if err != nil {
 		return nil, err
 	}
-	op := operation{isWrite: true}
+	op := operation{isWrite: true, isUrgent: slices.ContainsFunc(members, PreparedStep.isUrgent)}
 	for _, member := range members {
-		op.steps = append(op.steps, sentStep{member.key, member.body.IncludeLegs})
+		op.steps = append(op.steps, member.sent())
 		op.events = append(op.events, encode(batchedStep{member.key, member.body}))
-		op.isUrgent = op.isUrgent || member.key.isUrgent()
 	}
-	isOwn := func(received *receivedSteps) bool {
-		return received.areOf(op.steps) && (len(members) == 1 || isOneDecision(received.results()))
+	op.batchKind = batchKindOf(members...)
+	op.share = func(batch any, offset int) (outcome, bool) {
+		own := receivedSteps{batch.(receivedSteps).Results[offset : offset+len(members)]}
+		return outcome{value: own}, !hasResultAtLimit(own)
 	}
 	op.alone = func() *request {
 		return &request{
@@ -39,7 +40,7 @@ func (c *Client) Together(ctx context.Context, steps []PreparedStep, options ...
 			path:    "/v1/transactions",
 			body:    encodeList("steps", op.events),
 			isGroup: true,
-			parse:   parser(isOwn),
+			parse:   parser(func(received *receivedSteps) bool { return received.areOf(op.steps) }),
 		}
 	}
 	received, err := do[receivedSteps](ctx, c.queue, op)

@@ -12,7 +12,7 @@
 // A read first makes one short attempt at a read endpoint, if there is any. That attempt and its error don't count.
 //
 // Invariants
-// * A retry has the same ids and the same content, byte for byte.
+// * A retry has the same ids and the same content, byte for byte, unless the queue has divided a mixed request.
 // * Every request names the client's cluster, so no node carries one out before that cluster is fixed.
 // * The doubt of an attempt is reported, whatever the later ones say.
 //
@@ -66,6 +66,8 @@ interface SendOptions {
   timeoutMs: number;
   signal: AbortSignal;
   isBatch: boolean;
+  /** Reports a refusal for overload. `inDoubt` tells whether an earlier attempt may have been applied. */
+  onOverload: (inDoubt: boolean) => void;
   /** Waits before a retry, perhaps longer than asked, but only until `signal` is aborted. */
   pause: (milliseconds: number, signal: AbortSignal) => Promise<void>;
 }
@@ -186,7 +188,7 @@ export class Cluster {
    * `inDoubt` tells whether a failed attempt may have been carried out.
    */
   async send(payload: Sendable, options: SendOptions): Promise<Outcome & { inDoubt: boolean }> {
-    const { endsAt, timeoutMs, signal, isBatch, pause } = options;
+    const { endsAt, timeoutMs, signal, isBatch, onOverload, pause } = options;
     const { waitMs = 0 } = payload.request;
     const sending: Sending = { payload, timeoutMs, signal, exchangeCount: 0 };
 
@@ -218,6 +220,7 @@ export class Cluster {
         // One call's repeated id can reach this limit of the tenant for the whole batch.
         // With a final status, the queue sends the calls again singly.
         if (isBatch && outcome.limit === "tenant_lookups") return { error, status: 429, inDoubt };
+        onOverload(inDoubt);
         // Callers that were refused together must not return together.
         pauseMs = error.retryAfterMs * (1 + Math.random());
       } else {

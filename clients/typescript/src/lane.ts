@@ -47,6 +47,20 @@ export class Lane {
     return this.batchKind && this.overload.hasShrunk ? 1 : this.#flightsMax;
   }
 
+  /** The most events of the lane's next batch. */
+  get eventsMax(): number {
+    return this.overload.batchSize(this.batchKind?.eventsMax ?? 1);
+  }
+
+  /** The position of the lane's calls in a mixed request, or 0 if they never join one. */
+  get rank(): number {
+    return this.batchKind?.rank ?? 0;
+  }
+
+  get isMixable(): boolean {
+    return this.rank > 0;
+  }
+
   get isUrgent(): boolean {
     return this.callClass === CallClass.URGENT_WRITES;
   }
@@ -78,9 +92,11 @@ export class Lane {
   /** Counts the end of a flight. A flight that has run out of attempts or time has served no call. */
   noteOutcome(flight: Flight, calls: Call[], { error, status }: Outcome): void {
     if (this.callClass !== CallClass.NEW_WRITES) return;
+    const own = calls.filter((call) => call.lane === this);
+    if (own.length === 0) return;
     const isFinal = !error || status !== undefined;
     const isServed = isFinal && !(error instanceof Overloaded);
-    this.overload.noteEnd(performance.now(), calls[0].calledAt, flight.startedAt, isServed ? calls.length : 0);
+    this.overload.noteEnd(performance.now(), own[0].calledAt, flight.startedAt, isServed ? own.length : 0);
   }
 }
 
@@ -114,7 +130,7 @@ export interface Flight {
   /** The calls that still wait for the response. */
   readonly calls: Set<Call>;
   readonly abort: AbortController;
-  /** The lane of the calls. A long poll doesn't count towards its lane's limit. */
+  /** The least urgent lane of the calls. A long poll doesn't count towards its lane's limit. */
   readonly lane: Lane;
   readonly isBatch: boolean;
   readonly startedAt: number;

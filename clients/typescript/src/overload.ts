@@ -27,8 +27,8 @@ const WAIT_DIVISOR = 10;
 
 /** All times are milliseconds on the clock of `performance.now`. */
 export class OverloadDetector {
-  // The least length of a round, and the time after which a call is late and a request is slow.
-  readonly #lateAfterMs: number;
+  /** The least length of a round, and the time after which a call is late and a request is slow. */
+  readonly lateAfterMs: number;
   // Whether even the last request that ended in time took more than a third of `lateAfterMs`.
   #wasStrained = false;
   // In how many rounds in a row the lane has fallen behind.
@@ -48,7 +48,7 @@ export class OverloadDetector {
   #hasShed = false;
 
   constructor(attemptTimeoutMs: number) {
-    this.#lateAfterMs = Math.max(LATE_AFTER_MS_MIN, attemptTimeoutMs / 4);
+    this.lateAfterMs = Math.max(LATE_AFTER_MS_MIN, attemptTimeoutMs / 4);
   }
 
   reset(now: number): void {
@@ -67,13 +67,13 @@ export class OverloadDetector {
   /** Records the end of a request that left its lane at `sentAt`, and whose oldest call was made at `calledAt`. */
   noteEnd(now: number, calledAt: number, sentAt: number, servedCount: number): void {
     const tookMs = now - sentAt;
-    if (now - calledAt <= this.#lateAfterMs) {
-      this.#wasStrained = tookMs > this.#lateAfterMs / 3;
+    if (now - calledAt <= this.lateAfterMs) {
+      this.#wasStrained = tookMs > this.lateAfterMs / 3;
       this.reset(now);
       return;
     }
     this.#servedCount += servedCount;
-    if (now - this.#startedAt >= this.#lateAfterMs) {
+    if (now - this.#startedAt >= this.lateAfterMs) {
       // Shedding goes on until the queue is short, or the backlog would outlast the overload.
       const isBehind = this.#hasShed || this.#arrivedCount > ARRIVALS_PER_SERVED_MAX * this.#servedCount;
       this.#roundsBehind = isBehind ? this.#roundsBehind + 1 : 0;
@@ -89,12 +89,12 @@ export class OverloadDetector {
     // A single round may be a failover, but only an overload slows requests down before they are late.
     const isOverloaded = this.#roundsBehind > 1 || (this.#roundsBehind === 1 && this.#wasStrained);
     // If requests are fast, the limit is the distance or the client, and small batches would only lower the rate.
-    const isSlow = tookMs > this.#lateAfterMs;
+    const isSlow = tookMs > this.lateAfterMs;
     if (!isOverloaded || !isSlow) {
       this.#halvings = Math.max(0, this.#halvings - 1);
     } else if (this.#halvings < HALVINGS_SMALL) {
       this.#halvings = HALVINGS_SMALL;
-    } else if (tookMs > 2 * this.#lateAfterMs) {
+    } else if (tookMs > 2 * this.lateAfterMs) {
       this.#halvings = Math.min(HALVINGS_MAX, this.#halvings + 1);
     }
   }

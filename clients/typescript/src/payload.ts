@@ -39,7 +39,12 @@ export class Payload<Call extends CarriedCall> {
     return true;
   }
 
-  /** Returns the body to send now. From now on it stays the same. */
+  /** Makes the request unsent again, so that calls can be withdrawn. Each call must have recorded its doubt. */
+  reopen(): void {
+    this.#sentCount = 0;
+  }
+
+  /** Returns the body to send now. It stays the same until `reopen`. */
   seal(): string | undefined {
     if (this.#withdrawn.size > 0) {
       this.calls = this.calls.filter((call) => !this.#withdrawn.has(call));

@@ -8,6 +8,9 @@
 // A call is sent at once if the bounds allow it. A request that pauses before a retry gives up its slot, and takes the
 // next free one afterwards.
 //
+// A mixed request has the waiting steps of several lanes, and counts towards the limit of the least urgent lane. The
+// lanes themselves stay separate, so captures keep their own slots and are never shed. clients/README.md has the rules.
+//
 // Invariants
 // * A call's result is what it would have been alone, and its events stay together in one request.
 // * A call ends by its own deadline or signal. If it ends before its request has had a connection, it is not sent.
@@ -57,6 +60,8 @@ export class Queue {
   readonly #calls = new Set<Call>();
   // The calls of each abort signal. One listener serves them all, because Node.js warns of more than ten.
   readonly #bySignal = new Map<AbortSignal, Set<Call>>();
+  // Until this time the client is under pressure, and starts no mixed request.
+  #pressureEndsAt = 0;
   #callCount = 0;
   #isClosed = false;
 
@@ -203,9 +208,40 @@ export class Queue {
 
       const lane = this.#nextLane(isEligible);
       if (!lane) return;
-      const calls = this.#take(lane);
-      if (calls.length > 0) void this.#send(calls, lane, { takesSlot: true });
+      const calls = this.#lanesOfRequest(lane).flatMap((sharing) => this.#take(sharing));
+      const leastUrgent = calls.at(-1)?.lane;
+      if (leastUrgent) void this.#send(calls, leastUrgent, { takesSlot: true });
     }
+  }
+
+  /** Returns the lanes that share the next request of a ready lane, the most urgent lane first. */
+  #lanesOfRequest(ready: Lane): Lane[] {
+    if (!ready.isMixable || performance.now() < this.#pressureEndsAt) return [ready];
+    const lanes = this.#lanes.filter((lane) => lane.isMixable && lane.waiting.size > 0);
+    lanes.sort((a, b) => a.rank - b.rank);
+    const leastUrgent = lanes[lanes.length - 1];
+    return this.#hasRoom(leastUrgent) && fitInBatch(lanes, leastUrgent.eventsMax) ? lanes : [ready];
+  }
+
+  /** Suspends mixed requests, because a request of this lane was refused or late. */
+  #notePressure(lane: Lane): void {
+    if (lane.isMixable) this.#pressureEndsAt = performance.now() + this.#settings.attemptTimeoutMs;
+  }
+
+  /** Records a node's refusal, and returns a mixed request's more urgent calls to their own lanes. */
+  #noteOverload(flight: Flight, payload: Payload<Call>, inDoubt: boolean): void {
+    this.#notePressure(flight.lane);
+    const urgentCalls = [...flight.calls].filter((call) => call.lane !== flight.lane);
+    if (urgentCalls.length === 0 || flight.abort.signal.aborted) return;
+
+    for (const call of flight.calls) call.inDoubt ||= inDoubt;
+    this.#requeue(flight, urgentCalls);
+    payload.reopen();
+    for (const call of payload.calls) {
+      if (!flight.calls.has(call)) payload.withdraw(call);
+    }
+    if (flight.calls.size === 0) flight.abort.abort();
+    this.#dispatch();
   }
 
   /** Returns the flight that has been due for the longest time and may start, if there is any. */
@@ -243,7 +279,7 @@ export class Queue {
       }
       if (lane.batchKind) {
         eventCount += batchingOf(call).events.length;
-        if (calls.length > 0 && eventCount > lane.overload.batchSize(lane.batchKind.eventsMax)) break;
+        if (calls.length > 0 && eventCount > lane.eventsMax) break;
       } else if (calls.length === 1) {
         break;
       }
@@ -278,7 +314,7 @@ export class Queue {
       await runInContext(() => this.#exchange(calls, flight));
     } catch (cause) {
       const error = new Unavailable(`the client failed: ${String(cause)}`, { cause });
-      for (const call of calls) {
+      for (const call of flight.calls) {
         call.inDoubt = true;
         if (this.#calls.has(call)) this.#end(call, { error });
       }
@@ -299,8 +335,10 @@ export class Queue {
     const { endsAt, timeoutMs } = calls.reduce((latest, call) => (call.endsAt > latest.endsAt ? call : latest));
     const { signal } = flight.abort;
     const pause = this.#pause.bind(this, flight);
-    const outcome = await this.#cluster.send(payload, { endsAt, timeoutMs, signal, isBatch, pause });
-    for (const call of calls) call.inDoubt ||= outcome.inDoubt;
+    const onOverload = this.#noteOverload.bind(this, flight, payload);
+    const outcome = await this.#cluster.send(payload, { endsAt, timeoutMs, signal, isBatch, onOverload, pause });
+    for (const call of flight.calls) call.inDoubt ||= outcome.inDoubt;
+    if (performance.now() - flight.startedAt > lane.overload.lateAfterMs) this.#notePressure(lane);
     lane.noteOutcome(flight, payload.calls, outcome);
 
     if (isBatch && outcome.status !== undefined && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
@@ -312,14 +350,15 @@ export class Queue {
     for (const call of payload.calls) {
       const own = isBatch && !outcome.error ? batchingOf(call).share(outcome.value, offset) : outcome;
       if (own !== SEND_ALONE && flight.calls.has(call)) {
-        flight.calls.delete(call);
         this.#end(call, own);
+        flight.calls.delete(call);
       }
       if (isBatch) offset += batchingOf(call).events.length;
     }
-    if (flight.calls.size > 0) this.#requeueSingly(flight);
+    const resent = [...flight.calls];
+    if (resent.length > 0) this.#requeueSingly(flight);
     // A call that left while the response arrived isn't sent again.
-    if (signal.aborted) flight.calls.forEach((call) => this.#leave(call));
+    if (signal.aborted) resent.forEach((call) => this.#leave(call));
   }
 
   /** Gives up a flight's slot. Resolves when the time has passed and the flight has a slot again, or on an abort. */
@@ -355,12 +394,21 @@ export class Queue {
 
   /** Queues the remaining calls of a batch again, in a lane that sends them singly and never sheds them. */
   #requeueSingly(flight: Flight): void {
-    const lane = flight.lane.isUrgent ? this.#laneOf(CallClass.URGENT_WRITES, undefined) : this.#resent;
+    this.#notePressure(flight.lane);
     for (const call of flight.calls) {
-      call.lane = lane;
+      call.lane = call.lane.isUrgent ? this.#laneOf(CallClass.URGENT_WRITES, undefined) : this.#resent;
+    }
+    this.#requeue(flight, [...flight.calls]);
+  }
+
+  /** Moves calls from their flight to their lanes. */
+  #requeue(flight: Flight, calls: Call[]): void {
+    for (const call of calls) {
+      flight.calls.delete(call);
       call.flight = undefined;
     }
-    lane.merge(flight.calls);
+    const lanes = new Set(calls.map((call) => call.lane));
+    for (const lane of lanes) lane.merge(calls.filter((call) => call.lane === lane));
   }
 
   /** Ends a call whose deadline has passed, whose signal is aborted, or whose client is closed. */
@@ -445,7 +493,18 @@ function batchingOf({ batching }: Call): Batching {
   return batching;
 }
 
-/** Returns the request for a batch of calls, which are all of one kind. */
+function fitInBatch(lanes: Lane[], eventsMax: number): boolean {
+  let eventCount = 0;
+  for (const lane of lanes) {
+    for (const call of lane.waiting) {
+      eventCount += batchingOf(call).events.length;
+      if (eventCount > eventsMax) return false;
+    }
+  }
+  return true;
+}
+
+/** Returns the request for a batch of calls. The kinds in a mixed request all build the same request. */
 function batchRequest(calls: Call[]): Request {
   const events = calls.flatMap((call) => batchingOf(call).events);
   return batchingOf(calls[0]).kind.request(events);

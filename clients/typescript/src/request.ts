@@ -29,10 +29,12 @@ export const SEND_ALONE = Symbol("send alone");
 /** One call's part of the result of a batch. */
 export type Share<Value> = Outcome<Value> | typeof SEND_ALONE;
 
-/** A kind of batch. All calls that can share a request name the same object. */
+/** A kind of batch. Calls can share a request if they name the same object, or kinds that have a rank. */
 export interface BatchKind<Event = unknown, Result = unknown> {
   /** The most events of a batch. */
   eventsMax: number;
+  /** The position of the calls in a mixed request, from 1. Calls without a rank never join such a request. */
+  rank?: number;
   /** Returns the request of a batch. */
   request(events: Event[]): Request<Result>;
 }

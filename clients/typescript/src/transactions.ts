@@ -3,7 +3,7 @@
 // Invariants
 // * A result counts only if it has the key of the step that was sent: its ledger, transaction id, kind and refund id.
 // * A step has only the `attempt` that the caller has given.
-// * A group of linked steps is one request, which is never batched or split.
+// * A group of linked steps is never split between requests.
 
 import { Absent } from "./cluster.ts";
 import { AlreadyBooked, HoldEnded, InvalidRequest, NotAllowed, StepRefused } from "./errors.ts";
@@ -13,9 +13,9 @@ import type {
 } from "./options.ts";
 import { BATCHED_EVENTS_MAX } from "./queue.ts";
 import type { ALL } from "./records.ts";
-import { type BatchKind, type NewCall, type Request, SEND_ALONE, type Share } from "./request.ts";
+import { type BatchKind, type Batching, type NewCall, type Request, SEND_ALONE, type Share } from "./request.ts";
 import { AT_LIMIT, Status } from "./schema.ts";
-import { Step, type StepKey, type StepKind, Steps, checkedOptions } from "./steps.ts";
+import { Step, type StepKey, Steps, checkedOptions } from "./steps.ts";
 import { stringifiable } from "./stringify.ts";
 import type { BookedStep, Transaction } from "./types.ts";
 
@@ -49,13 +49,11 @@ const ENDED = new Map([["voided", Status.TRANSACTION_VOIDED], ["expired", Status
 // With these statuses, all steps of a group have legs.
 const BOOKED = [Status.CREATED, Status.EXISTS, Status.EXISTS_WITH_DIFFERENT_BODY];
 
-// Steps share a request only with steps that a node treats alike.
-const PAYMENT_BATCHES = newStepBatches();
-// Holds count against a quota and against the disk's reserve.
-const HOLD_BATCHES = newStepBatches();
+// Steps wait with the steps that a node treats alike.
 // A node admits a request first if it has only voids, and captures without sources.
-const CAPTURE_AND_VOID_BATCHES = newStepBatches();
-const CAPTURE_WITH_SOURCES_BATCHES = newStepBatches();
+const CAPTURE_AND_VOID_BATCHES = newStepBatches({ rank: 1 });
+const OTHER_URGENT_BATCHES = newStepBatches({ rank: 2 });
+const PAYMENT_AND_HOLD_BATCHES = newStepBatches({ rank: 3 });
 // Refunds read the disk.
 const REFUND_BATCHES = newStepBatches();
 
@@ -153,12 +151,8 @@ export class Transactions {
     const parse = (result: unknown) => checkedResult(result, sent);
     const isUrgent = resolvesHold(key);
     const request: Request<StepResult> = { method: "PUT", path, transactionId, isStep: true, body, parse };
-    const call: NewCall<StepResult, SentStep, StepResult[]> = { request, isUrgent };
-    const { items = [] } = body;
-    if (legsCount(items) <= BATCHED_EVENTS_MAX) {
-      call.batching = { kind: batchKindOf(key.step, items), events: [sent], share };
-    }
-    const result = await this.#submit(call, { timeoutMs, signal });
+    const batching = batchingOf([sent], ([result]) => result);
+    const result = await this.#submit({ request, isUrgent, batching }, { timeoutMs, signal });
     checkOutcome([result]);
     return result;
   }
@@ -176,14 +170,9 @@ export async function together(submit: Submit, steps: unknown, options: AttemptO
     return { ...step.key, ...step.body, ...callFields(attempt, includeLegs), ...link };
   });
 
-  const list = stepBatch(members);
-  const parse = (response: unknown) => {
-    const parsed = list.parse(response);
-    if (parsed.length > 1 && !isOneDecision(parsed)) throw new TypeError("the results are not those of one group");
-    return parsed;
-  };
-  const request = { ...list, isGroup: true, parse };
-  const results = await submit({ request, isUrgent: members.some(resolvesHold) }, callOptions);
+  const request = { ...stepBatch(members), isGroup: true };
+  const batching = batchingOf(members, (own) => own);
+  const results = await submit({ request, isUrgent: members.some(resolvesHold), batching }, callOptions);
   checkOutcome(results);
   return results;
 }
@@ -257,16 +246,29 @@ function checkedResult(result: unknown, sent: SentStep): StepResult {
   return { ledger, transactionId, step, refundId, status, booked, state, items, amounts, legs, refusal };
 }
 
-function newStepBatches(): StepBatches {
-  return { eventsMax: STEPS_MAX, request: stepBatch };
+function newStepBatches({ rank }: { rank?: number } = {}): StepBatches {
+  return { eventsMax: STEPS_MAX, rank, request: stepBatch };
 }
 
-function batchKindOf(step: StepKind, items: ItemJson[]): StepBatches {
-  if (step === "pay") return PAYMENT_BATCHES;
-  if (step === "hold") return HOLD_BATCHES;
-  if (step === "refund") return REFUND_BATCHES;
-  const hasSources = items.some(({ sources = [] }) => sources.length > 0);
-  return hasSources ? CAPTURE_WITH_SOURCES_BATCHES : CAPTURE_AND_VOID_BATCHES;
+/** Describes how a lone step or a group joins a batch, unless it is too large. `valueOf` gets the call's results. */
+function batchingOf<Value>(
+  steps: SentStep[], valueOf: (own: StepResult[]) => Value,
+): Batching<Value, SentStep, StepResult[]> | undefined {
+  const legsTotal = steps.reduce((count, { items = [] }) => count + legsCount(items), 0);
+  if (Math.max(steps.length, legsTotal) > BATCHED_EVENTS_MAX) return undefined;
+  const share = (results: StepResult[], offset: number): Share<Value> => {
+    const own = results.slice(offset, offset + steps.length);
+    // The other steps may have taken room at a limit that they didn't use.
+    return AT_LIMIT.includes(own[0].status) ? SEND_ALONE : { value: valueOf(own) };
+  };
+  return { kind: batchKindOf(steps), events: steps, share };
+}
+
+function batchKindOf(steps: SentStep[]): StepBatches {
+  if (steps.some(({ step }) => step === "refund")) return REFUND_BATCHES;
+  if (!steps.some(resolvesHold)) return PAYMENT_AND_HOLD_BATCHES;
+  const hasSources = steps[0].items?.some(({ sources = [] }) => sources.length > 0);
+  return steps.length > 1 || hasSources ? OTHER_URGENT_BATCHES : CAPTURE_AND_VOID_BATCHES;
 }
 
 /** Returns the request for a batch of steps, each of which has its key. */
@@ -274,15 +276,22 @@ function stepBatch(steps: SentStep[]): Request<StepResult[]> {
   const parse = (response: unknown) => {
     const { results } = response as { results: unknown[] };
     if (results.length !== steps.length) throw new TypeError("the results are of another request");
-    return results.map((result, index) => checkedResult(result, steps[index]));
+    const checked = results.map((result, index) => checkedResult(result, steps[index]));
+    checkGroups(checked, steps);
+    return checked;
   };
   return { method: "POST", path: "/v1/transactions", body: { steps }, parse };
 }
 
-/** Picks a step's result from its batch. The other steps may have taken room at a limit that they didn't use. */
-function share(results: StepResult[], offset: number): Share<StepResult> {
-  const result = results[offset];
-  return AT_LIMIT.includes(result.status) ? SEND_ALONE : { value: result };
+/** Throws unless the results of each group of linked steps agree. */
+function checkGroups(results: StepResult[], steps: SentStep[]): void {
+  let groupStart = 0;
+  for (const [index, step] of steps.entries()) {
+    if (step.linked) continue;
+    const group = results.slice(groupStart, index + 1);
+    if (group.length > 1 && !isOneDecision(group)) throw new TypeError("the results are not those of one group");
+    groupStart = index + 1;
+  }
 }
 
 function legsCount(items: ItemJson[]): number {

@@ -22,8 +22,12 @@ import java.util.stream.Collectors;
 final class Batch {
     /** When the calls left their lane, on the clock of {@link Threads#now}. */
     final double startedAt = Threads.now();
+    /** Whether the request started with several calls. */
+    final boolean isShared;
+    /** The least urgent lane of the calls. */
     private final Lane lane;
-    private final List<Call<?, ?>> calls;
+    /** Only the request's thread replaces this list, and it holds the batcher's lock meanwhile. */
+    private List<Call<?, ?>> calls;
     private final Retries retries;
     /** How often the application's hook was called. Only the request's thread uses this count. */
     private int observedCount;
@@ -42,7 +46,8 @@ final class Batch {
         this.calls = calls;
         this.retries = retries;
         this.batcher = batcher;
-        lane = calls.get(0).lane;
+        isShared = calls.size() > 1;
+        lane = calls.get(calls.size() - 1).lane;
         carried = calls;
     }
 
@@ -100,6 +105,26 @@ final class Batch {
         }
     }
 
+    void noteOverload() {
+        batcher.noteOverload(this);
+    }
+
+    /** Removes and returns the calls of more urgent lanes. The other calls get a new request. Needs the lock. */
+    List<Call<?, ?>> unmix() {
+        List<Call<?, ?>> urgentCalls = calls.stream().filter(call -> call.lane != lane).toList();
+        if (urgentCalls.isEmpty()) {
+            return urgentCalls;
+        }
+        for (Call<?, ?> call : calls) {
+            call.inDoubt |= retries.inDoubt;
+        }
+        calls = calls.stream().filter(call -> call.lane == lane).toList();
+        carried = calls;
+        request = null;
+        sentCount = 0;
+        return urgentCalls;
+    }
+
     /** Returns whether the request was sent, and so may be sent again with the events of a call that ends now. */
     boolean isSent() {
         synchronized (batcher) {
@@ -117,7 +142,7 @@ final class Batch {
     /** Returns the request of the carried calls. A single call is sent as if unbatched. */
     private Request<? extends List<?>> request() {
         synchronized (batcher) {
-            if (request == null && calls.size() == 1) {
+            if (request == null && !isShared) {
                 request = calls.get(0).operation.request();
             } else if (request == null) {
                 request = joined(batcher.reads);
@@ -131,7 +156,7 @@ final class Batch {
         String json = parts.stream().map(Part::json).collect(Collectors.joining(","));
         List<BigInteger> ids = parts.stream().flatMap(part -> part.ids().stream()).toList();
         return switch (kind()) {
-            case PAYMENTS, HOLDS, CAPTURES_AND_VOIDS, CAPTURES_WITH_SOURCES, REFUNDS ->
+            case CAPTURES_AND_VOIDS, OTHER_URGENT_STEPS, PAYMENTS_AND_HOLDS, REFUNDS ->
                     StepOperations.post(parts.stream().flatMap(part -> part.steps().stream()).toList(), json);
             case TRANSFERS -> Writes.post("transfers", ids, json);
             case ACCOUNT_LOOKUPS -> reads.lookup("accounts", Account.class, ids, json);
@@ -144,7 +169,7 @@ final class Batch {
      */
     Map<Call<?, ?>, List<?>> divide(List<?> records) {
         Map<Call<?, ?>, List<?>> own = new HashMap<>();
-        if (calls.size() == 1) {
+        if (!isShared) {
             own.put(calls.get(0), records);
         } else if (kind() != Kind.ACCOUNT_LOOKUPS) {
             int from = 0;

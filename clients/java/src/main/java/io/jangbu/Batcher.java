@@ -7,6 +7,7 @@ import io.jangbu.Operation.Kind;
 import io.jangbu.Operation.Part;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -29,6 +30,9 @@ import java.util.function.Predicate;
  * Each {@link CallClass} has lanes of its own. A free connection goes first to urgent writes, and then to the oldest
  * call. A request that pauses before a retry has no thread and no connection. When it is due, it goes before the
  * waiting calls of the same priority.
+ *
+ * <p>A mixed request has the waiting steps of several lanes, and counts towards the limit of the least urgent lane. The
+ * lanes themselves stay separate, so captures keep their own limit and are never shed. clients/README.md has the rules.
  *
  * <p>Invariants
  * <ul>
@@ -58,6 +62,8 @@ final class Batcher {
     private final ReadEndpoints readEndpoints;
     final Settings settings;
     final Reads reads;
+    /** Until this time of {@link Threads#now} the client is under pressure, and starts no mixed request. */
+    private double pressureEndsAt = Threads.now();
     private long callCount;
     private boolean isClosed;
 
@@ -149,8 +155,14 @@ final class Batcher {
     private void end(Call<?, ?> call, Throwable error) {
         call.outcome.completeExceptionally(error);
         call.lane.waiting.remove(call);
-        if (call.batch != null && call.batch.calls().stream().allMatch(each -> each.outcome.isDone())) {
-            call.batch.retries().abandoned.complete(null);
+        if (call.batch != null) {
+            abandonIfUnneeded(call.batch);
+        }
+    }
+
+    private static void abandonIfUnneeded(Batch batch) {
+        if (batch.calls().stream().allMatch(call -> call.outcome.isDone())) {
+            batch.retries().abandoned.complete(null);
         }
     }
 
@@ -223,8 +235,45 @@ final class Batcher {
             if (lane == null) {
                 return;
             }
-            start(lane.take());
+            List<Call<?, ?>> calls = new ArrayList<>();
+            for (Lane sharing : lanesOfRequest(lane)) {
+                calls.addAll(sharing.take());
+            }
+            start(calls);
         }
+    }
+
+    /** Returns the lanes that share the next request of a ready lane, the most urgent lane first. */
+    private List<Lane> lanesOfRequest(Lane ready) {
+        if (!ready.isMixable() || Threads.now() < pressureEndsAt) {
+            return List.of(ready);
+        }
+        List<Lane> lanes = pooled.stream()
+                .filter(lane -> lane.isMixable() && !lane.waiting.isEmpty())
+                .sorted(Comparator.comparing(lane -> lane.kind))
+                .toList();
+        Lane leastUrgent = lanes.get(lanes.size() - 1);
+        return leastUrgent.hasRoom() && leastUrgent.fitsInBatch(lanes) ? lanes : List.of(ready);
+    }
+
+    /** Suspends mixed requests, because a request of this lane was refused or late. */
+    private void notePressure(Lane lane) {
+        if (lane.isMixable()) {
+            pressureEndsAt = Threads.now() + settings.attemptTimeout().toMillis();
+        }
+    }
+
+    /** Records a node's refusal, and returns a mixed request's more urgent calls to their own lanes. */
+    synchronized void noteOverload(Batch batch) {
+        notePressure(batch.lane());
+        for (Call<?, ?> call : batch.unmix()) {
+            if (!call.outcome.isDone()) {
+                call.batch = null;
+                call.lane.waiting.add(call);
+            }
+        }
+        abandonIfUnneeded(batch);
+        dispatch();
     }
 
     /** Returns the request that has been due for the longest time and may start, or {@code null}. */
@@ -274,8 +323,7 @@ final class Batcher {
     private boolean execute(Batch batch) {
         unpause(batch);
         // A request with several calls must appear in none of their callers' traces.
-        boolean isShared = batch.calls().size() > 1;
-        Executor context = isShared ? settings.context().withoutCaller() : batch.calls().get(0).context;
+        Executor context = batch.isShared ? settings.context().withoutCaller() : batch.calls().get(0).context;
         try {
             Threads.POOL.execute(() -> context.execute(() -> run(batch)));
         } catch (OutOfMemoryError noThread) {
@@ -294,10 +342,9 @@ final class Batcher {
         try {
             Map<Call<?, ?>, List<?>> records = batch.divide(batch.send());
             noteEnd(batch, true);
-            boolean isShared = batch.calls().size() > 1;
             // A call that a limit refused is sent again singly: the others may have taken room that they didn't use.
             Predicate<Call<?, ?>> isResent =
-                    call -> isShared && records.containsKey(call) && Call.isNotAdmitted(records.get(call));
+                    call -> batch.isShared && records.containsKey(call) && Call.isNotAdmitted(records.get(call));
             finish(batch, isResent);
             for (Call<?, ?> call : batch.calls()) {
                 if (records.containsKey(call) && !isResent.test(call)) {
@@ -322,7 +369,7 @@ final class Batcher {
      * first, or if all of its calls end.
      */
     private synchronized void pause(Batch batch) {
-        if (batch.calls().size() == 1) {
+        if (!batch.isShared) {
             // The cause may be this call's own, so the call stops counting towards its lane's limit.
             batch.lane().inFlight.remove(batch);
         }
@@ -376,7 +423,7 @@ final class Batcher {
         Failed failed = batch.retries().lastFailure;
         boolean isFinal = failed.why == Failed.Why.CONTENT || failed.why == Failed.Why.CALLER;
         noteEnd(batch, isFinal && !(failed.error instanceof Overloaded));
-        boolean isSplit = failed.why == Failed.Why.CONTENT && batch.calls().size() > 1;
+        boolean isSplit = failed.why == Failed.Why.CONTENT && batch.isShared;
         finish(batch, call -> isSplit);
         if (!isSplit) {
             batch.calls().forEach(call -> call.fail(failed.error));
@@ -385,7 +432,10 @@ final class Batcher {
 
     /** Counts the end of a request. A request that has run out of attempts or time has served no call. */
     private synchronized void noteEnd(Batch batch, boolean isServed) {
-        batch.lane().noteEnd(batch, isServed ? batch.carried().size() : 0);
+        batch.lane().noteEnd(batch, isServed);
+        if (Threads.now() - batch.startedAt > batch.lane().overload.lateAfterMs) {
+            notePressure(batch.lane());
+        }
     }
 
     /** Frees the request's connection. The calls for which {@code isResent} holds wait again, to be sent singly. */
@@ -395,6 +445,7 @@ final class Batcher {
         for (Call<?, ?> call : batch.calls()) {
             call.inDoubt |= batch.retries().inDoubt;
             if (isResent.test(call) && !call.outcome.isDone()) {
+                notePressure(batch.lane());
                 call.batch = null;
                 call.lane = call.operation.isUrgent() ? laneOf(CallClass.URGENT_WRITES, null) : resent;
                 call.lane.waiting.add(call);

@@ -40,6 +40,29 @@ final class Lane {
         return callClass == CallClass.URGENT_WRITES;
     }
 
+    boolean isMixable() {
+        return kind != null && kind.isMixable();
+    }
+
+    /** Returns the most events of the lane's next batch. The lane must have a kind. */
+    int eventsMax() {
+        return overload.batchSize(kind.hasSteps() ? StepOperations.STEPS_MAX : BATCH_EVENTS_MAX);
+    }
+
+    /** Returns whether the waiting calls of all these lanes fit in this lane's next batch. */
+    boolean fitsInBatch(List<Lane> lanes) {
+        int roomCount = eventsMax();
+        for (Lane lane : lanes) {
+            for (Call<?, ?> call : lane.waiting) {
+                roomCount -= call.operation.part().eventCount();
+                if (roomCount < 0) {
+                    return false;
+                }
+            }
+        }
+        return true;
+    }
+
     /** Returns whether the lane's own limit allows another request. Small batches go one at a time. */
     boolean hasRoom() {
         if (kind != null && overload.hasShrunk()) {
@@ -57,9 +80,10 @@ final class Lane {
     }
 
     /** Counts the end of one of the lane's requests. */
-    void noteEnd(Batch batch, int servedCount) {
-        if (callClass == CallClass.NEW_WRITES) {
-            overload.noteEnd(Threads.now(), batch.carried().get(0).calledAt, batch.startedAt, servedCount);
+    void noteEnd(Batch batch, boolean isServed) {
+        List<Call<?, ?>> own = batch.carried().stream().filter(call -> call.lane == this).toList();
+        if (callClass == CallClass.NEW_WRITES && !own.isEmpty()) {
+            overload.noteEnd(Threads.now(), own.get(0).calledAt, batch.startedAt, isServed ? own.size() : 0);
         }
     }
 
@@ -71,7 +95,7 @@ final class Lane {
             return calls;
         }
 
-        int eventsMax = overload.batchSize(kind.hasSteps() ? StepOperations.STEPS_MAX : BATCH_EVENTS_MAX);
+        int eventsMax = eventsMax();
         int eventCount = 0;
         while (!waiting.isEmpty()) {
             eventCount += waiting.first().operation.part().eventCount();

@@ -35,18 +35,21 @@ record Operation<R, T>(Request<List<R>> request, Function<List<R>, T> result, Pa
         OTHER_CALLS
     }
 
-    /** The kinds of batches. Steps share a request only with steps that a node treats alike. */
+    /** The kinds of batches. A mixed request has its steps in this order. */
     enum Kind {
-        PAYMENTS,
-        /** Holds count against a quota and against the disk's reserve. */
-        HOLDS,
         /** A node admits a request first if it has only voids, and captures without sources. */
         CAPTURES_AND_VOIDS,
-        CAPTURES_WITH_SOURCES,
+        /** Captures with sources, and groups with a capture or a void. */
+        OTHER_URGENT_STEPS,
+        PAYMENTS_AND_HOLDS,
         /** Refunds read the disk. */
         REFUNDS,
         TRANSFERS,
         ACCOUNT_LOOKUPS;
+
+        boolean isMixable() {
+            return hasSteps() && this != REFUNDS;
+        }
 
         boolean hasSteps() {
             return this != TRANSFERS && this != ACCOUNT_LOOKUPS;

@@ -36,7 +36,7 @@ final class OverloadDetector {
     private static final double WAIT_DIVISOR = 10;
 
     /** The least length of a round, and the time after which a call is late and a request is slow. */
-    private final double lateAfterMs;
+    final double lateAfterMs;
     /** Whether even the last request that ended in time took more than a third of {@code lateAfterMs}. */
     private boolean wasStrained;
     /** In how many rounds in a row the lane has fallen behind. */

@@ -24,7 +24,7 @@ import java.util.concurrent.ThreadLocalRandom;
  * cut, silent, or no response of ours        ─► the next node; the request is now in doubt
  * </pre>
  *
- * A retry has the same ids and the same content, byte for byte.
+ * A retry has the same ids and the same content, byte for byte, unless the batcher has divided a mixed request.
  */
 final class Retries {
     /** The most attempts of a request that reach a node: one for each of a small cluster. */
@@ -111,6 +111,9 @@ final class Retries {
                     attempts++;
                 }
                 inDoubt |= failed.inDoubt();
+                if (failed.error instanceof Overloaded) {
+                    batch.noteOverload();
+                }
 
                 boolean hadFairTime = limit >= fairLimit;
                 chooseNodeAndPause(failed, hadFairTime);

@@ -29,7 +29,7 @@ public final class Step {
         this.key = key;
         this.path = transactionPath(key.ledger(), key.transactionId()) + route;
         this.body = body;
-        this.items = items;
+        this.items = List.copyOf(items);
     }
 
     /** Checks a transaction's id, and returns the transaction's path. */

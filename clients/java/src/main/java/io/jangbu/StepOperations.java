@@ -26,7 +26,7 @@ import java.util.stream.IntStream;
  * <ul>
  *   <li>A result counts only if it has the {@link Key} of the step that was sent.
  *   <li>A step has only the attempt that the caller has given.
- *   <li>A group of linked steps is one request, which is never batched or split.
+ *   <li>A group of linked steps is never split between requests.
  * </ul>
  */
 final class StepOperations {
@@ -43,7 +43,8 @@ final class StepOperations {
         List<Sent> sent = List.of(new Sent(step.key, step.body));
         Request<List<StepResult>> request =
                 new Request<>("PUT", step.path, Json.write(step.body), List.of(), json -> results(List.of(json), sent));
-        return new Operation<>(request, results -> outcome(results).get(0), partOf(step, sent), step.isUrgent());
+        Part part = partOf(List.of(step), sent, Json.write(step.toElement()));
+        return new Operation<>(request, results -> outcome(results).get(0), part, step.isUrgent());
     }
 
     /** Returns the operation that sends the steps as one group. */
@@ -66,8 +67,10 @@ final class StepOperations {
             sent.add(new Sent(steps.get(index).key, fields));
             elements.add(Json.write(fields));
         }
-        Request<List<StepResult>> request = post(sent, elements.toString());
-        return new Operation<>(request, StepOperations::outcome, null, steps.stream().anyMatch(Step::isUrgent));
+        String json = elements.toString();
+        Request<List<StepResult>> request = post(sent, json);
+        Part part = partOf(steps, sent, json);
+        return new Operation<>(request, StepOperations::outcome, part, steps.stream().anyMatch(Step::isUrgent));
     }
 
     /** Returns the request of a list of steps. {@code elements} has the JSON of each step, with commas between them. */
@@ -76,22 +79,28 @@ final class StepOperations {
         return new Request<>("POST", Request.STEPS_PATH, body, List.of(), json -> results(json.get("results"), sent));
     }
 
-    /** Returns what a step adds to a batch, or {@code null} if the step is too large for a batch. */
-    private static Part partOf(Step step, List<Sent> sent) {
-        int legsCount = step.items.stream().mapToInt(item -> item.sources().size() + item.splits().size()).sum();
-        if (legsCount > Batcher.CALL_EVENTS_MAX) {
+    /** Returns what a lone step or a group adds to a batch, or {@code null} if it is too large for a batch. */
+    private static Part partOf(List<Step> steps, List<Sent> sent, String json) {
+        int legsCount = 0;
+        for (Step step : steps) {
+            for (Item item : step.items) {
+                legsCount += item.sources().size() + item.splits().size();
+            }
+        }
+        if (Math.max(steps.size(), legsCount) > Batcher.CALL_EVENTS_MAX) {
             return null;
         }
-        return new Part(kindOf(step.key.step(), step.items), List.of(), Json.write(step.toElement()), sent);
+        return new Part(kindOf(steps), List.of(), json, sent);
     }
 
-    private static Kind kindOf(String step, List<Item> items) {
-        return switch (step) {
-            case "pay" -> Kind.PAYMENTS;
-            case "hold" -> Kind.HOLDS;
-            case "refund" -> Kind.REFUNDS;
-            default -> hasSources(items) ? Kind.CAPTURES_WITH_SOURCES : Kind.CAPTURES_AND_VOIDS;
-        };
+    private static Kind kindOf(List<Step> steps) {
+        if (steps.stream().anyMatch(step -> step.key.step().equals("refund"))) {
+            return Kind.REFUNDS;
+        }
+        if (steps.stream().noneMatch(Step::isUrgent)) {
+            return Kind.PAYMENTS_AND_HOLDS;
+        }
+        return steps.size() > 1 || hasSources(steps.get(0).items) ? Kind.OTHER_URGENT_STEPS : Kind.CAPTURES_AND_VOIDS;
     }
 
     private static boolean hasSources(List<Item> items) {
