@@ -29,6 +29,8 @@ const (
 	batchEventsMax = 1000
 	// queueRetryAfter is about as long as a few full batches take.
 	queueRetryAfter = 100 * time.Millisecond
+	// gatherFor is enough for the callers of one batch to make their next calls, and far below a late response.
+	gatherFor = 5 * time.Millisecond
 )
 
 // batchKind describes the calls that can share a request.
@@ -57,6 +59,8 @@ type lane struct {
 	waiting    list.List        // the calls, oldest first
 	flights    set[*flight]
 	flightsMax int
+	// isGathering tells whether the lane starts no request now, because more calls are expected.
+	isGathering bool
 }
 
 func (l *lane) push(c *call) {
@@ -153,8 +157,25 @@ func (q *queue) add(c *call) {
 		q.callsCount++
 		c.number = q.callsCount
 		lane.push(c)
+		q.gatherLocked(lane)
 		q.dispatchLocked()
 	}
+}
+
+// gatherLocked briefly delays the first call in a lane of steps while the client is under pressure. A batch of holds
+// wakes all its callers, whose first captures would otherwise be sent alone, and make the others wait for a response.
+func (q *queue) gatherLocked(l *lane) {
+	isFirst := l.waiting.Len() == 1 && q.hasRoomLocked(l)
+	if !isFirst || !l.isMixable() || !q.isUnderPressureLocked() {
+		return
+	}
+	l.isGathering = true
+	time.AfterFunc(gatherFor, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		l.isGathering = false
+		q.dispatchLocked()
+	})
 }
 
 // abandon ends a call whose caller no longer waits. The last call of a flight ends as soon as the flight has stopped.
@@ -259,7 +280,7 @@ func (q *queue) hasRoomLocked(l *lane) bool {
 	if l.kind != nil && l.overload.hasShrunk() {
 		flightsMax = 1
 	}
-	return q.hasFreeSlotLocked() && len(l.flights) < flightsMax
+	return q.hasFreeSlotLocked() && len(l.flights) < flightsMax && !l.isGathering
 }
 
 // dispatchLocked gives out the free slots, first to urgent writes.

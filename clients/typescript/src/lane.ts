@@ -31,6 +31,8 @@ export class Lane {
   readonly due = new Set<Flight>();
   /** The detector never detects an overload unless the class is `NEW_WRITES`. */
   readonly overload: OverloadDetector;
+  /** Whether the lane starts no request now, because more calls are expected. */
+  isGathering = false;
   readonly #flightsMax: number;
   // The oldest call is cached, because a set finds its first element only by skipping the deleted elements.
   #oldestCall: Call | undefined;

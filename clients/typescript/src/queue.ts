@@ -36,6 +36,8 @@ export const BATCHED_EVENTS_MAX = 16;
 export const BATCH_EVENTS_MAX = 1_000;
 // The delay that the client's own `Overloaded` advises: about as long as a few full batches take.
 const RETRY_AFTER_MS = 100;
+// This time is enough for the callers of one batch to make their next calls, and far below a late response.
+const GATHER_MS = 5;
 // The HTTP statuses of a batch that may be the fault of one call. Only one kind of 429 is final (cluster.ts).
 const ONE_CALLS_FAULT = [400, 403, 409, 413, 422, 429];
 
@@ -109,6 +111,7 @@ export class Queue {
         void this.#send([call], lane, { takesSlot: false });
       } else {
         lane.waiting.add(call);
+        this.#gather(lane);
         this.#dispatch();
       }
     });
@@ -118,6 +121,27 @@ export class Queue {
     this.#isClosed = true;
     for (const call of this.#calls) this.#leave(call);
   }
+
+  /**
+   * Delays the first call in a lane of steps by a microtask, or under pressure by `GATHER_MS`. A batch of holds wakes
+   * all its callers, whose first captures would otherwise be sent alone, and make the others wait for a response.
+   */
+  #gather(lane: Lane): void {
+    const isFirst = lane.waiting.size === 1 && this.#hasRoom(lane);
+    if (!isFirst || !lane.isMixable) return;
+    lane.isGathering = true;
+    if (this.#isUnderPressure()) {
+      setTimeout(this.#endGathering, GATHER_MS);
+    } else {
+      void Promise.resolve().then(this.#endGathering);
+    }
+  }
+
+  // All lanes stop gathering together, so that their calls can share a mixed request.
+  readonly #endGathering = (): void => {
+    for (const lane of this.#lanes) lane.isGathering = false;
+    this.#dispatch();
+  };
 
   /** Returns the set of a signal's calls, and starts to listen to the signal if it is new. */
   #callsOf(signal: AbortSignal): Set<Call> {
@@ -166,7 +190,7 @@ export class Queue {
 
   /** Returns whether another request of the lane may start. */
   #hasRoom(lane: Lane): boolean {
-    return this.#hasFreeSlot() && lane.inFlight.size < lane.flightsMax;
+    return this.#hasFreeSlot() && lane.inFlight.size < lane.flightsMax && !lane.isGathering;
   }
 
   /** Sheds the calls of overloaded lanes. Then gives out the free slots, first to urgent writes. */
@@ -216,11 +240,15 @@ export class Queue {
 
   /** Returns the lanes that share the next request of a ready lane, the most urgent lane first. */
   #lanesOfRequest(ready: Lane): Lane[] {
-    if (!ready.isMixable || performance.now() < this.#pressureEndsAt) return [ready];
+    if (!ready.isMixable || this.#isUnderPressure()) return [ready];
     const lanes = this.#lanes.filter((lane) => lane.isMixable && lane.waiting.size > 0);
     lanes.sort((a, b) => a.rank - b.rank);
     const leastUrgent = lanes[lanes.length - 1];
     return this.#hasRoom(leastUrgent) && fitInBatch(lanes, leastUrgent.eventsMax) ? lanes : [ready];
+  }
+
+  #isUnderPressure(): boolean {
+    return performance.now() < this.#pressureEndsAt;
   }
 
   /** Suspends mixed requests, because a request of this lane was refused or late. */

@@ -46,6 +46,8 @@ import java.util.function.Predicate;
 final class Batcher {
     /** The most events or legs of a call that is batched: a larger one gains little. */
     static final int CALL_EVENTS_MAX = 16;
+    /** This time is enough for the callers of one batch to make their next calls, and far below a late response. */
+    private static final double GATHER_MS = 5;
 
     /** The lanes that share the connectionsMax connections. A lane is added with its first call. */
     private final List<Lane> pooled = new ArrayList<>();
@@ -108,6 +110,9 @@ final class Batcher {
             call.lane.waiting.add(call);
             // Urgent writes have as much room again, so that a queue full of new holds keeps no capture out.
             long waitingMax = call.lane.isUrgent() ? 2L * settings.queueMax() : settings.queueMax();
+            if (isUnderPressure() && waitingCount() <= waitingMax) {
+                gather(call.lane);
+            }
             // Calls that found a free connection and then paused would otherwise have no bound.
             if (paused.size() <= waitingMax) {
                 dispatch();
@@ -116,6 +121,23 @@ final class Batcher {
                 leave(call, overloaded(waitingMax + " calls are waiting in the client (queueMax)"));
             }
         }
+    }
+
+    /**
+     * Briefly delays the first call in a lane of steps. A batch of holds wakes all its callers, whose first captures
+     * would otherwise be sent alone, and make the others wait for a response.
+     */
+    private void gather(Lane lane) {
+        boolean canStart = lane.hasRoom() && connected.size() < settings.connectionsMax();
+        if (canStart && lane.isMixable() && lane.waiting.size() == 1) {
+            Threads.after(GATHER_MS, () -> endGathering(lane));
+            lane.isGathering = true;
+        }
+    }
+
+    private synchronized void endGathering(Lane lane) {
+        lane.isGathering = false;
+        dispatch();
     }
 
     private Lane laneOf(Operation<?, ?> operation) {
@@ -245,7 +267,7 @@ final class Batcher {
 
     /** Returns the lanes that share the next request of a ready lane, the most urgent lane first. */
     private List<Lane> lanesOfRequest(Lane ready) {
-        if (!ready.isMixable() || Threads.now() < pressureEndsAt) {
+        if (!ready.isMixable() || isUnderPressure()) {
             return List.of(ready);
         }
         List<Lane> lanes = pooled.stream()
@@ -254,6 +276,10 @@ final class Batcher {
                 .toList();
         Lane leastUrgent = lanes.get(lanes.size() - 1);
         return leastUrgent.hasRoom() && leastUrgent.fitsInBatch(lanes) ? lanes : List.of(ready);
+    }
+
+    private boolean isUnderPressure() {
+        return Threads.now() < pressureEndsAt;
     }
 
     /** Suspends mixed requests, because a request of this lane was refused or late. */

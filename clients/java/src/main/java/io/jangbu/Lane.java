@@ -27,6 +27,8 @@ final class Lane {
     final Set<Batch> due = new LinkedHashSet<>();
     /** The detector never detects an overload unless the class is {@code NEW_WRITES}. */
     final OverloadDetector overload;
+    /** Whether the lane starts no request now, because more calls are expected. */
+    boolean isGathering;
     private final int inFlightMax;
 
     Lane(CallClass callClass, Kind kind, int inFlightMax, Duration attemptTimeout) {
@@ -65,6 +67,9 @@ final class Lane {
 
     /** Returns whether the lane's own limit allows another request. Small batches go one at a time. */
     boolean hasRoom() {
+        if (isGathering) {
+            return false;
+        }
         if (kind != null && overload.hasShrunk()) {
             return inFlight.isEmpty();
         }
