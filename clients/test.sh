@@ -161,7 +161,7 @@ scripts_typescript() {
     conformance/node.py "${runner_typescript[@]}"
     # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have
     # certificates and connections of their own, and must have no secret.
-    conformance/node.py --only '^(?!(05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70|80|87|88|89|90|91|92|11[0-4])-)' node --conditions=browser typescript/test/vectors.js
+    conformance/node.py --only '^(?!(05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70|80|87|88|89|90|91|92|11[0-4]|12[016])-)' node --conditions=browser typescript/test/vectors.js
     npm test --prefix typescript >"$work/report" || { cat "$work/report"; exit 1; }
     npm run --silent --prefix typescript lint
     # The bugs are planted in the compiled files, which saves a build for each bug.

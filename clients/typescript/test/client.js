@@ -337,3 +337,21 @@ test("JSON.stringify takes an error, whatever its cause is", () => {
     assert.deepEqual(logged(error), { ...logged(error), ...fields, message: error.message });
   }
 });
+
+test("simultaneous steps share a request, whose capture is resent after its hold was aborted", async (t) => {
+  const { client, next } = await start(t, { timeoutMs: 60_000, attemptTimeoutMs: 60_000 });
+  const orders = client.transactions(700);
+  const abort = new AbortController();
+  const hold = orders.hold("a", [{ amount: 5n }], { signal: abort.signal });
+  const capture = orders.capture("b", ALL);
+  const mixed = await next();
+  assert.deepEqual(mixed.body.steps.map(({ step }) => step), ["capture", "hold"]);
+  abort.abort();
+  await assert.rejects(hold, OutcomeUnknown);
+
+  mixed.overload({ retry_after_ms: 1 });
+  const resent = await next();
+  assert.deepEqual(resent.body, { all: true });
+  resent.respond({ ledger: 700, transaction_id: "b", step: "capture", status: "created", booked: true, items: [] });
+  assert.deepEqual((await capture).legs, []);
+});
