@@ -15,10 +15,12 @@ import (
 // pageMax is the most records of one request or response.
 const pageMax = 8189
 
+// nameBytesMax is the longest id of a transaction or a refund, and the longest name of an item.
+const nameBytesMax = 64
+
 var (
 	clusterIDPattern   = regexp.MustCompile(`^[0-9a-f]{32}$`)
 	consistencyPattern = regexp.MustCompile(`^(linearizable|local|[1-9][0-9]*(ms|s|m))$`)
-	namePattern        = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,63}$`)
 )
 
 // checkRecord checks the fields that accounts and transfers share.
@@ -135,7 +137,7 @@ func isControlCharacter(r rune) bool {
 
 // checkName checks the id of a transaction or a refund, or the name of an item. A valid name is safe in a URL.
 func checkName(field, name string) error {
-	if !namePattern.MatchString(name) {
+	if !isName(name) {
 		return invalid(field, "must have 1 to 64 characters of A-Za-z0-9._:- and begin with a letter or a digit")
 	}
 	return nil
@@ -154,4 +156,15 @@ func checkDuration(field string, duration time.Duration) error {
 		return invalid(field, "is %v, and must be from 1ms to 24h", duration)
 	}
 	return nil
+}
+
+// isName runs for every step, and so avoids the cost of a regular expression.
+func isName(name string) bool {
+	for index, c := range name {
+		isAlphanumeric := c <= unicode.MaxASCII && (unicode.IsLetter(c) || unicode.IsDigit(c))
+		if !isAlphanumeric && (index == 0 || !strings.ContainsRune("._:-", c)) {
+			return false
+		}
+	}
+	return name != "" && len(name) <= nameBytesMax
 }

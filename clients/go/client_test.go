@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"path"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -306,6 +307,19 @@ func TestNumbersAgreeWithBigIntegers(t *testing.T) {
 	for _, text := range []string{"", "-1", "+1", "1.0", "1e3", " 1"} {
 		if _, err := ParseID(text); err == nil {
 			t.Errorf("%q is accepted", text)
+		}
+	}
+}
+
+func TestANameHasOnlyCharactersThatAreSafeInAPath(t *testing.T) {
+	for _, name := range []string{"7", "aZ0._:-", strings.Repeat("a", 64)} {
+		if !isName(name) {
+			t.Errorf("%q is refused", name)
+		}
+	}
+	for _, name := range []string{"", "..", "a/b", "a\n", "é", "a\xff", strings.Repeat("a", 65)} {
+		if isName(name) {
+			t.Errorf("%q is accepted", name)
 		}
 	}
 }

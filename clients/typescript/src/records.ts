@@ -45,10 +45,26 @@ export const CLOSING = { ...TRANSFER, fields: TRANSFER.fields.filter((name) => !
 // eslint-disable-next-line no-control-regex -- The pattern exists to find control characters.
 const CONTROL = /[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/;
 const WITHOUT_AMOUNT = ["void_pending_transfer", "freezing", "unfreezing", "setting_limit", "closing_period"];
+// These bounds exceed what the API needs. They limit the memory that unknown field names can take.
+const CACHED_NAMES_MAX = 1_000;
+const CACHED_NAME_LENGTH_MAX = 64;
 
 const isAboveZero = (decimal?: string) => decimal !== undefined && decimal !== "0";
-const snakeCase = (name: string) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowerCase()}`);
-const camelCase = (name: string) => name.replace(/_([a-z0-9])/g, (_, letter: string) => letter.toUpperCase());
+const snakeCase = cached((name) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowerCase()}`));
+const camelCase = cached((name) => name.replace(/_([a-z0-9])/g, (_, letter: string) => letter.toUpperCase()));
+
+/** Returns a conversion of field names that remembers its results. */
+function cached(convert: (name: string) => string): (name: string) => string {
+  const known = new Map<string, string>();
+  return (name) => {
+    let converted = known.get(name);
+    if (converted === undefined) {
+      converted = convert(name);
+      if (known.size < CACHED_NAMES_MAX && name.length <= CACHED_NAME_LENGTH_MAX) known.set(name, converted);
+    }
+    return converted;
+  };
+}
 
 /**
  * Returns the JSON of an account or a transfer, without the fields that are `undefined`. The JSON shares no object with
@@ -180,7 +196,8 @@ export function refuseUnknown(options: object): void {
 }
 
 /** Returns the names of an object's own and inherited properties: with the getters of its class, without methods. */
-function keysOf(record: object): Set<string> {
+function keysOf(record: object): Iterable<string> {
+  if (Object.getPrototypeOf(record) === Object.prototype) return Object.getOwnPropertyNames(record);
   const keys = new Set<string>();
   for (let owner: unknown = record; owner && Object.getPrototypeOf(owner); owner = Object.getPrototypeOf(owner)) {
     for (const [key, { value }] of Object.entries(Object.getOwnPropertyDescriptors(owner))) {

@@ -59,18 +59,25 @@ final class Json {
             }
             out.append(']');
         } else if (value instanceof String string) {
-            out.append('"');
-            for (char c : string.toCharArray()) {
-                if (c < ' ' || c == '"' || c == '\\') {
-                    out.append("\\u%04x".formatted((int) c));
-                } else {
-                    out.append(c);
-                }
-            }
-            out.append('"');
+            writeString(string, out);
         } else {
             out.append(value);
         }
+    }
+
+    private static void writeString(String string, StringBuilder out) {
+        out.append('"');
+        int plainStart = 0;
+        for (int index = 0; index < string.length(); index++) {
+            char c = string.charAt(index);
+            if (c < ' ' || c == '"' || c == '\\') {
+                out.append(string, plainStart, index);
+                out.append("\\u%04x".formatted((int) c));
+                plainStart = index + 1;
+            }
+        }
+        out.append(string.substring(plainStart));
+        out.append('"');
     }
 
     private Object value(int depth) {
@@ -126,6 +133,14 @@ final class Json {
 
     private String string() {
         expect('"');
+        // Most strings have no escapes, and are copied in one piece.
+        int start = position;
+        for (char c = take(); c != '\\'; c = take()) {
+            if (c == '"') {
+                return text.substring(start, position - 1);
+            }
+        }
+        position = start;
         StringBuilder out = new StringBuilder();
         while (true) {
             char c = take();
@@ -158,10 +173,14 @@ final class Json {
 
     /** Skips white space, and returns the next character without taking it, or {@link #END}. */
     private char peek() {
-        while (position < text.length() && " \t\r\n".indexOf(text.charAt(position)) >= 0) {
+        while (position < text.length() && isWhiteSpace(text.charAt(position))) {
             position++;
         }
         return position < text.length() ? text.charAt(position) : END;
+    }
+
+    private static boolean isWhiteSpace(char c) {
+        return c == ' ' || c == '\t' || c == '\r' || c == '\n';
     }
 
     private char take() {
