@@ -21,7 +21,7 @@ const BYTES_PER_MS: u64 = 60;
 const PEOPLE_PER_WALLET: u64 = 100;
 
 /// At this load, a run without a refusal has not tested overload.
-const OVERLOAD_PERCENT: u64 = 1_000;
+const OVERLOAD_PERCENT: u64 = 300;
 
 /// An open loop of requests to the voucher service. Times count from the beginning of the load, as those of faults do.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq)]
