@@ -112,6 +112,16 @@ struct OpenStore {
     fatal: Fatal,
 }
 
+/// The result of one attempt to open a node.
+enum Opened {
+    Serving(Node),
+    /// A committed entry needs a damaged value, so the state must be repaired before the next attempt.
+    NeedsRepair {
+        setup: Setup,
+        damage: String,
+    },
+}
+
 impl Node {
     /// Loads the state and opens the ports. Blocks on the disk, without a time limit. If the state is corrupt, also
     /// blocks on its repair.
@@ -129,12 +139,24 @@ impl Node {
     }
 
     /// Opens the node. `blocking_damage` describes damage that must be repaired before the state can be used.
-    fn load(setup: Setup, blocking_damage: Option<String>) -> BoxFuture<'static, Result<Self, NodeError>> {
-        log_while_loading("the state", Self::open(setup, blocking_damage).boxed()).boxed()
+    fn load(mut setup: Setup, mut blocking_damage: Option<String>) -> BoxFuture<'static, Result<Self, NodeError>> {
+        let attempts = async move {
+            // This can repeat for days if no voter can supply a snapshot.
+            loop {
+                match Self::open(setup, blocking_damage).await? {
+                    Opened::Serving(node) => return Ok(node),
+                    Opened::NeedsRepair { setup: kept, damage } => {
+                        setup = kept;
+                        blocking_damage = Some(damage);
+                    }
+                }
+            }
+        };
+        log_while_loading("the state", attempts.boxed()).boxed()
     }
 
     /// Starts a node in the order that the head of this file shows.
-    async fn open(mut setup: Setup, blocking_damage: Option<String>) -> Result<Self, NodeError> {
+    async fn open(mut setup: Setup, blocking_damage: Option<String>) -> Result<Opened, NodeError> {
         let config = setup.config.clone();
         let environment = setup.environment.clone();
         let tls = TlsIdentity::open(&config)?.map(Arc::new);
@@ -165,7 +187,7 @@ impl Node {
                 let damage = open_store.corruption().ok_or(error)?;
                 drop((listeners, process));
                 open_store.close().await?;
-                return Self::load(setup, Some(damage)).await;
+                return Ok(Opened::NeedsRepair { setup, damage });
             }
         };
         process.background.spawn(Scrubber { process: process.clone(), group: group.clone() }.run());
@@ -189,7 +211,7 @@ impl Node {
         listeners.serve(&process, &group, setup.monitoring.as_ref()).await?;
         group.raft.run();
         setup.raft.send_replace(Some(group.raft.clone()));
-        Ok(Self { process, group, setup, store: open_store, api_address, endings })
+        Ok(Opened::Serving(Self { process, group, setup, store: open_store, api_address, endings }))
     }
 
     /// Returns the advertised address (host:port) of the client port.

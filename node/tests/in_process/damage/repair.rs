@@ -107,6 +107,32 @@ async fn a_node_that_needs_a_damaged_value_to_apply_an_entry_repairs_itself_firs
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_needs_a_damaged_value_keeps_retrying_while_no_voter_has_an_intact_state() {
+    let mut bank = Bank::with_history(3, without_scrubber).await;
+    bank.cluster.stop(3).await;
+    let mut tables = files_under(&bank.state_dir(3));
+    tables.retain(|file| file_name(file).ends_with(".sst"));
+    let intact: Vec<Vec<u8>> = tables.iter().map(|table| fs::read(table).unwrap()).collect();
+    for (id, payment) in (1..=3).zip(OLD_PAYMENTS) {
+        flip_bit_of_payment(&bank.state_dir(id), payment);
+    }
+    bank.start(3).await;
+
+    // Node 3 can't apply this retry. It asks each voter for a snapshot, and refuses both.
+    pay_batch(&bank.cluster, 1, OLD_PAYMENTS[2]..=OLD_PAYMENTS[2]).await;
+    for id in [1, 2] {
+        bank.pay_until(id, id, |status| !status.state_damage.is_empty()).await;
+    }
+
+    // The disk returns the right data again.
+    for (table, bytes) in tables.iter().zip(intact) {
+        OpenOptions::new().write(true).open(table).unwrap().write_all_at(&bytes, 0).unwrap();
+    }
+    bank.cluster.until_ready(3).await;
+    bank.assert_balance(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_state_that_cannot_be_opened_is_replaced_by_a_snapshot_that_is_ahead_of_the_log() {
     let mut bank = Bank::with_history(3, without_retention).await;
     bank.cluster.stop(3).await;
