@@ -7,7 +7,9 @@ use std::{
 };
 
 use jangbu_node::{NodeConfig, NodeError};
-use jangbu_proto::cluster::v1::{AddMemberRequest, DigestsRequest, StatusReply, peer_client::PeerClient};
+use jangbu_proto::cluster::v1::{
+    AddMemberRequest, ConditionRequest, DigestsRequest, Fitness, StatusReply, peer_client::PeerClient,
+};
 use jangbu_raft_store::manifest::{self, Manifest};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -34,6 +36,27 @@ async fn damage_that_the_scrubber_finds_on_the_leader_is_repaired_under_load() {
     bank.assert_nothing_is_lost(&[1, 2, 3]).await;
     until(async || bank.cluster.metric(leader, "jangbu_state_repairs_recent").await, |count| *count == 1).await;
     assert_eq!(bank.cluster.metric(leader, "jangbu_state_damaged").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scrubber_reports_its_progress_and_stays_within_its_rate() {
+    const BYTES_PER_SECOND: u64 = 256 << 10;
+    let mut bank = Bank::with_history(1, without_scrubber).await;
+    bank.cluster.stop(1).await;
+    bank.cluster.adjust = |config| {
+        with_scrubber(config);
+        config.storage.scrub_bytes_per_second = BYTES_PER_SECOND;
+    };
+    let began = Instant::now();
+    bank.start(1).await;
+
+    let passes_count = async || bank.cluster.metric(1, "jangbu_scrub_passes_total").await;
+    until(passes_count, |count| *count > 0).await;
+    let bytes = bank.cluster.metric(1, "jangbu_scrub_bytes_total").await as f64;
+    assert!(bytes > bank.payments_count as f64 * 128.0, "{bytes} bytes can't include every payment");
+    // The pause after the last step may not be over, but that step is at most one of two passes.
+    let bytes_max = 2.0 * began.elapsed().as_secs_f64() * BYTES_PER_SECOND as f64;
+    assert!(bytes <= bytes_max, "the scrubber has read {bytes} bytes in {:?}", began.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,6 +90,11 @@ async fn three_damaged_nodes_keep_paying_remember_the_damage_and_send_no_snapsho
         assert!(!status.state_damage.is_empty(), "node {id} has forgotten the damage");
         assert_eq!(status.recent_repairs_count, 0, "node {id} has installed a damaged snapshot");
     }
+
+    // Any node without damage would be preferred as the leader.
+    let request = ConditionRequest { envelope: Some(bank.cluster.envelope(2, 1).await) };
+    let condition = PeerClient::new(channel(&bank.cluster.nodes[&1].peer_address)).condition(request).await.unwrap();
+    assert!(condition.into_inner().fitness() >= Fitness::Damaged);
 
     // The log is purged, so a new learner needs a snapshot.
     bank.cluster.start(4).await;
