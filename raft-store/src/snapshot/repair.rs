@@ -57,8 +57,12 @@ pub struct Repair {
 impl Repair {
     pub(crate) fn open(snapshots: Snapshots, log: LogStore) -> Repair {
         let directory = &snapshots.shared().directory;
-        let began_at_s = read_pairs(directory, &directory.repairs());
-        let first_unconfirmed = read_pairs(directory, &directory.unconfirmed()).into_keys().next();
+        let began_at_s = read_pairs(directory, &directory.repairs()).unwrap_or_default();
+        let first_unconfirmed = match read_pairs(directory, &directory.unconfirmed()) {
+            Some(pairs) => pairs.into_keys().next(),
+            // The damaged file may have named any state.
+            None => Some(0),
+        };
         Repair {
             snapshots,
             log,
@@ -113,7 +117,7 @@ impl Repair {
 
     pub async fn saved_digests(&self) -> DigestHistory {
         let pairs = self.with_directory(|directory| read_pairs(directory, &directory.digests())).await;
-        pairs.into_iter().map(|(index, digest)| (index, digest.to_le_bytes())).collect()
+        pairs.unwrap_or_default().into_iter().map(|(index, digest)| (index, digest.to_le_bytes())).collect()
     }
 
     /// Returns the newest membership, from the snapshot's manifest and the log. It is empty if neither has one.
@@ -275,17 +279,21 @@ fn write_pairs(directory: &GroupDirectory, path: &Path, pairs: &BTreeMap<u64, u1
     directory.io("writing", path, replace_file(&*directory.vfs, path, text.as_bytes()))
 }
 
-/// Reads what `write_pairs` wrote. A missing or damaged file counts as empty.
-fn read_pairs(directory: &GroupDirectory, path: &Path) -> BTreeMap<u64, u128> {
-    let bytes = read_file(&*directory.vfs, path).unwrap_or_default();
+/// Reads what `write_pairs` wrote. A missing file counts as empty. Returns `None` if the file is damaged.
+fn read_pairs(directory: &GroupDirectory, path: &Path) -> Option<BTreeMap<u64, u128>> {
+    let bytes = match read_file(&*directory.vfs, path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Some(BTreeMap::new()),
+        Err(_) => return None,
+    };
     let text = String::from_utf8_lossy(&bytes);
     let (checksum, lines) = text.split_once('\n').unwrap_or_default();
     if checksum.parse() != Ok(crc32c::crc32c(lines.as_bytes())) {
-        return BTreeMap::new();
+        return None;
     }
     let parse = |line: &str| {
         let (key, value) = line.split_once(' ')?;
         Some((key.parse().ok()?, value.parse().ok()?))
     };
-    lines.lines().filter_map(parse).collect()
+    lines.lines().map(parse).collect()
 }

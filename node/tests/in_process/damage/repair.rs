@@ -304,6 +304,14 @@ async fn a_copy_that_only_earlier_digests_confirm_reports_none_until_the_third_v
     let copy = PeerClient::new(channel(&bank.cluster.nodes[&1].peer_address));
     let digests_count = async || copy.clone().digests(request.clone()).await.unwrap().into_inner().digests.len();
     assert_eq!(digests_count().await, 0);
+
+    // Damage to the file that marks the copy doesn't confirm it.
+    bank.cluster.stop(1).await;
+    fs::write(bank.cluster.data_dir(1).join("group-0/unconfirmed"), "").unwrap();
+    bank.start(1).await;
+    until(async || copy.clone().digests(request.clone()).await.is_ok(), |responds| *responds).await;
+    assert_eq!(digests_count().await, 0);
+
     bank.start(3).await;
     until(digests_count, |count| *count > 0).await;
 }
