@@ -251,15 +251,15 @@ impl Admission {
 
     /// Charges a tenant for the legs of earlier requests that its reply needs. A small request could otherwise cause
     /// reads of megabytes repeatedly. The request is already committed, so this never fails. Instead, the tenant's
-    /// later requests of several steps are refused until the debt is paid off.
+    /// later requests of several steps with the same priority are refused until the debt is paid off.
     ///
     /// The legs of one full step are free, and so are those of a batch of ordinary steps. `legs_count` leaves out the
     /// legs of unchanged retries, which their weight covers.
-    pub fn charge_repeated_legs(&self, call: &CallContext, steps_count: usize, legs_count: usize) {
+    pub fn charge_repeated_legs(&self, call: &CallContext, priority: Priority, steps_count: usize, legs_count: usize) {
         let Scope::Tenant(tenant) = call.caller.scope() else { return };
         let free_count = LEGS_MAX.max(steps_count * FREE_REPEATED_LEGS_PER_STEP);
         if legs_count > free_count {
-            self.write_capacity.charge_repeated_legs(tenant, legs_count - free_count);
+            self.write_capacity.charge_repeated_legs(priority, tenant, legs_count - free_count);
         }
     }
 }

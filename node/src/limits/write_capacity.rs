@@ -81,8 +81,9 @@ struct Usage {
     /// The limiter of each tenant's lookups on disk. There is at most one entry for each ledger that was granted.
     lookups: BTreeMap<Tenant, RateLimiter>,
     /// The limiter of the legs that each tenant's repeated steps read. It is separate from `lookups`, because its debt
-    /// also refuses batches of new payments.
-    repeated_legs: BTreeMap<Tenant, RateLimiter>,
+    /// also refuses batches of new payments. Each priority has its own debt, so that conflicting payments can't keep
+    /// captures and voids out.
+    repeated_legs: BTreeMap<(Tenant, Priority), RateLimiter>,
     closed: bool,
 }
 
@@ -189,15 +190,15 @@ impl WriteCapacity {
     }
 
     /// Charges a tenant for legs of earlier requests, each at the cost of one lookup.
-    pub fn charge_repeated_legs(&self, tenant: Tenant, count: usize) {
+    pub fn charge_repeated_legs(&self, priority: Priority, tenant: Tenant, count: usize) {
         let mut usage = self.usage();
-        let limiter = usage.repeated_legs.entry(tenant).or_default();
+        let limiter = usage.repeated_legs.entry((tenant, priority)).or_default();
         limiter.charge(Instant::now(), self.lookup_interval * count as u32);
     }
 
-    /// Refuses a tenant that has exceeded its rate of repeated legs.
+    /// Refuses a tenant that has exceeded its rate of repeated legs with requests of this priority.
     pub fn check_repeated_legs_rate(&self, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
-        self.check_rate(self.usage().repeated_legs.get(&tenant), priority)
+        self.check_rate(self.usage().repeated_legs.get(&(tenant, priority)), priority)
     }
 
     fn check_rate(&self, limiter: Option<&RateLimiter>, priority: Priority) -> Result<(), CallError> {

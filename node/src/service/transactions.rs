@@ -18,7 +18,11 @@ use jangbu_ledger::{
     LegRange, Name, Step, StepKind, StepOutcome, StepRecord, StepResult, StepStatus, TransactionLookup, Transfer,
     item_amounts,
 };
-use jangbu_proto::{Malformed, convert::Consistency, request::PackedRequest};
+use jangbu_proto::{
+    Malformed,
+    convert::Consistency,
+    request::{PackedRequest, Priority},
+};
 use jangbu_raft_store::Read;
 
 use super::{CallContext, LedgerService};
@@ -46,6 +50,7 @@ impl LedgerService {
         call.caller.check_roles(request.roles)?;
         call.caller.check_request(&request.ledgers)?;
         self.weigh_holds(steps, &mut request);
+        let priority = request.priority;
 
         // Admission may wait, so the credential is checked again afterwards.
         let (mut permit, refused_steps) = self.admission.admit_write(call, &mut request, steps).await?;
@@ -60,7 +65,8 @@ impl LedgerService {
         refused_steps.insert_outcomes(&mut outcomes);
 
         // The steps are decided. Any other error would tell the caller that nothing was done.
-        let legs = self.read_legs(call, log_index, steps, &outcomes).await.map_err(|_| CallError::outcome_unknown())?;
+        let legs = self.read_legs(call, priority, log_index, steps, &outcomes).await;
+        let legs = legs.map_err(|_| CallError::outcome_unknown())?;
         if permit.has_reserved_splits() {
             // Until this replica's journal has the splits, only the permit keeps their space from being offered again.
             let _is_applied = self.applied.reached(log_index, call.deadline).await;
@@ -82,6 +88,7 @@ impl LedgerService {
     async fn read_legs(
         &self,
         call: &CallContext,
+        priority: Priority,
         log_index: u64,
         steps: &[Step],
         outcomes: &[StepOutcome],
@@ -110,7 +117,7 @@ impl LedgerService {
         }
 
         // Only the outcomes show what the reply repeats: another request may have booked a key after admission.
-        self.admission.charge_repeated_legs(call, outcomes.len(), repeated_count);
+        self.admission.charge_repeated_legs(call, priority, outcomes.len(), repeated_count);
         if !self.applied.reached(log_index, call.deadline).await {
             return Err(CallError::outcome_unknown());
         }

@@ -303,6 +303,8 @@ async fn a_tenant_that_repeats_large_steps_gets_its_results_and_later_batches_ar
     for (alone, status) in batch.chunks(1).zip(statuses) {
         assert_eq!(service.create_steps(&tenant, alone).await.unwrap().results[0].status, status);
     }
+    let voids = ["i", "j"].map(|id| step(id, "void", json!({})));
+    service.create_steps(&tenant, &voids).await.expect("the debt of payments doesn't refuse voids");
     service.create_steps(&call(), &batch).await.expect("a writer of all ledgers has no limit");
     process.background.stop.cancel();
 }
