@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use crate::{
-    harness::{Cluster, reason, slow_elections},
+    harness::{Cluster, local, reason, slow_elections},
     quotas::Outcome,
 };
 
@@ -305,4 +305,27 @@ async fn the_stream_books_steps_unless_their_message_also_has_records() {
     let v1::submit_reply::Outcome::Steps(reply) = submit(request).await else { panic!("it must have results") };
     let result = StepResult::try_from(&reply.results[0]).unwrap();
     assert_eq!((result.status.name(), result.legs.len()), ("created", 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_books_no_further_steps_while_large_replies_are_unread() {
+    const REQUESTS_COUNT: u128 = 24;
+    let cluster = Cluster::with_accounts(1).await;
+    let large = with_legs(step("large", "pay", legs_of_one(64)));
+    let mut requests = Vec::new();
+    for number in 0..REQUESTS_COUNT {
+        let mut steps = vec![large.clone(); 126];
+        steps.push(step(&format!("new-{number}"), "pay", legs_of_one(1)));
+        let steps = Some(convert::steps_to_wire(&steps));
+        requests.push(v1::SubmitRequest { steps, deadline_ms: 30_000, ..Default::default() });
+    }
+    let mut replies = cluster.ledger(1).await.submit(stream::iter(requests)).await.unwrap().into_inner();
+
+    for read_count in 1..=REQUESTS_COUNT {
+        let outcome = replies.message().await.unwrap().unwrap().outcome.unwrap();
+        assert!(matches!(outcome, v1::submit_reply::Outcome::Steps(_)), "{outcome:?}");
+        // Eight requests are in flight, and HTTP/2 buffers a few replies.
+        let booked_count = cluster.paid(1, local()).await.unwrap() - 64;
+        assert!(booked_count <= read_count + 14, "{booked_count} requests are booked after {read_count} replies");
+    }
 }

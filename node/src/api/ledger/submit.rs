@@ -4,11 +4,14 @@
 //! Invariants
 //! * A window bounds the requests in flight; while it is full nothing more is read, so HTTP/2's flow control stops the
 //!   sender.
+//! * A second bound limits the steps whose replies the client has yet to take, because those replies can be large.
 //! * A refused request leaves the stream open.
 //! * The stream ends with an error if a message can't be decoded, if the node stops, or if the client sends nothing.
 //!   Every request that was read is answered first, so nothing was done for a request without a reply.
 //!
 //! Not here: batching (`group/write/batcher.rs`), how a stream carries a failure (`proto::reason::failure`).
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream, stream::BoxStream};
@@ -17,7 +20,7 @@ use jangbu_proto::{
     jangbu::v1::{self, submit_reply::Outcome},
     reason,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Status, Streaming};
 
 use super::{LedgerApi, StreamCaller, applied_at, steps_reply};
@@ -28,7 +31,18 @@ use crate::{
     service::CallContext,
 };
 
+/// The most steps of a stream that are being booked, or whose replies wait to be sent. A step of a few bytes can have
+/// a result of about 64 KiB in memory, so this bounds a stream's replies to about 64 MiB.
+const STEPS_IN_FLIGHT_MAX: usize = 1_024;
+
 type Reply = Result<v1::SubmitReply, Status>;
+
+/// A reply that waits for HTTP/2 to accept it.
+struct Outgoing {
+    reply: Reply,
+    /// The request's share of [`STEPS_IN_FLIGHT_MAX`].
+    _steps_permit: Option<OwnedSemaphorePermit>,
+}
 
 /// Starts the task that serves one stream, and returns the stream of its replies.
 pub(super) fn serve(
@@ -42,7 +56,7 @@ pub(super) fn serve(
     let tasks = api.process.clients.tracker.clone();
     let connection = caller.connection.clone();
     tasks.spawn(connection.metered(run(api, caller, requests, replies, window)));
-    Box::pin(stream::unfold(outgoing, |mut outgoing| async { Some((outgoing.recv().await?, outgoing)) }))
+    Box::pin(stream::unfold(outgoing, |mut outgoing| async { Some((outgoing.recv().await?.reply, outgoing)) }))
 }
 
 /// Answers up to `window` requests at a time, until the requests end, the client disconnects or the node stops.
@@ -50,7 +64,7 @@ async fn run(
     api: LedgerApi,
     caller: StreamCaller,
     requests: Streaming<v1::SubmitRequest>,
-    replies: mpsc::Sender<Reply>,
+    replies: mpsc::Sender<Outgoing>,
     window: usize,
 ) {
     let closing = &api.process.clients.stop;
@@ -64,9 +78,11 @@ async fn run(
             }
         })
         .take_until(closing.cancelled());
+    let steps_in_flight = Arc::new(Semaphore::new(STEPS_IN_FLIGHT_MAX));
     let answering = requests.for_each_concurrent(window, |request| async {
+        let steps_permit = reserve_steps(&steps_in_flight, &request).await;
         let reply = answer(&api, &caller, request).await;
-        let _ = replies.send(Ok(reply)).await;
+        let _ = replies.send(Outgoing { reply: Ok(reply), _steps_permit: steps_permit }).await;
     });
     tokio::select! {
         biased;
@@ -80,7 +96,15 @@ async fn run(
         None if closing.is_cancelled() => to_status(shutting_down()),
         None => return,
     };
-    let _ = replies.send(Err(status)).await;
+    let _ = replies.send(Outgoing { reply: Err(status), _steps_permit: None }).await;
+}
+
+/// Waits until the stream has room for the steps of a request. A request of records doesn't wait.
+async fn reserve_steps(in_flight: &Arc<Semaphore>, request: &v1::SubmitRequest) -> Option<OwnedSemaphorePermit> {
+    // The codec has refused any request with more than 127 steps.
+    let steps_count = request.steps.as_ref()?.steps.len() as u32;
+    let permit = in_flight.clone().acquire_many_owned(steps_count).await;
+    Some(permit.expect("the semaphore is never closed"))
 }
 
 async fn answer(api: &LedgerApi, caller: &StreamCaller, request: v1::SubmitRequest) -> v1::SubmitReply {
