@@ -92,6 +92,12 @@ impl AccountFilter {
         self.flags.contains(AccountFilterFlags::REVERSED)
     }
 
+    /// Returns a filter for the newest `limit` transfers of an account, newest first.
+    pub fn newest(account_id: AccountId, limit: u32) -> AccountFilter {
+        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
+        AccountFilter { account_id, limit, flags, ..AccountFilter::default() }
+    }
+
     /// Returns whether a transfer's fields match. It ignores the flag `OPEN`, which only the store can judge.
     pub fn matches(&self, transfer: &Transfer) -> bool {
         let debits = self.flags.contains(AccountFilterFlags::DEBITS) && transfer.debit_account_id == self.account_id;

@@ -211,7 +211,7 @@ impl LedgerService {
     }
 
     /// Returns a page of transfers for each filter, all from the same state. An absent account has an empty page.
-    /// The batch is admitted once, at the cost of all its queries. No filter may ask for open holds.
+    /// The batch is admitted once, at the cost of all its queries. Each filter must ask for the newest transfers.
     pub async fn batch_get_account_transfers(
         &self,
         call: &CallContext,

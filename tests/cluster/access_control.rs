@@ -596,7 +596,8 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
     };
     let request = wire::GetAccountTransfersRequest { filter: Some(filter), ..Default::default() };
     assert!(shop.ledger().get_account_transfers(request).await.unwrap().into_inner().transfers.is_empty());
-    let request = wire::BatchGetAccountTransfersRequest { filters: vec![filter], ..Default::default() };
+    let newest = wire::AccountFilter { flags: 7, ..filter };
+    let request = wire::BatchGetAccountTransfersRequest { filters: vec![newest], ..Default::default() };
     let mut batches = shop.ledger().batch_get_account_transfers(stream::iter([request])).await.unwrap().into_inner();
     assert_eq!(batches.next().await.unwrap().unwrap().pages, [wire::PackedPage::default()]);
     let request = wire::GetStatementRequest { filter: Some(filter), read: None };

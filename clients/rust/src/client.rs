@@ -470,8 +470,7 @@ impl Client {
     ///
     /// With the flags [`OPEN`](crate::AccountFilterFlags::OPEN) and `REVERSED`, it returns the account's open holds.
     ///
-    /// Concurrent calls share a request if their filters have a `limit` of at most 100, and select only by side and
-    /// time.
+    /// Concurrent calls share a request if they ask for at most 100 of the [newest](AccountFilter::newest) transfers.
     pub async fn get_account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let is_stale = Kind::of_read(self.consistency) == Kind::StaleRead;
         let batcher = if is_stale { &self.shared.stale_histories } else { &self.shared.histories };

@@ -10,8 +10,8 @@ async fn a_stream_returns_the_pages_of_single_queries_until_a_request_fails() {
         cluster.pay(1, id, 10).await;
     }
     let mut ledger = cluster.ledger(1).await;
-    let filter = |id, limit, flags| v1::AccountFilter { account_id: uint(id), limit, flags, ..Default::default() };
-    let filters = vec![filter(1, 2, 7), filter(999, 10, 7), filter(2, 10, 3)];
+    let filter = |id, limit| v1::AccountFilter { account_id: uint(id), limit, flags: 7, ..Default::default() };
+    let filters = vec![filter(1, 2), filter(999, 10), filter(2, 10)];
 
     let mut expected = Vec::new();
     for filter in &filters {
@@ -22,7 +22,7 @@ async fn a_stream_returns_the_pages_of_single_queries_until_a_request_fails() {
     assert_eq!(expected.iter().map(Vec::len).collect::<Vec<_>>(), [2, 0, 3]);
 
     let valid = v1::BatchGetAccountTransfersRequest { filters, ..Default::default() };
-    let too_long = v1::BatchGetAccountTransfersRequest { filters: vec![filter(1, 101, 7)], ..Default::default() };
+    let too_long = v1::BatchGetAccountTransfersRequest { filters: vec![filter(1, 101)], ..Default::default() };
     let requests = stream::iter([valid.clone(), valid, too_long]);
     let mut replies = ledger.batch_get_account_transfers(requests).await.unwrap().into_inner();
     for _ in 0..2 {

@@ -2,7 +2,7 @@
 //!
 //! Texts and legs are protobuf messages, so that the journal's encoding of a leg doesn't become a public format.
 
-use jangbu_ledger::{AccountFilter, AccountFilterFlags, Text, Transfer};
+use jangbu_ledger::{AccountFilter, Text, Transfer};
 
 use super::{
     read::account_filter,
@@ -36,14 +36,27 @@ fn batch_filter(wire: &v1::AccountFilter) -> Result<AccountFilter, Malformed> {
     Ok(filter)
 }
 
-/// Fails, naming the field, if a filter is invalid, has a `limit` above 100, or asks for open holds.
+/// Fails, naming the field, if a filter is invalid, has a `limit` above 100, or selects anything but an account's
+/// [newest](AccountFilter::newest) transfers. Any other filter can need a long scan.
 pub fn check_batch_filter(filter: &AccountFilter) -> Result<(), Malformed> {
     filter.validate()?;
     if filter.limit > BATCH_LIMIT_MAX {
         return Err(Malformed::new("limit", format!("must be at most {BATCH_LIMIT_MAX} in a batch")));
     }
-    if filter.flags.contains(AccountFilterFlags::OPEN) {
-        return Err(Malformed::new("flags", "must not have open in a batch"));
+    let newest = AccountFilter::newest(filter.account_id, filter.limit);
+    if filter.flags != newest.flags {
+        return Err(Malformed::new("flags", "must be exactly debits, credits and reversed in a batch"));
+    }
+    let conditions = [
+        ("user_data_128", filter.user_data_128 != 0),
+        ("user_data_64", filter.user_data_64 != 0),
+        ("user_data_32", filter.user_data_32 != 0),
+        ("code", filter.code != 0),
+        ("timestamp_min", filter.timestamp_min != 0),
+        ("timestamp_max", filter.timestamp_max != 0),
+    ];
+    if let Some((field, _)) = conditions.into_iter().find(|(_, is_set)| *is_set) {
+        return Err(Malformed::new(field, "must not be set in a batch"));
     }
     Ok(())
 }
@@ -94,16 +107,16 @@ mod tests {
 
     #[test]
     fn a_batch_that_exceeds_a_bound_is_refused_with_the_field() {
-        let valid = v1::AccountFilter { account_id: u128_to_wire(1), limit: 100, flags: 3, ..Default::default() };
+        let valid = v1::AccountFilter { account_id: u128_to_wire(1), limit: 100, flags: 7, ..Default::default() };
         let field = |filters: &[v1::AccountFilter]| batch_filters(filters).unwrap_err().field;
         assert!(batch_filters(&[valid; BATCH_FILTERS_MAX]).is_ok());
         assert_eq!(field(&[valid; BATCH_FILTERS_MAX + 1]), "filters");
         assert_eq!(field(&[]), "filters");
         assert_eq!(field(&[valid, v1::AccountFilter { limit: 0, ..valid }]), "filters[1].limit");
         assert_eq!(field(&[valid, v1::AccountFilter { limit: 101, ..valid }]), "filters[1].limit");
-
-        let open = AccountFilterFlags::DEBITS.with(AccountFilterFlags::REVERSED).with(AccountFilterFlags::OPEN);
-        assert_eq!(field(&[v1::AccountFilter { flags: open.0, ..valid }]), "filters[0].flags");
+        assert_eq!(field(&[v1::AccountFilter { flags: 3, ..valid }]), "filters[0].flags");
+        assert_eq!(field(&[v1::AccountFilter { code: 1, ..valid }]), "filters[0].code");
+        assert_eq!(field(&[v1::AccountFilter { timestamp_max: 1, ..valid }]), "filters[0].timestamp_max");
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl StateReader {
     /// Returns a page of transfers for each filter, all from the same state. The page is empty, and no history is read,
     /// if no granted ledger has the account. Up to `parallel_max` queries (at least 1) read the disk simultaneously.
     ///
-    /// Panics if a filter asks for open holds, which can only be read from the latest state.
+    /// Panics unless each filter asks for an account's [newest](AccountFilter::newest) transfers.
     pub async fn batch_get_account_transfers(
         &self,
         filters: Vec<AccountFilter>,
@@ -120,7 +120,7 @@ impl StateReader {
             // A walk ignores events that are newer than its start, so all walks start under one lock.
             let state = self.shared.read();
             for filter in filters {
-                assert!(!filter.flags.contains(AccountFilterFlags::OPEN), "a batch has no filter for open holds");
+                assert_eq!(filter, AccountFilter::newest(filter.account_id, filter.limit), "a batch needs no scan");
                 let mut walk = None;
                 if let Some(slot) = state.books.slot(filter.account_id)
                     && is_granted(state.books.record_at(slot).ledger)
@@ -144,10 +144,6 @@ impl StateReader {
     /// Runs one query of a batch. An absent account has no walk.
     async fn page_of_batch(&self, walk: Option<Walk>, filter: AccountFilter) -> Result<Page<Transfer>, StoreError> {
         let Some(walk) = walk else { return Ok(Page::whole(Vec::new())) };
-        if !asks_for_newest(&filter) {
-            // A walk yields only after thousands of events, so a batch of shorter walks could block the thread.
-            yield_now().await;
-        }
         self.history_page(walk, filter, |_, event| event.transfer.clone()).await
     }
 
@@ -400,12 +396,6 @@ fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot)
         }
     }
     Ok(PendingOutcome { state, by: None })
-}
-
-/// Returns whether a filter selects an account's newest transfers unconditionally, so its walk ends after one page.
-fn asks_for_newest(filter: &AccountFilter) -> bool {
-    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
-    *filter == AccountFilter { account_id: filter.account_id, limit: filter.limit, flags, ..AccountFilter::default() }
 }
 
 /// Loads an account's newest events into the CPU's cache in a short loop, so that the misses overlap.

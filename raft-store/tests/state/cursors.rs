@@ -211,14 +211,13 @@ fn a_query_of_a_busy_account_yields_and_finds_what_was_flushed_meanwhile() {
 #[test]
 fn all_pages_of_a_batch_are_from_the_state_in_which_it_began() {
     let replica = &mut replica(&[account(1), account(2)]);
-    create(replica, 2 * SECOND, 1..4, wanted);
+    create(replica, 2 * SECOND, 1..10_000, wanted);
     let reader = replica.store().reader.clone();
-    let flags = AccountFilterFlags::DEBITS;
-    let oldest = AccountFilter { account_id: AccountId(1), limit: 10, flags, ..Default::default() };
-    let newest = AccountFilter { flags: flags.with(AccountFilterFlags::REVERSED), ..oldest };
-    let alone = [oldest, newest].map(|filter| now(reader.get_account_transfers(filter)).unwrap());
+    // The first query is long enough to yield.
+    let filters = [EVENTS_MAX as u32, 10].map(|limit| AccountFilter::newest(AccountId(1), limit));
+    let alone = filters.map(|filter| now(reader.get_account_transfers(filter)).unwrap());
 
-    let batch = reader.batch_get_account_transfers(vec![oldest, newest], 1, |_| true);
+    let batch = reader.batch_get_account_transfers(filters.to_vec(), 1, |_| true);
     let read = interrupted(batch, || create_and_flush(replica)).unwrap();
     assert_eq!(read.at, alone[0].at);
     assert_eq!(read.value, alone.map(|single| single.value));

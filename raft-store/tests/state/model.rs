@@ -432,8 +432,9 @@ impl Trial {
         let reader = self.replica.store().reader.clone();
         let answer = now(reader.get_account_transfers(filter)).unwrap();
         assert_eq!((answer.value.scanned_to, &answer.value.items), (0, &expected), "{filter:?}");
-        let batch = now(reader.batch_get_account_transfers(vec![filter], 1, |_| true)).unwrap();
-        assert_eq!(batch.value, [answer.value], "{filter:?}");
+        let newest = AccountFilter::newest(filter.account_id, filter.limit);
+        let batch = now(reader.batch_get_account_transfers(vec![newest], 1, |_| true)).unwrap();
+        assert_eq!(batch.value, [now(reader.get_account_transfers(newest)).unwrap().value], "{newest:?}");
 
         let slot = self.model.books.slot(filter.account_id);
         let slot = slot.filter(|slot| self.model.books.account_at(*slot).flags.contains(AccountFlags::HISTORY));

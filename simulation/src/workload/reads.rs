@@ -72,10 +72,21 @@ impl Generator {
         })
     }
 
-    /// Draws a query for one page of an account's transfers, with any filter and order.
+    /// Draws a query for one page of an account's transfers. Most ask for the newest, which a client batches.
     pub fn history_query(&mut self) -> Op {
         let limit = *self.rng.pick(&[1, 3, 10, 100]);
-        Op::AccountTransfers(self.account_filter(&TimeRange { min: 0, max: 0 }, limit))
+        if self.rng.percent(20) {
+            return Op::AccountTransfers(self.account_filter(&TimeRange { min: 0, max: 0 }, limit));
+        }
+        let account_id = self.any_account();
+        Op::AccountTransfers(AccountFilter {
+            account_id,
+            limit,
+            debits: true,
+            credits: true,
+            reversed: true,
+            ..AccountFilter::default()
+        })
     }
 
     /// Draws a read of history: accounts, transfers, change events or balances, mostly by a filter.

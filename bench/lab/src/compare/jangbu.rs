@@ -10,9 +10,8 @@ use jangbu_cli::development::{dev, load::Ids};
 use jangbu_client::{Client, Consistency, RetryTimer};
 use jangbu_cluster::{connection, local_cluster::LocalCluster};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, Action, Amount, CreateAccountStatus, CreateTransferStatus,
-    EVENTS_MAX, Item, ItemAmount, Name, Portion, Selection, Source, Split, Step, StepStatus, Transfer, TransferFlags,
-    TransferId,
+    Account, AccountFilter, AccountId, Action, Amount, CreateAccountStatus, CreateTransferStatus, EVENTS_MAX, Item,
+    ItemAmount, Name, Portion, Selection, Source, Split, Step, StepStatus, Transfer, TransferFlags, TransferId,
 };
 
 use super::{
@@ -268,14 +267,7 @@ impl Caller for JangbuCaller {
                     one_found(found.value.len(), *number)
                 }
                 Request::History(number) => {
-                    let filter = AccountFilter {
-                        account_id: account_id(*number),
-                        limit: HISTORY_TRANSFERS_COUNT,
-                        flags: AccountFilterFlags::DEBITS
-                            .with(AccountFilterFlags::CREDITS)
-                            .with(AccountFilterFlags::REVERSED),
-                        ..AccountFilter::default()
-                    };
+                    let filter = AccountFilter::newest(account_id(*number), HISTORY_TRANSFERS_COUNT);
                     let history = self.client.get_account_transfers(&filter).await.map_err(connection::failure)?;
                     check_history(history.value.items.len(), *number)
                 }

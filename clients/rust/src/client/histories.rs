@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use futures_util::stream;
-use jangbu_ledger::{AccountFilter, AccountFilterFlags, Transfer};
+use jangbu_ledger::{AccountFilter, Transfer};
 use jangbu_proto::{
     Malformed, convert,
     jangbu::v1::{BatchGetAccountTransfersReply as BatchReply, BatchGetAccountTransfersRequest as BatchRequest},
@@ -37,7 +37,7 @@ impl Item for AccountFilter {
     }
 
     fn can_be_batched(filters: &[Self]) -> bool {
-        filters.iter().all(|filter| convert::check_batch_filter(filter).is_ok() && !needs_scan(filter))
+        filters.iter().all(|filter| convert::check_batch_filter(filter).is_ok())
     }
 
     fn send(client: &Client, _: Kind, filters: &[Self]) -> impl Future<Output = Result<Histories, ClientError>> + Send {
@@ -48,12 +48,6 @@ impl Item for AccountFilter {
         let start = reply.value.len() - filters.len();
         Read { at: reply.at, value: reply.value.split_off(start) }
     }
-}
-
-/// Returns whether a filter has a condition that no index covers. Its scan would delay the other calls of a batch.
-fn needs_scan(filter: &AccountFilter) -> bool {
-    let has_user_data = filter.user_data_128 != 0 || filter.user_data_64 != 0 || filter.user_data_32 != 0;
-    has_user_data || filter.code != 0 || filter.flags.contains(AccountFilterFlags::CONTROL)
 }
 
 impl Client {

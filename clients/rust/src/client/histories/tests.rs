@@ -10,8 +10,7 @@ use super::*;
 use crate::fake::{Cluster, payment};
 
 fn newest(account: u128, limit: u32) -> AccountFilter {
-    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
-    AccountFilter { account_id: AccountId(account), limit, flags, ..AccountFilter::default() }
+    AccountFilter::newest(AccountId(account), limit)
 }
 
 async fn read_together(client: &Client, filters: &[AccountFilter]) -> Vec<Result<Read<Page<Transfer>>, ClientError>> {
