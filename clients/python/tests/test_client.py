@@ -137,6 +137,16 @@ class Client(unittest.IsolatedAsyncioTestCase):
         self.gate.set()
         await asyncio.gather(first, patient)
 
+    async def test_an_interrupted_turn_fails_its_calls_and_does_not_block_later_ones(self):
+        client = self.start(jangbu.AsyncClient, ["created"])
+        self.gate.set()
+        asyncio.get_running_loop().set_exception_handler(lambda loop, context: None)
+        with patch("jangbu._turn.Turn._submit", side_effect=RuntimeError("from a signal handler")):
+            with self.assertRaises(jangbu.Error):
+                await asyncio.wait_for(client.with_timeout(0.05).create_transfer(payment(1)), 10)
+        await client.create_transfer(payment(2))
+        self.assertEqual(self.requests, ["PUT /v1/transfers/2"])
+
     async def test_a_turn_uses_the_free_slots_even_if_no_call_may_wait(self):
         client = self.start(jangbu.AsyncClient, ["created"], queue_max=0)
         self.gate.set()
