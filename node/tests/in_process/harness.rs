@@ -227,6 +227,8 @@ impl Cluster {
         let previous = self.nodes.get(&id);
         let client = previous.map_or_else(free_address, |node| node.client_address.clone());
         let peer = previous.map_or_else(free_address, |node| node.peer_address.clone());
+        // A node closes this port while it repairs itself. Another test could then take an ephemeral port.
+        let api = free_address();
         let data_dir = self.data_dir(id).display().to_string();
         let toml = format!(
             r#"node_id = {id}
@@ -237,7 +239,7 @@ data_center = "dc{id}"
 client = "{client}"
 peer = "{peer}"
 metrics = "127.0.0.1:0"
-api = "127.0.0.1:0"
+api = "{api}"
 
 [tls]
 mode = "off"
