@@ -96,10 +96,11 @@ func (c *cluster) send(ctx context.Context, f *flight) outcome {
 		if !result.isUnsent {
 			attempts++
 		}
+		isOverloaded := result.err.Kind == ErrOverloaded
+		f.noteFailure(isOverloaded, inDoubt)
 
 		var pause time.Duration
-		if result.err.Kind == ErrOverloaded {
-			f.noteOverload(inDoubt)
+		if isOverloaded {
 			// Callers that were refused together must not return together.
 			pause = result.err.RetryAfter + rand.N(result.err.RetryAfter)
 		} else {

@@ -134,7 +134,7 @@ func (f *flight) leaveLocked(c *call) {
 	c.end(outcome{err: unavailable("no response in time")})
 }
 
-// seal returns the request to send now. From now on the request stays the same, unless noteOverload divides it.
+// seal returns the request to send now. From now on the request stays the same, unless noteFailure divides it.
 func (f *flight) seal() *request {
 	f.queue.mu.Lock()
 	isFirst := f.sentCount == 0

@@ -45,10 +45,19 @@ func (q *queue) lanesOfRequestLocked(ready *lane) []*lane {
 	}
 	slices.SortFunc(lanes, func(a, b *lane) int { return int(a.kind.rank - b.kind.rank) })
 	leastUrgent := lanes[len(lanes)-1]
-	if !q.hasRoomLocked(leastUrgent) || !fitInBatch(lanes, leastUrgent.eventsMax()) {
+	if !q.hasRoomLocked(leastUrgent) || q.wouldOvertakeLocked(leastUrgent) || !fitInBatch(lanes, leastUrgent.eventsMax()) {
 		return unmixed
 	}
 	return lanes
+}
+
+// wouldOvertakeLocked reports whether a lane would take the last slot from an older call that can't be mixed.
+func (q *queue) wouldOvertakeLocked(l *lane) bool {
+	if len(q.slots)+1 < q.config.ConnectionsMax {
+		return false
+	}
+	other := q.nextLaneLocked(func(other *lane) bool { return !other.isMixable() })
+	return other != nil && other.oldest().number < l.oldest().number
 }
 
 func fitInBatch(lanes []*lane, eventsMax int) bool {
@@ -69,12 +78,15 @@ func (f *flight) ownCallsLocked() []*call {
 	return slices.DeleteFunc(slices.Clone(f.calls), func(c *call) bool { return c.lane != f.lane })
 }
 
-// noteOverload records a node's refusal, and returns the calls of more urgent lanes to the front of those lanes.
-// inDoubt tells whether an earlier attempt may have been applied.
-func (f *flight) noteOverload(inDoubt bool) {
+// noteFailure records a failed attempt. After an overload, or if the flight is late, it returns the calls of more
+// urgent lanes to the front of those lanes. inDoubt tells whether any attempt may have been applied.
+func (f *flight) noteFailure(isOverloaded, inDoubt bool) {
 	q := f.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if !isOverloaded && time.Since(f.startedAt) <= f.lane.overload.lateAfter {
+		return
+	}
 	q.notePressureLocked(f.lane)
 	own := f.ownCallsLocked()
 	if len(own) == len(f.calls) || q.isClosed {

@@ -66,8 +66,8 @@ interface SendOptions {
   timeoutMs: number;
   signal: AbortSignal;
   isBatch: boolean;
-  /** Reports a refusal for overload. `inDoubt` tells whether an earlier attempt may have been applied. */
-  onOverload: (inDoubt: boolean) => void;
+  /** Reports a failed attempt. `inDoubt` tells whether any attempt may have been applied. */
+  onFailure: (error: Error, inDoubt: boolean) => void;
   /** Waits before a retry, perhaps longer than asked, but only until `signal` is aborted. */
   pause: (milliseconds: number, signal: AbortSignal) => Promise<void>;
 }
@@ -188,7 +188,7 @@ export class Cluster {
    * `inDoubt` tells whether a failed attempt may have been carried out.
    */
   async send(payload: Sendable, options: SendOptions): Promise<Outcome & { inDoubt: boolean }> {
-    const { endsAt, timeoutMs, signal, isBatch, onOverload, pause } = options;
+    const { endsAt, timeoutMs, signal, isBatch, onFailure, pause } = options;
     const { waitMs = 0 } = payload.request;
     const sending: Sending = { payload, timeoutMs, signal, exchangeCount: 0 };
 
@@ -220,7 +220,6 @@ export class Cluster {
         // One call's repeated id can reach this limit of the tenant for the whole batch.
         // With a final status, the queue sends the calls again singly.
         if (isBatch && outcome.limit === "tenant_lookups") return { error, status: 429, inDoubt };
-        onOverload(inDoubt);
         // Callers that were refused together must not return together.
         pauseMs = error.retryAfterMs * (1 + Math.random());
       } else {
@@ -229,6 +228,7 @@ export class Cluster {
         const tryCount = [...tries.values()].reduce((sum, count) => sum + count);
         pauseMs = pauseAfter(tryCount - this.#nodes.length);
       }
+      onFailure(error, inDoubt);
 
       const isLast = attempts >= ATTEMPTS_MAX || performance.now() + pauseMs >= retriesEndAt;
       if (isLast || signal.aborted) return { error, inDoubt };

@@ -244,7 +244,15 @@ export class Queue {
     const lanes = this.#lanes.filter((lane) => lane.isMixable && lane.waiting.size > 0);
     lanes.sort((a, b) => a.rank - b.rank);
     const leastUrgent = lanes[lanes.length - 1];
-    return this.#hasRoom(leastUrgent) && fitInBatch(lanes, leastUrgent.eventsMax) ? lanes : [ready];
+    const mayStart = this.#hasRoom(leastUrgent) && !this.#wouldOvertake(leastUrgent);
+    return mayStart && fitInBatch(lanes, leastUrgent.eventsMax) ? lanes : [ready];
+  }
+
+  /** Returns whether a lane would take the last slot from an older call that can't be mixed. */
+  #wouldOvertake(lane: Lane): boolean {
+    if (this.#inFlight.size + 1 < this.#settings.connectionsMax) return false;
+    const other = this.#nextLane((candidate) => !candidate.isMixable);
+    return other !== undefined && other.oldestCall.number < lane.oldestCall.number;
   }
 
   #isUnderPressure(): boolean {
@@ -256,8 +264,9 @@ export class Queue {
     if (lane.isMixable) this.#pressureEndsAt = performance.now() + this.#settings.attemptTimeoutMs;
   }
 
-  /** Records a node's refusal, and returns a mixed request's more urgent calls to their own lanes. */
-  #noteOverload(flight: Flight, payload: Payload<Call>, inDoubt: boolean): void {
+  /** Records a failed attempt. After an overload, or if the flight is late, more urgent calls return to their lanes. */
+  #noteFailure(flight: Flight, payload: Payload<Call>, error: Error, inDoubt: boolean): void {
+    if (!(error instanceof Overloaded) && !isLate(flight)) return;
     this.#notePressure(flight.lane);
     const urgentCalls = [...flight.calls].filter((call) => call.lane !== flight.lane);
     if (urgentCalls.length === 0 || flight.abort.signal.aborted) return;
@@ -363,10 +372,10 @@ export class Queue {
     const { endsAt, timeoutMs } = calls.reduce((latest, call) => (call.endsAt > latest.endsAt ? call : latest));
     const { signal } = flight.abort;
     const pause = this.#pause.bind(this, flight);
-    const onOverload = this.#noteOverload.bind(this, flight, payload);
-    const outcome = await this.#cluster.send(payload, { endsAt, timeoutMs, signal, isBatch, onOverload, pause });
+    const onFailure = this.#noteFailure.bind(this, flight, payload);
+    const outcome = await this.#cluster.send(payload, { endsAt, timeoutMs, signal, isBatch, onFailure, pause });
     for (const call of flight.calls) call.inDoubt ||= outcome.inDoubt;
-    if (performance.now() - flight.startedAt > lane.overload.lateAfterMs) this.#notePressure(lane);
+    if (isLate(flight)) this.#notePressure(lane);
     lane.noteOutcome(flight, payload.calls, outcome);
 
     if (isBatch && outcome.status !== undefined && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
@@ -507,6 +516,7 @@ function classOf(call: NewCall): CallClass {
   return isWrite(call) ? CallClass.NEW_WRITES : CallClass.OTHER_CALLS;
 }
 
+const isLate = ({ startedAt, lane }: Flight) => performance.now() - startedAt > lane.overload.lateAfterMs;
 const isWrite = ({ ids = [], request }: NewCall) => ids.length > 0 || request.isStep || request.isGroup;
 const isWriteInDoubt = (call: Call) => call.inDoubt && isWrite(call);
 const isUnserved = (error: Error) => error instanceof Unavailable || error instanceof Overloaded;

@@ -192,6 +192,9 @@ class Cluster:
                     self._avoid_if_at_fault(node, request, failed, time_limit)
                     node = self._pick(request.tries)
                     pause = _pause(sum(request.tries.values()) - len(self.nodes))
+                    if request.is_late() and request.is_mixed():
+                        # A pause returns the request to the dispatcher, which divides it.
+                        pause = max(pause, _RETRY_AFTER_MIN)
 
                 failed.error.__cause__ = failed.__cause__
                 if request.attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= request.retries_end_at():

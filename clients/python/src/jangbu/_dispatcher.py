@@ -347,10 +347,17 @@ class Dispatcher:
             return None
         lanes = [by_rank[rank] for rank in sorted(by_rank)]
         least_urgent = lanes[-1]
-        if not self._has_slot(least_urgent):
+        if not self._has_slot(least_urgent) or self._would_overtake(least_urgent):
             return None
         tickets = take_all(lanes, least_urgent.events_max())
         return self._new_request(least_urgent, tickets) if tickets else None
+
+    def _would_overtake(self, lane: Lane) -> bool:
+        """Returns whether a lane would take the last slot from an older call that can't be mixed. Needs the lock."""
+        if len(self._slot_holders()) + 1 < self._connections_max:
+            return False
+        ready = [other for other in self._lanes if not other.rank and other.waiting and self._has_slot(other)]
+        return any(other.oldest().started < lane.oldest().started for other in ready)
 
     def _note_pressure(self, request: Request) -> None:
         """Suspends mixed requests, because this request was refused or late. Needs the lock."""
@@ -399,12 +406,13 @@ class Dispatcher:
                 outcome = Unavailable(f"the client failed: {error!r}")
 
         with self.lock:
-            is_late = time.monotonic() - request.started > request.lane.overload.late_after
+            is_late = request.is_late()
             is_overloaded = isinstance(outcome, Overloaded)
             if is_late or is_overloaded:
                 self._note_pressure(request)
             # With a final status, `_settle` resends every call alone.
-            if is_overloaded and request.status is None:
+            has_failed_late = is_late and isinstance(outcome, Unavailable)
+            if (is_overloaded or has_failed_late) and request.status is None:
                 request.unmix(outcome)
 
             if request.is_paused and request.has_open_calls():

@@ -1,7 +1,7 @@
 """The state of a call in progress (`Ticket`), and of the request that carries one or more calls (`Request`).
 
 A request is sealed when it has a connection: its content is fixed then, so that each retry sends the same bytes. A call
-that has ended before that is left out. Only a mixed request that was refused for overload is sealed a second time,
+that has ended before that is left out. Only a mixed request that was divided is sealed a second time,
 without its urgent calls. All times are seconds of `time.monotonic`.
 
 Not here: the queues (`_dispatcher.py`), and the attempts (`_cluster.py`).
@@ -111,11 +111,17 @@ class Request:
         """Returns the calls of the request's own lane. A mixed request also has calls of more urgent lanes."""
         return [ticket for ticket in self.tickets if ticket.lane is self.lane]
 
+    def is_mixed(self) -> bool:
+        return any(ticket.lane is not self.lane for ticket in self.tickets)
+
+    def is_late(self) -> bool:
+        return time.monotonic() - self.started > self.lane.overload.late_after
+
     def unmix(self, error: Error) -> None:
-        """Returns the calls of other lanes to the front of those lanes, after a refusal. Needs the lock."""
-        own_tickets = self.own_tickets()
-        if len(own_tickets) == len(self.tickets):
+        """Returns the calls of other lanes to the front of those lanes, after a failed attempt. Needs the lock."""
+        if not self.is_mixed():
             return
+        own_tickets = self.own_tickets()
         for ticket in reversed(self.tickets):
             ticket.in_doubt |= self.in_doubt
             ticket.is_sent = False

@@ -105,8 +105,12 @@ final class Batch {
         }
     }
 
-    void noteOverload() {
-        batcher.noteOverload(this);
+    void noteFailure(JangbuException error) {
+        batcher.noteFailure(this, error);
+    }
+
+    boolean isLate() {
+        return Threads.now() - startedAt > lane().overload.lateAfterMs;
     }
 
     /** Removes and returns the calls of more urgent lanes. The other calls get a new request. Needs the lock. */

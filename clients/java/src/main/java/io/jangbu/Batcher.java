@@ -275,7 +275,17 @@ final class Batcher {
                 .sorted(Comparator.comparing(lane -> lane.kind))
                 .toList();
         Lane leastUrgent = lanes.get(lanes.size() - 1);
-        return leastUrgent.hasRoom() && leastUrgent.fitsInBatch(lanes) ? lanes : List.of(ready);
+        boolean mayStart = leastUrgent.hasRoom() && !wouldOvertake(leastUrgent);
+        return mayStart && leastUrgent.fitsInBatch(lanes) ? lanes : List.of(ready);
+    }
+
+    /** Returns whether a lane would take the last connection from an older call that can't be mixed. */
+    private boolean wouldOvertake(Lane lane) {
+        if (connected.size() + 1 < settings.connectionsMax()) {
+            return false;
+        }
+        Lane other = nextLane(candidate -> !candidate.isMixable());
+        return other != null && other.waiting.first().number < lane.waiting.first().number;
     }
 
     private boolean isUnderPressure() {
@@ -289,8 +299,11 @@ final class Batcher {
         }
     }
 
-    /** Records a node's refusal, and returns a mixed request's more urgent calls to their own lanes. */
-    synchronized void noteOverload(Batch batch) {
+    /** Records a failed attempt. After an overload, or if the request is late, urgent calls return to their lanes. */
+    synchronized void noteFailure(Batch batch, JangbuException error) {
+        if (!(error instanceof Overloaded) && !batch.isLate()) {
+            return;
+        }
         notePressure(batch.lane());
         for (Call<?, ?> call : batch.unmix()) {
             if (!call.outcome.isDone()) {
@@ -459,7 +472,7 @@ final class Batcher {
     /** Counts the end of a request. A request that has run out of attempts or time has served no call. */
     private synchronized void noteEnd(Batch batch, boolean isServed) {
         batch.lane().noteEnd(batch, isServed);
-        if (Threads.now() - batch.startedAt > batch.lane().overload.lateAfterMs) {
+        if (batch.isLate()) {
             notePressure(batch.lane());
         }
     }

@@ -111,12 +111,10 @@ final class Retries {
                     attempts++;
                 }
                 inDoubt |= failed.inDoubt();
-                if (failed.error instanceof Overloaded) {
-                    batch.noteOverload();
-                }
 
                 boolean hadFairTime = limit >= fairLimit;
                 chooseNodeAndPause(failed, hadFairTime);
+                batch.noteFailure(failed.error);
                 boolean isLast = attempts >= ATTEMPTS_MAX || now() + pauseMs >= retriesEndAt || abandoned.isDone();
                 if (isLast) {
                     throw failed;
