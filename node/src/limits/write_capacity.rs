@@ -53,6 +53,10 @@ const REQUEST_BYTES_MIN: usize = 12 << 10;
 /// A tenant may use its allowance of lookups for this much time in one burst, and one request beyond that.
 const LOOKUPS_BURST: Duration = Duration::from_secs(1);
 
+/// A tenant isn't charged for repeated legs while it owes this much. The charge comes after the commit, so one burst
+/// could otherwise keep the tenant's batches out for minutes.
+const REPEATED_LEGS_DEBT_MAX: Duration = Duration::from_secs(5);
+
 /// Returns the bytes that a request counts as in the queue. A step of a few bytes can book many legs, so it counts at
 /// least as much as its weight in transfers.
 pub fn queued_bytes(request: &PackedRequest) -> usize {
@@ -193,7 +197,10 @@ impl WriteCapacity {
     pub fn charge_repeated_legs(&self, priority: Priority, tenant: Tenant, count: usize) {
         let mut usage = self.usage();
         let limiter = usage.repeated_legs.entry((tenant, priority)).or_default();
-        limiter.charge(Instant::now(), self.lookup_interval * count as u32);
+        let now = Instant::now();
+        if limiter.check(now, REPEATED_LEGS_DEBT_MAX).is_ok() {
+            limiter.charge(now, self.lookup_interval * count as u32);
+        }
     }
 
     /// Refuses a tenant that has exceeded its rate of repeated legs with requests of this priority.
@@ -340,5 +347,16 @@ mod tests {
         let Err(CallError::TenantLookups { retry_after }) = admit() else { panic!("it isn't refused") };
         tokio::time::advance(retry_after).await;
         assert!(admit().is_ok(), "after {retry_after:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_of_repeated_legs_refuses_a_tenant_only_for_seconds() {
+        let capacity = WriteCapacity::new(&Limits::default(), Environment::production().entropy, Metrics::new(1));
+        for _ in 0..100 {
+            capacity.charge_repeated_legs(Priority::Start, Tenant(700), EVENTS_MAX);
+        }
+        assert!(capacity.check_repeated_legs_rate(Priority::Start, Tenant(700)).is_err());
+        tokio::time::advance(2 * REPEATED_LEGS_DEBT_MAX).await;
+        assert!(capacity.check_repeated_legs_rate(Priority::Start, Tenant(700)).is_ok());
     }
 }
