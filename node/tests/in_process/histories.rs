@@ -1,7 +1,13 @@
 use futures_util::stream;
-use jangbu_proto::{convert, jangbu::v1, reason};
+use jangbu_proto::{
+    cluster::v1::TakeSnapshotRequest,
+    convert,
+    jangbu::v1::{self, ledger_client::LedgerClient},
+    reason,
+};
+use tonic::transport::Endpoint;
 
-use crate::harness::{Cluster, uint};
+use crate::harness::{Cluster, local, uint};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_returns_the_pages_of_single_queries_until_a_request_fails() {
@@ -32,4 +38,28 @@ async fn a_stream_returns_the_pages_of_single_queries_until_a_request_fails() {
     }
     let refused = replies.message().await.unwrap_err();
     assert_eq!(reason::details(&refused).field.unwrap().field, "filters[0].limit");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_that_are_not_read_do_not_block_other_queries() {
+    let cluster = Cluster::with_accounts(1).await;
+    // Each snapshot flushes, so the oldest payments are only on disk.
+    for id in 1..=3 {
+        cluster.pay(1, id, 10).await;
+        cluster.operator(1).await.take_snapshot(TakeSnapshotRequest {}).await.unwrap();
+    }
+    let filter = v1::AccountFilter { account_id: uint(1), limit: 10, flags: 7, ..Default::default() };
+    let read = Some(v1::ReadOptions { consistency: local() });
+
+    // With this window, the node can't send any reply completely.
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.nodes[&1].client_address)).unwrap();
+    let mut stalled = LedgerClient::new(endpoint.initial_stream_window_size(1).connect().await.unwrap());
+    let batch = v1::BatchGetAccountTransfersRequest { filters: vec![filter; 8], read, deadline_ms: 0 };
+    let mut unread = Vec::new();
+    for _ in 0..50 {
+        unread.push(stalled.batch_get_account_transfers(stream::iter(vec![batch.clone(); 12])).await.unwrap());
+        let request = v1::GetAccountTransfersRequest { filter: Some(filter), read };
+        let reply = cluster.ledger(1).await.get_account_transfers(request).await.unwrap();
+        assert_eq!(reply.into_inner().transfers.len(), 3);
+    }
 }

@@ -1,17 +1,19 @@
 //! The `BatchGetAccountTransfers` stream: serves one batch of history reads at a time.
 //!
-//! The work runs in the task that writes the response. So the next request is read only when HTTP/2 can accept its
-//! reply, and a read is cancelled when its client disconnects.
+//! Each stream has its own task. In the task that writes the response, a read would stop whenever the client's HTTP/2
+//! window is full, and would keep its turn in the queue of queries indefinitely.
 //!
 //! Invariants
 //! * Each request is authorized and admitted like a unary call.
-//! * The stream ends with the first error, or when the node stops.
+//! * A request is read only when there is room for its reply, so a read that has begun never waits for the client.
+//! * The stream ends with the first error, or when the node stops. A read is cancelled when its client disconnects.
 
 use futures_util::stream::{self, BoxStream};
 use jangbu_proto::{
     convert,
     jangbu::v1::{BatchGetAccountTransfersReply as BatchReply, BatchGetAccountTransfersRequest as BatchRequest},
 };
+use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use super::{LedgerApi, StreamCaller};
@@ -22,31 +24,56 @@ use crate::{
     service::{CallContext, LedgerService},
 };
 
-struct StreamState {
-    api: LedgerApi,
-    caller: StreamCaller,
-    requests: Streaming<BatchRequest>,
-}
+type Reply = Result<BatchReply, Status>;
 
-/// Returns the stream of the replies to `requests`.
+/// Starts the task that serves one stream, and returns the stream of its replies.
 pub(super) fn serve(
     api: LedgerApi,
     caller: StreamCaller,
     requests: Streaming<BatchRequest>,
-) -> BoxStream<'static, Result<BatchReply, Status>> {
-    Box::pin(stream::try_unfold(StreamState { api, caller, requests }, next_reply))
+) -> BoxStream<'static, Reply> {
+    let (replies, outgoing) = mpsc::channel(1);
+    let tasks = api.process.clients.tracker.clone();
+    let connection = caller.connection.clone();
+    tasks.spawn(connection.metered(run(api, caller, requests, replies)));
+    Box::pin(stream::unfold(outgoing, |mut outgoing| async { Some((outgoing.recv().await?, outgoing)) }))
+}
+
+/// Serves requests until they end, one of them fails, or the client disconnects.
+async fn run(
+    api: LedgerApi,
+    caller: StreamCaller,
+    mut requests: Streaming<BatchRequest>,
+    replies: mpsc::Sender<Reply>,
+) {
+    while let Ok(slot) = replies.reserve().await {
+        let next = tokio::select! {
+            biased;
+            () = replies.closed() => return,
+            next = next_reply(&api, &caller, &mut requests) => next,
+        };
+        match next {
+            Ok(Some(reply)) => slot.send(Ok(reply)),
+            Ok(None) => return,
+            Err(status) => return slot.send(Err(status)),
+        }
+    }
 }
 
 /// Waits for the next request, and serves it. Returns `None` when the client has ended the stream.
-async fn next_reply(mut state: StreamState) -> Result<Option<(BatchReply, StreamState)>, Status> {
+async fn next_reply(
+    api: &LedgerApi,
+    caller: &StreamCaller,
+    requests: &mut Streaming<BatchRequest>,
+) -> Result<Option<BatchReply>, Status> {
     let request = tokio::select! {
         biased;
-        () = state.api.process.clients.stop.cancelled() => return Err(to_status(shutting_down())),
-        request = state.requests.message() => request?,
+        () = api.process.clients.stop.cancelled() => return Err(to_status(shutting_down())),
+        request = requests.message() => request?,
     };
     let Some(request) = request else { return Ok(None) };
-    let reply = answer(&state.api, &state.caller, request).await.map_err(to_status)?;
-    Ok(Some((reply, state)))
+    let reply = answer(api, caller, request).await.map_err(to_status)?;
+    Ok(Some(reply))
 }
 
 async fn answer(api: &LedgerApi, caller: &StreamCaller, request: BatchRequest) -> Result<BatchReply, CallError> {
