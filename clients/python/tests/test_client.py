@@ -141,9 +141,9 @@ class Client(unittest.IsolatedAsyncioTestCase):
         client = self.start(jangbu.AsyncClient, ["created"])
         self.gate.set()
         asyncio.get_running_loop().set_exception_handler(lambda loop, context: None)
-        with patch("jangbu._turn.Turn._submit", side_effect=RuntimeError("from a signal handler")):
-            with self.assertRaises(jangbu.Error):
-                await asyncio.wait_for(client.with_timeout(0.05).create_transfer(payment(1)), 10)
+        interruption = RuntimeError("from a signal handler")
+        with patch("jangbu._turn.Turn._submit", side_effect=interruption), self.assertRaises(jangbu.Error):
+            await asyncio.wait_for(client.with_timeout(0.05).create_transfer(payment(1)), 10)
         await client.create_transfer(payment(2))
         self.assertEqual(self.requests, ["PUT /v1/transfers/2"])
 
