@@ -1,8 +1,8 @@
 # What a script needs to build Jangbu. Sourced, not run. Sets `root` to the clone.
 #
-# All builds use cargo's own directory, and one profile (release): RocksDB's C++, which takes most of the time, is
-# compiled once for the scripts and for `cargo build --release`. RUSTFLAGS is left alone, as it would replace
-# .cargo/config.toml's flags and build everything again.
+# All builds use cargo's own directory, so RocksDB's C++, which takes most of the time, is compiled once for the scripts
+# and for `cargo build --release`. RUSTFLAGS is left alone, as it would replace .cargo/config.toml's flags and build
+# everything again.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd -P)
 # The path is absolute, so that it also holds in other directories, and for the other workspaces of the clone.
@@ -69,21 +69,23 @@ prepare_build() {
 }
 
 # `cargo build` with the features of the whole workspace, so that each build finds what another one has built; and with
-# a sign of life every half minute, as RocksDB alone keeps cargo silent for minutes.
+# a sign of life every half minute, as RocksDB alone keeps cargo silent for minutes. BUILD_PROFILE selects another
+# profile than `release`.
 build() {
-    report_progress &
+    local profile=${BUILD_PROFILE:-release}
+    report_progress "$profile" &
     local reporter=$! status=0
-    cargo build --release --locked --workspace "$@" || status=$?
+    cargo build --profile "$profile" --locked --workspace "$@" || status=$?
     kill "$reporter" 2>/dev/null || true
     return "$status"
 }
 
-report_progress() {
+report_progress() { # PROFILE
     local started=$SECONDS rocksdb
     while sleep 30 && kill -0 $$ 2>/dev/null; do
         printf '   … %d min %02d s' $(((SECONDS - started) / 60)) $(((SECONDS - started) % 60))
         # shellcheck disable=SC2012 # ls sorts by time, and cargo's names are plain
-        rocksdb=$(ls -td "$CARGO_TARGET_DIR"/release/build/rust-librocksdb-sys-*/out 2>/dev/null | head -n 1)
+        rocksdb=$(ls -td "$CARGO_TARGET_DIR/$1"/build/rust-librocksdb-sys-*/out 2>/dev/null | head -n 1)
         if [ -n "$rocksdb" ] && [ ! -e "$rocksdb/librocksdb.a" ]; then
             printf ', RocksDB: %d of 349 C++ sources' "$(find "$rocksdb" -name '*.o' | wc -l)"
         fi

@@ -38,4 +38,16 @@ case " $* " in
 esac
 # A load generator at the tests' level of optimization would take CPU time from the systems that it measures.
 (cd "$root" && build --bins --config profile.release.package.jangbu-lab.opt-level=3)
-"$launcher" "$CARGO_TARGET_DIR/release/jangbu-lab" "$@"
+# The lab starts the programs in its own directory.
+programs=$CARGO_TARGET_DIR/lab
+mkdir -p "$programs"
+ln -f "$CARGO_TARGET_DIR"/release/{jangbu,jangbud,jangbu-{lab,publish,vouchers}} "$programs"
+case " $* " in
+    # `faults` and `soak` are tests of recovery, and don't justify a second build.
+    *" --help "* | *" -h "* | *" faults "* | *" soak "*) ;;
+    *)
+        (cd "$root" && BUILD_PROFILE=dist build --bin=jangbud)
+        ln -f "$CARGO_TARGET_DIR/dist/jangbud" "$programs"
+        ;;
+esac
+"$launcher" "$programs/jangbu-lab" "$@"

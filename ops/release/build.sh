@@ -149,8 +149,8 @@ expect_version clients/typescript/package.json "  \"version\": \"$version\","
 expect_version clients/java/pom.xml "  <version>$version</version>"
 if [ -z "$binaries" ]; then
     say "building"
-    build "${programs[@]/#/--bin=}"
-    binaries=$CARGO_TARGET_DIR/release
+    BUILD_PROFILE=dist build "${programs[@]/#/--bin=}"
+    binaries=$CARGO_TARGET_DIR/dist
 fi
 say "archive"
 stage
