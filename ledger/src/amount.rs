@@ -5,7 +5,7 @@
 //! Invariants
 //! * Amounts never wrap, and only [`Amount::fraction`] rounds.
 
-use core::fmt;
+use core::{cmp::Ordering, fmt};
 
 /// A number of the smallest units of a ledger's currency, from 0 to 2^128 - 1.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,9 +78,84 @@ impl fmt::Debug for Amount {
     }
 }
 
+/// An amount with a sign, from -(2^128 - 1) to 2^128 - 1. Every difference of two [`Amount`]s fits into it, which isn't
+/// true of `i128`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SignedAmount {
+    /// Zero is never negative.
+    is_negative: bool,
+    magnitude: Amount,
+}
+
+impl SignedAmount {
+    /// Creates `-magnitude` if `is_negative` is true, and `magnitude` otherwise.
+    pub fn new(is_negative: bool, magnitude: Amount) -> SignedAmount {
+        SignedAmount { is_negative: is_negative && !magnitude.is_zero(), magnitude }
+    }
+
+    /// Returns `minuend - subtrahend`.
+    pub fn difference(minuend: Amount, subtrahend: Amount) -> SignedAmount {
+        SignedAmount::new(minuend < subtrahend, Amount(minuend.0.abs_diff(subtrahend.0)))
+    }
+
+    pub fn is_negative(self) -> bool {
+        self.is_negative
+    }
+
+    /// Returns the absolute value.
+    pub fn magnitude(self) -> Amount {
+        self.magnitude
+    }
+}
+
+impl From<Amount> for SignedAmount {
+    fn from(amount: Amount) -> SignedAmount {
+        SignedAmount::new(false, amount)
+    }
+}
+
+impl From<i128> for SignedAmount {
+    fn from(number: i128) -> SignedAmount {
+        SignedAmount::new(number < 0, Amount(number.unsigned_abs()))
+    }
+}
+
+impl Ord for SignedAmount {
+    fn cmp(&self, other: &SignedAmount) -> Ordering {
+        match (self.is_negative, other.is_negative) {
+            (false, false) => self.magnitude.cmp(&other.magnitude),
+            (true, true) => other.magnitude.cmp(&self.magnitude),
+            (false, true) => Ordering::Greater,
+            (true, false) => Ordering::Less,
+        }
+    }
+}
+
+impl PartialOrd for SignedAmount {
+    fn partial_cmp(&self, other: &SignedAmount) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl fmt::Display for SignedAmount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = if self.is_negative { "-" } else { "" };
+        write!(f, "{sign}{}", self.magnitude)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::Amount;
+    use super::{Amount, SignedAmount};
+
+    #[test]
+    fn signed_amounts_are_ordered_over_their_whole_range() {
+        let lowest = SignedAmount::difference(Amount::ZERO, Amount::MAX);
+        let within_i128 = [i128::MIN, -2, -1, 0, 1, i128::MAX].map(SignedAmount::from);
+        let ascending = [&[lowest][..], &within_i128, &[Amount::MAX.into()]].concat();
+        assert!(ascending.is_sorted_by(|lower, higher| lower < higher));
+        assert_eq!(SignedAmount::new(true, Amount::ZERO), SignedAmount::from(0));
+    }
 
     #[test]
     fn a_sum_that_does_not_fit_is_not_an_amount() {

@@ -58,7 +58,7 @@ mod transfer;
 mod usage;
 
 pub use account::{Account, AccountFlags, AccountId, AccountRecord, Balances, Side, Slot};
-pub use amount::Amount;
+pub use amount::{Amount, SignedAmount};
 pub use author::{Author, AuthorNumber, Authors};
 pub use books::{Books, TIMESTAMP_MAX};
 pub use digest::Digest;
@@ -77,10 +77,10 @@ pub use status::{CreateAccountStatus, CreateResult, CreateTransferStatus, StepSt
 pub use step_index::{StepEntry, StepIndex};
 pub use text::Text;
 pub use transaction::{
-    Action, BookedStep, EFFECTIVE_TIME_MIN, Fingerprint, InvalidStep, Item, ItemAmount, ItemTotal, LEGS_MAX, Leg,
-    LegRange, LegRole, Name, Portion, RefundItem, STEPS_MAX, Selection, Source, Split, Step, StepGroup, StepKey,
-    StepKind, StepOutcome, StepRecord, StepRefusal, StepResult, Transaction, TransactionLookup, TransactionState,
-    item_amounts,
+    Action, BookedStep, CONDITIONS_MAX, Condition, EFFECTIVE_TIME_MIN, Fingerprint, InvalidStep, Item, ItemAmount,
+    ItemTotal, LEGS_MAX, Leg, LegRange, LegRole, Name, Portion, RefundItem, Requirement, STEPS_MAX, Selection, Source,
+    Split, Step, StepGroup, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal, StepResult, Transaction,
+    TransactionLookup, TransactionState, item_amounts,
 };
 pub use transfer::{Transfer, TransferFlags, TransferId};
 pub use usage::{Counts, Usage};

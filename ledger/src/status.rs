@@ -279,6 +279,7 @@ statuses! {
         StepAlreadyBooked = 2_017 "step_already_booked" Refused,
         AttemptAlreadyRefused = 2_001 "attempt_already_refused" Refused,
         Skipped = 2_002 "skipped" Refused,
+        AccountChanged = 2_022 "account_changed" Refused,
         EffectiveAtInFuture = 2_003 "effective_at_in_future" Refused,
         PeriodClosed = 2_004 "period_closed" Refused,
         TransactionNotFound = 2_005 "transaction_not_found" Refused,
@@ -307,6 +308,10 @@ statuses! {
         OverflowsTimeout = 53 "overflows_timeout" Refused,
         ExceedsCredits = 54 "exceeds_credits" Refused,
         ExceedsDebits = 55 "exceeds_debits" Refused,
+        BelowMinBalance = 2_018 "below_min_balance" Refused,
+        AboveMaxBalance = 2_019 "above_max_balance" Refused,
+        AboveMaxDebits = 2_020 "above_max_debits" Refused,
+        AboveMaxCredits = 2_021 "above_max_credits" Refused,
     }
 }
 

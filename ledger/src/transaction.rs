@@ -13,13 +13,15 @@
 //! A step has *items*, such as a fare and a tip. In an item, the *sources* pay one account, `to`, which then pays the
 //! *splits*. The rules expand a step into *legs*: ordinary transfers in one linked chain.
 //!
-//! Steps of different transactions can be *linked* into a *group*, which is booked whole or not at all.
+//! Steps of different transactions can be *linked* into a *group*, which is booked whole or not at all. A step can
+//! also have *conditions* on the balances of accounts, and is refused if one of them fails.
 //!
 //! A transaction has no record of its own. Each leg's text says which step and item the leg belongs to, and an index
 //! leads from a step's key to its legs, or to its latest refusal.
 //!
 //! Not here: how a step is decided (`rules/step.rs`).
 
+mod condition;
 mod encoding;
 mod group;
 mod key;
@@ -29,6 +31,7 @@ mod outcome;
 mod step;
 mod validation;
 
+pub use condition::{CONDITIONS_MAX, Condition, Requirement};
 pub use group::StepGroup;
 pub use key::{Fingerprint, StepKey, StepKind};
 pub use leg::{Leg, LegRole};

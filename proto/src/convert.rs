@@ -8,6 +8,7 @@
 //!
 //! Not here: gRPC statuses (`reason`), the body of a log entry (`batch`).
 
+mod condition;
 mod histories;
 mod node;
 mod number;
@@ -20,6 +21,7 @@ mod step;
 mod tests;
 mod transaction;
 
+pub(crate) use condition::RequirementFields;
 pub use histories::{BATCH_FILTERS_MAX, batch_filters, check_batch_filter, pack_page, unpack_page};
 pub use node::{bytes_16, node_from_wire, node_to_wire};
 pub use number::{u128_from_wire, u128_to_wire};

@@ -278,10 +278,11 @@ fn summarize_steps(steps: &[Step], packed: Packed) -> PackedRequest {
 
 /// Returns a step's estimated cost, in transfers. A refund counts as the worst case, because it can be repeated.
 fn weight_of(step: &Step) -> usize {
-    match step.action {
+    let legs_weight = match step.action {
         Action::Capture { .. } | Action::Void => step.declared_legs_count() + HOLD_ENDING_WEIGHT,
         Action::Pay { .. } | Action::Hold { .. } | Action::Refund { .. } => step.legs_count_max(),
-    }
+    };
+    legs_weight + step.conditions.len()
 }
 
 #[cfg(test)]

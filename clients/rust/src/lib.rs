@@ -61,11 +61,11 @@ pub use error::ClientError;
 pub use id_generator::{IdGenerator, id};
 pub use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Action, Amount, Author,
-    Balances, BookedStep, ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor,
-    EventKind, EventsStart, Fingerprint, Invalid, Item, ItemAmount, ItemTotal, LEGS_MAX, Leg, LegRole, Name,
-    PendingState, Portion, QueryFilter, QueryFilterFlags, RefundItem, STEPS_MAX, Selection, SharedFields, Source,
-    Split, Step, StepKind, StepRefusal, StepResult, StepStatus, Text, Transaction, TransactionLookup, TransactionState,
-    Transfer, TransferFlags, TransferId, item_amounts,
+    Balances, BookedStep, CONDITIONS_MAX, ChangeEventsFilter, Condition, CreateAccountStatus, CreateResult,
+    CreateTransferStatus, Cursor, EventKind, EventsStart, Fingerprint, Invalid, Item, ItemAmount, ItemTotal, LEGS_MAX,
+    Leg, LegRole, Name, PendingState, Portion, QueryFilter, QueryFilterFlags, RefundItem, Requirement, STEPS_MAX,
+    Selection, SharedFields, SignedAmount, Source, Split, Step, StepKind, StepRefusal, StepResult, StepStatus, Text,
+    Transaction, TransactionLookup, TransactionState, Transfer, TransferFlags, TransferId, item_amounts,
 };
 pub use jangbu_proto::{
     Malformed, Secret,

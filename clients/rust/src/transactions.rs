@@ -12,7 +12,7 @@ mod group;
 mod steps;
 
 use jangbu_ledger::{
-    AccountId, Item, Name, RefundItem, Selection, Step, StepKind, StepResult, StepStatus, Text, Transaction,
+    AccountId, Condition, Item, Name, RefundItem, Selection, Step, StepKind, StepResult, StepStatus, Text, Transaction,
     TransactionLookup, TransactionState,
 };
 use jangbu_proto::Malformed;
@@ -178,6 +178,21 @@ impl Transactions {
     /// void with such a time fails with [`ClientError::InvalidRequest`].
     pub fn with_effective_at(&self, effective_at: u64) -> Self {
         Self { client: self.client.clone(), steps: self.steps.with_effective_at(effective_at) }
+    }
+
+    /// Returns a clone whose steps are refused unless these conditions hold. A void with conditions, or a step with
+    /// more than [`CONDITIONS_MAX`](crate::CONDITIONS_MAX), fails with [`ClientError::InvalidRequest`].
+    ///
+    /// ```no_run
+    /// # use jangbu_client::*;
+    /// # async fn pay(euros: Transactions, wallet: AccountId, item: Item) -> Result<(), StepError> {
+    /// let keep_minimum = Condition::new(wallet, Requirement::MinBalance(Amount(1_000).into()));
+    /// euros.with_conditions([keep_minimum]).pay("order-7", [item]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn with_conditions(&self, conditions: impl Into<Vec<Condition>>) -> Self {
+        Self { client: self.client.clone(), steps: self.steps.with_conditions(conditions) }
     }
 
     /// Returns a clone whose results include the [legs](StepResult::legs) that were booked. That costs the node a read

@@ -1,8 +1,9 @@
 //! Decides on a step of a transaction: its payment, hold, capture or void, or a refund. `transaction.rs` has the terms.
 //!
 //! ```text
-//! has the key an answer already? ─► is the effective time allowed? ─► does the state allow the step?
-//!     ─► plan the legs (plan.rs, refund.rs) ─► book them as one chain (booking.rs) ─► store the legs or the refusal
+//! has the key an answer already? ─► are the accounts unchanged (conditions.rs)? ─► is the effective time allowed?
+//!     ─► does the state allow the step? ─► plan the legs (plan.rs, refund.rs) ─► book them as one chain (booking.rs)
+//!     ─► do the bounds hold (conditions.rs)? ─► store the legs or the refusal
 //! ```
 //!
 //! Invariants
@@ -17,6 +18,7 @@
 //! Not here: steps that are linked to others (`group.rs`).
 
 mod booking;
+mod conditions;
 pub(super) mod group;
 mod legs;
 mod plan;
@@ -177,10 +179,7 @@ fn decide(
         _ => {}
     }
 
-    let booked = booking::as_one_chain(books, |books| {
-        let legs = plan_legs(books, step, progress, time)?;
-        booking::book(books, step, fingerprint, legs, time)
-    });
+    let booked = booking::as_one_chain(books, |books| book_step(books, step, fingerprint, progress, time));
     match booked {
         Ok(legs) => {
             record_legs(books, step, legs);
@@ -193,6 +192,21 @@ fn decide(
             (status, Some(record))
         }
     }
+}
+
+/// Checks a step's conditions and books its legs, within [`booking::as_one_chain`]. Returns the place of the legs.
+fn book_step(
+    books: &mut Books,
+    step: &Step,
+    fingerprint: Fingerprint,
+    progress: Progress,
+    time: StepTime,
+) -> Result<LegRange, Fault> {
+    conditions::check_before_legs(books, step)?;
+    let planned = plan_legs(books, step, progress, time)?;
+    let legs = booking::book(books, step, fingerprint, planned, time)?;
+    conditions::check_after_legs(books, step)?;
+    Ok(legs)
 }
 
 /// Stores the place of a step's legs under its key. This can't be undone, so the legs' chain must have been kept.

@@ -4,7 +4,11 @@
 //! and `x`. `[x]` is a count in one byte, and that many `x`.
 //!
 //! ```text
-//! step      attempt u16, linked u8, body
+//! step      attempt u16, flags u8, [condition] if flag 2 is set, body          flag 1 means "linked"
+//! condition account_id u128, and one of:
+//!             1 min_balance, 2 max_balance   is_negative u8, magnitude u128
+//!             3 max_debits, 4 max_credits    amount u128
+//!             5 unchanged                    debits_pending, debits_posted, credits_pending, credits_posted, all u128
 //! body      version u8 = 1, ledger u32, transaction_id, effective_at u64?, text, kind u8, and by kind:
 //!             1 pay      [item]
 //!             2 hold     [item], timeout u32
@@ -30,19 +34,23 @@
 use alloc::vec::Vec;
 
 use super::{
-    Action, Fingerprint, InvalidStep, Item, ItemAmount, Leg, LegRange, LegRole, Name, Portion, RefundItem, Selection,
-    Source, Split, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal, TransactionState, key::KeyKind,
+    Action, Condition, Fingerprint, InvalidStep, Item, ItemAmount, Leg, LegRange, LegRole, Name, Portion, RefundItem,
+    Requirement, Selection, Source, Split, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal,
+    TransactionState, key::KeyKind,
 };
-use crate::{AccountId, Amount, EventNumber, Invalid, StepStatus, Text};
+use crate::{AccountId, Amount, Balances, EventNumber, Invalid, SignedAmount, StepStatus, Text};
 
 const BODY_VERSION: u8 = 1;
 const LEG_VERSION: u8 = 1;
 
+const FLAG_LINKED: u8 = 1;
+const FLAG_HAS_CONDITIONS: u8 = 2;
+
 const TRUNCATED: Invalid = Invalid { field: "bytes", reason: "are truncated" };
 
 impl Step {
-    /// Returns the first 16 bytes of the SHA-256 of all fields except `attempt`, `linked` and `include_legs`. The step
-    /// must be [valid](Step::validate).
+    /// Returns the first 16 bytes of the SHA-256 of all fields except `attempt`, `conditions`, `linked` and
+    /// `include_legs`. The step must be [valid](Step::validate).
     pub fn fingerprint(&self) -> Fingerprint {
         let mut body = Vec::with_capacity(256);
         self.encode_body(&mut body);
@@ -51,8 +59,20 @@ impl Step {
 
     /// Appends the step as the log holds it, in less than 10 KiB. The step must be [valid](Step::validate).
     pub fn encode(&self, out: &mut Vec<u8>) {
+        let has_conditions = !self.conditions.is_empty();
+        let mut flags = 0;
+        if self.linked {
+            flags |= FLAG_LINKED;
+        }
+        if has_conditions {
+            flags |= FLAG_HAS_CONDITIONS;
+        }
+
         self.attempt.put(out);
-        self.linked.put(out);
+        flags.put(out);
+        if has_conditions {
+            self.conditions.put(out);
+        }
         self.encode_body(out);
     }
 
@@ -81,7 +101,13 @@ impl Step {
     /// Takes what `encode` wrote from the front of `bytes`, and validates it. `include_legs` is always false.
     pub fn decode(bytes: &mut &[u8]) -> Result<Step, InvalidStep> {
         let attempt = take(bytes)?;
-        let linked = take(bytes)?;
+        let flags = u8::take(bytes)?;
+        if flags & !(FLAG_LINKED | FLAG_HAS_CONDITIONS) != 0 {
+            return Err(unknown("flags").into());
+        }
+        let linked = flags & FLAG_LINKED != 0;
+        let conditions = if flags & FLAG_HAS_CONDITIONS != 0 { take_conditions(bytes)? } else { Vec::new() };
+
         if u8::take(bytes)? != BODY_VERSION {
             return Err(unknown("version").into());
         }
@@ -97,10 +123,29 @@ impl Step {
             StepKind::Refund => Action::Refund { refund_id: take(bytes)?, items: take(bytes)? },
         };
 
-        let step = Step { ledger, transaction_id, action, attempt, effective_at, text, linked, include_legs: false };
+        let step = Step {
+            ledger,
+            transaction_id,
+            action,
+            attempt,
+            effective_at,
+            text,
+            conditions,
+            linked,
+            include_legs: false,
+        };
         step.validate()?;
         Ok(step)
     }
+}
+
+/// Takes the conditions of a step whose flags announce them. An empty list would be a second encoding of the step.
+fn take_conditions(bytes: &mut &[u8]) -> Result<Vec<Condition>, Invalid> {
+    let conditions: Vec<Condition> = take(bytes)?;
+    if conditions.is_empty() {
+        return Err(Invalid { field: "conditions", reason: "are announced, but the list is empty" });
+    }
+    Ok(conditions)
 }
 
 impl Leg {
@@ -193,6 +238,8 @@ structs! {
     Source { account_id, max, up_to_balance }
     Split { account_id, code, portion }
     RefundItem { name, amount }
+    Condition { account_id, requirement }
+    Balances { debits_pending, debits_posted, credits_pending, credits_posted }
     Leg { transaction_id, step, refund_id, item, role, index, count, effective_at, fingerprint }
     LegRange { first, count }
     StepKey { ledger, transaction_id, kind, refund_id }
@@ -366,6 +413,58 @@ impl Encoded for Portion {
             1 => Ok(Portion::Share { numerator: take(bytes)?, denominator: take(bytes)? }),
             2 => Ok(Portion::Rest),
             _ => Err(unknown("portion")),
+        }
+    }
+}
+
+impl Encoded for SignedAmount {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.is_negative().put(out);
+        self.magnitude().put(out);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        match take(bytes)? {
+            (true, Amount::ZERO) => Err(Invalid { field: "conditions", reason: "have a negative zero" }),
+            (is_negative, magnitude) => Ok(SignedAmount::new(is_negative, magnitude)),
+        }
+    }
+}
+
+impl Encoded for Requirement {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Requirement::MinBalance(min) => {
+                out.push(1);
+                min.put(out);
+            }
+            Requirement::MaxBalance(max) => {
+                out.push(2);
+                max.put(out);
+            }
+            Requirement::MaxDebits(max) => {
+                out.push(3);
+                max.put(out);
+            }
+            Requirement::MaxCredits(max) => {
+                out.push(4);
+                max.put(out);
+            }
+            Requirement::Unchanged(balances) => {
+                out.push(5);
+                balances.put(out);
+            }
+        }
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        match u8::take(bytes)? {
+            1 => Ok(Requirement::MinBalance(take(bytes)?)),
+            2 => Ok(Requirement::MaxBalance(take(bytes)?)),
+            3 => Ok(Requirement::MaxDebits(take(bytes)?)),
+            4 => Ok(Requirement::MaxCredits(take(bytes)?)),
+            5 => Ok(Requirement::Unchanged(take(bytes)?)),
+            _ => Err(unknown("requirement")),
         }
     }
 }

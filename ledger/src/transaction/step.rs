@@ -4,7 +4,7 @@
 
 use alloc::vec::Vec;
 
-use super::{LEGS_MAX, Name, StepKey, StepKind};
+use super::{Condition, LEGS_MAX, Name, StepKey, StepKind};
 use crate::{AccountId, Amount, Text};
 
 /// One request of a transaction: its payment, hold, capture or void, or one of its refunds.
@@ -23,6 +23,9 @@ pub struct Step {
     pub effective_at: Option<u64>,
     /// The reference and the memo that each leg gets.
     pub text: Text,
+    /// Up to [`CONDITIONS_MAX`](crate::CONDITIONS_MAX) requirements on accounts. A void can't have any. Conditions are
+    /// not part of the fingerprint, so a retry gets the stored result whatever its conditions are.
+    pub conditions: Vec<Condition>,
     /// Whether the next step of the request is in the same [group](crate::StepGroup), which is booked all or none.
     pub linked: bool,
     /// Whether the step's result includes its legs. This is not part of the log entry or of the fingerprint, so a retry
@@ -108,7 +111,7 @@ pub enum Portion {
     Rest,
 }
 
-/// How much of one item a refund returns. The amount must not be zero.
+/// How much of one item a refund returns. An item with an amount of zero is skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefundItem {
     pub name: Name,
@@ -116,7 +119,7 @@ pub struct RefundItem {
 }
 
 impl Step {
-    /// Creates the first attempt of a step, without text, that is effective when it is booked.
+    /// Creates the first attempt of a step, without text or conditions, that is effective when it is booked.
     pub fn new(ledger: u32, transaction_id: Name, action: Action) -> Step {
         Step {
             ledger,
@@ -125,6 +128,7 @@ impl Step {
             attempt: 1,
             effective_at: None,
             text: Text::NONE,
+            conditions: Vec::new(),
             linked: false,
             include_legs: false,
         }

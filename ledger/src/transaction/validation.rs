@@ -5,10 +5,10 @@ use alloc::{format, string::String};
 use core::fmt;
 
 use super::{
-    Action, EFFECTIVE_TIME_MIN, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, STEPS_MAX, Selection, Source,
-    Split, Step, StepGroup, StepKind,
+    Action, CONDITIONS_MAX, EFFECTIVE_TIME_MIN, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, STEPS_MAX,
+    Selection, Source, Split, Step, StepGroup, StepKind,
 };
-use crate::{AccountId, Amount, Invalid, TIMESTAMP_MAX};
+use crate::{AccountId, Invalid, TIMESTAMP_MAX};
 
 /// The reason why a step is malformed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +71,7 @@ impl Step {
         require(self.attempt != 0, "attempt", "must be from 1 to 65,535")?;
         require(self.text.leg().is_none(), "text", "must not be that of a leg")?;
         self.validate_effective_at()?;
+        self.validate_conditions()?;
 
         match &self.action {
             Action::Void | Action::Capture { items: Selection::All } => Ok(()),
@@ -86,6 +87,19 @@ impl Step {
         let is_plausible = effective_at >= EFFECTIVE_TIME_MIN;
         require(is_plausible, "effective_at", "is before March 1973; its unit is nanoseconds since the Unix epoch")?;
         require(effective_at <= TIMESTAMP_MAX, "effective_at", "must be from 1 to 2^63 - 1")
+    }
+
+    fn validate_conditions(&self) -> Result<(), InvalidStep> {
+        if self.conditions.is_empty() {
+            return Ok(());
+        }
+        require(self.kind() != StepKind::Void, "conditions", "are not allowed in a void")?;
+        require(self.conditions.len() <= CONDITIONS_MAX, "conditions", "must have at most 8 conditions")?;
+        for (index, condition) in self.conditions.iter().enumerate() {
+            validate_account(condition.account_id, "account_id")
+                .map_err(|invalid| invalid.within("conditions", index))?;
+        }
+        Ok(())
     }
 
     fn validate_items(&self) -> Result<(), InvalidStep> {
@@ -182,12 +196,7 @@ fn validate_split(split: &Split, item: &Item, is_last: bool) -> Result<(), Inval
 fn validate_refund(refund_id: &Name, items: &Selection<RefundItem>) -> Result<(), InvalidStep> {
     require(!refund_id.is_empty(), "refund_id", "must not be empty")?;
     let Selection::Listed(items) = items else { return Ok(()) };
-    validate_names(items, |item| &item.name)?;
-    for (index, item) in items.iter().enumerate() {
-        require(item.amount != ItemAmount::Exactly(Amount::ZERO), "amount", "must not be zero in a refund")
-            .map_err(|invalid| invalid.within("items", index))?;
-    }
-    Ok(())
+    validate_names(items, |item| &item.name)
 }
 
 fn validate_account(id: AccountId, field: &'static str) -> Result<(), InvalidStep> {

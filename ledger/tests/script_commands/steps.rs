@@ -5,7 +5,10 @@
 //! step refund ID REFUND_ID [ITEM.. | all] [FIELD=VALUE..]
 //!
 //! ITEM    "NAME AMOUNT|all [from ACCOUNT [max N] [up_to_balance]].. [to ACCOUNT] [split ACCOUNT N|N/D|rest].."
-//! FIELD   ledger, attempt, timeout, effective_at, reference
+//! FIELD   ledger, attempt, timeout, effective_at, reference, conditions="CONDITION, .."
+//! CONDITION
+//!         ACCOUNT min_balance|max_balance|max_debits|max_credits N
+//!         ACCOUNT unchanged DEBITS_PENDING DEBITS_POSTED CREDITS_PENDING CREDITS_POSTED
 //! ```
 //!
 //! The ledger and all codes are 1 by default. `skip` in the place of `step` skips the step instead of executing it.
@@ -14,8 +17,9 @@
 use std::fmt::Write as _;
 
 use jangbu_ledger::{
-    AccountId, Action, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Selection, Source, Split, Step, StepKind,
-    StepOutcome, StepRecord, StepStatus, Text, TransactionState, TransferFlags,
+    AccountId, Action, Balances, Condition, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Requirement,
+    Selection, SignedAmount, Source, Split, Step, StepKind, StepOutcome, StepRecord, StepStatus, Text,
+    TransactionState, TransferFlags,
 };
 
 use super::{Result, SECOND, Script, Words, amount, id, name, show_amount, time};
@@ -104,6 +108,9 @@ impl Words<'_> {
         step.attempt = self.0.take_key("attempt").map_or(Ok(1), str::parse)?;
         step.effective_at = self.0.take_key("effective_at").map(time).transpose()?;
         step.text = Text::new(self.0.take_key("reference").unwrap_or_default(), "")?;
+        if let Some(conditions) = self.0.take_key("conditions") {
+            step.conditions = conditions.split(", ").map(condition).collect::<Result<_>>()?;
+        }
         Ok(step)
     }
 
@@ -156,6 +163,31 @@ fn item(text: &str) -> Result<Item> {
         }
     }
     Ok(item)
+}
+
+/// Parses a `CONDITION` of the grammar above.
+fn condition(text: &str) -> Result<Condition> {
+    let mut words = text.split(' ');
+    let mut next = || words.next().ok_or("a condition ends early");
+    let account_id = AccountId(id(next()?)?);
+    let requirement = match next()? {
+        "min_balance" => Requirement::MinBalance(signed_amount(next()?)?),
+        "max_balance" => Requirement::MaxBalance(signed_amount(next()?)?),
+        "max_debits" => Requirement::MaxDebits(amount(next()?)?),
+        "max_credits" => Requirement::MaxCredits(amount(next()?)?),
+        "unchanged" => Requirement::Unchanged(Balances {
+            debits_pending: amount(next()?)?,
+            debits_posted: amount(next()?)?,
+            credits_pending: amount(next()?)?,
+            credits_posted: amount(next()?)?,
+        }),
+        unknown => return Err(format!("a condition has no {unknown}").into()),
+    };
+    Ok(Condition::new(account_id, requirement))
+}
+
+fn signed_amount(word: &str) -> Result<SignedAmount> {
+    Ok(SignedAmount::new(word.starts_with('-'), amount(word.trim_start_matches('-'))?))
 }
 
 /// Parses the portion of a split: an amount, a fraction, or `rest`.

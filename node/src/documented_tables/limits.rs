@@ -28,7 +28,7 @@ pub(super) fn requests() -> String {
             ["one message of operators, health or reflection", &size(SMALL_MESSAGE_BYTES_MAX), "refused"],
             ["elements of a list", &count(EVENTS_MAX), "refused"],
             ["steps of a request", &count(STEPS_MAX), "refused"],
-            ["items, sources and splits of a step together", &count(STEP_ELEMENTS_MAX), "refused"],
+            ["items, sources, splits and conditions of a step together", &count(STEP_ELEMENTS_MAX), "refused"],
             ["`reference`", &size(Text::REFERENCE_BYTES_MAX), "refused"],
             ["`memo`", &size(Text::MEMO_BYTES_MAX), "refused"],
         ],

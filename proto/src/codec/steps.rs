@@ -1,11 +1,11 @@
 //! Checks an encoded request of steps before prost decodes it: its lists are bounded, and it has no unknown field.
 //!
-//! prost drops unknown fields. If a later version added a precondition to steps, this node would book a step without
+//! prost drops unknown fields. If a later version added a kind of condition to steps, this node would book a step without
 //! checking it. The known fields come from the descriptors of `ledger.proto`, so no second list must be maintained.
 
 use std::sync::LazyLock;
 
-use jangbu_ledger::{LEGS_MAX, STEPS_MAX};
+use jangbu_ledger::{CONDITIONS_MAX, LEGS_MAX, STEPS_MAX};
 use prost::{
     Message as _,
     encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
@@ -18,9 +18,9 @@ use prost_types::{
 use super::LIST_FIELD;
 use crate::{CLIENT_API_DESCRIPTORS, Malformed};
 
-/// The most elements in all lists of one step: its items, and as many sources and splits. The lists are counted
-/// together, because a message may be sent in several parts, whose lists prost joins.
-pub const ELEMENTS_MAX: usize = 2 * LEGS_MAX;
+/// The most elements in all lists of one step: its items, as many sources and splits, and its conditions. The lists are
+/// counted together, because a message may be sent in several parts, whose lists prost joins.
+pub const ELEMENTS_MAX: usize = 2 * LEGS_MAX + CONDITIONS_MAX;
 
 /// The field number of `steps` in a `SubmitRequest`.
 pub(super) const SUBMITTED_FIELD: u32 = 6;
@@ -98,7 +98,7 @@ fn check_message(message: &[u8], known: &[Field], elements_count: &mut usize) ->
         let field = known.iter().find(|field| field.number == number).ok_or_else(|| unknown_field(number))?;
         *elements_count += usize::from(field.is_list);
         if *elements_count > ELEMENTS_MAX {
-            let reason = "holds too many: a step may have 64 items, and 64 sources and splits in all";
+            let reason = "holds too many: a step may have 64 items, 64 sources and splits in all, and 8 conditions";
             return Err(Malformed::new(field.name.as_str(), reason));
         }
 
@@ -169,13 +169,15 @@ mod tests {
         assert_eq!(refused(&nested(&[1, 99], &[])), "steps[0].99");
         assert_eq!(refused(&nested(&[1, 6, 1], &[])), "steps[0].1", "a void has no fields");
         assert_eq!(refused(&nested(&[1, 3, 1, 7, 4, 99], &[])), "steps[0].items[0].splits[0].share.99");
+        assert_eq!(refused(&nested(&[1, 14, 99], &[])), "steps[0].conditions[0].99");
         let items = [nested(&[1], &[]), nested(&[1, 99], &[])].concat();
         assert_eq!(refused(&nested(&[1, 3], &items)), "steps[0].items[1].99");
     }
 
     #[test]
     fn the_lists_of_a_step_are_counted_together() {
-        let largest_step = nested(&[3, 1, 6], &[]).repeat(LEGS_MAX);
+        let items = nested(&[3, 1, 6], &[]).repeat(LEGS_MAX);
+        let largest_step = [items, nested(&[14], &[]).repeat(CONDITIONS_MAX)].concat();
         assert_eq!(check(&nested(&[1], &largest_step).repeat(STEPS_MAX)), Ok(()));
         assert_eq!(refused(&nested(&[1], &[]).repeat(STEPS_MAX + 1)), "steps");
         let one_item_more = [largest_step, nested(&[3, 1], &[])].concat();

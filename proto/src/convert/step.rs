@@ -10,6 +10,7 @@ use jangbu_ledger::{
 };
 
 use super::{
+    condition::{condition_to_wire, read_condition},
     number::{optional_u128, u16_from_wire, u128_from_wire, u128_to_wire, uint128},
     record::name_from_wire,
     reply::read_list,
@@ -50,6 +51,7 @@ impl TryFrom<&v1::Step> for Step {
             attempt: u16_from_wire("attempt", wire.attempt.unwrap_or(1))?,
             effective_at: wire.effective_at,
             text: Text::new(&wire.reference, &wire.memo)?,
+            conditions: read_list("conditions", &wire.conditions, read_condition)?,
             linked: wire.linked,
             include_legs: wire.include_legs,
         })
@@ -147,6 +149,7 @@ impl From<&Step> for v1::Step {
             effective_at: step.effective_at,
             reference: step.text.reference().to_owned(),
             memo: step.text.memo().to_owned(),
+            conditions: step.conditions.iter().map(condition_to_wire).collect(),
             linked: step.linked,
             include_legs: step.include_legs,
         }

@@ -10,8 +10,8 @@ mod tests;
 mod tree;
 
 use jangbu_ledger::{
-    AccountId, Action, Amount, Item, ItemAmount, Name, RefundItem, STEPS_MAX, Selection, Source, Split, Step, StepKind,
-    Text,
+    AccountId, Action, Amount, Balances, Condition, Item, ItemAmount, Name, RefundItem, STEPS_MAX, Selection,
+    SignedAmount, Source, Split, Step, StepKind, Text,
 };
 use serde::Deserializer;
 
@@ -42,6 +42,7 @@ const LISTED_STEP_FIELDS: &[&str] = &[
     "items",
     "all",
     "hold",
+    "conditions",
     "effective_at",
     "attempt",
     "reference",
@@ -51,20 +52,23 @@ const LISTED_STEP_FIELDS: &[&str] = &[
 ];
 
 /// The fields that only some kinds of steps may have, each with those kinds.
-const RESTRICTED_FIELDS: [(&str, &[StepKind]); 4] = [
+const RESTRICTED_FIELDS: [(&str, &[StepKind]); 5] = [
     ("refund_id", &[StepKind::Refund]),
     ("items", &[StepKind::Pay, StepKind::Hold, StepKind::Capture, StepKind::Refund]),
     ("all", &[StepKind::Capture, StepKind::Refund]),
     ("hold", &[StepKind::Hold]),
+    ("conditions", &[StepKind::Pay, StepKind::Hold, StepKind::Capture, StepKind::Refund]),
 ];
 
 impl StepRoute {
     /// Returns the fields that the body of this route can have.
     fn fields(&self) -> &'static [&'static str] {
         match self {
-            Self::PayOrHold => &["items", "hold", "effective_at", "attempt", "reference", "memo", "include_legs"],
+            Self::PayOrHold => {
+                &["items", "hold", "conditions", "effective_at", "attempt", "reference", "memo", "include_legs"]
+            }
             Self::Capture | Self::Refund(_) => {
-                &["items", "all", "effective_at", "attempt", "reference", "memo", "include_legs"]
+                &["items", "all", "conditions", "effective_at", "attempt", "reference", "memo", "include_legs"]
             }
             Self::Void => &["attempt", "reference", "memo", "include_legs"],
         }
@@ -128,6 +132,7 @@ fn complete(mut step: Step, fields: &Object<'_>) -> Result<Step, Malformed> {
         step.attempt = attempt;
     }
     step.effective_at = fields.optional("effective_at", |value| value.time())?;
+    step.conditions = fields.list("conditions", read_condition)?;
     step.linked = fields.optional("linked", |value| value.boolean())?.unwrap_or(false);
     step.include_legs = fields.optional("include_legs", |value| value.boolean())?.unwrap_or(false);
 
@@ -191,7 +196,7 @@ fn read_source(tree: &Tree<'_>) -> Result<Source, Malformed> {
     let fields = tree.object(&["account_id", "max", "up_to_balance"])?;
     Ok(Source {
         account_id: fields.required("account_id", account_id)?,
-        max: fields.optional("max", |value| value.decimal_string())?.map(Amount),
+        max: fields.optional("max", amount)?,
         up_to_balance: fields.optional("up_to_balance", |value| value.boolean())?.unwrap_or_default(),
     })
 }
@@ -204,6 +209,30 @@ fn read_split(tree: &Tree<'_>) -> Result<Split, Malformed> {
         account_id: fields.required("account_id", account_id)?,
         code: fields.required("code", |value| value.number())?,
         portion: convert::portion(amount, share, is_chosen(&fields, "rest")?)?,
+    })
+}
+
+fn read_condition(tree: &Tree<'_>) -> Result<Condition, Malformed> {
+    let fields =
+        tree.object(&["account_id", "min_balance", "max_balance", "max_debits", "max_credits", "unchanged"])?;
+    let account_id = fields.required("account_id", account_id)?;
+    let alternatives = convert::RequirementFields {
+        min_balance: fields.optional("min_balance", signed_amount)?,
+        max_balance: fields.optional("max_balance", signed_amount)?,
+        max_debits: fields.optional("max_debits", amount)?,
+        max_credits: fields.optional("max_credits", amount)?,
+        unchanged: fields.nested("unchanged", read_balances)?,
+    };
+    Ok(Condition::new(account_id, alternatives.into_requirement()?))
+}
+
+fn read_balances(tree: &Tree<'_>) -> Result<Balances, Malformed> {
+    let fields = tree.object(&["debits_pending", "debits_posted", "credits_pending", "credits_posted"])?;
+    Ok(Balances {
+        debits_pending: fields.required("debits_pending", amount)?,
+        debits_posted: fields.required("debits_posted", amount)?,
+        credits_pending: fields.required("credits_pending", amount)?,
+        credits_posted: fields.required("credits_posted", amount)?,
     })
 }
 
@@ -228,10 +257,24 @@ fn step_kind(value: &Value<'_>) -> Result<StepKind, String> {
     StepKind::named(value.text()?).ok_or_else(|| "must be pay, hold, capture, void or refund".to_owned())
 }
 
+fn amount(value: &Value<'_>) -> Result<Amount, String> {
+    value.decimal_string().map(Amount)
+}
+
+/// Parses a string of decimal digits, which may follow a minus sign.
+fn signed_amount(value: &Value<'_>) -> Result<SignedAmount, String> {
+    if let Value::Text(text) = value
+        && let Some(digits) = text.strip_prefix('-')
+    {
+        return Ok(SignedAmount::new(true, Amount(parse_number(digits)?)));
+    }
+    amount(value).map(SignedAmount::from)
+}
+
 fn item_amount(value: &Value<'_>) -> Result<ItemAmount, String> {
     match value {
         Value::Text(text) if text == "all" => Ok(ItemAmount::All),
-        _ => Ok(ItemAmount::Exactly(Amount(value.decimal_string()?))),
+        _ => amount(value).map(ItemAmount::Exactly),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Builds the steps of transactions, without sending them.
 
-use jangbu_ledger::{Action, Item, RefundItem, Selection, Step, Text};
+use jangbu_ledger::{Action, Condition, Item, RefundItem, Selection, Step, Text};
 
 use super::parse_name;
 use crate::ClientError;
@@ -15,13 +15,14 @@ pub struct Steps {
     attempt: u16,
     effective_at: Option<u64>,
     text: Text,
+    conditions: Vec<Condition>,
     include_legs: bool,
 }
 
 impl Steps {
-    /// Creates a builder of first attempts, without text, that are effective when they are booked.
+    /// Creates a builder of first attempts, without text or conditions, that are effective when they are booked.
     pub fn new(ledger: u32) -> Steps {
-        Steps { ledger, attempt: 1, effective_at: None, text: Text::NONE, include_legs: false }
+        Steps { ledger, attempt: 1, effective_at: None, text: Text::NONE, conditions: Vec::new(), include_legs: false }
     }
 
     /// Builds a payment.
@@ -75,6 +76,12 @@ impl Steps {
         Self { effective_at: Some(effective_at), ..self.clone() }
     }
 
+    /// Returns a clone whose steps have these conditions. In a group, a step's conditions see the legs of the earlier
+    /// steps, but not those of the later steps.
+    pub fn with_conditions(&self, conditions: impl Into<Vec<Condition>>) -> Self {
+        Self { conditions: conditions.into(), ..self.clone() }
+    }
+
     /// Returns a clone whose steps ask for their [legs](crate::StepResult::legs), which are otherwise empty in a
     /// result. The steps of a group may differ in this setting, and so may a step and its retry.
     pub fn with_legs(&self) -> Self {
@@ -89,6 +96,7 @@ impl Steps {
             attempt: self.attempt,
             effective_at: self.effective_at,
             text: self.text.clone(),
+            conditions: self.conditions.clone(),
             linked: false,
             include_legs: self.include_legs,
         })

@@ -16,12 +16,13 @@
 //!   succeed alone. Otherwise two groups could both replace one expired hold.
 //! * A refusal is stored only under the group's key. Lone steps and other groups are answered as if a refused group had
 //!   never been sent, and a group ignores their refusals.
+//! * A member's conditions see the legs of the earlier members, but not those of the later members.
 //! * The legs of all members form one chain, with consecutive timestamps.
 
 use alloc::vec::Vec;
 
 use super::legs::Fault;
-use super::{Progress, StepTime, booking, is_repetition, outcome_of, plan_legs, record_legs};
+use super::{Progress, StepTime, book_step, booking, is_repetition, outcome_of, record_legs};
 use crate::{Books, LegRange, Step, StepGroup, StepOutcome, StepRecord, StepRefusal, StepStatus as Status};
 
 /// The part of an outcome that all members share.
@@ -126,8 +127,7 @@ fn book_members(books: &mut Books, group: StepGroup<'_>, mut time: StepTime) -> 
 
 fn book_member(books: &mut Books, step: &Step, time: StepTime) -> Result<LegRange, Fault> {
     let progress = Progress::of(books, &step.key(), time.last);
-    let legs = plan_legs(books, step, progress, time)?;
-    booking::book(books, step, step.fingerprint(), legs, time)
+    book_step(books, step, step.fingerprint(), progress, time)
 }
 
 /// Returns the refusal to store for a group in which `step` has failed.

@@ -109,6 +109,10 @@ impl Fault {
         Fault { cause, item: Some(item.clone()), account_id }
     }
 
+    pub(super) fn in_account(cause: StepStatus, account_id: AccountId) -> Fault {
+        Fault { cause, item: None, account_id: Some(account_id) }
+    }
+
     pub(super) fn into_refusal(self, attempt: u32, fingerprint: Fingerprint) -> StepRefusal {
         StepRefusal {
             attempt,

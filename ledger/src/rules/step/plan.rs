@@ -29,7 +29,7 @@ pub(super) fn pay_or_hold(books: &Books, step: &Step) -> Result<Vec<PlannedLeg>,
     for item in step.items() {
         plan.add_item(item, &[])?;
     }
-    Ok(plan.legs)
+    plan.finish()
 }
 
 /// Plans the capture of an open hold, whose legs are `hold`.
@@ -52,7 +52,13 @@ pub(super) fn capture(
         let held = by_item(hold).find(|legs| legs[0].leg.item == item.name);
         plan.add_item(item, held.unwrap_or_default())?;
     }
-    Ok(plan.legs)
+    plan.finish()
+}
+
+/// Returns the refusal of an item whose sources can't give enough. It names the last source.
+fn sources_insufficient(item: &Item) -> Fault {
+    let last_source = item.sources.last().map(|source| source.account_id);
+    Fault::in_item(Status::SourcesInsufficient, &item.name, last_source)
 }
 
 /// The legs of a step that are planned so far.
@@ -60,6 +66,10 @@ struct Plan<'a> {
     books: &'a Books,
     step: &'a Step,
     legs: Vec<PlannedLeg>,
+    /// Whether any item so far has an amount above zero.
+    moves_money: bool,
+    /// The first new item with the amount "all" whose sources had nothing to give.
+    empty_item: Option<&'a Item>,
 }
 
 /// The account that an item's sources pay, and the code of their legs.
@@ -84,11 +94,20 @@ impl Payee {
 
 impl<'a> Plan<'a> {
     fn new(books: &'a Books, step: &'a Step) -> Plan<'a> {
-        Plan { books, step, legs: Vec::with_capacity(step.declared_legs_count()) }
+        let legs = Vec::with_capacity(step.declared_legs_count());
+        Plan { books, step, legs, moves_money: false, empty_item: None }
+    }
+
+    /// Returns the planned legs. An "all" item may find nothing, unless the whole step would then move nothing.
+    fn finish(self) -> Result<Vec<PlannedLeg>, Fault> {
+        match self.empty_item {
+            Some(item) if !self.moves_money => Err(sources_insufficient(item)),
+            _ => Ok(self.legs),
+        }
     }
 
     /// Adds all legs of an item. `held` are the legs that the hold has for the item, and is empty for a new item.
-    fn add_item(&mut self, item: &Item, held: &[BookedLeg<'_>]) -> Result<(), Fault> {
+    fn add_item(&mut self, item: &'a Item, held: &[BookedLeg<'_>]) -> Result<(), Fault> {
         let payee = Payee::of(item, held).ok_or_else(|| Fault::in_item(Status::ItemsDiffer, &item.name, None))?;
 
         let sources = item.sources.iter().map(|source| source.account_id);
@@ -111,7 +130,7 @@ impl<'a> Plan<'a> {
 
     /// Adds the legs that bring an item's money to its payee: first from the `held` legs, and then from the sources.
     /// Returns the item's amount.
-    fn collect(&mut self, item: &Item, held: &[BookedLeg<'_>], payee: Payee) -> Result<Amount, Fault> {
+    fn collect(&mut self, item: &'a Item, held: &[BookedLeg<'_>], payee: Payee) -> Result<Amount, Fault> {
         let wanted = match item.amount {
             ItemAmount::Exactly(amount) => amount,
             ItemAmount::All => Amount::MAX,
@@ -134,18 +153,18 @@ impl<'a> Plan<'a> {
             missing = missing.saturating_sub(given);
         }
 
+        let is_all = item.amount == ItemAmount::All;
+        refuse_if!(!is_all && !missing.is_zero(), sources_insufficient(item));
         let collected = wanted.saturating_sub(missing);
-        let has_no_leg = held.is_empty() && collected.is_zero();
-        let falls_short = match item.amount {
-            ItemAmount::Exactly(_) => !missing.is_zero(),
-            ItemAmount::All => has_no_leg,
-        };
-        let last_source = item.sources.last().map(|source| source.account_id);
-        refuse_if!(falls_short, Fault::in_item(Status::SourcesInsufficient, &item.name, last_source));
+        self.moves_money |= !collected.is_zero();
 
         // Only legs record an item, so a new item of zero gets a leg of zero.
-        if has_no_leg && let Some(source) = last_source {
-            self.add_source_leg(item, source, payee, Amount::ZERO);
+        let has_no_leg = held.is_empty() && collected.is_zero();
+        if has_no_leg && let Some(last_source) = item.sources.last() {
+            self.add_source_leg(item, last_source.account_id, payee, Amount::ZERO);
+        }
+        if has_no_leg && is_all {
+            self.empty_item.get_or_insert(item);
         }
         Ok(collected)
     }

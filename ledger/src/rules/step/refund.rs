@@ -34,6 +34,7 @@ pub(super) fn plan(
         item.take_back_splits(amount, &mut planned);
         item.repay_sources(amount, &mut planned);
     }
+    // Only legs record a step, so a refund that moves nothing can't be booked.
     refuse_if!(planned.is_empty(), Status::ExceedsRefundableAmount.into());
     Ok(planned)
 }
@@ -66,8 +67,9 @@ impl PaidItem<'_> {
         let refundable = self.amount().saturating_sub(self.refunded());
         let Selection::Listed(items) = items else { return Ok(refundable) };
         let Some(item) = items.iter().find(|item| item.name == *name) else { return Ok(Amount::ZERO) };
+        let was_free = self.amount().is_zero();
         match item.amount {
-            ItemAmount::All if !refundable.is_zero() => Ok(refundable),
+            ItemAmount::All if was_free || !refundable.is_zero() => Ok(refundable),
             ItemAmount::Exactly(amount) if amount <= refundable => Ok(amount),
             _ => Err(Fault::in_item(Status::ExceedsRefundableAmount, name, None)),
         }

@@ -1,6 +1,6 @@
 //! Steps are read as they are written, and each malformed field is refused by its path.
 
-use jangbu_ledger::Portion;
+use jangbu_ledger::{Portion, Requirement};
 
 use super::*;
 
@@ -78,6 +78,51 @@ fn asking_for_legs_does_not_change_the_fingerprint() {
     assert!(step.include_legs);
     assert_eq!(step.fingerprint(), one(StepRoute::Void, "").unwrap().fingerprint());
     assert_eq!(listed(r#""step": "void", "include_legs": true"#, 1), Ok(vec![step]));
+}
+
+/// Reads a capture with one condition on account 7, which has these other fields.
+fn conditional(fields: &str) -> Result<Step, Malformed> {
+    one(StepRoute::Capture, &format!(r#"{{"all": true, "conditions": [{{"account_id": "7"{fields}}}]}}"#))
+}
+
+#[test]
+fn each_kind_of_condition_is_read_and_does_not_change_the_fingerprint() {
+    let unchanged = r#", "unchanged": {"debits_pending": "1", "debits_posted": "2", "credits_pending": "3", "credits_posted": "4"}"#;
+    let [debits_pending, debits_posted, credits_pending, credits_posted] = [1, 2, 3, 4].map(Amount);
+    let balances = Balances { debits_pending, debits_posted, credits_pending, credits_posted };
+    let lowest = format!(r#", "min_balance": "-{}""#, u128::MAX);
+    let unconditional = one(StepRoute::Capture, r#"{"all": true}"#).unwrap();
+
+    for (fields, requirement) in [
+        (lowest.as_str(), Requirement::MinBalance(SignedAmount::new(true, Amount::MAX))),
+        (r#", "max_balance": "0""#, Requirement::MaxBalance(Amount::ZERO.into())),
+        (r#", "max_debits": "0""#, Requirement::MaxDebits(Amount::ZERO)),
+        (r#", "max_credits": "9""#, Requirement::MaxCredits(Amount(9))),
+        (unchanged, Requirement::Unchanged(balances)),
+    ] {
+        let step = conditional(fields).unwrap();
+        assert_eq!(step.conditions, [Condition::new(AccountId(7), requirement)]);
+        assert_eq!(step.fingerprint(), unconditional.fingerprint());
+    }
+}
+
+#[test]
+fn a_malformed_condition_is_refused_by_the_path_of_its_field() {
+    for (fields, field) in [
+        ("", "min_balance"),
+        (r#", "min_balance": -1"#, "min_balance"),
+        (r#", "min_balance": "--1""#, "min_balance"),
+        (r#", "max_debits": "-1""#, "max_debits"),
+        (r#", "min_balance": "1", "max_balance": "2""#, "max_balance"),
+        (r#", "min_debits": "1""#, "min_debits"),
+        (r#", "unchanged": {"debits_pending": "0"}"#, "unchanged.debits_posted"),
+    ] {
+        assert_eq!(conditional(fields).unwrap_err().field, format!("conditions[0].{field}"), "{fields}");
+    }
+
+    let nine = [r#"{"account_id": "7", "max_debits": "1"}"#; 9].join(",");
+    let error = listed(&format!(r#""step": "capture", "all": true, "conditions": [{nine}]"#), 1).unwrap_err();
+    assert_eq!(error.field, "steps[0].conditions");
 }
 
 #[test]

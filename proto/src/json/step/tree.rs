@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// The most values in the JSON of one step. The largest valid step has fewer than 800.
+/// The most values in the JSON of one step. The largest valid step has fewer than 900.
 const VALUES_MAX: usize = 2_048;
 
 pub(super) enum Tree<'a> {
@@ -117,7 +117,7 @@ impl<'de> DeserializeSeed<'de> for TreeSeed<'_> {
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Tree<'de>, D::Error> {
         self.values_count.set(self.values_count.get() + 1);
         if self.values_count.get() > VALUES_MAX {
-            let reason = "is too large: a step may have 64 items, and 64 sources and splits in all";
+            let reason = "is too large: a step may have 64 items, 64 sources and splits in all, and 8 conditions";
             return Err(self.refusal.raise(Malformed::new("", reason)));
         }
         json.deserialize_any(self)

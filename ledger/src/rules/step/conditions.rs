@@ -1,0 +1,53 @@
+//! Checks the conditions of a step, before and after its legs are booked.
+//!
+//! The caller books the step within a chain, and undoes the chain if a check fails.
+//!
+//! Invariants
+//! * The bounds of a booked step hold immediately after its last leg.
+//! * A step whose conditions hold has the result that it would have without them.
+//! * An account's balances are read only after its ledger was checked, so no result depends on another ledger.
+
+use super::legs::Fault;
+use crate::rules::refuse_if;
+use crate::{Balances, Books, Condition, Requirement, Step, StepStatus as Status};
+
+/// Checks that the account of each condition exists, and that each `unchanged` condition holds.
+pub(super) fn check_before_legs(books: &Books, step: &Step) -> Result<(), Fault> {
+    for condition in &step.conditions {
+        let balances = balances_of(books, step, condition)?;
+        if !condition.requirement.is_bound() {
+            check(condition, &balances)?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each bound holds.
+pub(super) fn check_after_legs(books: &Books, step: &Step) -> Result<(), Fault> {
+    for condition in &step.conditions {
+        if condition.requirement.is_bound() {
+            check(condition, &balances_of(books, step, condition)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the balances of a condition's account. An account of another ledger is refused as if it didn't exist.
+fn balances_of(books: &Books, step: &Step, condition: &Condition) -> Result<Balances, Fault> {
+    match books.slot(condition.account_id).map(|slot| books.record_at(slot)) {
+        Some(account) if account.ledger == step.ledger => Ok(account.balances()),
+        _ => Err(Fault::in_account(Status::AccountNotFound, condition.account_id)),
+    }
+}
+
+fn check(condition: &Condition, balances: &Balances) -> Result<(), Fault> {
+    let cause = match condition.requirement {
+        Requirement::MinBalance(_) => Status::BelowMinBalance,
+        Requirement::MaxBalance(_) => Status::AboveMaxBalance,
+        Requirement::MaxDebits(_) => Status::AboveMaxDebits,
+        Requirement::MaxCredits(_) => Status::AboveMaxCredits,
+        Requirement::Unchanged(_) => Status::AccountChanged,
+    };
+    refuse_if!(!condition.requirement.is_met_by(balances), Fault::in_account(cause, condition.account_id));
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! Conditions, which make a step depend on the balances of accounts.
+//!
+//! A condition is either a *bound*, which must hold after the step's last leg, or *unchanged*, which must hold before
+//! its first leg. A bound counts held money in the way that is least favourable to it, so capturing or voiding a hold
+//! never breaks a bound that the hold has met.
+//!
+//! Not here: when conditions are checked, and what happens if one fails (`rules/step/conditions.rs`).
+
+use crate::{Account, AccountId, Amount, Balances, SignedAmount};
+
+/// The maximum number of conditions in one step.
+pub const CONDITIONS_MAX: usize = 8;
+
+/// A requirement on one account. If it isn't met, the step is refused and books nothing.
+///
+/// The account must be in the step's ledger, but the step doesn't have to use it. A condition applies only to its own
+/// step, and isn't stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Condition {
+    pub account_id: AccountId,
+    pub requirement: Requirement,
+}
+
+/// What a [`Condition`] requires. Amounts are in the ledger's smallest unit, and all bounds are inclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requirement {
+    /// After the step, the posted credits minus the posted and pending debits are at least this amount.
+    MinBalance(SignedAmount),
+    /// After the step, the posted and pending credits minus the posted debits are at most this amount.
+    MaxBalance(SignedAmount),
+    /// After the step, the posted and pending debits add up to at most this amount.
+    MaxDebits(Amount),
+    /// After the step, the posted and pending credits add up to at most this amount.
+    MaxCredits(Amount),
+    /// Before the step, the account has exactly these four balances.
+    Unchanged(Balances),
+}
+
+impl Condition {
+    pub fn new(account_id: AccountId, requirement: Requirement) -> Condition {
+        Condition { account_id, requirement }
+    }
+
+    /// Creates the condition that an account still has the balances that were read as `account`.
+    pub fn unchanged(account: &Account) -> Condition {
+        Condition::new(account.id, Requirement::Unchanged(account.balances()))
+    }
+}
+
+impl Requirement {
+    /// Returns whether this requirement is checked after the step's legs, and not before them.
+    pub fn is_bound(&self) -> bool {
+        !matches!(self, Requirement::Unchanged(_))
+    }
+
+    /// Returns whether an account with these balances meets the requirement.
+    pub fn is_met_by(&self, balances: &Balances) -> bool {
+        // The rules of transfers refuse whatever would make these sums overflow.
+        let debits = balances.debits_posted.saturating_add(balances.debits_pending);
+        let credits = balances.credits_posted.saturating_add(balances.credits_pending);
+        match *self {
+            Requirement::MinBalance(min) => SignedAmount::difference(balances.credits_posted, debits) >= min,
+            Requirement::MaxBalance(max) => SignedAmount::difference(credits, balances.debits_posted) <= max,
+            Requirement::MaxDebits(max) => debits <= max,
+            Requirement::MaxCredits(max) => credits <= max,
+            Requirement::Unchanged(expected) => *balances == expected,
+        }
+    }
+}
