@@ -126,6 +126,7 @@ impl Items<'_> {
             let amount = match self.rng.below(10) {
                 0 => ItemAmount::All,
                 1..4 => ItemAmount::Exactly(item.amount / 3 + 1),
+                4 => ItemAmount::Exactly(0),
                 _ => ItemAmount::Exactly(self.rng.range(1, 4).into()),
             };
             items.push((item.name, amount));

@@ -57,9 +57,6 @@ impl<'a> Draft<'a> {
             Action::RefundAll { .. } => {
                 let open = booked.iter().filter(|item| transaction.refunded(item.name) < item.amount());
                 let items = Vec::from_iter(open.map(|item| (item.name, ItemAmount::All)));
-                if items.is_empty() {
-                    return Err(Cause::of_step(tc::EXCEEDS_REFUNDABLE_AMOUNT));
-                }
                 draft.add_refund(&items, &booked)?;
             }
         }
@@ -108,18 +105,27 @@ impl<'a> Draft<'a> {
             }
         }
 
+        let mut amounts = Vec::new();
         for item in items {
-            match held.iter().find(|held_item| held_item.name == item.name) {
+            let amount = match held.iter().find(|held_item| held_item.name == item.name) {
                 Some(held_item) => self.add_item(item, &held_item.sources)?,
                 None => self.add_item(item, &[])?,
-            }
+            };
+            amounts.push(amount);
         }
-        Ok(())
+
+        // A new item that asks for "all" may find nothing, unless all items of the step add up to zero.
+        let is_new = |item: &Item| held.iter().all(|held_item| held_item.name != item.name);
+        let first_asking_for_all = items.iter().find(|item| item.amount == ItemAmount::All && is_new(item));
+        match first_asking_for_all {
+            Some(item) if amounts.iter().all(|amount| *amount == 0) => Err(sources_insufficient(item)),
+            _ => Ok(()),
+        }
     }
 
     /// Adds the legs of one item. Its amount comes first from the `held` legs, and then from its sources in order.
-    /// A new item has no held legs.
-    fn add_item(&mut self, item: &Item, held: &[Transfer]) -> Result<(), Cause> {
+    /// A new item has no held legs. Returns the item's amount.
+    fn add_item(&mut self, item: &Item, held: &[Transfer]) -> Result<u128, Cause> {
         let payee = payee_of(item, held).ok_or(Cause::of_item(sc::ITEMS_DIFFER, item.name))?;
         self.check_accounts_exist(item, payee)?;
 
@@ -146,7 +152,7 @@ impl<'a> Draft<'a> {
                 given = given.min(self.available(source.account_id));
             }
             // An item of zero would have no leg, so its last source books a leg of zero.
-            let records_zero_item = wanted == 0 && held.is_empty() && index + 1 == item.sources.len();
+            let records_zero_item = paid == 0 && held.is_empty() && index + 1 == item.sources.len();
             if given > 0 || records_zero_item {
                 let transfer = self.movement(source.account_id, payee.account_id, given, payee.code);
                 self.legs.push(DraftLeg { item: item.name, role: Role::Source, transfer });
@@ -154,15 +160,11 @@ impl<'a> Draft<'a> {
             paid += given;
         }
 
-        let falls_short = match item.amount {
-            ItemAmount::Exactly(amount) => paid < amount,
-            ItemAmount::All => paid == 0 && held.is_empty(),
-        };
-        if falls_short {
-            let account_id = item.sources.last().map(|source| source.account_id);
-            return Err(Cause { account_id, ..Cause::of_item(sc::SOURCES_INSUFFICIENT, item.name) });
+        if item.amount != ItemAmount::All && paid < wanted {
+            return Err(sources_insufficient(item));
         }
-        self.add_splits(item, payee.account_id, paid)
+        self.add_splits(item, payee.account_id, paid)?;
+        Ok(paid)
     }
 
     /// Refuses an item with its first account that the ledger lacks, in the order of sources, payee and splits.
@@ -230,7 +232,7 @@ impl<'a> Draft<'a> {
         credits.saturating_sub(debits)
     }
 
-    /// Adds the legs of a refund of `items`, in the reverse order of their booking.
+    /// Adds the legs of a refund of `items`, in the reverse order of their booking. An item of zero gets no leg.
     fn add_refund(&mut self, items: &[(Name, ItemAmount)], booked: &[BookedItem]) -> Result<(), Cause> {
         for (name, _) in items {
             let is_booked = booked.iter().any(|item| item.name == *name);
@@ -247,10 +249,18 @@ impl<'a> Draft<'a> {
                 ItemAmount::Exactly(amount) => amount,
                 ItemAmount::All => rest,
             };
-            if amount == 0 || amount > rest {
+            // "All" of a free item is zero, but "all" of an item that was refunded in full is an error.
+            let is_refunded_in_full = refunded > 0 && rest == 0;
+            if amount > rest || (*asked == ItemAmount::All && is_refunded_in_full) {
                 return Err(Cause::of_item(tc::EXCEEDS_REFUNDABLE_AMOUNT, item.name));
             }
-            self.add_item_refund(item, refunded, amount);
+            if amount > 0 {
+                self.add_item_refund(item, refunded, amount);
+            }
+        }
+
+        if self.legs.is_empty() {
+            return Err(Cause::of_step(tc::EXCEEDS_REFUNDABLE_AMOUNT));
         }
         Ok(())
     }
@@ -269,6 +279,12 @@ impl<'a> Draft<'a> {
             }
         }
     }
+}
+
+/// Returns the refusal of an item whose sources give too little. It names the last source.
+fn sources_insufficient(item: &Item) -> Cause {
+    let account_id = item.sources.last().map(|source| source.account_id);
+    Cause { account_id, ..Cause::of_item(sc::SOURCES_INSUFFICIENT, item.name) }
 }
 
 /// Returns an item's `to` and `code`, or `None` if a held item changes them or a new item is incomplete.

@@ -59,6 +59,30 @@ fn a_void_reports_what_it_released_and_a_capture_what_it_posted() {
 }
 
 #[test]
+fn an_item_that_finds_nothing_refuses_only_a_step_that_moves_nothing() {
+    let empty_wallet = Source { account_id: 3, max: None, up_to_balance: true };
+    let sweep = Item { name: 2, amount: ItemAmount::All, sources: vec![empty_wallet], ..fare(0) };
+
+    let booked = model().create_step(100, &step(Action::Pay(vec![sweep.clone(), fare(5)])));
+    assert_eq!(booked.items, [BookedAmount { name: 2, amount: 0 }, BookedAmount { name: 1, amount: 5 }]);
+
+    let refused = model().create_step(100, &step(Action::Pay(vec![fare(0), sweep])));
+    let Some(Refusal::Attempt { cause, .. }) = refused.refusal else { panic!("the payment is refused") };
+    assert_eq!(cause, Cause::of_account(sc::SOURCES_INSUFFICIENT, 2, 3));
+}
+
+#[test]
+fn a_refund_skips_items_of_zero_but_must_move_money() {
+    let mut model = model();
+    model.create_step(100, &step(Action::Pay(vec![fare(5), Item { name: 2, ..fare(0) }])));
+
+    let nothing = Action::Refund { id: 1, items: vec![(1, ItemAmount::Exactly(0)), (2, ItemAmount::All)] };
+    assert_eq!(model.create_step(200, &step(nothing)).status, tc::EXCEEDS_REFUNDABLE_AMOUNT);
+    let both = Action::Refund { id: 2, items: vec![(1, ItemAmount::All), (2, ItemAmount::All)] };
+    assert_eq!(model.create_step(300, &step(both)).items, [BookedAmount { name: 1, amount: 5 }]);
+}
+
+#[test]
 fn a_repeated_step_must_have_its_amounts_and_has_legs_exactly_on_request() {
     let is_accepted = |include_legs: bool, change: fn(&mut StepResult)| {
         let mut model = Model::default();
