@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangbu_ledger::{EVENTS_MAX, STEPS_MAX, Text};
+use jangbu_ledger::{CONDITIONS_MAX, EVENTS_MAX, STEPS_MAX, Text};
 use jangbu_proto::STEP_ELEMENTS_MAX;
 use jangbu_raft_store::{blocking::READ_THREADS, control};
 use jangbu_transport::{HEADERS_BYTES_MAX, limits as transport};
@@ -28,6 +28,7 @@ pub(super) fn requests() -> String {
             ["one message of operators, health or reflection", &size(SMALL_MESSAGE_BYTES_MAX), "refused"],
             ["elements of a list", &count(EVENTS_MAX), "refused"],
             ["steps of a request", &count(STEPS_MAX), "refused"],
+            ["conditions of a step", &count(CONDITIONS_MAX), "refused"],
             ["items, sources, splits and conditions of a step together", &count(STEP_ELEMENTS_MAX), "refused"],
             ["`reference`", &size(Text::REFERENCE_BYTES_MAX), "refused"],
             ["`memo`", &size(Text::MEMO_BYTES_MAX), "refused"],
