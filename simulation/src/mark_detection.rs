@@ -108,6 +108,11 @@ pub fn in_history(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<MarkC
         marks::VOID_OVERTOOK
             .times(count_steps(history, |_, result| matches!(result.refusal, Some(Refusal::Final { .. })))),
         marks::PERIOD_CLOSED.times(count_steps(history, |_, result| result.status == codes::step::PERIOD_CLOSED)),
+        marks::CONDITIONS_HELD
+            .times(count_steps(history, |step, result| !step.conditions.is_empty() && result.status == CREATED)),
+        marks::BOUND_REFUSED.times(count_steps(history, is_refused_by_bound)),
+        marks::ACCOUNT_CHANGED.times(count_steps(history, |_, result| result.status == codes::step::ACCOUNT_CHANGED)),
+        marks::CONDITIONS_IGNORED.times(count_steps(history, is_repeat_with_conditions)),
         marks::HOLD_EXPIRED.times(count_matching(&books.events, is_expiry_of_second_leg)),
         marks::SPLIT_REFUNDED.times(count_matching(&books.events, is_refund_of_split)),
     ];
@@ -159,6 +164,15 @@ fn is_unavailable_with(call: &Call, words: &str) -> bool {
 
 fn is_repeat_without_legs(step: &Step, result: &StepResult) -> bool {
     result.booked && result.status != CREATED && !step.include_legs
+}
+
+fn is_repeat_with_conditions(step: &Step, result: &StepResult) -> bool {
+    result.status == codes::transfer::EXISTS && !step.conditions.is_empty()
+}
+
+fn is_refused_by_bound(_: &Step, result: &StepResult) -> bool {
+    use codes::step::{ABOVE_MAX_BALANCE, ABOVE_MAX_CREDITS, ABOVE_MAX_DEBITS, BELOW_MIN_BALANCE};
+    [BELOW_MIN_BALANCE, ABOVE_MAX_BALANCE, ABOVE_MAX_DEBITS, ABOVE_MAX_CREDITS].contains(&result.status)
 }
 
 fn is_acknowledged_late(call: &Call) -> bool {

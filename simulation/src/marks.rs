@@ -193,6 +193,10 @@ marks! {
     GROUP_ATTEMPT_BOOKED = "a later attempt of a group was booked" within 100;
     GROUP_MET_EXPIRY = "a group was refused for an expired hold" within 100;
     MEMBER_BOOKED_ALONE = "a member of a refused group was booked alone" within 60;
+    CONDITIONS_HELD = "a step with conditions was booked" within 30;
+    BOUND_REFUSED = "a bound refused a step" within 30;
+    ACCOUNT_CHANGED = "a step was refused because an account had changed" within 30;
+    CONDITIONS_IGNORED = "a booked step was repeated with conditions" within 30;
     SKIPPED_RETRIED = "a step of a skipped entry was retried" within NEVER;
 }
 

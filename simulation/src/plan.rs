@@ -247,12 +247,14 @@ pub enum Habit {
     Transact,
     /// Sends groups of linked steps on the transactions of `Transact`, and repeats, reorders and regroups them.
     Link,
+    /// Reads the accounts of `Transact`, then sends a step or a group with conditions that are close to their sums.
+    Require,
 }
 
 impl Habit {
     /// Returns whether the habit sends steps of transactions.
     pub fn sends_steps(self) -> bool {
-        matches!(self, Habit::Transact | Habit::Link | Habit::Race)
+        matches!(self, Habit::Transact | Habit::Link | Habit::Require | Habit::Race)
     }
 }
 
@@ -276,6 +278,7 @@ pub const HABITS: &[Habit] = &[
     Habit::Refund,
     Habit::Transact,
     Habit::Link,
+    Habit::Require,
 ];
 
 /// The node that a fault affects, resolved when the fault begins.
@@ -378,7 +381,8 @@ impl Plan {
 
     /// Returns whether a client sends groups of linked steps.
     pub fn links_steps(&self) -> bool {
-        self.clients.iter().any(|client| client.habits.contains(&Habit::Link))
+        let sends_groups = |habit: &Habit| matches!(habit, Habit::Link | Habit::Require);
+        self.clients.iter().any(|client| client.habits.iter().any(sends_groups))
     }
 
     /// Returns the plan of the scenario `only-NAME`, which has one kind of fault three times. A fault that may change

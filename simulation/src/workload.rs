@@ -177,10 +177,13 @@ impl Workload {
         }
     }
 
-    /// Learns the log time from a response, and what a write has created, so that later requests can build on it.
+    /// Learns from a response what later requests build on: the log time, the sums of accounts, and what was created.
     pub fn learn(&mut self, op: &Op, answer: &Answer) {
         let (Answer::Written { timestamp, .. } | Answer::Read { timestamp, .. }) = answer else { return };
         self.log_time = self.log_time.max(*timestamp);
+        if let Answer::Read { rows: Rows::Accounts(accounts), .. } = answer {
+            self.transactions.learn_sums(accounts);
+        }
 
         let Answer::Written { results, steps: step_results, .. } = answer else { return };
         if race::owns(op) {
@@ -260,13 +263,15 @@ pub struct Generator {
     legs_rng: Rng,
     workload: SharedWorkload,
     ids_count: u128,
+    /// Whether the last request was the read of the habit `Require`, so that the next one has conditions.
+    has_just_read_sums: bool,
 }
 
 impl Generator {
     pub fn new(client: u32, plan: ClientPlan, seed: u64, workload: SharedWorkload) -> Self {
         let rng = Rng::new(seed, &format!("client {client}"));
         let legs_rng = Rng::new(seed, &format!("legs of client {client}"));
-        Self { client, plan, rng, legs_rng, workload, ids_count: 0 }
+        Self { client, plan, rng, legs_rng, workload, ids_count: 0, has_just_read_sums: false }
     }
 
     /// Draws the pause before the next request, in milliseconds.
@@ -304,6 +309,7 @@ impl Generator {
             // These requests aren't remembered, so that they don't dilute what the other habits repeat and vary.
             Habit::Transact => return self.transaction_request(),
             Habit::Link => return Request::linearizable(self.request_with_groups()),
+            Habit::Require => return Request::linearizable(self.request_for_conditions()),
             Habit::Race => return Request::linearizable(self.racing_request()),
         };
         self.workload.borrow_mut().remember(&op);
@@ -338,6 +344,9 @@ impl Generator {
 
     /// Draws the habit of the next request. During a retry storm, most requests are repetitions.
     fn habit(&mut self) -> Habit {
+        if self.has_just_read_sums {
+            return Habit::Require;
+        }
         let is_storm = self.workload.borrow().storm && !self.plan.only_races();
         if is_storm && self.rng.percent(80) { Habit::Repeat } else { *self.rng.pick(&self.plan.habits) }
     }

@@ -126,6 +126,9 @@ pub fn describe_step(step: &Step) -> String {
         let items = Vec::from_iter(items.iter().map(describe_item));
         text += &format!(" {}", items.join(" and "));
     }
+    for Condition { account_id, requirement } in &step.conditions {
+        text += &format!(", if {account_id} has {requirement}");
+    }
     if step.attempt != 1 {
         text += &format!(", attempt {}", step.attempt);
     }

@@ -128,7 +128,7 @@ macro_rules! scalars {
 
 scalars!(bool, u8, u16, u32, str, Value => |value| json!(value));
 // Many readers of JSON round large numbers.
-scalars!(u64, u128, Author => |value| Value::String(value.to_string()));
+scalars!(u64, u128, Author, SignedAmount => |value| Value::String(value.to_string()));
 scalars!(StepKind, Role, TransactionState => |value| Value::String(format!("{value:?}").to_lowercase()));
 
 /// Implements `ToJson` for structs whose fields keep their names.
@@ -159,6 +159,7 @@ records! {
     EventsFilter: number_min, timestamp_min, timestamp_max, limit;
     Item: name, amount, code, to, sources, splits;
     Split: account_id, code, portion;
+    Sums: debits_pending, debits_posted, credits_pending, credits_posted;
     Leg: transaction, step, item, role, index, count, effective_at;
     BookedAmount: name, amount;
     ItemTotal: name, amount, refunded;
@@ -223,9 +224,26 @@ impl ToJson for Step {
             linked: self.linked,
             include_legs: self.include_legs,
             action: action,
+            conditions: self.conditions,
             effective_at: self.body.effective_at,
             text: self.body.text,
         }
+    }
+}
+
+impl ToJson for Condition {
+    fn to_json(&self) -> Value {
+        let (field, value) = match self.requirement {
+            Requirement::MinBalance(min) => ("min_balance", min.to_json()),
+            Requirement::MaxBalance(max) => ("max_balance", max.to_json()),
+            Requirement::MaxDebits(max) => ("max_debits", max.to_json()),
+            Requirement::MaxCredits(max) => ("max_credits", max.to_json()),
+            Requirement::Unchanged(sums) => ("unchanged", sums.to_json()),
+        };
+        // The field's name tells the kind of the condition, so it is written even if its value is zero.
+        let mut condition = object! { account_id: self.account_id };
+        condition[field] = value;
+        condition
     }
 }
 

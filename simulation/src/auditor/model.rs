@@ -11,6 +11,7 @@
 
 #![expect(clippy::disallowed_types, reason = "these maps are never iterated")]
 
+mod conditions;
 mod groups;
 mod legs;
 mod transactions;

@@ -2,10 +2,12 @@
 //!
 //! Nothing here is shared with `ledger/`, so that one mistake can't hide in both.
 
+mod conditions;
 mod transactions;
 
 use std::{fmt, ops::Range};
 
+pub use conditions::*;
 pub use transactions::*;
 
 /// The response `created`.

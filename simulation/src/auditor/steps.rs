@@ -3,7 +3,8 @@
 //! The groups of a request are independent, so each is replayed alone. Here a lone step counts as a group with one
 //! member. An attempt whose response was lost shows in one of two ways:
 //! * If it was booked, its legs are one chain in the final state. The group with their keys and fingerprints is
-//!   replayed at their time, and must book exactly these legs.
+//!   replayed at their time, and must book exactly these legs. If several calls have sent that group, the conditions
+//!   of one of them must hold.
 //! * If it was refused, or was a lone void that found nothing, only a later response shows it. That response is
 //!   accepted if a call with that very group can have had an unanswered attempt by then.
 //!
@@ -137,9 +138,14 @@ impl<'a> Auditor<'a> {
             sent.eq(first_legs.iter().map(|leg| leg.fingerprint))
         };
 
-        let candidates = self.unanswered_attempts(&keys, u64::MAX);
+        let mut candidates = self.unanswered_attempts(&keys, u64::MAX);
         let is_by_author = |group: &SentGroup<'_>| Some(self.history[group.call].author()) == chain[0].author;
-        let matching = candidates.into_iter().find(|group| has_stored_bodies(group.members) && is_by_author(group));
+        candidates.retain(|group| has_stored_bodies(group.members) && is_by_author(group));
+
+        // The candidates may differ in their conditions, which the legs don't show. If none of them would be booked,
+        // the replay of the first reports that.
+        let bookable = candidates.iter().find(|group| self.model.would_book(now, group.members));
+        let matching = bookable.or(candidates.first()).copied();
         let Some(SentGroup { call, members }) = matching else {
             let steps = Vec::from_iter(keys.iter().map(StepKey::to_string)).join(" and ");
             let text = format!("The ledger booked {steps} at log time {now}, but no call of its author explains that.");

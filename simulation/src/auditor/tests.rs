@@ -1,5 +1,6 @@
 //! Hand-written histories: for each invariant, one that keeps it and one that violates it.
 
+mod conditions;
 mod groups;
 mod transactions;
 

@@ -14,6 +14,7 @@ pub fn labelled_step(transaction: TransactionId, attempt: u32, body: Body) -> St
         attempt,
         body,
         fingerprint: 0,
+        conditions: Vec::new(),
         linked: false,
         group_fingerprint: None,
         include_legs: false,
@@ -58,12 +59,31 @@ pub fn step_out(step: &Step) -> product::Step {
     };
     product::Step {
         attempt: step.attempt.try_into().expect("clients make few attempts"),
+        conditions: step.conditions.iter().map(condition_out).collect(),
         linked: step.linked,
         include_legs: step.include_legs,
         effective_at: step.body.effective_at,
         text: text_out(step.body.text),
         ..product::Step::new(step.transaction.ledger, name_out(step.transaction.name), action)
     }
+}
+
+fn condition_out(condition: &Condition) -> product::Condition {
+    let signed_out =
+        |bound: SignedAmount| product::SignedAmount::new(bound.is_negative, product::Amount(bound.magnitude));
+    let requirement = match condition.requirement {
+        Requirement::MinBalance(min) => product::Requirement::MinBalance(signed_out(min)),
+        Requirement::MaxBalance(max) => product::Requirement::MaxBalance(signed_out(max)),
+        Requirement::MaxDebits(max) => product::Requirement::MaxDebits(product::Amount(max)),
+        Requirement::MaxCredits(max) => product::Requirement::MaxCredits(product::Amount(max)),
+        Requirement::Unchanged(sums) => product::Requirement::Unchanged(product::Balances {
+            debits_pending: product::Amount(sums.debits_pending),
+            debits_posted: product::Amount(sums.debits_posted),
+            credits_pending: product::Amount(sums.credits_pending),
+            credits_posted: product::Amount(sums.credits_posted),
+        }),
+    };
+    product::Condition::new(product::AccountId(condition.account_id), requirement)
 }
 
 fn item_out(item: &Item) -> product::Item {

@@ -43,6 +43,7 @@ impl Plan {
         plan.add_read_replicas();
         plan.add_backup();
         plan.add_transactions();
+        plan.add_conditions();
         plan.narrow_limits_of_holds();
         plan.add_racers();
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
@@ -129,6 +130,17 @@ impl Plan {
         let mut rng = Rng::new(self.seed, "transactions");
         if rng.percent(75) {
             self.clients.extend([ClientPlan::transacting(60), ClientPlan::linking(100)]);
+        }
+    }
+
+    /// Lets the first client that sends transactions also send conditions, in most seeds with transactions.
+    fn add_conditions(&mut self) {
+        let mut rng = Rng::new(self.seed, "conditions");
+        let transacting = self.clients.iter_mut().find(|client| client.habits.contains(&Habit::Transact));
+        if let Some(client) = transacting
+            && rng.percent(65)
+        {
+            client.habits.push(Habit::Require);
         }
     }
 

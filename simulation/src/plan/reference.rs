@@ -136,6 +136,7 @@ const HABIT_TEXTS: &[(Habit, &str)] = &[
     (Habit::Refund, "refunds parts of the same transfers as other clients"),
     (Habit::Transact, "sends the steps of transactions, and reads them"),
     (Habit::Link, "sends groups of linked steps, and repeats, reorders and regroups them"),
+    (Habit::Require, "reads accounts, then sends steps and groups with conditions that barely hold or fail"),
     (Habit::Race, "races for the last money of a few wallets, with transfers and payments of one leg"),
 ];
 

@@ -71,6 +71,11 @@ pub(super) fn accounts() -> Vec<Account> {
     accounts
 }
 
+/// Returns the parties that have an account in each ledger.
+pub(super) fn existing_parties() -> Vec<Party> {
+    LIMITED.into_iter().chain(UNLIMITED).collect()
+}
+
 pub(super) fn other_ledger(ledger: u32) -> u32 {
     if ledger == LEDGERS[0] { LEDGERS[1] } else { LEDGERS[0] }
 }
@@ -178,6 +183,15 @@ impl Items<'_> {
         splits.retain(|split| split.account_id != to);
 
         Item { name, amount, code: Some(self.rng.range(1, 3) as u16), to: Some(to), sources, splits }
+    }
+
+    /// Draws an item with a small amount, one source and no splits. Most payers have no limit.
+    pub(super) fn with_single_leg(&mut self) -> Item {
+        let payer = self.rng.pick(&[Party::Bank, Party::Bank, Party::Fees, Party::Wallet]).id(self.ledger);
+        let payee = self.rng.pick(&[Party::Promo, Party::Seller, Party::Tax]).id(self.ledger);
+        let amount = ItemAmount::Exactly(self.rng.range(1, 4).into());
+        let source = Source { account_id: payer, max: None, up_to_balance: false };
+        Item { code: Some(1), to: Some(payee), sources: vec![source], ..Item::held(0, amount) }
     }
 
     /// Returns an item whose sources each take 1 from the bank.

@@ -21,8 +21,9 @@ fn the_rules_and_the_auditor_agree_on_every_step() {
     for seed in 0..30 {
         compare(seed, &[Habit::Transact], 300, &mut statuses);
         compare(seed, &[Habit::Transact, Habit::Link], 300, &mut statuses);
+        compare(seed, &[Habit::Transact, Habit::Require], 200, &mut statuses);
     }
-    assert_eq!(statuses.range(2_000..CREATED).count(), 17, "all that only steps have, but `skipped`: {statuses:?}");
+    assert_eq!(statuses.range(2_000..CREATED).count(), 22, "all that only steps have, but `skipped`: {statuses:?}");
 }
 
 #[test]
@@ -55,6 +56,12 @@ fn compare(seed: u64, habits: &[Habit], requests_count: usize, statuses: &mut BT
 
     for index in 0..requests_count {
         let op = initial_requests.get(index).cloned().unwrap_or_else(|| generator.request().op);
+        if matches!(op, Op::LookupAccounts(_)) {
+            // Conditions are drawn from the sums that were read.
+            let rows = model.answer(&op, 0);
+            let answer = Answer::Read { log_index: 0, timestamp: time, staleness_ns: 0, rows, scanned_to: 0 };
+            workload.borrow_mut().learn(&op, &answer);
+        }
         if !op.is_write() {
             continue;
         }

@@ -3,10 +3,14 @@
 //! All clients work on the same few recent transactions, so that their steps race. They also return to old
 //! transactions, whose legs and refusals have been flushed since.
 //!
-//! Not here: items and accounts (`items.rs`), and linked steps (`transactions/groups.rs`).
+//! Not here: items and accounts (`items.rs`), linked steps (`transactions/groups.rs`), and conditions
+//! (`transactions/conditions.rs`).
 
 mod at_quota;
+mod conditions;
 mod groups;
+
+use std::collections::BTreeMap;
 
 use super::{
     Generator, Request, draw_text,
@@ -37,6 +41,10 @@ pub(super) struct Transactions {
     /// The members of each new group that was drawn, whatever became of it.
     drawn_groups: Vec<Vec<Step>>,
     refused_groups: Vec<Vec<Step>>,
+    /// The lone steps and groups that the habit `Require` has drawn.
+    with_conditions: Vec<Vec<Step>>,
+    /// The sums of each account, as the most recent response to a read has shown them.
+    sums: BTreeMap<u128, Sums>,
     /// The transactions that a group has tried to pay together with the same id in the other ledger.
     in_two_ledgers: Vec<TransactionId>,
     /// The holds that no response has shown as ended.

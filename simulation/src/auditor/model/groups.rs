@@ -60,6 +60,15 @@ impl Model {
         }
     }
 
+    /// Returns whether an undecided group or lone step would book legs from the timestamp `now` on. Nothing is booked.
+    pub fn would_book(&mut self, now: u64, members: &[Step]) -> bool {
+        let end = now + steps_time_ns(members) - 1;
+        self.undo = Some(Vec::new());
+        let is_booked = self.book_members(now, end, members).is_ok();
+        self.roll_back_chain();
+        is_booked
+    }
+
     /// Stores the refusal of an attempt of a group or a lone step.
     pub fn store_refusal(&mut self, members: &[Step], cause: Cause, at_fault: Option<StepKey>) {
         if let [step] = members {
@@ -91,28 +100,34 @@ impl Model {
     /// Books all members, or stores the first fault as the group's refusal. `end` is the group's last nanosecond.
     fn decide_group(&mut self, now: u64, end: u64, members: &[Step]) -> GroupAnswer {
         self.undo = Some(Vec::new());
-        let mut legs_by_member = Vec::new();
-        let mut next_timestamp = now;
-        for member in members {
-            let state = self.transactions[&member.transaction].state(end);
-            match self.book_legs(next_timestamp, member, state) {
-                Ok(legs) => {
-                    next_timestamp += legs.len() as u64;
-                    legs_by_member.push(legs);
-                }
-                Err(cause) => {
-                    self.roll_back_chain();
-                    self.store_refusal(members, cause, Some(member.key()));
-                    return self.stored_group_answer(members).expect("the refusal was just stored");
-                }
+        let legs_by_member = match self.book_members(now, end, members) {
+            Ok(legs_by_member) => legs_by_member,
+            Err((at_fault, cause)) => {
+                self.roll_back_chain();
+                self.store_refusal(members, cause, Some(at_fault));
+                return self.stored_group_answer(members).expect("the refusal was just stored");
             }
-        }
+        };
 
         self.undo = None;
         for (member, legs) in members.iter().zip(legs_by_member) {
             self.transactions.entry(member.transaction).or_default().add_booked(member, legs);
         }
         GroupAnswer { status: CREATED, refusal: None }
+    }
+
+    /// Books the members in order, and returns the legs of each, or the key and the cause of the first member that is
+    /// refused. After an error, the caller undoes the booked legs.
+    fn book_members(&mut self, now: u64, end: u64, members: &[Step]) -> Result<Vec<Vec<Transfer>>, (StepKey, Cause)> {
+        let mut legs_by_member = Vec::new();
+        let mut next_timestamp = now;
+        for member in members {
+            let state = self.transactions.entry(member.transaction).or_default().state(end);
+            let legs = self.book_legs(next_timestamp, member, state).map_err(|cause| (member.key(), cause))?;
+            next_timestamp += legs.len() as u64;
+            legs_by_member.push(legs);
+        }
+        Ok(legs_by_member)
     }
 }
 

@@ -3,7 +3,8 @@
 //! The product derives everything from legs. This model instead keeps a record of each transaction, with the whole
 //! body of each step and one refunded sum for each item.
 //!
-//! Not here: which legs a step has (`legs.rs`), and linked steps (`groups.rs`).
+//! Not here: which legs a step has (`legs.rs`), what its conditions require (`conditions.rs`), and
+//! linked steps (`groups.rs`).
 
 use std::collections::BTreeMap;
 
@@ -210,13 +211,15 @@ impl Model {
         booking
     }
 
-    /// Books the legs of a step from the timestamp `now` on. After an error, the caller undoes the booked legs.
+    /// Books the legs of a step from the timestamp `now` on, and checks its conditions. After an error, the caller
+    /// undoes the booked legs.
     pub(super) fn book_legs(
         &mut self,
         now: u64,
         step: &Step,
         state: Option<TransactionState>,
     ) -> Result<Vec<Transfer>, Cause> {
+        self.check_conditions_before_legs(step)?;
         self.check_time_and_state(now, step, state).map_err(Cause::of_step)?;
         let legs = Draft::legs_of(self, now, step)?;
         for transfer in &legs {
@@ -225,6 +228,7 @@ impl Model {
                 return Err(Cause { status, item, account_id: account_at_fault(status, transfer) });
             }
         }
+        self.check_bounds(step)?;
         Ok(legs)
     }
 

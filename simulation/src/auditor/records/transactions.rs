@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use super::{Text, Transfer, transfer_flags};
+use super::{Condition, Text, Transfer, transfer_flags};
 
 /// The most legs of a step, and the nanoseconds of log time that each step takes.
 pub const LEGS_MAX: usize = 64;
@@ -64,6 +64,8 @@ pub struct Step {
     pub attempt: u32,
     pub body: Body,
     pub fingerprint: Fingerprint,
+    /// The conditions are not part of the body, so a retry may have others.
+    pub conditions: Vec<Condition>,
     /// Whether the next step of the request belongs to the same group.
     pub linked: bool,
     /// The fingerprint of the step's group. A lone step has none.

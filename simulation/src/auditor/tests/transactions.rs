@@ -12,6 +12,7 @@ fn step(action: Action) -> Step {
         attempt: 1,
         body,
         fingerprint: 7,
+        conditions: Vec::new(),
         linked: false,
         group_fingerprint: None,
         include_legs: true,
