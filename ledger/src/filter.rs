@@ -35,6 +35,9 @@ flags! {
         /// Selects only open holds: pending transfers that still reserve an amount above 0. It requires `REVERSED`,
         /// because the search goes back in time until the holds add up to the account's pending sums.
         OPEN = 4 "open",
+        /// Selects only transfers that changed the account's posted balance. It leaves out holds, voids and all
+        /// transfers of 0, which include control transfers. It excludes `CONTROL` and `OPEN`.
+        POSTED_ONLY = 5 "posted_only",
     }
 }
 
@@ -85,6 +88,11 @@ impl AccountFilter {
         if self.flags.contains(AccountFilterFlags::OPEN.with(AccountFilterFlags::CONTROL)) {
             return invalid("flags", "must not have both open and control: a control transfer is never a hold");
         }
+        if self.flags.contains(AccountFilterFlags::POSTED_ONLY)
+            && self.flags.intersects(AccountFilterFlags::OPEN.with(AccountFilterFlags::CONTROL))
+        {
+            return invalid("flags", "must not have open or control if it has posted_only: those post no money");
+        }
         Ok(())
     }
 
@@ -104,12 +112,19 @@ impl AccountFilter {
         let credits = self.flags.contains(AccountFilterFlags::CREDITS) && transfer.credit_account_id == self.account_id;
         (debits || credits)
             && (!self.flags.contains(AccountFilterFlags::CONTROL) || transfer.flags.intersects(TransferFlags::CONTROL))
+            && (!self.flags.contains(AccountFilterFlags::POSTED_ONLY) || changes_posted_balances(transfer))
             && within(transfer.timestamp, self.timestamp_min, self.timestamp_max)
             && unset_or_equal(self.user_data_128, transfer.shared_fields().user_data_128)
             && unset_or_equal(self.user_data_64, transfer.shared_fields().user_data_64)
             && unset_or_equal(self.user_data_32, transfer.user_data_32)
             && unset_or_equal(self.code, transfer.code)
     }
+}
+
+/// Returns whether a recorded transfer added its amount to the posted sums of its accounts, and that amount isn't 0.
+fn changes_posted_balances(transfer: &Transfer) -> bool {
+    let is_hold_or_void = transfer.flags.intersects(TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER));
+    !is_hold_or_void && !transfer.amount.is_zero()
 }
 
 /// Selects accounts or transfers by their attributes.
@@ -348,7 +363,7 @@ mod tests {
         assert_eq!(field(AccountFilter { account_id: AccountId::MAX, ..filter }.validate()), "account_id");
         assert_eq!(field(AccountFilter { timestamp_min: TIMESTAMP_MAX + 1, ..filter }.validate()), "timestamp_min");
         assert_eq!(field(AccountFilter { limit: 0, ..filter }.validate()), "limit");
-        assert_eq!(field(AccountFilter { flags: BOTH.with(AccountFilterFlags(32)), ..filter }.validate()), "flags");
+        assert_eq!(field(AccountFilter { flags: BOTH.with(AccountFilterFlags(64)), ..filter }.validate()), "flags");
         assert_eq!(field(AccountFilter { flags: AccountFilterFlags::REVERSED, ..filter }.validate()), "flags");
         assert_eq!(AccountFilter { flags: AccountFilterFlags::CREDITS, ..filter }.validate(), Ok(()));
 
@@ -356,6 +371,12 @@ mod tests {
         assert_eq!(field(AccountFilter { flags: open, ..filter }.validate()), "flags");
         assert_eq!(field(AccountFilter { flags: AccountFilterFlags::ALL, ..filter }.validate()), "flags");
         assert_eq!(AccountFilter { flags: open.with(AccountFilterFlags::REVERSED), ..filter }.validate(), Ok(()));
+
+        let posted = BOTH.with(AccountFilterFlags::POSTED_ONLY).with(AccountFilterFlags::REVERSED);
+        assert_eq!(AccountFilter { flags: posted, ..filter }.validate(), Ok(()));
+        for excluded in [AccountFilterFlags::OPEN, AccountFilterFlags::CONTROL] {
+            assert_eq!(field(AccountFilter { flags: posted.with(excluded), ..filter }.validate()), "flags");
+        }
 
         let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
         assert_eq!(filter.validate(), Ok(()));
@@ -448,6 +469,25 @@ mod tests {
             assert!(of_account().matches(&other));
         }
         assert!(!AccountFilter { timestamp_min: 9, ..filter }.matches(&transfer));
+    }
+
+    #[test]
+    fn posted_only_matches_the_transfers_that_change_the_posted_balance() {
+        let filter = AccountFilter { flags: BOTH.with(AccountFilterFlags::POSTED_ONLY), ..of_account() };
+        for (flags, amount, matches) in [
+            (TransferFlags::NONE, 5, true),
+            (TransferFlags::POST_PENDING_TRANSFER, 5, true),
+            (TransferFlags::REFUND, 5, true),
+            (TransferFlags::PENDING, 5, false),
+            (TransferFlags::VOID_PENDING_TRANSFER, 5, false),
+            (TransferFlags::POST_PENDING_TRANSFER, 0, false),
+            (TransferFlags::FREEZING, 0, false),
+        ] {
+            let amount = crate::Amount(amount);
+            let transfer = Transfer { debit_account_id: AccountId(1), amount, flags, ..Transfer::default() };
+            assert_eq!(filter.matches(&transfer), matches, "{transfer:?}");
+            assert!(of_account().matches(&transfer));
+        }
     }
 
     #[test]

@@ -104,6 +104,8 @@ async fn only_an_account_admin_sets_limits_and_a_frozen_account_names_its_freeze
     assert_eq!([&wallet["frozen_by"]["id"], &wallet["frozen_by"]["memo"]], ["20", "stolen"]);
     freezer.shows(SUCCESS, "account show 2", &["AVAILABLE", "wallet:2", "지갑", "account 2 was frozen by", "stolen"]);
     assert_eq!(freezer.json("account history 2 --debits --control").as_array().map(Vec::len), Some(3));
+    let posted = freezer.json("account history 2 --debits --posted-only");
+    assert_eq!(posted.as_array().map(Vec::len), Some(1), "{posted}");
     assert_eq!(freezer.json("account history 2 --open").as_array().map(Vec::len), Some(0));
 
     freezer.shows(SUCCESS, "account unfreeze 2 --against 1", &["unfroze account 2"]);

@@ -469,8 +469,11 @@ impl Client {
     /// Returns the transfers of one account. The page is empty if there is no such account.
     ///
     /// With the flags [`OPEN`](crate::AccountFilterFlags::OPEN) and `REVERSED`, it returns the account's open holds.
+    /// With the flag [`POSTED_ONLY`](crate::AccountFilterFlags::POSTED_ONLY), it returns only the transfers that
+    /// changed the posted balance.
     ///
-    /// Concurrent calls share a request if they ask for at most 100 of the [newest](AccountFilter::newest) transfers.
+    /// Concurrent calls share a request if they ask for at most 100 of the [newest](AccountFilter::newest) transfers,
+    /// with no other flag or condition.
     pub async fn get_account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let is_stale = Kind::of_read(self.consistency) == Kind::StaleRead;
         let batcher = if is_stale { &self.shared.stale_histories } else { &self.shared.histories };
@@ -493,6 +496,8 @@ impl Client {
 
     /// Returns a page of one account's transfers, each with the account's balances right after the transfer. The
     /// account doesn't need the flag `history`.
+    ///
+    /// To leave out holds and voids, set the flag [`POSTED_ONLY`](crate::AccountFilterFlags::POSTED_ONLY).
     pub async fn get_account_statement(
         &self,
         filter: &AccountFilter,

@@ -97,7 +97,7 @@ async fn a_malformed_request_names_its_field_on_every_call() {
     refuses!(get_account_transfers, "filter.limit", of_account(Some(wire::AccountFilter { limit: 0, ..whole() })));
     refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 0, ..whole() })));
     refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 16 | 3, ..whole() })));
-    refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 32 | 3, ..whole() })));
+    refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 64 | 3, ..whole() })));
     refuses!(get_account_transfers, "filter.code", of_account(Some(wire::AccountFilter { code: 65_536, ..whole() })));
     refuses!(get_statement, "filter", wire::GetStatementRequest::default());
     refuses!(lookup_refusals, "ids", wire::LookupRefusalsRequest::default());

@@ -120,6 +120,34 @@ async fn a_ride_is_held_captured_and_refunded_through_a_follower_by_both_protoco
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_statement_with_posted_only_has_no_holds_and_no_released_legs() {
+    let cluster = Cluster::with_accounts(1).await;
+    let steps = [
+        // The capture posts one leg of the hold, and releases the other two.
+        step("captured", "hold", legs_of_one(3)),
+        step("captured", "capture", json!({"items": [{"amount": "1"}]})),
+        step("voided", "hold", legs_of_one(1)),
+        step("voided", "void", json!({})),
+        step("paid", "pay", legs_of_one(1)),
+        step("paid", "refund", json!({"refund_id": "1", "all": true})),
+        step("open", "hold", legs_of_one(1)),
+    ];
+    assert_eq!(cluster.steps(1, &steps).await.unwrap(), ["created"; 7]);
+
+    let path = "/v1/accounts/1/transfers?posted_only=true";
+    let first = cluster.http(1, "GET", &format!("{path}&limit=2"), None).await.body;
+    assert_eq!(column(&first["transfers"], "balance_after"), json!(["-1", "-2"]));
+    let second = cluster.http(1, "GET", first["next"].as_str().unwrap(), None).await.body;
+    assert_eq!(column(&second["transfers"], "balance_after"), json!(["-1"]));
+    assert_eq!(second.get("next"), None);
+
+    for excluded in ["open", "control"] {
+        let answer = cluster.http(1, "GET", &format!("{path}&{excluded}=true"), None).await;
+        assert_eq!((answer.status, &answer.body["field"]), (400, &json!("posted_only")));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_problem_names_the_state_and_advises_only_an_attempt_that_can_succeed() {
     let cluster = Cluster::with_accounts(1).await;
     let payment = legs_of_one(1);

@@ -115,6 +115,7 @@ mod tests {
         assert_eq!(field(&[valid, v1::AccountFilter { limit: 0, ..valid }]), "filters[1].limit");
         assert_eq!(field(&[valid, v1::AccountFilter { limit: 101, ..valid }]), "filters[1].limit");
         assert_eq!(field(&[v1::AccountFilter { flags: 3, ..valid }]), "filters[0].flags");
+        assert_eq!(field(&[v1::AccountFilter { flags: 32 | 7, ..valid }]), "filters[0].flags");
         assert_eq!(field(&[v1::AccountFilter { code: 1, ..valid }]), "filters[0].code");
         assert_eq!(field(&[v1::AccountFilter { timestamp_max: 1, ..valid }]), "filters[0].timestamp_max");
     }

@@ -59,8 +59,12 @@ fn transfer() -> impl Strategy<Value = Transfer> {
     let numbers = [number(), number(), number(), number(), number(), number()];
     (numbers, any::<(u64, u32, u32, u32, u16, u16, u64)>(), text()).prop_map(|(numbers, rest, text)| {
         let (user_data_64, user_data_32, timeout, ledger, code, flags, timestamp) = rest;
-        let closes_period = TransferFlags(flags).contains(TransferFlags::CLOSING_PERIOD);
-        let user_data_64 = if closes_period { user_data_64.max(EFFECTIVE_TIME_MIN) } else { user_data_64 };
+        let mut flags = TransferFlags(flags);
+        if flags.intersects(TransferFlags::NOT_POSTING) {
+            flags = flags.without(TransferFlags::BACKDATED);
+        }
+        let has_time = flags.intersects(TransferFlags::CLOSING_PERIOD.with(TransferFlags::BACKDATED));
+        let user_data_64 = if has_time { user_data_64.max(EFFECTIVE_TIME_MIN) } else { user_data_64 };
         Transfer {
             id: TransferId(numbers[0]),
             debit_account_id: AccountId(numbers[1]),
@@ -73,7 +77,7 @@ fn transfer() -> impl Strategy<Value = Transfer> {
             timeout,
             ledger,
             code,
-            flags: TransferFlags(flags),
+            flags,
             timestamp,
             text,
         }
@@ -193,7 +197,7 @@ fn filters_round_trip() {
         timestamp_min: 5,
         timestamp_max: 6,
         limit: 7,
-        flags: AccountFilterFlags::ALL.without(AccountFilterFlags::CONTROL),
+        flags: AccountFilterFlags::ALL.without(AccountFilterFlags::CONTROL).without(AccountFilterFlags::POSTED_ONLY),
     };
     let wire = over_the_wire(account_filter_to_wire(&account_filter));
     assert_eq!(super::account_filter(Some(&wire)), Ok(account_filter));
@@ -366,6 +370,25 @@ fn the_end_of_a_period_in_the_wrong_unit_is_refused_unless_it_is_imported() {
 }
 
 #[test]
+fn an_effective_time_needs_the_right_unit_and_a_transfer_that_posts_money() {
+    let typed = |transfer: &Transfer| pack_transfers(&transfers_to_wire(std::slice::from_ref(transfer)));
+    let packed = |transfer: &Transfer| {
+        let records = Packed::of_transfers(std::slice::from_ref(transfer)).records;
+        submitted(v1::SubmitRequest { operation: v1::Operation::CreateTransfers.into(), records, ..Default::default() })
+    };
+    let valid = Transfer::default().with_effective_at(EFFECTIVE_TIME_MIN);
+    assert_eq!(typed(&valid).unwrap().packed.transfers().next(), Some(valid.clone()));
+    assert!(packed(&valid).is_ok());
+
+    let too_early = Transfer::default().with_effective_at(EFFECTIVE_TIME_MIN - 1);
+    let pending = Transfer { flags: valid.flags.with(TransferFlags::PENDING), ..valid };
+    for transfer in [too_early, pending] {
+        assert_eq!(refused(typed(&transfer)), "transfers[0].effective_at");
+        assert_eq!(refused(packed(&transfer)), "records[0].effective_at");
+    }
+}
+
+#[test]
 fn a_step_needs_an_action_and_each_item_exactly_one_amount() {
     let field = |action| {
         let step = v1::Step { action, ..Default::default() };
@@ -438,7 +461,7 @@ fn invalid_text_is_refused_by_its_field() {
 
 #[test]
 fn an_amount_that_is_not_set_is_refused_in_all_but_voids_and_control_transfers() {
-    for flags in (0..=TransferFlags::ALL.0).map(TransferFlags) {
+    for flags in (0..=TransferFlags::ALL.without(TransferFlags::BACKDATED).0).map(TransferFlags) {
         let unset = |transfer: &mut v1::Transfer| {
             transfer.amount = None;
             transfer.flags = flags.0.into();
@@ -468,7 +491,7 @@ fn an_amount_of_zero_in_the_reply_of_an_older_node_is_zero() {
 #[test]
 fn conversion_leaves_validation_to_the_ledgers_rules() {
     let strange = |transfer: &mut v1::Transfer| {
-        transfer.flags = 0xffff;
+        transfer.flags = 0x7fff;
         transfer.timestamp = u64::MAX;
         transfer.limit = u128_to_wire(1).map(Box::new);
         transfer.closed_until = Some(u64::MAX);

@@ -91,6 +91,41 @@ fn a_list_continues_over_any_number_of_expiries() {
 }
 
 #[test]
+fn a_statement_of_posted_money_continues_over_any_number_of_holds() {
+    let replica = &mut replica(&[account(1), account(2)]);
+    let last = 100_000 + MANY;
+    create(replica, 2 * SECOND, 100_000..last + 1, |id| {
+        let flags = if id == 100_000 || id == last { TransferFlags::NONE } else { TransferFlags::PENDING };
+        Transfer { flags, ..transfer(id, 1, 2, 1) }
+    });
+    // Takes the holds out of memory, because only a scan of the disk stops early.
+    create_and_flush(replica);
+
+    // Each line has the transfer's id, and the posted debits after it.
+    let oldest_first = [(100_000, 1), (last, 2), (50_000, 3), (50_001, 4), (50_002, 5)];
+    for order in [AccountFilterFlags::NONE, AccountFilterFlags::REVERSED] {
+        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::POSTED_ONLY).with(order);
+        let mut filter = AccountFilter { account_id: AccountId(1), limit: 1_000, flags, ..Default::default() };
+        let first = now(replica.store().reader.get_account_statement(filter)).unwrap().value;
+        assert_ne!(first.scanned_to, 0, "one call doesn't examine all holds");
+
+        match filter.is_reversed() {
+            false => filter.timestamp_min = first.scanned_to + 1,
+            true => filter.timestamp_max = first.scanned_to - 1,
+        }
+        let second = now(replica.store().reader.get_account_statement(filter)).unwrap().value;
+        assert_eq!(second.scanned_to, 0);
+
+        let lines = first.items.iter().chain(&second.items);
+        let mut lines: Vec<_> = lines.map(|(transfer, after)| (transfer.id.0, after.debits_posted.0)).collect();
+        if filter.is_reversed() {
+            lines.reverse();
+        }
+        assert_eq!(lines, oldest_first);
+    }
+}
+
+#[test]
 fn a_search_continues_over_any_number_of_transfers_with_its_reference() {
     let replica = &mut replica(&[account(1), account(2)]);
     let last = 10 + MANY;

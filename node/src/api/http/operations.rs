@@ -346,13 +346,18 @@ struct StatementLine {
 fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, AccountFilter), Malformed> {
     let is_open = parameters.flag("open")?;
     let is_control = parameters.flag("control")?;
+    let is_posted_only = parameters.flag("posted_only")?;
     if is_open && is_control {
         return Err(Malformed::new("control", "must not be set together with `open`"));
+    }
+    if is_posted_only && (is_open || is_control) {
+        return Err(Malformed::new("posted_only", "must not be set together with `open` or `control`"));
     }
     let window = if is_open { parameters.window_of_open_holds()? } else { parameters.window()? };
     let open = if is_open { AccountFilterFlags::OPEN } else { AccountFilterFlags::NONE };
     let reversed = if window.reversed { AccountFilterFlags::REVERSED } else { AccountFilterFlags::NONE };
     let control = if is_control { AccountFilterFlags::CONTROL } else { AccountFilterFlags::NONE };
+    let posted_only = if is_posted_only { AccountFilterFlags::POSTED_ONLY } else { AccountFilterFlags::NONE };
     let filter = AccountFilter {
         account_id: AccountId(id),
         user_data_128: parameters.id("user_data_128")?,
@@ -362,7 +367,7 @@ fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, Acco
         timestamp_min: window.since,
         timestamp_max: window.until,
         limit: window.limit,
-        flags: parameters.sides()?.with(reversed).with(control).with(open),
+        flags: parameters.sides()?.with(reversed).with(control).with(open).with(posted_only),
     };
     parameters.end()?;
     filter.validate().map_err(of_parameter)?;
@@ -551,6 +556,7 @@ mod tests {
         let transfer = TransferView {
             limit: Some("0".into()),
             closed_until: Some("0".into()),
+            effective_at: Some("0".into()),
             leg: Some(Box::default()),
             ..TransferView::from(&Transfer::default())
         };

@@ -48,8 +48,8 @@ pub enum Command {
     /// List an account's transfers, with --balances also the balance after each of them.
     #[command(after_help = "Examples:
   jangbu account history 1001 --reversed --limit 10
-  # a statement, with the running balance
-  jangbu account history 1001 --balances
+  # a statement, with the running balance and without holds
+  jangbu account history 1001 --balances --posted-only
   # the holds that reserve its money
   jangbu account history 1001 --debits --open
   # its freezes and limits
@@ -166,6 +166,9 @@ pub struct HistoryArgs {
     /// Only open holds, newest first.
     #[arg(long, conflicts_with = "control")]
     open: bool,
+    /// Only transfers that changed the posted balance: no holds, voids or transfers of 0.
+    #[arg(long, conflicts_with_all = ["control", "open"])]
+    posted_only: bool,
     #[command(flatten)]
     window: Window,
     #[command(flatten)]
@@ -389,6 +392,7 @@ fn account_filter(args: &HistoryArgs) -> AccountFilter {
         (args.window.reversed, AccountFilterFlags::REVERSED),
         (args.control, AccountFilterFlags::CONTROL),
         (args.open, AccountFilterFlags::OPEN),
+        (args.posted_only, AccountFilterFlags::POSTED_ONLY),
     ];
     let flags = sides.with(text::chosen(options));
     AccountFilter {

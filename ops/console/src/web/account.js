@@ -107,7 +107,8 @@ export function accountPage(page) {
     ${ignoredDates(page, "from", "to")}
     ${periods(from, to, choose)}
     ${summary(value, saving)}
-    ${value.rows.length ? table(value) : html`<p class="quiet">${t("statement.empty")}</p>`}
+    ${value.rows.length ? table(value) : nothing}
+    ${value.rows.length || value.next_until ? nothing : html`<p class="quiet">${t("statement.empty")}</p>`}
     ${problemText(older.problem)}
     ${value.next_until ? olderButton(older) : nothing}
     <p class="quiet">${zones()}</p>`;

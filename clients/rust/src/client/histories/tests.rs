@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use jangbu_ledger::{AccountId, Action, Amount, ItemAmount, Name, Source, Step};
+use jangbu_ledger::{AccountFilterFlags, AccountId, Action, Amount, ItemAmount, Name, Source, Step};
 use tokio::time::sleep;
 
 use super::*;
@@ -34,8 +34,10 @@ async fn each_concurrent_read_has_the_result_that_it_would_have_had_alone() {
     client.create_steps(&[order]).await.unwrap();
 
     let batched = [newest(1, 1), newest(999, 10), newest(2, 100)];
-    let separate = [newest(1, 0), newest(1, 101), AccountFilter { code: 1, ..newest(1, 10) }];
-    let filters = [batched, separate].concat();
+    let flags = newest(1, 10).flags.with(AccountFilterFlags::POSTED_ONLY);
+    let posted_only = AccountFilter { flags, ..newest(1, 10) };
+    let separate = [newest(1, 0), newest(1, 101), AccountFilter { code: 1, ..newest(1, 10) }, posted_only];
+    let filters = [batched.as_slice(), separate.as_slice()].concat();
     let results = read_together(&client, &filters).await;
     assert_eq!(cluster.nodes[0].lookups_count(), 1 + separate.len());
     assert!(results[0].as_ref().unwrap().value.items[0].text.leg().is_some());
