@@ -596,7 +596,11 @@ impl RaftGauges {
             self.backup_lag.clone(),
         );
         registry.register("events", "Change events in the ledger, since its beginning", self.events.clone());
-        registry.register("transfers_refused", "Transfers that the rules refused", self.transfers_refused.clone());
+        registry.register(
+            "transfers_refused",
+            "Transfers and steps of transactions that the rules refused",
+            self.transfers_refused.clone(),
+        );
         registry.register(
             "pendings_open",
             "Pending transfers neither posted, voided nor expired",

@@ -155,7 +155,7 @@ impl StateReader {
         self.shared.read().books.accounts_count() as u64
     }
 
-    /// Returns the number of transfers that the rules have refused since this state was opened.
+    /// Returns the number of transfers, steps and groups that the rules have refused since this state was opened.
     pub fn refusals_count(&self) -> u64 {
         self.shared.read().refusals.count
     }

@@ -1,7 +1,8 @@
 //! The latest transfers that the rules refused, with their reasons, for diagnosing a failed payment.
 //!
 //! They are not part of the replicated state: each replica notes what it applies, in memory, and begins anew with a
-//! restart or an installed snapshot.
+//! restart or an installed snapshot. Refused steps of transactions are only counted here, because the ledger stores
+//! their reasons.
 //!
 //! Invariants
 //! * No decision, digest or file depends on them.
@@ -14,7 +15,9 @@ use std::{
     iter,
 };
 
-use jangbu_ledger::{CreateResult, CreateTransferStatus as Status, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{
+    CreateResult, CreateTransferStatus as Status, Step, StepOutcome, StepStatus, Transfer, TransferFlags, TransferId,
+};
 use jangbu_proto::convert::Refusal;
 
 /// The number of refusals that are kept. Each takes about 250 bytes, and its text.
@@ -29,7 +32,7 @@ pub struct Refusals {
     /// The index that is overwritten next, once the ring is full.
     oldest: usize,
     indexes: BTreeMap<TransferId, usize>,
-    /// The number of all refusals, including the evicted ones. A chain counts once.
+    /// The number of all refusals, including the evicted ones and those of steps. A chain or a group counts once.
     pub count: u64,
 }
 
@@ -57,6 +60,24 @@ impl Refusals {
                 self.insert(transfers, index, result);
             }
         }
+    }
+
+    /// Counts the steps and groups of one request that the rules refused. `stored_count` is the number of refusals that
+    /// the request has stored. A retry of a refused attempt stores none, and so isn't counted again.
+    pub fn count_steps(&mut self, steps: &[Step], outcomes: &[StepOutcome], stored_count: usize) {
+        let mut conflicts_count = 0;
+        let mut early_voids_count = 0;
+        // All members of a group have the same status, so the last member stands for the group.
+        for (_, outcome) in steps.iter().zip(outcomes).filter(|(step, _)| !step.linked) {
+            match outcome.status {
+                // A conflict with a booked step is refused without storing anything.
+                StepStatus::ExistsWithDifferentBody | StepStatus::StepAlreadyBooked => conflicts_count += 1,
+                // A void that arrives before its hold succeeds, but stores a refusal for that hold.
+                StepStatus::Created if outcome.record.is_none() => early_voids_count += 1,
+                _ => {}
+            }
+        }
+        self.count += stored_count.saturating_sub(early_voids_count) as u64 + conflicts_count;
     }
 
     pub fn get(&self, id: TransferId) -> Option<Refusal> {

@@ -189,7 +189,10 @@ impl StateMachine {
                 }
                 Operation::CreateSteps => {
                     scratch.step_outcomes.clear();
+                    let refusals_before = state.books.recent_step_refusals_count();
                     state.books.create_steps(time, &request.steps, &mut scratch.step_outcomes);
+                    let stored_count = state.books.recent_step_refusals_count() - refusals_before;
+                    state.refusals.count_steps(&request.steps, &scratch.step_outcomes, stored_count);
                     self.flushes.count_steps(&request.steps, &scratch.step_outcomes);
                     replies.push_steps(time, &scratch.step_outcomes);
                 }

@@ -7,9 +7,14 @@ use std::{
     time::Duration,
 };
 
+use jangbu_ledger::Step;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::{
+    harness::{Cluster, PATIENCE},
+    transactions::{legs_of_one, linked, step},
+};
 
 /// Whether a metric is of a service, whose own tests compare it with what the service exports.
 fn is_of_a_service(name: &str) -> bool {
@@ -89,6 +94,42 @@ async fn every_metric_in_an_alert_or_on_a_dashboard_is_exported_by_a_running_clu
 async fn the_memory_limit_of_the_id_filters_is_the_configured_one() {
     let cluster = Cluster::adjusted(1, |config| config.storage.id_filter_bytes = Some(12_288)).await;
     assert_eq!(cluster.metric(1, "jangbu_id_filter_memory_limit_bytes").await, 12_288);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_of_only_transactions_shows_in_the_metrics() {
+    let cluster = Cluster::with_accounts(1).await;
+    let pay = |id: &str, legs_count: usize| step(id, "pay", legs_of_one(legs_count));
+    let to_nobody = json!({"items": [{"amount": "5", "code": 1, "to": "9", "sources": [{"account_id": "1"}]}]});
+    let declined = step("declined", "pay", to_nobody);
+
+    // Each request has the status of its last step, and the total number of refusals afterwards.
+    let requests = [
+        (vec![pay("paid", 2), step("held", "hold", legs_of_one(3))], "created", 0),
+        (vec![pay("paid", 2)], "exists", 0),
+        (vec![step("never-held", "void", json!({}))], "created", 0),
+        (vec![declined.clone()], "account_not_found", 1),
+        // An attempt counts once, however often it is sent.
+        (vec![declined.clone()], "account_not_found", 1),
+        (vec![pay("declined", 1)], "attempt_already_refused", 1),
+        (vec![Step { attempt: 2, ..declined.clone() }], "account_not_found", 2),
+        (vec![pay("paid", 1)], "exists_with_different_body", 3),
+        // A group counts once.
+        (vec![linked(pay("other", 1)), declined.clone()], "account_not_found", 4),
+        (vec![linked(pay("other", 1)), declined], "account_not_found", 4),
+        (vec![linked(pay("other", 1)), pay("paid", 2)], "step_already_booked", 5),
+    ];
+    for (steps, status, refused_count) in &requests {
+        assert_eq!(cluster.steps(1, steps).await.unwrap().last(), Some(status));
+        assert_eq!(cluster.metric(1, "jangbu_transfers_refused_total").await, *refused_count, "after {steps:?}");
+    }
+
+    assert_eq!(cluster.metric(1, "jangbu_events_total").await, 5);
+    assert_eq!(cluster.metric(1, "jangbu_pendings_open").await, 3);
+    // The dashboard and the alert on payment latency select calls by this label.
+    let calls = r#"jangbu_call_duration_seconds_count{node="1",method="create_transaction_steps"}"#;
+    let metrics = cluster.get(1, "/metrics").await;
+    assert!(metrics.contains(&format!("{calls} {}\n", requests.len())), "{metrics}");
 }
 
 #[test]

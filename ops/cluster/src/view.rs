@@ -30,7 +30,7 @@ pub struct View {
     pub quorum_margin: Option<i64>,
     /// The rate at which the whole cluster creates transfers and expires pending transfers.
     pub events_per_second: f64,
-    /// The rate of transfers that the rules refused.
+    /// The rate of transfers and steps of transactions that the rules refused.
     pub refused_per_second: Option<f64>,
     pub payment_p50_seconds: Option<f64>,
     pub payment_p99_seconds: Option<f64>,

@@ -86,7 +86,7 @@ export default {
   "load": "Load",
   "sync": "Disk sync",
   "disk_free": "Disk free",
-  "totals": "Accounts: {accounts} · transfers and expiries: {events} · open holds: {holds}.",
+  "totals": "Accounts: {accounts} · transfers and expiries: {events} · open pending transfers: {holds}.",
   "as_of": "As of {time}",
   "backup.at": "A backup last reported at {time}.",
   "backup.unknown": "No node's metrics can be read from here, so disks, certificates and backups aren't checked.",

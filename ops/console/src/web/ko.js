@@ -86,7 +86,7 @@ export default {
   "load": "부하",
   "sync": "디스크 동기화",
   "disk_free": "디스크 여유",
-  "totals": "계좌 {accounts}개 · 거래와 만료 {events}건 · 진행 중인 보류 {holds}건.",
+  "totals": "계좌 {accounts}개 · 거래와 만료 {events}건 · 진행 중인 보류 거래 {holds}건.",
   "as_of": "{time} 기준",
   "backup.at": "마지막 백업 보고: {time}.",
   "backup.unknown": "노드의 지표를 읽을 수 없어 디스크, 인증서, 백업은 확인하지 못했습니다.",
