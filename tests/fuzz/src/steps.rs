@@ -1,9 +1,9 @@
 //! Steps of transactions, alone and linked, decided by the ledger's rules. A panic there would stop every replica.
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Action, Amount, Books, EFFECTIVE_TIME_MIN, EventNumber, HashKey, Item,
-    ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Selection, Source, Split, Step, StepRecord, StepStatus,
-    TransferFlags,
+    Account, AccountFlags, AccountId, Action, Amount, Balances, Books, CONDITIONS_MAX, Condition, EFFECTIVE_TIME_MIN,
+    EventNumber, HashKey, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Requirement, Selection, SignedAmount,
+    Source, Split, Step, StepKind, StepRecord, StepStatus, TransferFlags,
 };
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 
@@ -24,7 +24,7 @@ pub fn transaction_steps(bytes: &[u8]) {
     let mut choices = Unstructured::new(bytes);
     while !choices.is_empty() {
         let now = books.head().last_timestamp;
-        let Ok(group) = group(&mut choices, now) else { return };
+        let Ok(group) = group(&mut choices, &books) else { return };
         apply(&mut books, &group);
         match choices.int_in_range(0..=15) {
             Ok(1) => books.advance(now + SECOND),
@@ -51,7 +51,7 @@ fn books_with_accounts() -> Books {
 }
 
 /// Sends a lone step or a group twice, unless it is malformed. It must book all its legs once, as one chain, or none,
-/// and leave the books in balance.
+/// and leave the books in balance. It is booked only if its conditions hold.
 fn apply(books: &mut Books, group: &[Step]) {
     let request = [group, group].concat();
     if Step::validate_request(&request).is_err() {
@@ -61,7 +61,13 @@ fn apply(books: &mut Books, group: &[Step]) {
         let mut bytes = Vec::new();
         step.encode(&mut bytes);
         assert_eq!(Step::decode(&mut &bytes[..]).as_ref(), Ok(step));
+        assert_eq!(step.fingerprint(), Step { conditions: Vec::new(), ..step.clone() }.fingerprint());
     }
+
+    // Only the first member sees the balances from before the group, and only the last member those after it.
+    let (Some(first), Some(last)) = (group.first(), group.last()) else { return };
+    let mut unchanged = first.conditions.iter().filter(|condition| !condition.requirement.is_bound());
+    let was_unchanged = unchanged.all(|condition| holds(books, first.ledger, condition));
 
     let before = books.head();
     let mut outcomes = Vec::new();
@@ -88,16 +94,28 @@ fn apply(books: &mut Books, group: &[Step]) {
     assert!(booked_count > 0 || books.head().digest.accounts == before.digest.accounts);
     assert!(books.totals().values().all(|totals| totals.balance()));
     assert_eq!(books.accounts_over_limit(), 0);
+
+    if booked_count > 0 {
+        assert!(was_unchanged);
+        let mut bounds = last.conditions.iter().filter(|condition| condition.requirement.is_bound());
+        assert!(bounds.all(|condition| holds(books, last.ledger, condition)));
+    }
+}
+
+/// Returns whether a condition's account is in `ledger`, and meets the requirement now.
+fn holds(books: &Books, ledger: u32, condition: &Condition) -> bool {
+    let Some(account) = books.account(condition.account_id) else { return false };
+    account.ledger == ledger && condition.requirement.is_met_by(&account.balances())
 }
 
 /// Chooses a lone step, or up to three linked steps.
-fn group(choices: &mut Unstructured, now: u64) -> Result<Vec<Step>> {
+fn group(choices: &mut Unstructured, books: &Books) -> Result<Vec<Step>> {
     let count = *choices.choose(&[1, 1, 2, 3])?;
     let attempt = *choices.choose(&[1, 2, 3, u16::MAX])?;
-    (1..=count).map(|number| Ok(Step { attempt, linked: number < count, ..step(choices, now)? })).collect()
+    (1..=count).map(|number| Ok(Step { attempt, linked: number < count, ..step(choices, books)? })).collect()
 }
 
-fn step(choices: &mut Unstructured, now: u64) -> Result<Step> {
+fn step(choices: &mut Unstructured, books: &Books) -> Result<Step> {
     let action = match choices.int_in_range(0..=6)? {
         0 => Action::Pay { items: list(choices, item)? },
         1 => Action::Hold { items: list(choices, item)?, timeout: *choices.choose(&[0, 1, 2, u32::MAX])? },
@@ -109,11 +127,38 @@ fn step(choices: &mut Unstructured, now: u64) -> Result<Step> {
     };
     let ledger = *choices.choose(&[1, 1, 1, 2])?;
     let mut step = Step::new(ledger, name(choices)?, action);
-    let time = now.saturating_add_signed(choices.int_in_range(-128..=127)?);
+    let time = books.head().last_timestamp.saturating_add_signed(choices.int_in_range(-128..=127)?);
     if choices.ratio(1, 8)? {
         step.effective_at = Some(time);
     }
+    if step.kind() != StepKind::Void {
+        let count = *choices.choose(&[0, 0, 0, 0, 1, 1, 2, CONDITIONS_MAX])?;
+        for _ in 0..count {
+            step.conditions.push(condition(choices, books)?);
+        }
+    }
     Ok(step)
+}
+
+/// Chooses a condition. A bound differs by an amount from the account's current value, so that a step with the same
+/// amount reaches it exactly.
+fn condition(choices: &mut Unstructured, books: &Books) -> Result<Condition> {
+    let account_id = account(choices)?;
+    let current = books.account(account_id).map(|account| account.balances()).unwrap_or_default();
+    let room = amount(choices)?;
+    let debits_max = current.debits_posted.saturating_add(current.debits_pending).saturating_add(room);
+    let credits_max = current.credits_posted.saturating_add(current.credits_pending).saturating_add(room);
+    let requirement = match choices.int_in_range(0..=7)? {
+        0 => Requirement::MinBalance(SignedAmount::difference(current.credits_posted, debits_max)),
+        1 => Requirement::MaxBalance(SignedAmount::difference(credits_max, current.debits_posted)),
+        2 => Requirement::MaxDebits(debits_max),
+        3 => Requirement::MaxCredits(credits_max),
+        4 => Requirement::Unchanged(current),
+        5 => Requirement::MinBalance(SignedAmount::new(choices.arbitrary()?, room)),
+        6 => Requirement::MaxBalance(SignedAmount::new(choices.arbitrary()?, room)),
+        _ => Requirement::Unchanged(Balances { debits_posted: room, ..current }),
+    };
+    Ok(Condition::new(account_id, requirement))
 }
 
 fn item(choices: &mut Unstructured) -> Result<Item> {
