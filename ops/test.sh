@@ -40,7 +40,7 @@ python      spare     4        1      clients/python clients/conformance clients
 typescript  spare     4        1      clients/typescript clients/conformance clients/test.sh
 java        spare     3        1      clients/java clients/conformance clients/test.sh
 go          spare     3        2      clients/go clients/conformance clients/test.sh
-http        spare     2        1      node/src/api clients docs/guides/recipes ops/deploy/nginx tests/fixtures
+http        spare     2        1      node/src/api clients docs/guides/recipes docs/concepts ops/deploy/nginx tests/fixtures
 ecosystems  spare     2        2      node/src/api/http/openapi.json clients/conformance/generated clients/typescript
 publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md
 tlog        spare     1        1      services/tlog docs/guides/transparency-log.md

@@ -19,6 +19,8 @@ ROOT = Path(__file__).resolve().parents[2]
 INDEX = ROOT / "docs/guides/recipes/README.md"
 #: This page books on a cluster of its own, and has no table of postings.
 TESTING = INDEX.with_name("testing.md")
+#: This page isn't a recipe, but its example uses the recipes' setup.
+RETRIES = ROOT / "docs/concepts/retries.md"
 
 
 def main():
@@ -39,6 +41,8 @@ def main():
         if page != TESTING:
             check_postings(page, booked_after(client, newest.timestamp if newest else 0))
         print("ok", page.name)
+    run(RETRIES, {})
+    print("ok", RETRIES.name)
 
 
 def run(page, variables):

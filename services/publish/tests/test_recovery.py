@@ -166,23 +166,26 @@ class Recovery(unittest.TestCase):
 
         carol = self.common.wallet_with(LEDGER, "carol", 1_00)
         shop = self.common.open_account(LEDGER, "shop", self.common.NO_OVERDRAFT)
+        fees = self.common.open_account(LEDGER, "fees")
         self.world.jangbu("backup", "run", "backup")
         deposit = Transfer(1, self.payouts.bank, carol, 5_00, ledger=LEDGER, code=1)
         purchase = Transfer(2, carol, shop, 4_00, ledger=LEDGER, code=PURCHASE)
-        timestamps = {}
-        for transfer in (deposit, purchase):
-            self.client.create_transfer(transfer)
-            timestamps[transfer.id] = self.client.get_transfer(transfer.id).timestamp
-        end = timestamps[purchase.id]
+        fee = Transfer(3, shop, fees, 30, ledger=LEDGER, code=PURCHASE)
+        chains = [[deposit], [purchase, fee]]
+        old_timestamps = []
+        for chain in chains:
+            self.client.chain(chain)
+            old_timestamps.append(self.client.get_transfer(chain[-1].id).timestamp)
+        end = old_timestamps[-1]
         saved_report = balances_at(end)
 
         self.restore()
-        for transfer in (deposit, purchase):
-            self.client.create_transfer(transfer)
-            self.recovery.backdate(self.client, transfer, timestamps[transfer.id])
+        for chain, old_timestamp in zip(chains, old_timestamps, strict=True):
+            self.client.chain(chain)
+            self.recovery.backdate(self.client, chain, old_timestamp)
         self.assertEqual(balances_at(end), saved_report)
         self.assertEqual(self.common.balance(carol), 2_00)
-        self.assertEqual(self.common.balance(shop), 4_00)
+        self.assertEqual(self.common.balance(shop), 3_70)
 
     def test_backdating_the_transfer_of_a_frozen_payer_moves_no_money(self):
         bob = self.common.wallet_with(LEDGER, "bob", 50_00)
@@ -191,11 +194,11 @@ class Recovery(unittest.TestCase):
         purchase = self.client.get_transfer(1)
         self.control("freeze", bob)
         with self.common.refused("debit_account_frozen"):
-            self.recovery.backdate(self.client, purchase, purchase.timestamp)
+            self.recovery.backdate(self.client, [purchase], purchase.timestamp)
         self.assertEqual(self.common.balance(shop), 20_00)
 
         self.control("unfreeze", bob)
-        self.recovery.backdate(self.client, purchase, purchase.timestamp, attempt=2)
+        self.recovery.backdate(self.client, [purchase], purchase.timestamp, attempt=2)
         self.assertEqual(self.common.balance(shop), 20_00)
 
     def test_cancelling_releases_a_hold_that_was_rebooked_behind_an_expired_hold(self):
@@ -212,6 +215,20 @@ class Recovery(unittest.TestCase):
             self.client.together(replacement, steps.hold("order:2", goods(20_00, bob, shop)))
             recipe.cancel("order")
             self.assertEqual(self.common.held(bob), 0, page)
+
+    def test_cancelling_sends_no_void_for_a_captured_hold(self):
+        # While disk space is low, such a void isn't admitted, and `cancel` would never reach the open hold.
+        for page in ("split-shipments.md", "increasing-a-hold.md"):
+            recipe = load(read_guide(f"recipes/{page}").partition("## Try it")[0])
+            bob = self.common.wallet_with(recipe.LEDGER, "bob", 50_00)
+            shop = self.common.open_account(recipe.LEDGER, "shop")
+            recipe.transactions.hold("order:1", goods(30_00, bob, shop))
+            recipe.transactions.capture("order:1", ALL)
+            recipe.transactions.hold("order:2", goods(20_00, bob, shop))
+
+            with mock.patch.object(recipe.transactions, "void", wraps=recipe.transactions.void) as void:
+                recipe.cancel("order")
+            self.assertEqual([call.args[0] for call in void.call_args_list], ["order:2", "order:3"], page)
 
     def capture_after_a_backup(self, payer, payee):
         """Holds 20.00 briefly, freezes the payer, takes a backup, and captures. Returns the transaction's id.
