@@ -67,7 +67,7 @@ mod tests {
         assert!(both.intersects(AccountFlags::CLOSED.with(AccountFlags::LINKED)));
         assert!(!both.intersects(AccountFlags::LINKED));
         assert_eq!(both.without(AccountFlags::CLOSED.with(AccountFlags::LINKED)), AccountFlags::HISTORY);
-        assert_eq!((AccountFlags::ALL.0, TransferFlags::ALL.0), (0b0100_0000_0011_1111, 0b0111_1101_1111_1111));
+        assert_eq!((AccountFlags::ALL.0, TransferFlags::ALL.0), (0b0100_0000_0011_1111, 0b1111_1101_1111_1111));
     }
 
     #[test]

@@ -11,6 +11,7 @@
 //!     post_or_void      the post or void of a pending transfer
 //!     refund            the return of an earlier transfer
 //!     control           a freeze, an overdraft limit, or the closing of a period
+//!     backdated         the effective time of a transfer that posts money
 //! step              a step of a transaction, which books its legs by the rules of transfers
 //!   group             linked steps, which are booked all or none
 //! expire            pending transfers that timed out
@@ -31,6 +32,7 @@ use crate::{
     Transfer,
 };
 
+mod backdated;
 mod control;
 mod create_account;
 mod create_transfer;

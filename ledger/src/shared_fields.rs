@@ -1,17 +1,17 @@
-//! Maps the six fields of a transfer that share three places in its 128-byte record.
+//! Maps the seven fields of a transfer that share three places in its 128-byte record.
 //!
 //! | place in the record | holds | in a transfer with the flag |
 //! |---|---|---|
 //! | `pending_id` | `original_id` | `refund` |
 //! | `user_data_128` | `limit` | `setting_limit` |
 //! | `user_data_64` | `closed_until` | `closing_period` |
+//! | `user_data_64` | `effective_at` | `backdated` |
 //!
-//! Protobuf, JSON and tables name all six fields, and convert through [`SharedFields`].
+//! Protobuf, JSON and tables name all seven fields, and convert through [`SharedFields`].
 //!
 //! Invariants
 //! * No value is dropped: a field that has no place in a transfer is refused by name.
-//! * Every record converts to its fields and back. One flag decides each place, so this also holds for a refused
-//!   transfer whose flags contradict each other.
+//! * Every record converts to its fields and back, even a refused transfer whose flags contradict each other.
 //!
 //! Not here: which values are valid (`rules.rs`).
 
@@ -30,7 +30,9 @@ pub struct SharedFields {
     pub user_data_128: u128,
     /// The end of the closed period, which only a transfer with `closing_period` has.
     pub closed_until: Option<u64>,
-    /// The client's own number. It is zero in a transfer with `closing_period`.
+    /// The time at which the transfer counts in reports, which only a transfer with `backdated` has.
+    pub effective_at: Option<u64>,
+    /// The client's own number. It is zero in a transfer with `closing_period` or `backdated`.
     pub user_data_64: u64,
 }
 
@@ -65,6 +67,21 @@ impl Transfer {
             flags: TransferFlags::CLOSING_PERIOD,
             ..Transfer::default()
         }
+    }
+
+    /// Returns this transfer with the flag `backdated`, so that it counts in reports at a past time, in nanoseconds
+    /// since the Unix epoch. The time replaces `user_data_64`. Set the other flags first.
+    ///
+    /// Only a single-phase transfer, a post or a refund can be backdated, and not to a time before March 1973.
+    pub fn with_effective_at(self, effective_at: u64) -> Transfer {
+        Transfer { user_data_64: effective_at, flags: self.flags.with(TransferFlags::BACKDATED), ..self }
+    }
+
+    /// Returns the effective time that was given for this single transfer, if it is backdated.
+    /// [`Transfer::effective_at`] returns the effective time of any transfer.
+    #[inline]
+    pub fn backdated_to(&self) -> Option<u64> {
+        if self.flags.contains(TransferFlags::BACKDATED) { Some(self.user_data_64) } else { None }
     }
 
     /// Returns the time up to which this transfer closes its ledger's books, if it closes a period.
@@ -103,15 +120,16 @@ impl Transfer {
             Some(limit) => fields.limit = Some(limit),
             None => fields.user_data_128 = self.user_data_128,
         }
-        match self.closed_until() {
-            Some(closed_until) => fields.closed_until = Some(closed_until),
-            None => fields.user_data_64 = self.user_data_64,
+        fields.closed_until = self.closed_until();
+        fields.effective_at = self.backdated_to();
+        if fields.closed_until.is_none() && fields.effective_at.is_none() {
+            fields.user_data_64 = self.user_data_64;
         }
         fields
     }
 
     /// Stores `fields` in the shared places, or names the field that doesn't fit this transfer's flags. The flags must
-    /// be set first.
+    /// be set first, except for `backdated`, which `effective_at` adds.
     #[inline]
     pub fn set_shared_fields(&mut self, fields: SharedFields) -> Result<(), Invalid> {
         let refuse = |field, reason| Err(Invalid { field, reason });
@@ -146,7 +164,19 @@ impl Transfer {
             return refuse("closed_until", "needs the flag `closing_period`; add the flag, or leave the field out");
         }
 
-        self.user_data_64 = fields.closed_until.unwrap_or(fields.user_data_64);
+        if let Some(effective_at) = fields.effective_at {
+            if fields.user_data_64 != 0 {
+                return refuse("user_data_64", "must be 0 in a transfer with `effective_at`; use another field");
+            }
+            if fields.closed_until.is_some_and(|closed_until| closed_until != effective_at) {
+                return refuse("effective_at", "must not be set with the flag `closing_period`");
+            }
+            self.flags = self.flags.with(TransferFlags::BACKDATED);
+        } else if self.flags.contains(TransferFlags::BACKDATED) {
+            return refuse("effective_at", "is not set; the flag `backdated` needs it");
+        }
+
+        self.user_data_64 = fields.closed_until.or(fields.effective_at).unwrap_or(fields.user_data_64);
         self.pending_id = if is_refund { fields.original_id } else { fields.pending_id };
         self.user_data_128 = match fields.limit {
             Some(limit) => limit.0,
@@ -170,6 +200,15 @@ mod tests {
     }
 
     #[test]
+    fn an_effective_time_adds_its_flag_and_is_not_user_data() {
+        let fields = SharedFields { effective_at: Some(7), ..SharedFields::default() };
+        let mut transfer = Transfer { timestamp: 9, ..Transfer::default() };
+        transfer.set_shared_fields(fields).unwrap();
+        assert_eq!(transfer, Transfer { timestamp: 9, ..Transfer::default() }.with_effective_at(7));
+        assert_eq!((transfer.shared_fields(), transfer.effective_at()), (fields, 7));
+    }
+
+    #[test]
     fn a_record_with_any_flags_converts_to_its_fields_and_back() {
         for bits in 0..=u16::MAX {
             let mut copy = Transfer { flags: TransferFlags(bits), ..Transfer::default() };
@@ -183,6 +222,7 @@ mod tests {
     fn a_field_that_does_not_fit_the_flags_is_refused_by_name() {
         let none = SharedFields::default();
         let zero_limit = SharedFields { limit: Some(Amount::ZERO), ..none };
+        let backdated = SharedFields { effective_at: Some(2), ..none };
         for (flags, fields, name) in [
             (TransferFlags::REFUND, SharedFields { pending_id: TransferId(1), ..none }, "pending_id"),
             (TransferFlags::POST_PENDING_TRANSFER, SharedFields { original_id: TransferId(1), ..none }, "original_id"),
@@ -192,6 +232,9 @@ mod tests {
             (TransferFlags::CLOSING_PERIOD, none, "closed_until"),
             (TransferFlags::CLOSING_PERIOD, SharedFields { user_data_64: 1, ..none }, "user_data_64"),
             (TransferFlags::NONE, SharedFields { closed_until: Some(1), ..none }, "closed_until"),
+            (TransferFlags::BACKDATED, none, "effective_at"),
+            (TransferFlags::NONE, SharedFields { user_data_64: 1, ..backdated }, "user_data_64"),
+            (TransferFlags::CLOSING_PERIOD, SharedFields { closed_until: Some(1), ..backdated }, "effective_at"),
         ] {
             let mut transfer = Transfer { flags, ..Transfer::default() };
             assert_eq!(transfer.set_shared_fields(fields).unwrap_err().field, name);

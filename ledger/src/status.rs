@@ -170,6 +170,7 @@ statuses! {
         LedgerMustNotBeZero = 13 "ledger_must_not_be_zero" Refused,
         CodeMustNotBeZero = 14 "code_must_not_be_zero" Refused,
         ImportedEventTimestampMustNotRegress = 26 "imported_event_timestamp_must_not_regress" Refused,
+        PeriodClosed = 2_004 "period_closed" Refused,
     }
 }
 
@@ -198,6 +199,7 @@ statuses! {
         ExistsWithDifferentAmount = 39 "exists_with_different_amount" Differs("amount"),
         ExistsWithDifferentLimit = 1_014 "exists_with_different_limit" Differs("limit"),
         ExistsWithDifferentClosedUntil = 1_020 "exists_with_different_closed_until" Differs("closed_until"),
+        ExistsWithDifferentEffectiveAt = 1_023 "exists_with_different_effective_at" Differs("effective_at"),
         ExistsWithDifferentUserData128 = 41 "exists_with_different_user_data_128" Differs("user_data_128"),
         ExistsWithDifferentUserData64 = 42 "exists_with_different_user_data_64" Differs("user_data_64"),
         ExistsWithDifferentUserData32 = 43 "exists_with_different_user_data_32" Differs("user_data_32"),
@@ -244,6 +246,7 @@ statuses! {
         OriginalDiffers = 1_006 "original_differs" Refused,
         OriginalNotRefundable = 1_007 "original_not_refundable" Refused,
         ExceedsRefundableAmount = 1_008 "exceeds_refundable_amount" Refused,
+        EffectiveAtBeforePayment = 2_010 "effective_at_before_payment" Refused,
         ImportedEventTimestampMustNotRegress = 60 "imported_event_timestamp_must_not_regress" Refused,
         ImportedEventTimestampMustPostdateDebitAccount = 61 "imported_event_timestamp_must_postdate_debit_account"
             Refused,
@@ -252,6 +255,8 @@ statuses! {
         ImportedEventTimeoutMustBeZero = 63 "imported_event_timeout_must_be_zero" Refused,
         ClosedUntilMustBePast = 1_021 "closed_until_must_be_past" Transient,
         ClosedUntilMustAdvance = 1_022 "closed_until_must_advance" Refused,
+        EffectiveAtInFuture = 2_003 "effective_at_in_future" Transient,
+        PeriodClosed = 2_004 "period_closed" Refused,
         DebitAccountAlreadyClosed = 65 "debit_account_already_closed" TransientFor(Debit),
         CreditAccountAlreadyClosed = 66 "credit_account_already_closed" TransientFor(Credit),
         DebitAccountFrozen = 1_009 "debit_account_frozen" TransientFor(Debit),
@@ -351,7 +356,7 @@ mod tests {
     #[test]
     fn each_number_names_one_account_status() {
         let all = CreateAccountStatus::ALL;
-        assert_eq!(all.len(), 26 + 2 + 1);
+        assert_eq!(all.len(), 26 + 3 + 1);
         for status in all {
             assert_eq!(CreateAccountStatus::from_code(status.code()), Some(*status));
         }
@@ -366,7 +371,7 @@ mod tests {
     #[test]
     fn each_number_names_one_transfer_status_and_18_is_retired() {
         let all = CreateTransferStatus::ALL;
-        assert_eq!(all.len(), 67 + 20 + 1);
+        assert_eq!(all.len(), 67 + 24 + 1);
         for status in all {
             assert_eq!(CreateTransferStatus::from_code(status.code()), Some(*status));
         }
@@ -381,7 +386,7 @@ mod tests {
     fn the_transient_statuses_are_those_that_time_may_heal() {
         let transient = CreateTransferStatus::ALL.iter().filter(|status| status.is_transient());
         let codes: alloc::vec::Vec<u32> = transient.map(|status| status.code()).collect();
-        assert_eq!(codes, [21, 22, 25, 1_005, 1_021, 65, 66, 1_009, 1_010, 54, 55]);
+        assert_eq!(codes, [21, 22, 25, 1_005, 1_021, 2_003, 65, 66, 1_009, 1_010, 54, 55]);
     }
 
     #[test]

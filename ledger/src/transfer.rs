@@ -5,7 +5,7 @@
 //! * A recorded transfer never changes. The state of a pending one is stored beside it (`PendingState`).
 //!
 //! Not here: which combinations of flags are valid (`rules.rs`), and the
-//! fields `original_id`, `limit` and `closed_until` (`shared_fields.rs`).
+//! fields `original_id`, `limit`, `closed_until` and `effective_at` (`shared_fields.rs`).
 
 use core::fmt;
 
@@ -82,6 +82,8 @@ flags! {
         SETTING_LIMIT = 13 "setting_limit",
         /// Returns all or part of the transfer that [`Transfer::original_id`] names.
         REFUND = 14 "refund",
+        /// Counts in reports at [`Transfer::backdated_to`], and not at its timestamp.
+        BACKDATED = 15 "backdated",
     }
 }
 
@@ -97,6 +99,9 @@ impl TransferFlags {
         TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
     /// A transfer with one of these names another ([`Transfer::named_id`]), and takes its zero fields from that one.
     pub const INHERITING: TransferFlags = TransferFlags::RESOLVING.with(TransferFlags::REFUND);
+    /// A transfer with one of these posts no money, so it can't be backdated.
+    pub const NOT_POSTING: TransferFlags =
+        TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER).with(TransferFlags::CONTROL);
 }
 
 /// A transfer, as it is stored and returned. As an event of `create_transfers` its fields are not checked yet.
@@ -118,6 +123,7 @@ pub struct Transfer {
     /// A transfer that sets a limit stores the limit here: use [`Transfer::setting_limit`] and [`Transfer::limit`].
     pub user_data_128: u128,
     /// A transfer that closes a period stores the time here: use [`Transfer::closing_period`].
+    /// A backdated transfer stores its effective time here: use [`Transfer::with_effective_at`].
     pub user_data_64: u64,
     pub user_data_32: u32,
     /// The number of seconds until a pending transfer expires. With zero it never expires.
@@ -189,16 +195,19 @@ impl Transfer {
         Some(expires_at.expect("a pending transfer whose expiry does not fit is refused"))
     }
 
-    /// Returns the time at which this transfer counts in reports: its step's effective time, or else its timestamp.
+    /// Returns the time at which this transfer counts in reports: its own or its step's effective time, or else its
+    /// timestamp.
     pub fn effective_at(&self) -> u64 {
-        self.text.leg().map_or(self.timestamp, |leg| leg.effective_at)
+        match self.text.leg() {
+            Some(leg) => leg.effective_at,
+            None => self.backdated_to().unwrap_or(self.timestamp),
+        }
     }
 
     /// Returns whether a refund can name this recorded transfer: a single-phase transfer or a post, and no refund or
     /// control transfer.
     pub fn is_refundable(&self) -> bool {
-        let reserving = TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER);
-        !self.flags.intersects(reserving.with(TransferFlags::REFUND).with(TransferFlags::CONTROL))
+        !self.flags.intersects(TransferFlags::NOT_POSTING.with(TransferFlags::REFUND))
     }
 
     /// Returns whether this is a pending transfer with a timeout. Such a transfer takes memory in the index of expiries

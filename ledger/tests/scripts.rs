@@ -603,6 +603,7 @@ fn set_transfer_field(transfer: &mut Transfer, field: &str, value: &str) -> Resu
         "pending_id" => transfer.pending_id = TransferId(id(value)?),
         "user_data_128" => transfer.user_data_128 = value.parse()?,
         "user_data_64" | "closed_until" => transfer.user_data_64 = value.parse()?,
+        "effective_at" => *transfer = transfer.clone().with_effective_at(time(value)?),
         "user_data_32" => transfer.user_data_32 = value.parse()?,
         "timeout" => transfer.timeout = value.strip_suffix('s').ok_or("a timeout is in seconds")?.parse()?,
         "ledger" => transfer.ledger = value.parse()?,
@@ -645,7 +646,10 @@ fn show_transfer(word: &str, transfer: &Transfer) -> String {
         line = format!("{line} limit={}", show_amount(limit));
     }
     show_field(&mut line, "user_data_128", shared.user_data_128);
-    show_field(&mut line, "user_data_64", transfer.user_data_64);
+    match shared.effective_at {
+        Some(effective_at) => line = format!("{line} effective_at={}", show_time(effective_at)),
+        None => show_field(&mut line, "user_data_64", transfer.user_data_64),
+    }
     show_field(&mut line, "user_data_32", transfer.user_data_32);
     show_field(&mut line, "timeout", transfer.timeout);
     show_field(&mut line, "ledger", transfer.ledger);

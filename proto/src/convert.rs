@@ -41,7 +41,7 @@ pub use reply::{
     transfer_details_reply, transfers, view_of_applied,
 };
 pub use request::{accounts_to_wire, pack_accounts, pack_transfer, pack_transfers, submitted, transfers_to_wire};
-pub(crate) use request::{check_amount_set, check_closed_until};
+pub(crate) use request::{check_amount_set, check_times};
 pub(crate) use step::{portion, selection};
 pub use step::{steps, steps_to_wire, submitted_steps};
 pub use transaction::transaction_reply;

@@ -54,6 +54,11 @@ impl Books {
         self.closed_until.get(&ledger).copied()
     }
 
+    /// Returns whether `time` is within the ledger's closed period.
+    pub(crate) fn is_closed_at(&self, ledger: u32, time: u64) -> bool {
+        self.closed_until(ledger).is_some_and(|closed_until| time <= closed_until)
+    }
+
     pub fn restore_closed_until(&mut self, ledger: u32, closed_until: u64) {
         self.closed_until.insert(ledger, closed_until);
     }

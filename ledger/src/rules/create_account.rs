@@ -88,6 +88,8 @@ fn check_new(books: &Books, event: &Account, time: EventTime) -> Result<(), Stat
     refuse_if!(event.code == 0, Status::CodeMustNotBeZero);
     if event.flags.contains(AccountFlags::IMPORTED) {
         imported::check_account_order(books, time.recorded)?;
+        // The account would be a new row in the reports of the closed period.
+        refuse_if!(books.is_closed_at(event.ledger, time.recorded), Status::PeriodClosed);
     }
     Ok(())
 }

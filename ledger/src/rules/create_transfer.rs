@@ -14,8 +14,9 @@ use crate::{
     Amount, Books, CreateResult, CreateTransferStatus as Status, IdState, Transfer, TransferFlags, TransferId,
 };
 
-/// A transfer with one of these has no other flag but `linked` and `imported`.
+/// A transfer with one of these has no other flag but `linked` and `imported`. A refund may also be `backdated`.
 const EXCLUSIVE: TransferFlags = TransferFlags::CONTROL.with(TransferFlags::REFUND);
+const BACKDATED_REFUND: TransferFlags = TransferFlags::REFUND.with(TransferFlags::BACKDATED);
 
 impl Event for Transfer {
     event_basics!(Status, TransferFlags);
@@ -93,7 +94,7 @@ fn named_transfer<'a>(books: &'a Books, existing: &Transfer) -> &'a Transfer {
 
 fn refund_or_control(books: &mut Books, event: &Transfer, resolved: Resolved, time: EventTime) -> Result<(), Status> {
     match event.flags.without(TransferFlags::LINKED.with(TransferFlags::IMPORTED)) {
-        TransferFlags::REFUND => refund::refund(books, event, resolved.id_hash, time),
+        TransferFlags::REFUND | BACKDATED_REFUND => refund::refund(books, event, resolved.id_hash, time),
         TransferFlags::FREEZING
         | TransferFlags::UNFREEZING
         | TransferFlags::SETTING_LIMIT
@@ -119,10 +120,11 @@ impl Transfer {
     /// fields before the comparison. It is not called for other kinds of transfers.
     pub fn status_of_repetition<'a>(&self, existing: &Transfer, named: impl FnOnce() -> &'a Transfer) -> Status {
         let inherits_ledger = self.ledger == 0 && self.flags.intersects(TransferFlags::INHERITING);
-        // The flags come right after the ledger: they change what the other fields mean.
+        // The flags come right after the ledger: they change what the other fields mean. The flag `backdated` is
+        // compared as part of the effective time, because a caller need not set it.
         if self.ledger != existing.ledger && !inherits_ledger {
             Status::ExistsWithDifferentLedger
-        } else if self.flags != existing.flags {
+        } else if self.flags.without(TransferFlags::BACKDATED) != existing.flags.without(TransferFlags::BACKDATED) {
             Status::ExistsWithDifferentFlags
         } else if self.shared_fields().pending_id != existing.shared_fields().pending_id {
             Status::ExistsWithDifferentPendingId
@@ -153,6 +155,8 @@ fn compare_fields(event: &Transfer, existing: &Transfer) -> Status {
         Status::ExistsWithDifferentLimit
     } else if event.closed_until() != existing.closed_until() {
         Status::ExistsWithDifferentClosedUntil
+    } else if event.backdated_to() != existing.backdated_to() {
+        Status::ExistsWithDifferentEffectiveAt
     } else if event.user_data_128 != existing.user_data_128 {
         Status::ExistsWithDifferentUserData128
     } else if event.user_data_64 != existing.user_data_64 {

@@ -11,7 +11,7 @@
 //! Not here: the checks of the transfer's id (`create_transfer.rs`).
 
 use super::event::EventTime;
-use super::{imported, refuse_if};
+use super::{backdated, imported, refuse_if};
 use crate::books::Decision;
 use crate::{
     AccountFlags, AccountId, AccountRecord, Amount, Books, CreateTransferStatus as Status, EventKind, IdHash, Slot,
@@ -20,6 +20,7 @@ use crate::{
 
 pub(super) const BALANCING: TransferFlags = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
 const CLOSING: TransferFlags = TransferFlags::CLOSING_DEBIT.with(TransferFlags::CLOSING_CREDIT);
+const BACKDATED_PENDING: TransferFlags = TransferFlags::PENDING.with(TransferFlags::BACKDATED);
 
 /// The results of a transfer's lookups: the hash of its id, and the slots of its accounts if they exist.
 #[derive(Clone, Copy)]
@@ -37,6 +38,7 @@ pub(super) fn move_or_reserve(
     resolved: Resolved,
     time: EventTime,
 ) -> Result<(), Status> {
+    refuse_if!(event.flags.contains(BACKDATED_PENDING), Status::FlagsAreMutuallyExclusive);
     check_fields(event)?;
     let (debit, credit) = find_accounts(books, event, resolved)?;
     book(books, event, resolved.id_hash, debit, credit, time)
@@ -68,6 +70,7 @@ pub(super) fn book(
     if event.flags.contains(TransferFlags::IMPORTED) {
         imported::check_transfer(books, event, debit_slot, credit_slot, time.recorded)?;
     }
+    backdated::check(books, event, time)?;
     let debit = books.record_at(debit_slot);
     let credit = books.record_at(credit_slot);
     refuse_if!(debit.flags.contains(AccountFlags::CLOSED), Status::DebitAccountAlreadyClosed);

@@ -4,11 +4,12 @@
 //! * A pending transfer is resolved once: posted, voided or expired.
 //! * A post moves at most the reserved amount and releases the rest. A void releases all of it.
 //! * Nothing here can overflow or exceed a limit: the reserved amount was checked when the transfer was created.
-//! * A field that is zero is taken from the pending transfer, also when a retry is compared. Text is not.
+//! * A field that is zero is taken from the pending transfer, also when a retry is compared. Text and the
+//!   effective time are not.
 //! * A freeze stops neither: the money was promised before it.
 
 use super::event::EventTime;
-use super::{imported, refuse_if};
+use super::{backdated, imported, refuse_if};
 use crate::books::Decision;
 use crate::{
     AccountFlags, AccountId, AccountRecord, Amount, Books, CreateTransferStatus as Status, EventKind, EventNumber,
@@ -40,6 +41,7 @@ pub(super) fn post_or_void(
     if event.flags.contains(TransferFlags::IMPORTED) {
         imported::check_transfer_order(books, time.recorded)?;
     }
+    backdated::check(books, transfer, time)?;
 
     let debit = books.slot(pending.debit_account_id).expect("a pending transfer's accounts exist");
     let credit = books.slot(pending.credit_account_id).expect("a pending transfer's accounts exist");
@@ -67,6 +69,7 @@ fn is_closed(account: &AccountRecord) -> bool {
 fn check_fields(event: &Transfer) -> Result<(), Status> {
     let is_both = event.flags.contains(TransferFlags::RESOLVING);
     refuse_if!(is_both || event.flags.intersects(EXCLUDED), Status::FlagsAreMutuallyExclusive);
+    refuse_if!(!posts(event) && event.backdated_to().is_some(), Status::FlagsAreMutuallyExclusive);
     refuse_if!(event.pending_id == TransferId::ZERO, Status::PendingIdMustNotBeZero);
     refuse_if!(event.pending_id == TransferId::MAX, Status::PendingIdMustNotBeIntMax);
     refuse_if!(event.pending_id == event.id, Status::PendingIdMustBeDifferent);
@@ -133,12 +136,17 @@ pub(super) fn inherit_fields(event: &Transfer, named: &Transfer, amount: Amount)
     fn or<T: Default + PartialEq>(given: T, inherited: T) -> T {
         if given == T::default() { inherited } else { given }
     }
+    // An effective time is stored in `user_data_64`. It is neither inherited, nor replaced by inherited user data.
+    let user_data_64 = match event.backdated_to() {
+        Some(effective_at) => effective_at,
+        None => or(event.user_data_64, named.shared_fields().user_data_64),
+    };
     Transfer {
         debit_account_id: or(event.debit_account_id, named.debit_account_id),
         credit_account_id: or(event.credit_account_id, named.credit_account_id),
         amount,
         user_data_128: or(event.user_data_128, named.user_data_128),
-        user_data_64: or(event.user_data_64, named.user_data_64),
+        user_data_64,
         user_data_32: or(event.user_data_32, named.user_data_32),
         ledger: or(event.ledger, named.ledger),
         code: or(event.code, named.code),

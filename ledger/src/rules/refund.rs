@@ -3,7 +3,9 @@
 //! Invariants
 //! * The refunds of an original never add up to more than its amount.
 //! * A refund has its original's accounts, swapped.
-//! * A field that is zero is taken from the original, also when a retry is compared. Text is not.
+//! * A field that is zero is taken from the original, also when a retry is compared. Text and the effective time
+//!   are not.
+//! * A refund is never effective before its original.
 
 use super::event::EventTime;
 use super::move_or_reserve::book;
@@ -38,6 +40,8 @@ pub(super) fn refund(books: &mut Books, event: &Transfer, id_hash: IdHash, time:
         refund.amount = rest;
     }
     refuse_if!(refund.amount > rest, Status::ExceedsRefundableAmount);
+    let is_too_early = refund.backdated_to().is_some_and(|effective_at| effective_at < original.effective_at());
+    refuse_if!(is_too_early, Status::EffectiveAtBeforePayment);
 
     let debit = books.slot(refund.debit_account_id).expect("an original's accounts exist");
     let credit = books.slot(refund.credit_account_id).expect("an original's accounts exist");

@@ -8,8 +8,8 @@ use proptest::sample::Index;
 
 use crate::SECOND;
 use crate::model::{
-    CLOSING_PERIOD, FREEZING, FROZEN, REFUND, RESERVED_ACCOUNTS, RESERVED_TRANSFERS, SETTING_LIMIT, UNFREEZING,
-    is_refundable, reversed,
+    BACKDATED, CLOSING_PERIOD, FREEZING, FROZEN, NOT_POSTING, REFUND, RESERVED_ACCOUNTS, RESERVED_TRANSFERS,
+    SETTING_LIMIT, UNFREEZING, is_refundable, reversed,
 };
 use crate::world::World;
 
@@ -235,7 +235,7 @@ fn change_field(transfer: &mut Transfer, field: u8, value: u128) {
         7 => transfer.timeout = value as u32,
         8 => transfer.ledger = value as u32,
         9 => transfer.code = value as u16,
-        10 => transfer.flags.0 ^= 1 << (value % 15),
+        10 => transfer.flags.0 ^= 1 << (value % 16),
         11 => transfer.amount = Amount(u128::MAX),
         12 => transfer.amount = Amount(0),
         13 => transfer.flags.0 &= !TransferFlags::LINKED.0,
@@ -264,7 +264,7 @@ impl NewTransfer {
             timeout: if self.flags & 2 != 0 { self.timeout } else { 0 },
             ledger: self.ledger,
             code: self.code,
-            flags: TransferFlags(self.flags),
+            flags: TransferFlags(self.flags & !BACKDATED),
             text: text(id),
             ..Transfer::default()
         };
@@ -275,6 +275,11 @@ impl NewTransfer {
             Kind::Refund(target) => self.resolve(&mut transfer, REFUND, target, world, before),
             Kind::Control(flag, limit) => self.control(&mut transfer, *flag, *limit, world),
         }
+        // Only a few of the transfers that post no money are backdated, because they are refused.
+        if self.flags & BACKDATED != 0 && (transfer.flags.0 & NOT_POSTING == 0 || self.amount == 4) {
+            transfer.flags.0 |= BACKDATED;
+            transfer.user_data_64 = self.effective_time(world, time);
+        }
         if imported != (self.imported_differs && place > 0) {
             transfer.flags.0 |= TransferFlags::IMPORTED.0;
             // An imported transfer with a timeout is refused, so it is rare.
@@ -282,6 +287,16 @@ impl NewTransfer {
             transfer.timestamp = self.timestamp.make(world, time, place, world.books.head().last_transfer_timestamp);
         }
         transfer
+    }
+
+    /// Returns a time near that of the request, at the end of the closed period, or in the recent past.
+    fn effective_time(&self, world: &World, time: u64) -> u64 {
+        let nanoseconds = (self.amount % 30) as u64;
+        match nanoseconds % 5 {
+            0 => time + 1 - nanoseconds / 5,
+            1 => world.model.closed_until(1) + u64::from(self.user_data.2),
+            _ => world.last_timestamp().saturating_sub(nanoseconds),
+        }
     }
 
     /// Turns the transfer into a control transfer, mostly a valid one.
@@ -454,7 +469,7 @@ fn new_transfer() -> impl Strategy<Value = NewTransfer> {
     let ledger = prop_oneof![1 => Just(0u32), 40 => Just(1), 3 => Just(2)];
     let code = prop_oneof![1 => Just(0u16), 40 => Just(1), 2 => Just(2)];
     let flags =
-        bits(&[(1, 0.15), (2, 0.5), (16, 0.1), (32, 0.1), (64, 0.04), (128, 0.04), (512, 0.005), (0x8000, 0.005)]);
+        bits(&[(1, 0.15), (2, 0.5), (16, 0.1), (32, 0.1), (64, 0.04), (128, 0.04), (512, 0.005), (BACKDATED, 0.25)]);
     let accounts = (account(), account());
     (id, kind, accounts, amount, timeout, ledger, code, flags, user_data(), prop::bool::weighted(0.04), timestamp())
         .prop_map(

@@ -33,7 +33,9 @@ pub(crate) const UNFREEZING: u16 = 1 << 11;
 pub(crate) const FREEZING: u16 = 1 << 12;
 pub(crate) const SETTING_LIMIT: u16 = 1 << 13;
 pub(crate) const REFUND: u16 = 1 << 14;
+pub(crate) const BACKDATED: u16 = 1 << 15;
 const CONTROL: u16 = CLOSING_PERIOD | UNFREEZING | FREEZING | SETTING_LIMIT;
+pub(crate) const NOT_POSTING: u16 = PENDING | VOID | CONTROL;
 
 /// The high halves of the ids that no caller may use.
 pub(crate) const RESERVED_ACCOUNTS: u128 = 0x4A42_4E41_4D45;
@@ -208,6 +210,8 @@ impl Model {
                 || self.transfers.iter().any(|transfer| transfer.timestamp == recorded))
         {
             "imported_event_timestamp_must_not_regress"
+        } else if self.is_closed_at(event.ledger, recorded) {
+            "period_closed"
         } else {
             self.accounts.push(Account { timestamp: recorded, ..event.clone() });
             return ("created", recorded);
@@ -218,7 +222,7 @@ impl Model {
     fn create_transfer(&mut self, event: &Transfer, recorded: u64, at: u64) -> Answer {
         let id = event.id.0;
         let flags = event.flags.0;
-        let status = if flags & !(CONTROL | REFUND) >= 512 {
+        let status = if flags & !(CONTROL | REFUND | BACKDATED) >= 512 {
             "reserved_flag"
         } else if id == 0 {
             "id_must_not_be_zero"
@@ -236,8 +240,9 @@ impl Model {
         } else if self.burnt.contains(&id) {
             "id_already_failed"
         } else {
-            let has_several = (flags & !(LINKED | TRANSFER_IMPORTED)).count_ones() > 1;
-            let decided = if flags & (CONTROL | REFUND) != 0 && has_several {
+            let has_several = (flags & !(LINKED | TRANSFER_IMPORTED | BACKDATED)).count_ones() > 1;
+            let backdates_nothing = flags & BACKDATED != 0 && flags & NOT_POSTING != 0;
+            let decided = if backdates_nothing || (flags & (CONTROL | REFUND) != 0 && has_several) {
                 Err("flags_are_mutually_exclusive")
             } else if flags & REFUND != 0 {
                 self.refund(event, recorded, at)
@@ -262,7 +267,7 @@ impl Model {
         if event.ledger != existing.ledger && (event.ledger != 0 || event.flags.0 & (POST | VOID | REFUND) == 0) {
             return Some("exists_with_different_ledger");
         }
-        if event.flags != existing.flags {
+        if event.flags.0 & !BACKDATED != existing.flags.0 & !BACKDATED {
             return Some("exists_with_different_flags");
         }
         if event.pending_id != existing.pending_id {
@@ -306,10 +311,16 @@ impl Model {
         if event.flags.0 & CLOSING_PERIOD != 0 && event.user_data_64 != existing.user_data_64 {
             return Some("exists_with_different_closed_until");
         }
+        if backdated_to(event) != backdated_to(existing) {
+            return Some("exists_with_different_effective_at");
+        }
         if differs(event.user_data_128, existing.user_data_128, |pending| pending.user_data_128) {
             return Some("exists_with_different_user_data_128");
         }
-        if differs(event.user_data_64.into(), existing.user_data_64.into(), |pending| pending.user_data_64.into()) {
+        let has_user_data_64 = backdated_to(event).is_none();
+        if has_user_data_64
+            && differs(event.user_data_64.into(), existing.user_data_64.into(), |named| user_data_64(named).into())
+        {
             return Some("exists_with_different_user_data_64");
         }
         if differs(event.user_data_32.into(), existing.user_data_32.into(), |pending| pending.user_data_32.into()) {
@@ -359,6 +370,8 @@ impl Model {
             (imported && event.timeout != 0, "imported_event_timeout_must_be_zero"),
             (closes_period && event.user_data_64 >= recorded, "closed_until_must_be_past"),
             (closes_period && event.user_data_64 <= self.closed_until(event.ledger), "closed_until_must_advance"),
+            (backdated_to(event).is_some_and(|time| time > recorded), "effective_at_in_future"),
+            (backdated_to(event).is_some_and(|time| self.is_closed_at(event.ledger, time)), "period_closed"),
             (!is_control && self.flags_of(debit_id) & CLOSED != 0, "debit_account_already_closed"),
             (!is_control && self.flags_of(credit_id) & CLOSED != 0, "credit_account_already_closed"),
             (is_frozen && flags & (UNFREEZING | SETTING_LIMIT | CLOSING_PERIOD) == 0, "debit_account_frozen"),
@@ -416,6 +429,8 @@ impl Model {
         let rest = original.amount.0 - refunds.map(|refund| refund.amount.0).sum::<u128>();
         let wants_rest = event.amount.0 == u128::MAX;
         first_of(&[(if wants_rest { rest == 0 } else { event.amount.0 > rest }, "exceeds_refundable_amount")])?;
+        let paid_at = backdated_to(&original).unwrap_or(original.timestamp);
+        first_of(&[(backdated_to(event).is_some_and(|time| time < paid_at), "effective_at_before_payment")])?;
         let refund = completed(event, &original, if wants_rest { rest } else { event.amount.0 }, recorded);
         self.move_or_reserve(&refund, recorded, at)
     }
@@ -450,6 +465,8 @@ impl Model {
             (fate == Some(Fate::Voided), "pending_transfer_already_voided"),
             (fate == Some(Fate::Expired) || is_late, "pending_transfer_expired"),
             (imported && self.regresses(recorded), "imported_event_timestamp_must_not_regress"),
+            (backdated_to(event).is_some_and(|time| time > recorded), "effective_at_in_future"),
+            (backdated_to(event).is_some_and(|time| self.is_closed_at(pending.ledger, time)), "period_closed"),
             (is_closed(debit_id), "debit_account_already_closed"),
             (is_closed(credit_id), "credit_account_already_closed"),
         ];
@@ -539,7 +556,13 @@ impl Model {
         if self.open().iter().any(closes) { flags | CLOSED } else { flags }
     }
 
-    fn closed_until(&self, ledger: u32) -> u64 {
+    fn is_closed_at(&self, ledger: u32, time: u64) -> bool {
+        let closed_until = self.closed_until(ledger);
+        closed_until != 0 && time <= closed_until
+    }
+
+    /// Returns the end of the ledger's closed period, or 0 if it has none.
+    pub(crate) fn closed_until(&self, ledger: u32) -> u64 {
         let closes = |transfer: &&Transfer| transfer.ledger == ledger && transfer.flags.0 & CLOSING_PERIOD != 0;
         self.transfers.iter().rfind(closes).map_or(0, |last| last.user_data_64)
     }
@@ -598,6 +621,7 @@ fn check_naming(event: &Transfer) -> Result<(), &'static str> {
 
 /// Returns a post, void or refund as it is recorded.
 fn completed(event: &Transfer, named: &Transfer, amount: u128, recorded: u64) -> Transfer {
+    let inherits_user_data_64 = event.user_data_64 == 0 && backdated_to(event).is_none();
     Transfer {
         id: event.id,
         debit_account_id: named.debit_account_id,
@@ -605,7 +629,7 @@ fn completed(event: &Transfer, named: &Transfer, amount: u128, recorded: u64) ->
         amount: Amount(amount),
         pending_id: named.id,
         user_data_128: if event.user_data_128 == 0 { named.user_data_128 } else { event.user_data_128 },
-        user_data_64: if event.user_data_64 == 0 { named.user_data_64 } else { event.user_data_64 },
+        user_data_64: if inherits_user_data_64 { user_data_64(named) } else { event.user_data_64 },
         user_data_32: if event.user_data_32 == 0 { named.user_data_32 } else { event.user_data_32 },
         timeout: 0,
         ledger: named.ledger,
@@ -614,6 +638,15 @@ fn completed(event: &Transfer, named: &Transfer, amount: u128, recorded: u64) ->
         timestamp: recorded,
         text: event.text.clone(),
     }
+}
+
+fn backdated_to(transfer: &Transfer) -> Option<u64> {
+    if transfer.flags.0 & BACKDATED != 0 { Some(transfer.user_data_64) } else { None }
+}
+
+/// Returns a transfer's user data. An effective time is stored in the same place, but is not user data.
+fn user_data_64(transfer: &Transfer) -> u64 {
+    if transfer.flags.0 & BACKDATED != 0 { 0 } else { transfer.user_data_64 }
 }
 
 pub(crate) fn reversed(transfer: &Transfer) -> Transfer {
@@ -659,6 +692,7 @@ fn is_transient(status: &str) -> bool {
         "credit_account_already_closed",
         "original_not_found",
         "closed_until_must_be_past",
+        "effective_at_in_future",
         "debit_account_frozen",
         "debit_account_not_frozen",
         "exceeds_credits",

@@ -131,7 +131,7 @@ impl BalancesAsOf {
                     QueryFilter { timestamp_max: account.timestamp, limit: EVENTS_MAX as u32, ..ledgers.filter() };
                 balances.read_accounts(&client, filter, &progress).await?
             }
-            // Legs may have been backdated to a time before the first account.
+            // Transfers may have been backdated to a time before the first account.
             _ if basis == TimeBasis::Effective => log_time,
             _ => return Err(balances.no_account(ledgers)),
         };

@@ -88,6 +88,7 @@ pub(super) fn transfer_without_leg(transfer: &v1::Transfer) -> Result<Transfer, 
         limit: optional_u128(transfer.limit.as_deref().copied()).map(Amount),
         user_data_128: u128_from_wire(&transfer.user_data_128),
         closed_until: transfer.closed_until,
+        effective_at: transfer.effective_at,
         user_data_64: transfer.user_data_64,
     })?;
     Ok(record)
@@ -106,6 +107,7 @@ pub fn transfer_to_wire(transfer: &Transfer) -> v1::Transfer {
         limit: shared.limit.map(|limit| Box::new(uint128(limit.0))),
         user_data_128: u128_to_wire(shared.user_data_128),
         closed_until: shared.closed_until,
+        effective_at: shared.effective_at,
         user_data_64: shared.user_data_64,
         user_data_32: transfer.user_data_32,
         timeout: transfer.timeout,

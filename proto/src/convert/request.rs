@@ -7,11 +7,13 @@ use jangbu_ledger::{Account, EFFECTIVE_TIME_MIN, Transfer, TransferFlags};
 use super::record::{account_from_wire, account_to_wire, transfer_to_wire, transfer_without_leg};
 use crate::{
     Malformed,
-    batch::{EVENTS_MAX, Operation, Packed, Packer, RequestView},
-    identity::{Role, Roles},
+    batch::{EVENTS_MAX, Operation, Packed, Packer, RECORD_BYTES, RequestView},
     jangbu::v1,
     request::PackedRequest,
 };
+
+/// A transfer with one of these flags has a time that [`check_times`] checks.
+const WITH_TIME: TransferFlags = TransferFlags::CLOSING_PERIOD.with(TransferFlags::BACKDATED);
 
 /// Packs 1 to [`EVENTS_MAX`] accounts.
 pub fn pack_accounts(request: &v1::CreateAccountsRequest) -> Result<PackedRequest, Malformed> {
@@ -45,7 +47,7 @@ fn push_transfer(wire: &v1::Transfer, packer: &mut Packer) -> Result<(), Malform
         return Err(Malformed::new("leg", "must not be set; only a step of a transaction books legs"));
     }
     let transfer = transfer_without_leg(wire)?;
-    check_closed_until(&transfer)?;
+    check_times(&transfer)?;
     check_amount_set(transfer.flags, wire.amount.is_some())?;
     transfer.encode(packer.push(&transfer.text));
     Ok(())
@@ -71,13 +73,27 @@ pub(crate) fn check_amount_set(flags: TransferFlags, has_amount: bool) -> Result
     Ok(())
 }
 
-/// Refuses the closing of a period whose end is most likely in the wrong unit, and would then close nothing.
+/// Refuses a `closed_until` or an `effective_at` that is most likely in the wrong unit, and an `effective_at` in a
+/// transfer that posts no money.
 #[inline(always)]
-pub(crate) fn check_closed_until(transfer: &Transfer) -> Result<(), Malformed> {
+pub(crate) fn check_times(transfer: &Transfer) -> Result<(), Malformed> {
+    const TOO_EARLY: &str = "is before March 1973; its unit is nanoseconds since the Unix epoch";
+    if !transfer.flags.intersects(WITH_TIME) {
+        return Ok(());
+    }
+
     let is_implausible = transfer.closed_until().is_some_and(|closed_until| closed_until < EFFECTIVE_TIME_MIN);
     if is_implausible && !transfer.flags.contains(TransferFlags::IMPORTED) {
-        let reason = "is before March 1973; its unit is nanoseconds since the Unix epoch";
-        return Err(Malformed::new("closed_until", reason));
+        return Err(Malformed::new("closed_until", TOO_EARLY));
+    }
+    if let Some(effective_at) = transfer.backdated_to() {
+        if transfer.flags.intersects(TransferFlags::NOT_POSTING) {
+            let reason = "must not be set in a pending transfer, a void or a control transfer, which post no money";
+            return Err(Malformed::new("effective_at", reason));
+        }
+        if effective_at < EFFECTIVE_TIME_MIN {
+            return Err(Malformed::new("effective_at", TOO_EARLY));
+        }
     }
     Ok(())
 }
@@ -116,10 +132,12 @@ pub fn submitted(request: v1::SubmitRequest) -> Result<PackedRequest, Malformed>
     };
     let request = PackedRequest::new(operation, Packed { records: request.records, texts: request.texts })?;
 
-    // Closing a period needs this role, so the records of other requests aren't decoded again.
-    if request.roles.has_any_of(Roles::of([Role::AccountAdmin])) {
-        for (index, transfer) in request.packed.transfers().enumerate() {
-            check_closed_until(&transfer).map_err(|malformed| malformed.within(&format!("records[{index}]")))?;
+    if operation == Operation::CreateTransfers {
+        let (records, _) = request.packed.records.as_chunks::<RECORD_BYTES>();
+        for (index, record) in records.iter().enumerate() {
+            // Decoding is inlined, so only the flags are read unless the record has a time.
+            let transfer = Transfer::decode(record);
+            check_times(&transfer).map_err(|malformed| malformed.within(&format!("records[{index}]")))?;
         }
     }
     Ok(request)

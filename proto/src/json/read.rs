@@ -17,7 +17,7 @@ use super::value::{Value, shortened};
 use crate::{
     Malformed,
     batch::{EVENTS_MAX, Operation, Packer},
-    convert::{check_amount_set, check_closed_until},
+    convert::{check_amount_set, check_times},
     request::PackedRequest,
 };
 
@@ -45,6 +45,7 @@ pub const TRANSFER_FIELDS: &[&str] = &[
     "original_id",
     "limit",
     "closed_until",
+    "effective_at",
     "user_data_128",
     "user_data_64",
     "user_data_32",
@@ -174,6 +175,7 @@ impl Record for TransferEvent {
             "reference" => transfer.text = new_text(value.text()?, transfer.text.memo())?,
             "memo" => transfer.text = new_text(transfer.text.reference(), value.text()?)?,
             "closed_until" => self.shared.closed_until = Some(value.time()?),
+            "effective_at" => self.shared.effective_at = Some(value.time()?),
             _ => return Err(unknown(TRANSFER_FIELDS)),
         }
         Ok(())
@@ -181,7 +183,7 @@ impl Record for TransferEvent {
 
     fn finish(&mut self) -> Result<(), Malformed> {
         self.transfer.set_shared_fields(self.shared)?;
-        check_closed_until(&self.transfer)?;
+        check_times(&self.transfer)?;
         check_amount_set(self.transfer.flags, self.has_amount)
     }
 
@@ -419,7 +421,7 @@ mod tests {
             timeout: 8,
             ledger: 9,
             code: u16::MAX,
-            flags: TransferFlags::ALL,
+            flags: TransferFlags::ALL.without(TransferFlags::BACKDATED),
             timestamp: 11,
             text: Text::new("A-17", "\"사과\" \\").unwrap(),
         };
@@ -428,7 +430,19 @@ mod tests {
         assert_eq!(request.packed.transfers().next(), Some(transfer));
         let written: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&json).unwrap();
         assert!(written.keys().all(|field| TRANSFER_FIELDS.contains(&field.as_str())));
-        assert_eq!(written.len(), TRANSFER_FIELDS.len());
+        assert_eq!(written.len(), TRANSFER_FIELDS.len() - 1, "all but `effective_at`");
+    }
+
+    #[test]
+    fn an_effective_time_backdates_a_transfer_and_is_written_back() {
+        let transfer = one(&format!(r#"{PAYMENT}, "effective_at": "2001-09-09T01:46:40Z""#)).unwrap();
+        assert_eq!(transfer.backdated_to(), Some(1_000_000_000_000_000_000));
+
+        let view = TransferView::from(&transfer);
+        assert_eq!(view.effective_at.as_deref(), Some("1000000000000000000"));
+        assert_eq!((view.user_data_64.as_str(), &view.flags[..]), ("0", &["backdated"][..]));
+        let json = serde_json::to_string(&view).unwrap();
+        assert_eq!(read_transfer(json.as_bytes(), 7).unwrap().packed.transfers().next(), Some(transfer));
     }
 
     #[test]
@@ -469,6 +483,10 @@ mod tests {
         assert_eq!(more(r#""limit": "0""#), "limit");
         assert_eq!(more(r#""closed_until": "2026-02-01T00:00:00Z""#), "closed_until");
         assert_eq!(more(r#""closed_until": "1790000000", "flags": ["closing_period"]"#), "closed_until");
+        assert_eq!(more(r#""effective_at": "1790000000""#), "effective_at");
+        assert_eq!(more(r#""effective_at": "2026-02-01T00:00:00Z", "flags": ["pending"]"#), "effective_at");
+        assert_eq!(more(r#""effective_at": "2026-02-01T00:00:00Z", "user_data_64": "5""#), "user_data_64");
+        assert_eq!(more(r#""flags": ["backdated"]"#), "effective_at");
         assert_eq!(more(r#""leg": {}"#), "leg");
         assert_eq!(more(r#""pending_id": "1", "flags": ["refund"]"#), "pending_id");
         assert_eq!(more(r#""original_id": "1""#), "original_id");

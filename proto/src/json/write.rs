@@ -121,6 +121,9 @@ pub struct TransferView {
     /// The end of the closed period, which only a transfer with `closing_period` has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_until: Option<String>,
+    /// The time at which the transfer counts in reports, which only a transfer with `backdated` has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub effective_at: Option<String>,
     pub user_data_128: String,
     pub user_data_64: String,
     pub user_data_32: u32,
@@ -148,6 +151,7 @@ impl From<&Transfer> for TransferView {
             original_id: shared.original_id.to_string(),
             limit: shared.limit.map(|limit| limit.to_string()),
             closed_until: shared.closed_until.map(|time| time.to_string()),
+            effective_at: shared.effective_at.map(|time| time.to_string()),
             user_data_128: shared.user_data_128.to_string(),
             user_data_64: shared.user_data_64.to_string(),
             user_data_32: transfer.user_data_32,

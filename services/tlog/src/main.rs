@@ -445,13 +445,14 @@ fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(
     }
     let TransferView { id, amount, debit_account_id: from, credit_account_id: to, ledger, code, .. } = &transfer;
     let leg = record.transfer.text.leg();
+    let effective_at = leg.map(|leg| leg.effective_at).or(record.transfer.backdated_to());
     let rows = [
         ("transfer", format!("{id}: {amount} from account {from} to account {to}, in ledger {ledger}, code {code}")),
         ("type", format!("{kind}: {}", meaning(record))),
         ("flags", transfer.flags.join(", ")),
         ("refers to", Some(record.transfer.named_id().to_string()).filter(|id| id != "0").unwrap_or_default()),
         ("leg", leg.map(leg_text).unwrap_or_default()),
-        ("effective", leg.map(|leg| text::timestamp_text(leg.effective_at)).unwrap_or_default()),
+        ("effective", effective_at.map(text::timestamp_text).unwrap_or_default()),
         ("closes to", record.transfer.closed_until().map(text::timestamp_text).unwrap_or_default()),
         ("reference", transfer.reference.clone()),
         ("memo", transfer.memo.clone()),

@@ -23,6 +23,7 @@ FLAG_BITS = {
     "freezing": 12,
     "setting_limit": 13,
     "refund": 14,
+    "backdated": 15,
 }
 FIELD_BYTES = {
     "id": 16,
@@ -57,6 +58,8 @@ def transfer_record(transfer):
         fields["user_data_128"] = transfer["limit"]
     if "closing_period" in transfer["flags"]:
         fields["user_data_64"] = transfer["closed_until"]
+    if "backdated" in transfer["flags"]:
+        fields["user_data_64"] = transfer["effective_at"]
     return b"".join([little_endian(fields[name], length) for name, length in FIELD_BYTES.items()])
 
 

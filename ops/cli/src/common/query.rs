@@ -281,9 +281,9 @@ fn step_text(leg: &LegView) -> String {
     }
 }
 
-/// Returns the effective time of a leg, unless that is the time at which its step was booked.
+/// Returns the effective time of a backdated transfer, or of a leg whose step was booked later than that time.
 fn backdated_to(transfer: &TransferView) -> Option<&str> {
-    let leg = transfer.leg.as_deref()?;
+    let Some(leg) = transfer.leg.as_deref() else { return transfer.effective_at.as_deref() };
     let timestamp: u64 = transfer.timestamp.parse().ok()?;
     let effective_at: u64 = leg.effective_at.parse().ok()?;
     let step_booked_at = timestamp.saturating_sub(leg.index.into());

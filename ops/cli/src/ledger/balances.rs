@@ -87,7 +87,7 @@ impl Arguments {
                     "a report of all ledgers is never final; for the final figures of a closed period, add --ledger N"
                 }
                 TimeBasis::Effective => {
-                    "a backdated transaction can still change these figures; to make them final: jangbu close-period"
+                    "a late entry can still change these figures; to make them final: jangbu close-period"
                 }
             });
         }

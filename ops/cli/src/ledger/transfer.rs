@@ -96,6 +96,9 @@ pub struct CreateArgs {
     /// Close the credited account; undone by voiding the transfer.
     #[arg(long, requires = "pending")]
     closing_credit: bool,
+    /// The past time at which the transfer counts in reports (RFC 3339, or nanoseconds since 1970). Default: now.
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp, conflicts_with_all = ["pending", "user_data_64"])]
+    effective_at: Option<u64>,
     #[command(flatten)]
     user_data: UserData,
     #[command(flatten)]
@@ -121,6 +124,9 @@ pub struct PostArgs {
     /// The amount to post; the rest is released. Default: all.
     #[arg(long, value_parser = text::number)]
     amount: Option<u128>,
+    /// The past time at which the post counts in reports (RFC 3339, or nanoseconds since 1970). Default: now.
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
+    effective_at: Option<u64>,
 }
 
 #[derive(Debug, Args)]
@@ -152,6 +158,9 @@ pub struct RefundArgs {
     /// The kind of transfer, as your application numbers them. Default: the original's.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     code: u16,
+    /// The past time at which the refund counts in reports (RFC 3339, or nanoseconds since 1970). Default: now.
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
+    effective_at: Option<u64>,
     #[command(flatten)]
     text: TextArgs,
 }
@@ -205,13 +214,14 @@ impl Command {
                     text: args.text.checked()?,
                     ..Transfer::default()
                 };
-                create(&client, transfer, global).await
+                create(&client, backdated(transfer, args.effective_at), global).await
             }
             Command::Post(args) => {
                 let client = global.client()?;
                 let amount = args.amount.map_or(Amount::MAX, Amount);
                 let flags = TransferFlags::POST_PENDING_TRANSFER;
-                create(&client, resolving(&client, args.ids, amount, flags)?, global).await
+                let post = resolving(&client, args.ids, amount, flags)?;
+                create(&client, backdated(post, args.effective_at), global).await
             }
             Command::Void(args) => {
                 let client = global.client()?;
@@ -223,7 +233,8 @@ impl Command {
                 let amount = if args.all { Amount::MAX } else { Amount(args.amount.expect("required without --all")) };
                 let id = args.id.unwrap_or_else(|| TransferId(client.next_id()));
                 let refund = Transfer::refund(id, args.original, amount);
-                create(&client, Transfer { code: args.code, text: args.text.checked()?, ..refund }, global).await
+                let refund = Transfer { code: args.code, text: args.text.checked()?, ..refund };
+                create(&client, backdated(refund, args.effective_at), global).await
             }
             Command::Show { ids, consistency } => show(&ids, &consistency.client(global)?, global).await,
             Command::List(args) => {
@@ -240,6 +251,14 @@ impl Command {
                 Ok(())
             }
         }
+    }
+}
+
+/// Applies the option `--effective-at`, if it was given.
+fn backdated(transfer: Transfer, effective_at: Option<u64>) -> Transfer {
+    match effective_at {
+        Some(time) => transfer.with_effective_at(time),
+        None => transfer,
     }
 }
 
@@ -467,6 +486,9 @@ fn advice(status: CreateTransferStatus) -> &'static str {
         }
         Status::ClosedUntilMustBePast => "repeat this after that time, with a new --id",
         Status::ClosedUntilMustAdvance => "the ledger is closed up to that time already",
+        Status::EffectiveAtInFuture => "give a past --effective-at, and use a new --id",
+        Status::PeriodClosed => "give an --effective-at after the closed period, or leave the option out",
+        Status::EffectiveAtBeforePayment => "give an --effective-at that isn't before the original's effective time",
         _ => SEE_REFERENCE,
     }
 }

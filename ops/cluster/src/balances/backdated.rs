@@ -1,8 +1,8 @@
-//! Collects what a report by effective time needs from the change events after its time: the legs that were booked
-//! later but are effective by then, and the closings that rule out more such legs.
+//! Collects what a report by effective time needs from the change events after its time: the transfers that were
+//! booked later but are effective by then, and the closings that rule out more such transfers.
 //!
 //! No transfer is effective after its own timestamp. So a report by effective time is the report by booking time, plus
-//! these legs.
+//! these transfers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::PostedAccount;
 
 #[derive(Debug, Default)]
 pub(super) struct Backdated {
-    /// The sums of the backdated legs alone, by the timestamps of their accounts.
+    /// The sums of the backdated transfers alone, by the timestamps of their accounts.
     accounts: BTreeMap<u64, PostedAccount>,
     /// The ledgers whose books are closed up to the report's time, or further.
     closed_ledgers: BTreeSet<u32>,
@@ -39,7 +39,7 @@ impl Backdated {
         self.accounts.entry(account.timestamp).or_insert_with(without_sums)
     }
 
-    /// Adds the backdated legs to `accounts`, which are in the order of their timestamps and stay so.
+    /// Adds the backdated transfers to `accounts`, which are in the order of their timestamps and stay so.
     pub(super) fn add_to(&self, accounts: &mut Vec<PostedAccount>) {
         for backdated in self.accounts.values() {
             match accounts.binary_search_by_key(&backdated.timestamp, |account| account.timestamp) {
@@ -47,8 +47,8 @@ impl Backdated {
                     accounts[index].debits += backdated.debits;
                     accounts[index].credits += backdated.credits;
                 }
-                // A leg can be effective before its account was created. Without that account, the ledger's debits
-                // would differ from its credits.
+                // A transfer can be effective before its account was created. Without that account, the ledger's
+                // debits would differ from its credits.
                 Err(index) => accounts.insert(index, backdated.clone()),
             }
         }

@@ -196,6 +196,7 @@ export default {
   "from": "From",
   "to": "To",
   "time": "Time",
+  "effective_time": "Counts in reports on",
   "what": "What",
   "amount": "Amount",
   "closing": "Closing balance",

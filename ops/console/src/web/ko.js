@@ -196,6 +196,7 @@ export default {
   "from": "시작일",
   "to": "종료일",
   "time": "시각",
+  "effective_time": "보고서 기준 시각",
   "what": "내용",
   "amount": "금액",
   "closing": "기말 잔액",

@@ -106,6 +106,7 @@ function view(details) {
     <h2>${t("details")}</h2>
     ${facts([
       [t("time"), dateTime(milliseconds(transfer.timestamp))],
+      [t("effective_time"), transfer.effective_at ? dateTime(milliseconds(transfer.effective_at)) : ""],
       [t("kind"), transferKind(transfer.code)],
       [t("ledger"), ledgerName(ledger)],
       authorFact(details),
