@@ -110,7 +110,7 @@ pub enum Command {
     Events(events::Arguments),
     /// Import accounts and transfers from CSV.
     Import(import::Arguments),
-    /// Move a live ledger from PostgreSQL or CSV: assess, run, cutover, back.
+    /// Move a live ledger from PostgreSQL or CSV: assess, run, cutover, failback.
     #[command(subcommand)]
     Migrate(migrate::Command),
     /// Compare the ledger with a migration's source, or an account with a bank's statement.

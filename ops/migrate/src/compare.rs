@@ -30,6 +30,44 @@ pub fn accounts(extract: &Extract, row: &Account, found: &Account) -> Vec<Field>
 
 /// Returns the fields in which a transfer of the ledger differs from its row.
 pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Field> {
+    let mut fields = other_fields(extract, &without_effective_time(row), &without_effective_time(found));
+    fields.extend(effective_time(extract, row, found));
+    fields
+}
+
+/// Returns the effective times of a row and its transfer, if the source has such a column and the times differ.
+///
+/// Times are compared to the microsecond, which is the precision of PostgreSQL. A row without an effective time agrees
+/// with any transfer that counts at the time of its booking.
+pub fn effective_time(extract: &Extract, row: &Transfer, found: &Transfer) -> Option<Field> {
+    const MICROSECOND: u64 = 1_000;
+    if !extract.transfer_fields.contains("effective_at") {
+        return None;
+    }
+    let agrees = match (row.backdated_to(), found.text.leg()) {
+        (Some(effective_at), _) => effective_at.abs_diff(found.effective_at()) < MICROSECOND,
+        // A step is booked at the timestamp of its first leg.
+        (None, Some(leg)) => leg.effective_at == found.timestamp.saturating_sub(leg.index.into()),
+        (None, None) => found.backdated_to().is_none(),
+    };
+    if agrees {
+        return None;
+    }
+    let source = row.backdated_to().map(text::timestamp_text).unwrap_or_default();
+    Some(Field { name: "effective_at", source, ledger: text::timestamp_text(found.effective_at()) })
+}
+
+fn without_effective_time(transfer: &Transfer) -> Transfer {
+    let mut plain = transfer.clone();
+    if transfer.backdated_to().is_some() {
+        plain.flags = plain.flags.without(TransferFlags::BACKDATED);
+        plain.user_data_64 = 0;
+    }
+    plain
+}
+
+/// Returns the fields other than the effective time in which a transfer differs from its row.
+fn other_fields(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Field> {
     let balancing = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
     let ignored = balancing.with(TransferFlags::LINKED).with(TransferFlags::IMPORTED);
     let plain = |transfer: &Transfer| {
@@ -64,7 +102,8 @@ fn fields<R: Row>(
     implied: &[&str],
 ) -> Vec<Field> {
     let is_stated = |name: &str| {
-        !matches!(name, "timestamp" | "debits_pending") && (stated.contains(name) || implied.contains(&name))
+        !matches!(name, "timestamp" | "effective_at" | "debits_pending")
+            && (stated.contains(name) || implied.contains(&name))
     };
     let show = |column: &Column<R>, record: &R| match (column.kind, (column.get)(record)) {
         (Kind::Amount, amount) => money(i128::try_from(amount).ok(), extract.scale_of_ledger(ledger)),

@@ -42,6 +42,7 @@ use crate::{
 CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
   optional:               pending_id original_id limit user_data_128 user_data_64 user_data_32 timeout flags
                           reference memo timestamp debit_balance_after credit_balance_after journal closed_until
+                          effective_at
 CSV columns of accounts:  id ledger code
   optional:               user_data_128 user_data_64 user_data_32 flags balance reference memo
 Text is UTF-8; cells are separated by commas, semicolons, tabs or |.

@@ -242,6 +242,11 @@ class Assess(Case):
         report = bank.assess(code=3)
         self.assertEqual(self.problems(report), [("balance_after", "transfer", "3")])
         self.assertIn("6.01", report["problems"][0]["reason"])
+        self.assertFalse([warning for warning in report["warnings"] if "likely cause" in warning])
+
+        bank.sql("UPDATE payments SET seq = -seq")
+        (warning,) = [warning for warning in bank.assess(code=3)["warnings"] if "likely cause" in warning]
+        self.assertIn("`position`", warning)
 
     def test_text_and_a_position_that_cannot_be_followed_well_are_warned_of(self):
         bank = self.bank(payments=2_000)
@@ -343,6 +348,15 @@ class Assess(Case):
         bank.configure(transfers=TRANSFERS.replace(" FROM", ", NULL::text AS original_id FROM"))
         self.assertIn(("102", "flags"), [(it["key"], it["field"]) for it in bank.reconcile(code=3)["differences"]])
 
+    def test_a_wrong_column_is_an_error_in_the_file(self):
+        bank = self.bank()
+        for column, reason in [("event_at", "`event_at` is unknown"), ("journal", "`journal` needs `signed_amount`")]:
+            bank.configure(transfers=TRANSFERS.replace(" FROM", f", id AS {column} FROM"))
+            result = bank.migrate("assess", code=2)
+            self.assertIn("migrate.toml: transfers: ", result.stderr)
+            self.assertIn(reason, result.stderr)
+            self.assertNotIn("end_balance_mismatches", result.stdout)
+
     def test_a_mapping_that_cannot_be_read_gets_advice_for_a_query(self):
         bank = self.bank()
         for settings, advice in [
@@ -352,7 +366,6 @@ class Assess(Case):
             ),
             (dict(transfers=TRANSFERS.replace(" amount,", " amount::money,")), "`::numeric`"),
             (dict(transfers=TRANSFERS.replace(" amount,", " 1234567.89::real AS amount,")), "a cast would lose more"),
-            (dict(transfers=TRANSFERS.replace(" FROM", ", id AS journal FROM")), "`journal` needs `signed_amount`"),
             ({"scale": None, "scale.978": 2}, "`scale` doesn't list ledger 410"),
         ]:
             bank.configure(**settings)
@@ -521,6 +534,90 @@ class Import(Case):
         report = self.import_losing_a_response(bank, "rows.csv", "--format", "csv", "--accounts", "accounts.csv")
         self.assertEqual(report["loaded"]["transfers_created"], 100)
         self.assertEqual(report["loaded"]["transfers_existing"], 0)
+
+
+class EffectiveTimes(Case):
+    """Each tenth payment of the history counts 40 days before it was created."""
+
+    def backdating_bank(self, **settings):
+        bank = self.bank()
+        bank.sql(
+            """ALTER TABLE payments ADD event_at timestamptz NOT NULL DEFAULT now();
+            UPDATE payments SET event_at = created_at - interval '40 days' * (id % 10 = 0)::int"""
+        )
+        bank.configure("owner", transfers=TRANSFERS.replace(" FROM", ", event_at AS effective_at FROM"), **settings)
+        return bank
+
+    def pay(self, bank, id, age):
+        bank.sql(
+            f"""BEGIN; SELECT apply_payment({id}, 2, 3, 1);
+            UPDATE payments SET event_at = created_at - interval '{age}' WHERE id = {id}; COMMIT"""
+        )
+
+    def assert_same_effective_times(self, bank):
+        source = bank.sql("SELECT id, (extract(epoch FROM event_at) * 1e6)::bigint FROM payments")
+        ledger = [f"{row['id']},{int(row['effective_at']) // 1000}" for row in bank.export()("transfers")]
+        self.assertEqual(sorted(ledger), sorted(source))
+
+    def test_history_and_live_rows_keep_their_effective_times(self):
+        bank = self.backdating_bank()
+        poller = bank.start("run")
+        wait_for_transfer(bank, poller, 100)
+        self.pay(bank, 101, "40 days")
+        self.pay(bank, 102, "0 days")
+        wait_for_transfer(bank, poller, 102)
+        poller.stop()
+        self.assert_same_effective_times(bank)
+        self.assertEqual(bank.reconcile()["differences"], [])
+
+        bank.sql("UPDATE payments SET event_at = event_at - interval '1 day' WHERE id IN (7, 101)")
+        expected = [("different", 7, "effective_at"), ("different", 101, "effective_at")]
+        self.assertEqual(named(bank.reconcile(code=3)), expected)
+
+    def test_a_row_in_the_future_or_with_user_data_64_is_named(self):
+        bank = self.backdating_bank()
+        bank.sql("UPDATE payments SET event_at = created_at + interval '1 day' WHERE id = 50")
+        columns = ", event_at AS effective_at, (id = 60)::int AS user_data_64 FROM"
+        bank.configure(transfers=TRANSFERS.replace(" FROM", columns))
+        fields = {problem["key"]: problem["reason"].split(":")[0] for problem in bank.assess(code=3)["problems"]}
+        self.assertEqual(fields, {"50": "effective_at", "60": "user_data_64"})
+
+    def test_a_row_in_a_closed_period_stops_the_copy_and_burns_no_id(self):
+        bank = self.backdating_bank()
+        bank.copy()
+        (yesterday,) = bank.sql("SELECT (extract(epoch FROM now() - interval '1 day') * 1e9)::bigint")
+        bank.create([f"900,2,3,0,closing_period,{yesterday}"], ",flags,closed_until")
+        bank.sql(
+            """INSERT INTO wallets VALUES (50);
+            INSERT INTO payments (id, payer, payee, amount, event_at)
+            VALUES (101, 2, 50, 5, now() - interval '2 days'), (102, 50, 2, 5, now())"""
+        )
+        self.assertIn("period_closed", bank.copy(code=7).stderr)
+        bank.sql("UPDATE payments SET event_at = created_at WHERE id = 101")
+        bank.copy()
+        self.assertTrue(bank.has_transfer(102))
+
+    def test_failback_must_store_the_effective_time(self):
+        bank = self.backdating_bank()
+        bank.copy()
+        bank.migrate("cutover")
+        bank.transfer(101, 2, 3, 100, "--effective-at", "2020-01-31T23:59:59.999999999Z")
+        self.assertIn("transfer 101", bank.migrate("failback", "--finish", code=7).stderr)
+
+        bank.sql(
+            """CREATE FUNCTION apply_event(payment key, payer key, payee key, amount numeric, transfer json)
+            RETURNS void LANGUAGE sql AS $$
+                SELECT apply_payment(payment, payer, payee, amount);
+                UPDATE payments SET event_at = timestamptz 'epoch' + interval '1 microsecond' * (coalesce(
+                    transfer->>'effective_at', transfer->'leg'->>'effective_at', transfer->>'timestamp'
+                )::bigint / 1000) WHERE id = payment
+            $$"""
+        )
+        statement = "SELECT apply_event($1::key, $2::key, $3::key, $4::numeric, $6::json->'transfer')"
+        transfers = TRANSFERS.replace(" FROM", ", event_at AS effective_at FROM")
+        bank.configure("owner", transfers=transfers, failback=FAILBACK | dict(transfer=statement))
+        bank.migrate("failback", "--finish")
+        self.assert_same_effective_times(bank)
 
 
 class Run(Case):

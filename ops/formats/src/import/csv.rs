@@ -2,7 +2,7 @@
 //!
 //! | table | required columns | optional columns |
 //! |---|---|---|
-//! | transfers | `id` `debit_account_id` `credit_account_id` `amount` `ledger` `code` | `pending_id` `original_id` `limit` `closed_until` `user_data_128` `user_data_64` `user_data_32` `timeout` `flags` `reference` `memo` `timestamp` `position` `journal` `debit_balance_after` `credit_balance_after` |
+//! | transfers | `id` `debit_account_id` `credit_account_id` `amount` `ledger` `code` | `pending_id` `original_id` `limit` `closed_until` `effective_at` `user_data_128` `user_data_64` `user_data_32` `timeout` `flags` `reference` `memo` `timestamp` `position` `journal` `debit_balance_after` `credit_balance_after` |
 //! | accounts | `id` `ledger` `code` | `user_data_128` `user_data_64` `user_data_32` `flags` `balance` `reference` `memo` |
 //!
 //! Ids are numbers from 1 to 2^128 - 2, in decimal, or UUIDs. Amounts are described in `amount.rs`, and timestamps in
@@ -135,6 +135,7 @@ const FIELDS: &[&str] = &[
     "original_id",
     "limit",
     "closed_until",
+    "effective_at",
     "user_data_128",
     "user_data_64",
     "user_data_32",
@@ -182,6 +183,7 @@ enum Field {
     OriginalId,
     Limit,
     ClosedUntil,
+    EffectiveAt,
     UserData128,
     UserData64,
     UserData32,
@@ -216,6 +218,8 @@ pub(super) struct Table<'a> {
 #[derive(Default)]
 pub(super) struct Summary {
     pub(super) problems: Vec<Problem>,
+    /// The problem of a header that was refused, which is also in `problems`.
+    pub(super) header_problem: Option<Problem>,
     /// The fields that the table's rows have.
     pub(super) fields: BTreeSet<&'static str>,
     pub(super) unused_columns: Vec<String>,
@@ -272,7 +276,10 @@ impl Table<'_> {
     ) -> io::Result<Summary> {
         let Header { separator, columns } = match self.header(head)? {
             Ok(header) => header,
-            Err(problem) => return Ok(Summary { problems: vec![problem], ..Summary::default() }),
+            Err(problem) => {
+                let header_problem = Some(problem.clone());
+                return Ok(Summary { problems: vec![problem], header_problem, ..Summary::default() });
+            }
         };
         let mut records = self.records(head.chain(rest), separator);
         let mut cells = Cells::default();
@@ -288,7 +295,7 @@ impl Table<'_> {
                 problems.push(Problem::invalid(self.record, row.line(), row.key(), reason));
             }
         }
-        Ok(Summary { problems, fields: columns.present, unused_columns: columns.unused })
+        Ok(Summary { problems, header_problem: None, fields: columns.present, unused_columns: columns.unused })
     }
 
     /// Calls `visit` if the row is well-formed CSV with one cell for each column. Skips a file's row of empty cells.

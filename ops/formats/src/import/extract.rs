@@ -58,6 +58,9 @@ pub struct Extract {
     pub originals: HashSet<TransferId>,
     /// The problems of the invalid rows, ordered by record and line. If two rows have one id, the later row is invalid.
     pub problems: Vec<Problem>,
+    /// The problem of the first table whose header was refused, so that none of its rows was read. It is also in
+    /// `problems`.
+    pub header_problem: Option<Problem>,
     /// The rows whose recorded balance doesn't follow from the account's previous balance, or whose journal doesn't
     /// balance.
     pub unbalanced: Vec<Problem>,
@@ -189,6 +192,7 @@ impl Extract {
             account_keys: HashMap::new(),
             originals: HashSet::new(),
             problems: Vec::new(),
+            header_problem: None,
             unbalanced: Vec::new(),
             first_not_normalized: None,
             has_refunds: false,
@@ -300,6 +304,7 @@ impl Extract {
         })?;
 
         self.problems.extend(summary.problems);
+        self.header_problem = summary.header_problem;
         self.account_fields = summary.fields;
         Ok(())
     }
@@ -339,6 +344,7 @@ impl Extract {
 
         self.problems.extend(summary.problems);
         self.unbalanced.extend(journals.unbalanced(&self.scale));
+        self.header_problem = self.header_problem.take().or(summary.header_problem);
         self.transfer_fields = summary.fields;
         self.unused_columns = summary.unused_columns;
         written.during(temporary_file_failed)?;

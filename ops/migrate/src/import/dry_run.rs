@@ -13,6 +13,10 @@ use jangbu_ledger::{
 };
 use jangbu_program::clock;
 
+/// How far an effective time may be ahead of a clock, in nanoseconds. A source's clock may be ahead of this machine's
+/// and of the cluster's, so an import waits for such a time.
+pub const EFFECTIVE_TIME_LEAD_MAX: u64 = 60_000_000_000;
+
 /// The state that the rules read, as it will be after the chains that have passed.
 pub struct DryRun {
     pub accounts: HashMap<AccountId, Account>,
@@ -63,7 +67,7 @@ impl DryRun {
         let mut books = self.books_for(chain);
         let mut results = Vec::new();
         let first = books.head().next_event.0;
-        books.create_transfers(self.time, chain, &mut results);
+        books.create_transfers(self.time_of(chain), chain, &mut results);
         if let Some(index) = results.iter().position(|result| !matches!(result.status, Created | LinkedEventFailed)) {
             return Err((index, results[index].status));
         }
@@ -87,6 +91,13 @@ impl DryRun {
             }
         }
         Ok(())
+    }
+
+    /// Returns the time at which a chain is tried: now, or after its effective times if an import would wait for them.
+    fn time_of(&self, chain: &[Transfer]) -> u64 {
+        let latest = chain.iter().filter_map(Transfer::backdated_to).max().unwrap_or(0);
+        let awaited = latest.min(self.time + EFFECTIVE_TIME_LEAD_MAX);
+        self.time.max(awaited + chain.len() as u64)
     }
 
     /// Returns new books that hold only the originals that the chain names, and the accounts of both.

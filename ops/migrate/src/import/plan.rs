@@ -12,7 +12,8 @@
 //! * Planning only reads.
 //! * The ledger accepts every row of a plan that has no problems, unless another client has since written to the plan's
 //!   accounts or, if dates are kept, to the cluster. The last request of a killed run counts as such a write, because
-//!   balances are read before ids. The guarantee needs a credential for all ledgers.
+//!   balances are read before ids. The guarantee needs a credential for all ledgers. It doesn't cover effective times,
+//!   which also depend on the cluster's closed periods and on the timestamps that the rows get (`run.rs`).
 
 use std::{
     collections::{HashMap, HashSet, VecDeque, hash_map::Entry},
@@ -75,6 +76,11 @@ pub struct Plan {
     longest_chain: usize,
     /// The timestamp before the first record, if dates are kept. Otherwise the cluster assigns the timestamps.
     pub dated_after: Option<u64>,
+    /// The new transfer with the latest effective time, if any is backdated.
+    pub latest_backdated: Option<Transfer>,
+    /// The originals that have a backdated refund, and no effective time of their own. The dry run assumes that they
+    /// keep their dates.
+    dated_originals: HashSet<TransferId>,
     dry_run: DryRun,
     /// What the refused rows would have posted.
     refused: HashMap<AccountId, Sums>,
@@ -150,9 +156,11 @@ impl Plan {
         if self.longest_chain > batch { Err(chain_too_long()) } else { Ok(()) }
     }
 
-    /// Returns whether this id is that of a pending transfer that a row names, and that has a timeout.
-    pub fn may_expire(&self, id: TransferId) -> bool {
-        self.dry_run.originals.get(&id).is_some_and(|original| original.transfer.timeout != 0)
+    /// Returns whether the ledger may refuse a row that names this transfer, although the dry run accepted it. A
+    /// pending transfer with a timeout may expire, and an original may be dated after its refund's effective time.
+    pub fn is_uncertain(&self, id: TransferId) -> bool {
+        let may_expire = self.dry_run.originals.get(&id).is_some_and(|original| original.transfer.timeout != 0);
+        may_expire || self.dated_originals.contains(&id)
     }
 
     /// Returns the balance that an account would have if all new rows were created, including the refused ones.
@@ -354,6 +362,9 @@ impl Plan {
         self.substitute_missing_accounts(extract, &rows);
         let Err((index, status)) = self.dry_run.create_transfers(&transfers, &extract.originals) else {
             self.transfers.extend(chain.clone());
+            for row in &rows {
+                self.note_times(row);
+            }
             for transfer in &transfers {
                 supplied.push(Need::Balance(transfer.debit_account_id));
                 supplied.push(Need::Balance(transfer.credit_account_id));
@@ -392,6 +403,32 @@ impl Plan {
             self.note_refused(transfer);
         }
         Ok(None)
+    }
+
+    /// Notes what the effective times of other rows and of the import depend on, for a row that the dry run accepted.
+    fn note_times(&mut self, row: &TransferRow) {
+        // The dry run has dated the row today, which would rule out every backdated refund of it.
+        if row.date != 0
+            && let Some(original) = self.dry_run.originals.get_mut(&row.transfer.id)
+        {
+            original.transfer.timestamp = row.date;
+        }
+
+        let Some(effective_at) = row.transfer.backdated_to() else { return };
+        if effective_at > self.latest_effective_at() {
+            self.latest_backdated = Some(row.transfer.clone());
+        }
+        let original = row.transfer.original_id().and_then(|id| self.dry_run.originals.get(&id));
+        if let Some(original) = original
+            && original.transfer.backdated_to().is_none()
+        {
+            self.dated_originals.insert(original.transfer.id);
+        }
+    }
+
+    /// Returns the latest effective time of the new transfers, or 0 if none is backdated.
+    fn latest_effective_at(&self) -> u64 {
+        self.latest_backdated.as_ref().map_or(0, Transfer::effective_at)
     }
 
     /// Reports each missing account of these rows, and continues with an account without limits in its place. Otherwise
@@ -536,8 +573,9 @@ impl Plan {
 
     /// Returns the increasing timestamps of the accounts and then of the transfers. All are 0 if dates aren't kept.
     pub fn timestamps<'a>(&'a self, extract: &'a Extract) -> impl Iterator<Item = u64> + 'a {
-        // The ledger accepts only timestamps in the past.
-        let past = clock::now_ns() - SECOND;
+        // The ledger accepts only timestamps in the past, and none before the row's effective time. An import waits
+        // until the latest effective time is past.
+        let past = (clock::now_ns() - SECOND).max(self.latest_effective_at());
         let mut previous = self.dated_after;
         let dates = self.accounts.iter().map(|_| 0).chain(self.transfers.iter().map(|index| extract.date(*index)));
         dates.map(move |date| {
@@ -704,6 +742,58 @@ mod tests {
         let row = extract.row(0).unwrap();
         plan.compare(&extract, &row, &Transfer { timestamp: row.date - 3_600 * SECOND, ..row.transfer.clone() });
         assert_eq!((plan.transfers_there, plan.problems.len()), (0, 1));
+    }
+
+    /// Plans rows of the amount 5. A row is id, debit, credit, flags, original id, timestamp, effective time.
+    async fn plan_with_effective_times(rows: &str) -> (Extract, Plan) {
+        let accounts = "id,ledger,code\n1,1,1\n2,1,1\n";
+        let mut transfers =
+            "ledger,code,amount,id,debit_account_id,credit_account_id,flags,original_id,timestamp,effective_at\n"
+                .to_owned();
+        for row in rows.lines() {
+            transfers += &format!("1,1,5,{}\n", row.trim());
+        }
+        let extract =
+            Extract::read(transfers.as_bytes(), Some(accounts.as_bytes()), &CsvOptions::default(), Origin::File, true);
+        let extract = extract.unwrap();
+        assert_eq!(extract.problems, []);
+        let mut plan = Plan::of(&extract, None).await.unwrap();
+        plan.keep_dates(&extract, None).await.unwrap();
+        (extract, plan)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_backdated_refund_is_compared_with_the_date_of_its_original() {
+        let (_, plan) = plan_with_effective_times(
+            "1,1,2,,,2020-02-01T00:00:00Z,
+             2,2,1,refund,1,2020-04-01T00:00:00Z,2020-01-01T00:00:00Z
+             3,2,1,refund,1,2020-04-01T00:00:00Z,2020-03-01T00:00:00Z",
+        )
+        .await;
+        assert_eq!(refused(&plan), [("2", "effective_at_before_payment")]);
+        assert!(plan.is_uncertain(TransferId(1)));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_row_from_a_clock_that_is_ahead_is_not_dated_before_its_effective_time() {
+        let soon = clock::now_ns() + 30 * SECOND;
+        let time = text::timestamp_text(soon / SECOND * SECOND);
+        let (extract, plan) = plan_with_effective_times(&format!("1,1,2,,,{time},{time}")).await;
+        assert_eq!(plan.problems, []);
+        assert_eq!(plan.timestamps(&extract).last(), Some(soon / SECOND * SECOND));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn effective_times_are_compared_to_the_microsecond() {
+        let (extract, _) = plan_with_effective_times("1,1,2,,,2020-02-01T00:00:00Z,2020-01-01T00:00:00Z").await;
+        let row = extract.row(0).unwrap().transfer;
+        let differing = |found: Transfer| -> Vec<&'static str> {
+            compare::transfers(&extract, &row, &found).iter().map(|field| field.name).collect()
+        };
+        assert!(differing(row.clone().with_effective_at(row.effective_at() + 999)).is_empty());
+        assert_eq!(differing(row.clone().with_effective_at(row.effective_at() + 1_000)), ["effective_at"]);
+        let not_backdated = Transfer { flags: TransferFlags::NONE, user_data_64: 0, ..row.clone() };
+        assert_eq!(differing(not_backdated), ["effective_at"]);
     }
 
     #[tokio::test(flavor = "multi_thread")]

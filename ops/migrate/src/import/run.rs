@@ -5,7 +5,10 @@
 //! * A chain of linked events is never split between requests.
 //! * Nothing is sent after a request with a refusal: what depends on the refused row would burn its id.
 
-use std::{collections::HashSet, time::Instant};
+use std::{
+    collections::{HashMap, HashSet},
+    time::{Duration, Instant},
+};
 
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use jangbu_client::{ClientError, reason};
@@ -20,7 +23,10 @@ use jangbu_program::{
 };
 use serde::Serialize;
 
-use super::plan::{Plan, RESET_TIMESTAMPS_ADVICE, chain_too_long};
+use super::{
+    dry_run::EFFECTIVE_TIME_LEAD_MAX,
+    plan::{Plan, RESET_TIMESTAMPS_ADVICE, chain_too_long},
+};
 use crate::target::Target;
 
 /// What was created.
@@ -53,11 +59,32 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
         ..Loaded::default()
     };
     plan.controls.check_role(target.client).await?;
+    if let Some(latest) = &plan.latest_backdated {
+        wait_until_effective(latest, target).await?;
+    }
     let mut timestamps = plan.timestamps(extract);
     load_accounts(extract, plan, target, batch, &mut timestamps, &mut loaded).await?;
     load_transfers(extract, plan, target, batch, &mut timestamps, &mut loaded).await?;
     loaded.seconds = began.elapsed().as_secs_f64();
     Ok(loaded)
+}
+
+/// Waits until the cluster's clock has passed the effective time of `transfer`. Before then, the ledger would refuse
+/// the transfer and burn its id. Blocks on a quorum.
+async fn wait_until_effective(transfer: &Transfer, target: Target<'_>) -> Result<(), Failure> {
+    // An idle cluster's log time doesn't advance, so only a write reveals its clock. The probe has the id 0, so it is
+    // refused, and a refusal has the log time.
+    let probe = [Transfer { ledger: transfer.ledger, ..Transfer::default() }];
+    loop {
+        let results = create_transfers(target, &probe).await?;
+        let log_time = results.first().map_or(0, |result| result.timestamp);
+        let Some(lead) = transfer.effective_at().checked_sub(log_time) else { return Ok(()) };
+        if lead > EFFECTIVE_TIME_LEAD_MAX {
+            let message = format!("the effective time of transfer {} is in the cluster's future", transfer.id);
+            return Err(Failure::new(Kind::Conflict, message).advise(CLOCK_IS_BEHIND));
+        }
+        tokio::time::sleep(Duration::from_nanos(lead)).await;
+    }
 }
 
 /// Creates the plan's accounts with the next `timestamps`, and counts them in `loaded`. Fails at the first refusal.
@@ -122,7 +149,7 @@ async fn load_transfers(
             _ => 0,
         };
         let (alone, rest) = transfers.split_at(alone_count);
-        let parts = [alone].into_iter().chain(independent(rest, |id| plan.may_expire(id)));
+        let parts = [alone].into_iter().chain(independent(rest, |id| plan.is_uncertain(id)));
 
         for transfers in parts.filter(|part| !part.is_empty()) {
             for result in create_transfers(target, transfers).await? {
@@ -179,6 +206,10 @@ fn advice_for_transfer(status: CreateTransferStatus) -> &'static str {
         CreateTransferStatus::ImportedEventTimestampMustNotRegress => RESET_TIMESTAMPS_ADVICE,
         CreateTransferStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
         CreateTransferStatus::ClosedUntilMustAdvance => "that period is closed already: leave the row out",
+        CreateTransferStatus::PeriodClosed => "give the row an effective_at after the ledger's closed period",
+        CreateTransferStatus::EffectiveAtBeforePayment => {
+            "the refund's original counts at the time of its copy: give the refund a later effective_at, or none"
+        }
         CreateTransferStatus::PendingTransferExpired => {
             "the row's hold expired during the import; records already created are kept"
         }
@@ -198,28 +229,36 @@ fn is_linked(transfer: &Transfer) -> bool {
 /// * between a transfer that is dated or has a timeout, and the chain that names it. Any client's transfer can make the
 ///   ledger refuse the first, and so can a quota;
 /// * after a chain with a timeout, as a quota refuses its other transfers too;
-/// * after a post or void of a pending transfer that `may_expire`.
-fn independent(transfers: &[Transfer], may_expire: impl Fn(TransferId) -> bool) -> Vec<&[Transfer]> {
+/// * after a post, void or refund of a transfer that `is_uncertain`;
+/// * after the earliest effective time so far in a ledger, which may be in a closed period.
+fn independent(transfers: &[Transfer], is_uncertain: impl Fn(TransferId) -> bool) -> Vec<&[Transfer]> {
     let mut parts = Vec::new();
     let mut start = 0;
     let mut end = 0;
     // These are the ids in the current part, `start..end`, that the ledger may refuse.
     let mut uncertain = HashSet::new();
     let mut follows_uncertain = false;
+    let mut earliest_by_ledger: HashMap<u32, u64> = HashMap::new();
     for chain in transfers.split_inclusive(|transfer| !is_linked(transfer)) {
         if follows_uncertain || chain.iter().any(|transfer| uncertain.contains(&transfer.named_id())) {
             parts.push(&transfers[start..end]);
             start = end;
             uncertain.clear();
         }
+        let mut may_be_closed = false;
         for transfer in chain {
             if transfer.timestamp != 0 || transfer.timeout != 0 {
                 uncertain.insert(transfer.id);
             }
+            if let Some(effective_at) = transfer.backdated_to() {
+                let earliest = earliest_by_ledger.entry(transfer.ledger).or_insert(u64::MAX);
+                may_be_closed |= effective_at < *earliest;
+                *earliest = effective_at.min(*earliest);
+            }
         }
-        let resolves_expiring = chain.iter().any(|transfer| may_expire(transfer.pending_id));
+        let names_uncertain = chain.iter().any(|transfer| is_uncertain(transfer.named_id()));
         let is_linked_to_timeout = chain.len() > 1 && chain.iter().any(|transfer| transfer.timeout != 0);
-        follows_uncertain = resolves_expiring || is_linked_to_timeout;
+        follows_uncertain = names_uncertain || is_linked_to_timeout || may_be_closed;
         end += chain.len();
     }
     parts.push(&transfers[start..]);
@@ -329,6 +368,12 @@ mod tests {
         let transfers = [Transfer::default(), post, Transfer::default(), Transfer::default()];
         let parts = independent(&transfers, |id| id == TransferId(1));
         assert_eq!(parts.iter().map(|part| part.len()).collect::<Vec<_>>(), [2, 2]);
+    }
+
+    #[test]
+    fn nothing_is_sent_behind_an_effective_time_that_may_be_in_a_closed_period() {
+        let transfers = [5, 7, 5, 3, 4].map(|time| Transfer::default().with_effective_at(time));
+        assert_eq!(independent(&transfers, |_| false).iter().map(|part| part.len()).collect::<Vec<_>>(), [1, 3, 1]);
     }
 
     #[test]

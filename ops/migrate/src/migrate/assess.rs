@@ -41,6 +41,9 @@ impl Arguments {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let (extract, _) = migration.read_all().await?;
+        if let Some(problem) = &extract.header_problem {
+            return Err(Failure::usage(format!("{}: {problem}", self.config.display())));
+        }
         let spinner = progress::spinner("trying the rows");
         let mut plan = Plan::of(&extract, None).await?;
         let mut report = Report::of(&extract, self.config.display().to_string(), true);
@@ -50,6 +53,7 @@ impl Arguments {
             write_block::check_names(&source, &migration).await?;
             report.problems.extend(source.future_positions().await?.into_iter().map(in_future));
             report.warnings.extend(warning_of_order(&extract)?);
+            report.warnings.extend(warning_of_running_balances(&extract));
             report.warnings.extend(warnings_of_database(&source).await?);
             report.warnings.extend(warning_of_encoding(&source).await?);
         }
@@ -111,6 +115,20 @@ fn warning_of_order(extract: &Extract) -> Result<Option<String>, Failure> {
         "transfers: row {} has the highest `position`, but row {} is dated later. If new rows get lower positions, `run` misses them",
         highest.key, newest.key
     )))
+}
+
+/// Names the likely cause if several rows don't add up to their recorded balances. One wrong balance affects at most
+/// two rows.
+fn warning_of_running_balances(extract: &Extract) -> Option<String> {
+    let count = extract.unbalanced.iter().filter(|problem| problem.kind == ProblemKind::BalanceAfter).count();
+    if count <= 2 {
+        return None;
+    }
+    Some(format!(
+        "transfers: {count} recorded balances don't follow from the rows before them. The likely cause is that \
+         `position` isn't the order in which the rows changed the balances: `now()` is the start of a transaction, so \
+         use a sequence that is drawn while the accounts are locked, or leave the balance columns out"
+    ))
 }
 
 /// Returns warnings about columns that are risky to copy, or that later steps need and the source lacks.

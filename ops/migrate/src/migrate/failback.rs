@@ -36,6 +36,7 @@ use tokio_postgres::{Statement, types::Type};
 
 use super::persist;
 use crate::{
+    compare,
     config::{Change, Migration},
     difference::{Accepted, Difference, DifferenceKind},
     import::report,
@@ -534,6 +535,7 @@ impl<'a> Failback<'a> {
     }
 
     /// Fails unless the query of transfers now returns each event that moved money, with its id, accounts and amount.
+    /// If the query has effective times, it must also return the event's.
     async fn check_booked(&mut self, events: &[ChangeEvent]) -> Result<(), Failure> {
         let moved = events.iter().filter(|event| event.kind.records_transfer() && posted(&event.transfer) > 0);
         let mut unseen: Vec<&ChangeEvent> = moved.collect();
@@ -548,9 +550,10 @@ impl<'a> Failback<'a> {
                 }
                 let rows = self.writer.read_transfers(from).await?;
                 let row = |id| rows.find(id).and_then(|index| rows.row(index).ok());
-                unseen.retain(|event| {
-                    row(event.transfer.id).is_none_or(|row| movement(&row.transfer) != movement(&event.transfer))
-                });
+                let agrees = |row: &Transfer, booked: &Transfer| {
+                    movement(row) == movement(booked) && compare::effective_time(&rows, row, booked).is_none()
+                };
+                unseen.retain(|event| row(event.transfer.id).is_none_or(|row| !agrees(&row.transfer, &event.transfer)));
             }
         }
 
@@ -558,7 +561,8 @@ impl<'a> Failback<'a> {
             let name = change_of(event).name();
             let id = event.transfer.id;
             let message = format!(
-                "failback.{name}: afterwards the query doesn't return transfer {id} with its accounts and amount"
+                "failback.{name}: afterwards the query doesn't return transfer {id} with its accounts and amount, and \
+                 with its effective time if the query has `effective_at`"
             );
             return Err(Failure::new(Kind::Conflict, message).advise(
                 "it was rolled back; the statement must store $1 as the id, the query must return that id, and no other row may have it",

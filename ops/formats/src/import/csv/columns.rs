@@ -17,7 +17,7 @@ const REQUIRED_ACCOUNT_FIELDS: &[&str] = &["id", "ledger", "code"];
 
 /// The fields that are read only through `--map`, unless the table was made for import. A bank's text may be personal
 /// data, which can't be erased from the ledger, and a column called `Timestamp` or `Position` can mean anything.
-const ONLY_BY_MAP: [&str; 9] = [
+const ONLY_BY_MAP: [&str; 10] = [
     "reference",
     "memo",
     "timestamp",
@@ -25,6 +25,7 @@ const ONLY_BY_MAP: [&str; 9] = [
     "journal",
     "limit",
     "closed_until",
+    "effective_at",
     "debit_balance_after",
     "credit_balance_after",
 ];
@@ -62,6 +63,8 @@ pub(super) struct Columns {
     pub(super) unused: Vec<String>,
     /// The number of columns in the header.
     pub(super) count: usize,
+    /// Whether the table is the transfers of an export.
+    pub(super) is_exported: bool,
 }
 
 impl Columns {
@@ -199,6 +202,7 @@ impl Search<'_> {
             present,
             unused,
             count: self.header.len(),
+            is_exported,
         })
     }
 

@@ -204,6 +204,7 @@ impl Row<'_> {
             limit,
             user_data_128: self.parsed(Field::UserData128, text::id)?.unwrap_or_default(),
             closed_until: self.closed_until()?,
+            effective_at: self.effective_at(flags)?,
             user_data_64: self.number(Field::UserData64)?,
         })
     }
@@ -220,6 +221,24 @@ impl Row<'_> {
             return Err("closed_until: must be after March 1973, and before the row's timestamp".into());
         }
         Ok(Some(closed_until))
+    }
+
+    /// Parses the time at which the row counts in reports. A row that counts at its timestamp has an empty cell.
+    fn effective_at(&self, flags: TransferFlags) -> Result<Option<u64>, String> {
+        // An export fills the column in every row, with the timestamp if the transfer isn't backdated.
+        if self.columns.is_exported && !flags.contains(TransferFlags::BACKDATED) {
+            return Ok(None);
+        }
+        let Some(effective_at) = self.time(Field::EffectiveAt)? else { return Ok(None) };
+        if flags.intersects(TransferFlags::NOT_POSTING) {
+            return Err("effective_at: must be empty in a pending transfer, a void or a control transfer".into());
+        }
+        // Rows are tried without their dates, so only this check keeps the ledger from burning the row's id.
+        let date = self.time(Field::Timestamp)?.unwrap_or(u64::MAX);
+        if !(EFFECTIVE_TIME_MIN..=date).contains(&effective_at) {
+            return Err("effective_at: must be after March 1973, and not after the row's timestamp".into());
+        }
+        Ok(Some(effective_at))
     }
 
     fn has(&self, field: Field) -> bool {

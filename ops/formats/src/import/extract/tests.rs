@@ -146,6 +146,25 @@ fn a_closing_names_a_time_before_its_own_date() {
 }
 
 #[test]
+fn an_effective_time_needs_a_row_that_posts_money_and_is_not_after_its_date() {
+    let read = |cells: &str| {
+        let header = HEADER.replace("code", "code,timestamp,effective_at,flags,user_data_64");
+        from_files(&format!("{header}1,2,3,5,1,1,2020-01-01T00:00:00Z,{cells}\n"), None, &CsvOptions::default())
+    };
+    assert_eq!(transfers(&read("2020-01-01T00:00:00Z,,"))[0].backdated_to(), Some(1_577_836_800_000_000_000));
+    assert_eq!(transfers(&read(",,7"))[0].backdated_to(), None);
+    for (cells, start_of_reason) in [
+        ("2020-01-01T00:00:01Z,,", "effective_at: must be after"),
+        ("1971-01-01T00:00:00Z,,", "effective_at: must be after"),
+        ("2019-12-01T00:00:00Z,pending,", "effective_at: must be empty"),
+        ("2019-12-01T00:00:00Z,,7", "user_data_64: must be 0"),
+        (",backdated,", "effective_at: is not set"),
+    ] {
+        assert!(read(cells).problems[0].reason.starts_with(start_of_reason), "{cells}");
+    }
+}
+
+#[test]
 fn derived_ids_ignore_the_order_case_and_repetition_of_names() {
     let id = |names: &[&str]| {
         let id_from = names.iter().map(|name| name.to_string()).collect();
@@ -496,6 +515,8 @@ fn the_rows_of_a_query_are_named_by_their_keys() {
     let read = |csv: &str| Extract::read(csv.as_bytes(), None::<&[u8]>, &reading, Origin::Query, true).unwrap();
     assert_eq!(reasons(&read(HEADER)), []);
     assert_eq!(texts(&read(&format!("{HEADER},2,3,1,1,1\n")).problems), ["transfers: id: is NULL"]);
+    assert_eq!(read(&format!("{HEADER},2,3,1,1,1\n")).header_problem, None);
+    assert!(read("id\n").header_problem.is_some());
     assert!(texts(&read("id\n").problems)[0].starts_with("transfers: the query has no column `debit_account_id`"));
     let rows = "1,2,3,1.000,1,1,1,2026-12-24 10:00:00+00\n1,2,3,1.0000,1,1,2,2026-12-24 10:00:00+00\n\
                 2,2,3,1,1,1,,2026-12-24 10:00:00+00\n3,2,3,1,1,1,4,\n4,2,3,1,1,1,5,2026-12-24\n,,,,,,,\n";
