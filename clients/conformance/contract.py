@@ -80,7 +80,7 @@ def seed():
         {"id": 1006, "reference": "A-17", "memo": "3 apples"},
     ]:
         client.create_transfer(jangbu.Transfer(**fields, **more))
-    client.refund(1007, original_id=1006, ledger=700, amount=1000)
+    client.create_transfer(jangbu.Transfer(1007, flags=("refund",), original_id=1006, ledger=700, amount=1000))
     refused = {"debit_account_id": "1001", "credit_account_id": "1999", "amount": "1", "ledger": 700, "code": 1}
     assert call("PUT", f"/v1/transfers/{REFUSED_ID}", refused).json()["reason"] == "credit_account_not_found"
 

@@ -133,7 +133,7 @@ def check_other_calls(runner):
     with checking_client() as client:
         hold = jangbu.Transfer(client.next_id(), payer, payee, 7, 700, 1, flags=("pending", "linked"))
         void = jangbu.Transfer(client.next_id(), ledger=700, flags=("void_pending_transfer",), pending_id=hold.id)
-        chain = {"call": "create_transfers", "transfers": [hold.to_json(), void.to_json()]}
+        chain = {"call": "create_transfers", "transfers": [hold._to_request(), void._to_request()]}
         made, repeated = runner.run(chain, chain)
         assert set(made) <= {"created", "exists"} and repeated == ["exists", "exists"], (made, repeated)
         at = client.get_transfer(hold.id).timestamp
@@ -156,7 +156,7 @@ def check_other_calls(runner):
 
     (report,) = runner.run(chain, nodes=[leader()["client"]], timeout_ms=1000)
     assert report["error"] in ("InvalidRequest", "Unavailable"), f"the gRPC port: {report}"
-    large = {"call": "create_transfers", "transfers": [{**void.to_json(), "memo": "m" * 255}] * 8000}
+    large = {"call": "create_transfers", "transfers": [{**void._to_request(), "memo": "m" * 255}] * 8000}
     (report,) = runner.run(large, token="unknown")
     assert report["error"] == "NotAllowed", f"a large request with an unknown token: {report['error']}"
 

@@ -178,6 +178,10 @@ class Api:
     #: The statuses and the reasons. They remain strings in each language, because a newer node may send others.
     enumerations: list[Names]
 
+    def field_names(self, *kinds: Kind) -> list[str]:
+        """Returns the sorted names of the fields that have one of these kinds, in any record."""
+        return sorted({field.name for record in self.records for field in record.fields if field.type.kind in kinds})
+
 
 def read_api(document: Json) -> Api:
     """Returns the records, limits, statuses and reasons that the document describes."""

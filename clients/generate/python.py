@@ -49,6 +49,9 @@ def schema_module(api: Api) -> list[str]:
     for limits in api.limits:
         entries = [f'"{name}": {value}' for name, value in limits.values.items()]
         lines += ["", *comment(limits.description), *collection(f"{limits.name} = {{", entries, "}")]
+    decimal_fields = quoted(api.field_names(Kind.WIDE_INTEGER, Kind.TIMESTAMP))
+    lines += ["", *comment("The fields that are decimal strings in JSON, and `int` here.")]
+    lines += collection("DECIMAL_FIELDS = {", decimal_fields, "}")
     for group in api.status_groups:
         lines += ["", *comment(group.description), *collection(f"{group.name} = (", quoted(group.values), ")")]
     for names in api.enumerations:

@@ -20,9 +20,9 @@ for page in (library / "README.md", library / "../../docs/reference/library-tran
         exec(compile(source, str(page), "exec"), program)  # noqa: S102 (running the page's code is the test)
 
 # A node's refusal has its status and its advice once.
-client, Refused = program["client"], program["jangbu"].Refused
+client, Refused, Transfer = program["client"], program["jangbu"].Refused, program["Transfer"]
 with TestCase().assertRaisesRegex(Refused, r"^refused \(exceeds_refundable_amount\): [a-z ]+; less is left[^;]+$"):
-    client.refund(client.next_id(), program["post"], 700, 1)
+    client.create_transfer(Transfer(client.next_id(), flags=["refund"], original_id=program["post"], amount=1))
 assert "a new limit" in str(Refused("exceeds_credits", ""))
 
 

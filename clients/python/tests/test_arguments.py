@@ -36,6 +36,16 @@ def test_no_argument_of_a_read_changes_the_meaning_of_its_url(client):
 
 def test_a_refusal_names_the_invalid_field(client):
     orders = client.transactions(700)
+
+    def create(flag, **fields):
+        return client.create_transfer(jangbu.Transfer(8, ledger=700, flags=[flag], **fields))
+
+    def void(**fields):
+        return create("void_pending_transfer", pending_id=7, **fields)
+
+    def capture_if(**requirement):
+        return orders.capture("a", jangbu.ALL, conditions=[jangbu.Condition(1, **requirement)])
+
     for field, call in [
         ("read", lambda: jangbu.Client(["127.0.0.1:1"], read="local#")),
         ("nodes", lambda: jangbu.Client(["a b:1"])),
@@ -49,19 +59,20 @@ def test_a_refusal_names_the_invalid_field(client):
         ("timeout", lambda: client.with_timeout(float("nan"))),
         ("cursor", lambda: next(client.events(None))),
         ("refrence", lambda: client.query_transfers(refrence="A-17")),
-        ("code", lambda: client.hold(7, 1, 2, 5, 700, 2**16)),
-        ("user_data_64", lambda: client.void(8, 7, 700, user_data_64=0.0)),
+        ("code", lambda: create("pending", amount=5, code=2**16)),
+        ("user_data_64", lambda: void(user_data_64=0.0)),
         ("flags", lambda: client.chain([jangbu.Transfer(7, flags={"pending": False}), jangbu.Transfer(8)])),
         ("flags", lambda: client.chain([jangbu.Transfer(7, flags="pending"), jangbu.Transfer(8)])),
         ("flags", lambda: client.create_transfer(jangbu.Transfer(7, amount=5, flags=["history"]))),
         ("flags", lambda: client.create_account(jangbu.Account(7, 700, 1, flags=["pending"]))),
-        ("amount", lambda: client.refund(8, 7, 700, None)),
-        ("pending_id", lambda: client.refund(8, 7, 700, 5, pending_id=7)),
-        ("original_id", lambda: client.void(8, 7, 700, original_id=7)),
+        ("amount", lambda: create("refund", original_id=7)),
+        ("pending_id", lambda: create("refund", original_id=7, amount=5, pending_id=7)),
+        ("effective_at", lambda: create("refund", original_id=7, amount=5, effective_at=1_769_871_600)),
+        ("original_id", lambda: void(original_id=7)),
         ("user_data_128", lambda: client.create_transfer(jangbu.Transfer(7, flags=["setting_limit"], user_data_128=5))),
         ("limit", lambda: client.create_transfer(jangbu.Transfer(7, flags=["setting_limit"]))),
-        ("limit", lambda: client.void(8, 7, 700, limit=0)),
-        ("memo", lambda: client.void(8, 7, 700, memo="\u202e")),
+        ("limit", lambda: void(limit=0)),
+        ("memo", lambda: void(memo="\u202e")),
         (r"transfers\[0\].memo", lambda: client.chain([jangbu.Transfer(7, amount=5, memo="가" * 86)])),
         ("ids", lambda: client.lookup_accounts([])),
         ("token_file", lambda: jangbu.Client(["a:1"], token_file="missing")),
@@ -70,13 +81,19 @@ def test_a_refusal_names_the_invalid_field(client):
         ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["b:1"], token="w", read_token="w")),
         ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["b:1"], read_token="r")),
         ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["http://b:1"], token="w", read_token="r")),
-        ("closed_until", lambda: client.void(8, 7, 700, closed_until=10**18)),
+        ("closed_until", lambda: void(closed_until=10**18)),
         ("closed_until", lambda: client.close_period(7, closed_until=10**9, account=1, against=2, ledger=700, code=1)),
         ("timeout", lambda: orders.pay("a", [jangbu.Item(amount=5)], timeout=60)),
         ("items", lambda: orders.capture("a", 700)),
         ("items", lambda: orders.refund("a", "b", 700)),
         (r"items\[0\].amount", lambda: orders.refund("a", "b", {"fare": 7.0})),
         (r"items\[0\].sources", lambda: orders.pay("a", [jangbu.Item(amount=5, sources=[1])])),
+        ("conditions", lambda: orders.capture("a", jangbu.ALL, conditions=jangbu.Condition(1, max_debits=5))),
+        (r"conditions\[0\].min_balance", lambda: capture_if(min_balance=-(2**128))),
+        (r"conditions\[0\].max_balance", lambda: capture_if(max_balance=5.0)),
+        (r"conditions\[0\].max_debits", lambda: capture_if(max_debits=-1)),
+        (r"conditions\[0\].max_credits", lambda: capture_if(max_credits=True)),
+        ("account", lambda: jangbu.Condition.unchanged(None)),
         ("ledger", lambda: jangbu.Steps("700")),
         (r"steps\[0\]", lambda: client.together([jangbu.Steps(700).void("a")])),
         (r"steps\[1\]", lambda: client.together(jangbu.Steps(700).void("a"), 2)),
@@ -96,4 +113,5 @@ def test_a_time_in_another_unit_than_nanoseconds_is_refused(client):
 
 def test_enums_of_integers_are_sent_as_their_values():
     code, id = IntEnum("Code", "FEE").FEE, Enum("Id", "BANK", type=int).BANK
-    assert jangbu.Account(id, 700, code).to_json() == {"id": "1", "ledger": 700, "code": 1}
+    assert jangbu.Account(id, 700, code)._to_request() == {"id": "1", "ledger": 700, "code": 1}
+    assert jangbu.Account(id, 700, code).to_json()["id"] == "1"

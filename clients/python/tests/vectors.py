@@ -241,9 +241,18 @@ def keywords(fields):
     for name, value in fields.items():
         if name in classes:
             arguments[name] = [classes[name](**keywords(element)) for element in value]
+        elif name == "conditions":
+            arguments[name] = [condition(element) for element in value]
         elif name in ("account_id", "amount", "effective_at", "max", "to"):
             arguments[name] = jangbu.ALL if value == "all" else int(value)
     return arguments
+
+
+def condition(fields):
+    if "unchanged" in fields:
+        balances = {name: int(value) for name, value in fields["unchanged"].items()}
+        return jangbu.Condition.unchanged(jangbu.Account(int(fields["account_id"]), 700, 1, **balances))
+    return jangbu.Condition(**{name: int(value) for name, value in fields.items()})
 
 
 def step_report(result):

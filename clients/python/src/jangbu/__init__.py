@@ -7,6 +7,7 @@ store it before the first attempt. With the same id, the same call is always saf
 from ._async_client import AsyncClient
 from ._client import Client
 from ._codec import ALL
+from ._conditions import Condition
 from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Unavailable
 from ._hook import Attempt
 from ._ids import IdGenerator, account_id
@@ -33,8 +34,8 @@ from ._transactions import AsyncTransactions, Steps, Transactions
 
 __all__ = [
     "ALL", "Account", "AlreadyBooked", "AsyncClient", "AsyncTransactions", "Attempt", "BalanceAt", "BookedStep",
-    "ChangeEvent", "Client", "Created", "Error", "Events", "HistoryChanged", "Hold", "HoldEnded", "IdGenerator",
-    "InvalidRequest", "Item", "ItemAmount", "ItemTotal", "Leg", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused",
-    "Source", "Split", "Step", "StepRefusal", "StepRefused", "StepResult", "Steps", "Transaction", "Transactions",
-    "Transfer", "Unavailable", "account_id",
+    "ChangeEvent", "Client", "Condition", "Created", "Error", "Events", "HistoryChanged", "Hold", "HoldEnded",
+    "IdGenerator", "InvalidRequest", "Item", "ItemAmount", "ItemTotal", "Leg", "NotAllowed", "OutcomeUnknown",
+    "Overloaded", "Refused", "Source", "Split", "Step", "StepRefusal", "StepRefused", "StepResult", "Steps",
+    "Transaction", "Transactions", "Transfer", "Unavailable", "account_id",
 ]  # fmt: skip

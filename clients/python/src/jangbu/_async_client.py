@@ -10,7 +10,6 @@ from typing import Any, TypeVar
 from . import _calls, _steps
 from ._base import BaseClient
 from ._calls import Call, Filter
-from ._codec import ALL
 from ._records import Account, BalanceAt, Created, Events, StepResult, Transfer
 from ._request import Ticket
 from ._steps import Step
@@ -54,22 +53,6 @@ class AsyncClient(BaseClient):
 
     async def create_transfers(self, transfers: Sequence[Transfer]) -> list[Created]:
         return await self._call(_calls.create_all("transfers", transfers))
-
-    async def hold(
-        self, id: int, debit: int, credit: int, amount: int, ledger: int, code: int, timeout: int = 0, **details: Any
-    ) -> Created:
-        return await self.create_transfer(_calls.hold(id, debit, credit, amount, ledger, code, timeout, details))
-
-    async def post(self, id: int, pending_id: int, ledger: int, amount: int = ALL, **details: Any) -> Created:
-        transfer = _calls.post_or_void("post_pending_transfer", id, pending_id, ledger, amount, details)
-        return await self.create_transfer(transfer)
-
-    async def void(self, id: int, pending_id: int, ledger: int, **details: Any) -> Created:
-        transfer = _calls.post_or_void("void_pending_transfer", id, pending_id, ledger, None, details)
-        return await self.create_transfer(transfer)
-
-    async def refund(self, id: int, original_id: int, ledger: int, amount: int, **details: Any) -> Created:
-        return await self.create_transfer(_calls.refund(id, original_id, ledger, amount, details))
 
     async def chain(self, transfers: Sequence[Transfer]) -> list[Created]:
         return await self.create_transfers(_calls.chain(transfers))

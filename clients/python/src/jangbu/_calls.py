@@ -235,7 +235,7 @@ def _event(name: str, record: Account | Transfer, path: str = "") -> dict[str, A
     if not isinstance(record, expected):
         raise InvalidRequest(name, f"must be of the class jangbu.{expected.__name__}")
     try:
-        return record.to_json()
+        return record._to_request()
     except InvalidRequest as error:
         _, _, reason = str(error).partition(f"{error.field}: ")
         raise InvalidRequest(path + error.field, reason) from None
@@ -303,20 +303,6 @@ def _is_not_admitted(results: Sequence[Created]) -> bool:
     """Returns whether a limit refused every event, directly or through the event's chain."""
     statuses = [result.status for result in results if result.status != Status.LINKED_EVENT_FAILED]
     return bool(statuses) and all(status in AT_LIMIT for status in statuses)
-
-
-def hold(
-    id: int, debit: int, credit: int, amount: int, ledger: int, code: int, timeout: int, details: Body
-) -> Transfer:
-    return Transfer(id, debit, credit, amount, ledger, code, flags=["pending"], timeout=timeout, **details)
-
-
-def post_or_void(flag: str, id: int, pending_id: int, ledger: int, amount: int | None, details: Body) -> Transfer:
-    return Transfer(id, amount=amount, ledger=ledger, flags=[flag], pending_id=pending_id, **details)
-
-
-def refund(id: int, original_id: int, ledger: int, amount: int, details: Body) -> Transfer:
-    return Transfer(id, amount=amount, ledger=ledger, flags=["refund"], original_id=original_id, **details)
 
 
 def close_period(
@@ -425,7 +411,7 @@ def _checked_filters(filters: Mapping[str, Filter]) -> dict[str, Any]:
     for key, value in filters.items():
         if key in ("reference", "side"):
             query[key] = checked_text(key, value)
-        elif key in ("reversed", "control", "open"):
+        elif key in ("reversed", "control", "open", "posted_only"):
             if not isinstance(value, bool):
                 raise InvalidRequest(key, "must be a bool")
             query[key] = str(value).lower()

@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 from . import _calls, _steps
 from ._base import BaseClient
 from ._calls import Call, Filter
-from ._codec import ALL
 from ._records import Account, BalanceAt, Created, Events, StepResult, Transfer
 from ._request import Ticket
 from ._steps import Step
@@ -67,30 +66,6 @@ class Client(BaseClient):
         `Refused` with all results: the others may be in the ledger.
         """
         return self._call(_calls.create_all("transfers", transfers))
-
-    def hold(
-        self, id: int, debit: int, credit: int, amount: int, ledger: int, code: int, timeout: int = 0, **details: Any
-    ) -> Created:
-        """Reserves an amount until it is posted or voided, or for `timeout` seconds unless that is 0.
-
-        details: here and in `post`, `void` and `refund`, further fields of the transfer: `reference`, `memo`,
-        `user_data_128`, `_64`, `_32`.
-        """
-        return self.create_transfer(_calls.hold(id, debit, credit, amount, ledger, code, timeout, details))
-
-    def post(self, id: int, pending_id: int, ledger: int, amount: int = ALL, **details: Any) -> Created:
-        """Moves all or part of the hold `pending_id`, and releases the rest."""
-        transfer = _calls.post_or_void("post_pending_transfer", id, pending_id, ledger, amount, details)
-        return self.create_transfer(transfer)
-
-    def void(self, id: int, pending_id: int, ledger: int, **details: Any) -> Created:
-        """Releases the hold `pending_id`."""
-        transfer = _calls.post_or_void("void_pending_transfer", id, pending_id, ledger, None, details)
-        return self.create_transfer(transfer)
-
-    def refund(self, id: int, original_id: int, ledger: int, amount: int, **details: Any) -> Created:
-        """Pays back a part of a single-phase transfer or of a post. The amount `ALL` pays back all that is left."""
-        return self.create_transfer(_calls.refund(id, original_id, ledger, amount, details))
 
     def chain(self, transfers: Sequence[Transfer]) -> list[Created]:
         """Makes all of the transfers or none: sets the flag `linked` on all but the last."""
@@ -148,8 +123,8 @@ class Client(BaseClient):
         """Yields an account's statement: its transfers, each with `balance_after`.
 
         The filters are `since` and `until` (a `datetime` with a time zone, or nanoseconds since 1970), `reversed`,
-        `side` (`debit` or `credit`), `control` (only freezes, unfreezes, new limits and closed periods), and `open`
-        (only open holds, newest first).
+        `side` (`debit` or `credit`), `control` (only freezes, unfreezes, new limits and closed periods), `open` (only
+        open holds, newest first), and `posted_only` (only transfers that changed the posted balance).
         """
         return self._list(_calls.statement(id, limit, filters, self._read))
 

@@ -13,7 +13,7 @@ from functools import cache
 from typing import Any, Callable, ClassVar, TypeVar
 
 from ._errors import InvalidRequest
-from ._schema import BITS, TEXT_BYTES_MAX, Status
+from ._schema import BITS, DECIMAL_FIELDS, TEXT_BYTES_MAX, Status
 
 R = TypeVar("R", bound="Record")
 Decoders = Mapping[str, Callable[[Any], object]]
@@ -42,6 +42,15 @@ class Record:
     _DECODERS: ClassVar[Decoders]
 
     def to_json(self) -> dict[str, Any]:
+        """Returns the record in the form of the HTTP API, for `json.dumps` or a web framework. `from_json` reverses it.
+
+        Ids, amounts, times and other integers of more than 32 bits are decimal strings, because JavaScript would round
+        them. Fields that are `None` are left out.
+        """
+        values = {name: getattr(self, name) for name in self._DECODERS}
+        return {name: _encode(name, value) for name, value in values.items() if value is not None}
+
+    def _to_request(self) -> dict[str, Any]:
         """Returns the JSON of the record for a request, without the fields that have their default.
 
         Raises `InvalidRequest` for a value that a node would refuse, because the node would refuse the whole batch.
@@ -53,7 +62,7 @@ class Record:
             if value is default or (type(value) is type(default) and value == default):
                 continue
             if name in self._SET_BY_LEDGER:
-                advice = "; to hold money, call `hold`" if name == "pending" else ""
+                advice = "; to hold money, set the flag `pending`" if name == "pending" else ""
                 raise InvalidRequest(name, f"is set by the ledger, not in a request{advice}")
             if name == "flags":
                 if flags := checked_flags(value, self._FLAGS):
@@ -87,9 +96,9 @@ class Record:
 class TransferBase(Record):
     """The hand-written methods of `Transfer`."""
 
-    def to_json(self) -> dict[str, Any]:
+    def _to_request(self) -> dict[str, Any]:
         """Returns the transfer as a request has it. Raises also if its fields don't fit its flags."""
-        body = super().to_json()
+        body = super()._to_request()
         flags = set(body.get("flags", ()))
         if "amount" not in body and not flags & _WITHOUT_AMOUNT:
             advice = "set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)"
@@ -111,6 +120,8 @@ class TransferBase(Record):
 
         if "closed_until" in body and "closing_period" not in flags:
             raise InvalidRequest("closed_until", "needs the flag `closing_period`")
+        if "effective_at" in body:
+            checked_time("effective_at", int(body["effective_at"]))
         return body
 
 
@@ -134,6 +145,17 @@ class StepResultBase(Record):
     def amounts(self) -> dict[str, int]:
         """The amount that the step has paid, held, captured, released or refunded, by the name of each item."""
         return {item.name: item.amount for item in self.items}
+
+
+def _encode(name: str, value: object) -> object:
+    """Converts the value of the field `name` to JSON."""
+    if isinstance(value, Record):
+        return value.to_json()
+    if isinstance(value, Collection) and not isinstance(value, str):
+        return [_encode(name, element) for element in value]
+    if isinstance(value, int) and name in DECIMAL_FIELDS:
+        return str(int(value))  # `str` of an enum may be its name
+    return value
 
 
 @cache

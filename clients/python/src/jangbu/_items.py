@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._codec import ALL, checked_int, checked_text
+from ._conditions import Condition
 from ._errors import InvalidRequest
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:-]{0,63}")
@@ -100,7 +101,7 @@ class Item:
         return body
 
 
-def list_to_json(path: str, elements: object, kind: type[Item | Source | Split]) -> list[dict[str, Any]]:
+def list_to_json(path: str, elements: object, kind: type[Item | Source | Split | Condition]) -> list[dict[str, Any]]:
     """Returns a list as JSON. An error names the field as a node does, such as `items[1].splits[0].code`."""
     # `list` and `tuple` come first, because the check for an abstract class is slow.
     if not isinstance(elements, (list, tuple, Sequence)):

@@ -197,7 +197,8 @@ class Transfer(_codec.TransferBase):
     timeout: int = 0
     #: The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`.
     user_data_128: int = 0
-    #: The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`.
+    #: The client may use these 64 bits freely. 0 means none. It must be 0 with `effective_at`, and with the flag
+    #: `closing_period`.
     user_data_64: int = 0
     #: The client may use these 32 bits freely. 0 means none.
     user_data_32: int = 0
@@ -216,6 +217,10 @@ class Transfer(_codec.TransferBase):
     #: The past time up to which the ledger's books are closed, inclusive. It is required with the flag
     #: `closing_period`, and must be absent without that flag.
     closed_until: int | None = None
+    #: The past time at which the transfer counts in reports. The default is its timestamp. Setting it adds the flag
+    #: `backdated`. It must be absent in a pending transfer, a void and a control transfer. A time before March 1973 is
+    #: refused.
+    effective_at: int | None = None
     #: The transfer's place in its transaction. It is present only if a step booked the transfer.
     leg: Leg | None = None
     #: What became of a pending transfer. It is present only if the transfer is looked up alone.
@@ -249,6 +254,7 @@ class Transfer(_codec.TransferBase):
         "freezing",
         "setting_limit",
         "refund",
+        "backdated",
     )
     _DECODERS: ClassVar[_codec.Decoders] = {
         "id": int,
@@ -269,6 +275,7 @@ class Transfer(_codec.TransferBase):
         "original_id": int,
         "limit": int,
         "closed_until": int,
+        "effective_at": int,
         "leg": Leg.from_json,
         "pending": Hold.from_json,
         "refunded": int,

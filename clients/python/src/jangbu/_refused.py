@@ -65,7 +65,7 @@ class StepRefused(Refused):
             advice = "the id belongs to an open hold, and nothing is paid: capture or void it"
         elif stored and self.next_attempt and cause not in _FINAL_STATES:
             advice = (
-                f"the refusal is stored for attempt {stored.attempt}: "
+                f"the refusal is stored for attempt {stored.attempt}, and may be that of an earlier request: "
                 f"to try again on purpose, keep the id and send the attempt {self.next_attempt}"
             )
         else:

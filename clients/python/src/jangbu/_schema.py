@@ -18,12 +18,40 @@ BITS = {
     "original_id": 128,
     "limit": 128,
     "closed_until": 64,
+    "effective_at": 64,
 }
 
 #: The most bytes of UTF-8 in each text of a request.
 TEXT_BYTES_MAX = {
     "reference": 64,
     "memo": 255,
+}
+
+#: The fields that are decimal strings in JSON, and `int` here.
+DECIMAL_FIELDS = {
+    "account_id",
+    "amount",
+    "at",
+    "balance",
+    "balance_after",
+    "by",
+    "closed_until",
+    "credit_account_id",
+    "credits_pending",
+    "credits_posted",
+    "debit_account_id",
+    "debits_pending",
+    "debits_posted",
+    "effective_at",
+    "expires_at",
+    "id",
+    "limit",
+    "original_id",
+    "pending_id",
+    "refunded",
+    "timestamp",
+    "user_data_128",
+    "user_data_64",
 }
 
 #: These statuses mean that a node didn't admit the event at a limit of the cluster. The id remains usable.
@@ -39,6 +67,7 @@ BURNING = (
     "pending_transfer_not_found",
     "original_not_found",
     "closed_until_must_be_past",
+    "effective_at_in_future",
     "debit_account_already_closed",
     "credit_account_already_closed",
     "debit_account_frozen",
@@ -59,6 +88,7 @@ CONFLICTING = (
     "exists_with_different_amount",
     "exists_with_different_limit",
     "exists_with_different_closed_until",
+    "exists_with_different_effective_at",
     "exists_with_different_user_data_128",
     "exists_with_different_user_data_64",
     "exists_with_different_user_data_32",
@@ -110,6 +140,10 @@ class Reason:
 class Status:
     """The statuses in the results of accounts, transfers and steps."""
 
+    ABOVE_MAX_BALANCE = "above_max_balance"
+    ABOVE_MAX_CREDITS = "above_max_credits"
+    ABOVE_MAX_DEBITS = "above_max_debits"
+    ACCOUNT_CHANGED = "account_changed"
     ACCOUNT_HAS_NO_LIMIT = "account_has_no_limit"
     ACCOUNT_NOT_FOUND = "account_not_found"
     ACCOUNT_NOT_FREEZABLE = "account_not_freezable"
@@ -118,6 +152,7 @@ class Status:
     AMOUNT_MUST_BE_ZERO = "amount_must_be_zero"
     ATTEMPT_ALREADY_REFUSED = "attempt_already_refused"
     BELONGS_TO_TRANSACTION = "belongs_to_transaction"
+    BELOW_MIN_BALANCE = "below_min_balance"
     CLOSED_UNTIL_MUST_ADVANCE = "closed_until_must_advance"
     CLOSED_UNTIL_MUST_BE_PAST = "closed_until_must_be_past"
     CLOSING_TRANSFER_MUST_BE_PENDING = "closing_transfer_must_be_pending"
@@ -150,6 +185,7 @@ class Status:
     EXISTS_WITH_DIFFERENT_CODE = "exists_with_different_code"
     EXISTS_WITH_DIFFERENT_CREDIT_ACCOUNT_ID = "exists_with_different_credit_account_id"
     EXISTS_WITH_DIFFERENT_DEBIT_ACCOUNT_ID = "exists_with_different_debit_account_id"
+    EXISTS_WITH_DIFFERENT_EFFECTIVE_AT = "exists_with_different_effective_at"
     EXISTS_WITH_DIFFERENT_FLAGS = "exists_with_different_flags"
     EXISTS_WITH_DIFFERENT_LEDGER = "exists_with_different_ledger"
     EXISTS_WITH_DIFFERENT_LIMIT = "exists_with_different_limit"

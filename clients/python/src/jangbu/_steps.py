@@ -18,6 +18,7 @@ from typing import Any
 
 from ._calls import BATCHED_MAX, SEND_ALONE, BatchKind, Body, Call
 from ._codec import ALL, checked_int, checked_text, checked_time
+from ._conditions import Condition
 from ._errors import Error, InvalidRequest, NotAllowed
 from ._items import Item, checked_bool, checked_name, list_to_json
 from ._records import BookedStep, StepResult, Transaction
@@ -297,7 +298,7 @@ def _checked_details(details: Body) -> Body:
     """Returns a step's keywords as JSON, without those that are `None`. Raises if one is unknown or invalid."""
     body: dict[str, Any] = {}
     for name, value in details.items():
-        if name not in ("attempt", "include_legs", "effective_at", "reference", "memo"):
+        if name not in ("attempt", "include_legs", "conditions", "effective_at", "reference", "memo"):
             raise InvalidRequest(name, "is not a field of this step")
         if value is None:
             continue
@@ -306,6 +307,9 @@ def _checked_details(details: Body) -> Body:
         elif name == "include_legs":
             if checked_bool(name, value):
                 body[name] = True
+        elif name == "conditions":
+            if conditions := list_to_json(name, value, Condition):
+                body[name] = conditions
         elif name == "effective_at":
             body[name] = checked_time(name, value)
         else:

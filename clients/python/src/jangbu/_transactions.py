@@ -32,6 +32,8 @@ class Transactions:
 
     attempt: the `next_attempt` of a refusal, to have a refused step decided again. The default is 1.
     include_legs: whether the result has its `legs`. By default they are empty, which is faster.
+    conditions: a list of up to eight `Condition`s that must hold, on any step but a void. A repeated step gets its
+        stored result, whatever its conditions are.
     reference, memo: the texts that each leg gets.
     effective_at: the past time at which a payment, a capture or a refund counts in reports, as a `datetime` with a
         time zone, or as nanoseconds since 1970.
@@ -65,6 +67,7 @@ class Transactions:
         """Returns money of a payment or a capture. The refund's id is unique within the transaction.
 
         items: the amount for each item's name. `ALL`, for one amount or for all items, means all that is left.
+            An item with the amount 0 is skipped, but a refund that would move nothing is refused.
         """
         return self._submit(_steps.alone(_steps.refund(self.ledger, transaction_id, refund_id, items, details)))
 
