@@ -69,6 +69,7 @@ func (t NewTransfer) checkNumbers() error {
 		t.OriginalID.check("original_id"),
 		t.UserData128.check("user_data_128"),
 		checkSign("closed_until", t.ClosedUntil < 0),
+		checkSign("effective_at", t.EffectiveAt < 0),
 	)
 }
 

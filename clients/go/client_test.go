@@ -201,7 +201,8 @@ func expectInvalid(t *testing.T, err error, field string) {
 
 func TestForgottenAmountsAndUnitsAreRefused(t *testing.T) {
 	client, _ := NewClient(Config{Nodes: []string{"127.0.0.1:1"}})
-	_, err := client.Post(t.Context(), NewTransfer{ID: IDOf(2), PendingID: IDOf(1)})
+	post := NewTransfer{ID: IDOf(2), Flags: []TransferFlag{FlagPostPendingTransfer}, PendingID: IDOf(1)}
+	_, err := client.CreateTransfer(t.Context(), post)
 	expectInvalid(t, err, "amount")
 	_, err = client.Chain(t.Context(), NewTransfer{ID: IDOf(1), Amount: Units(0)}, NewTransfer{ID: IDOf(2)})
 	expectInvalid(t, err, "transfers[1].amount")
@@ -223,13 +224,14 @@ func TestNegativeNumbersInATransferAreRefusedByName(t *testing.T) {
 		"pending_id":        {ID: id, Amount: one, PendingID: negativeID},
 		"original_id":       {ID: id, Amount: one, Flags: []TransferFlag{FlagRefund}, OriginalID: negativeID},
 		"user_data_128":     {ID: id, Amount: one, UserData128: negativeID},
+		"effective_at":      {ID: id, Amount: one, EffectiveAt: -1},
 	} {
 		_, err := client.CreateTransfer(t.Context(), transfer)
 		expectInvalid(t, err, field)
 		_, err = client.Chain(t.Context(), NewTransfer{ID: IDOf(2), Amount: one}, transfer)
 		expectInvalid(t, err, "transfers[1]."+field)
 	}
-	_, err := client.Hold(t.Context(), NewTransfer{ID: id, Amount: one, Timeout: int64(time.Minute)})
+	_, err := client.CreateTransfer(t.Context(), NewTransfer{ID: id, Amount: one, Timeout: int64(time.Minute)})
 	expectInvalid(t, err, "timeout")
 }
 
@@ -251,6 +253,22 @@ func TestNegativeNumbersInAStepAreRefusedByName(t *testing.T) {
 	expectInvalid(t, err, "items[0].amount")
 }
 
+func TestAMalformedOrMisplacedConditionIsRefusedByName(t *testing.T) {
+	client, _ := NewClient(Config{Nodes: []string{"127.0.0.1:1"}})
+	valid := WithConditions(MinBalance(IDOf(1), BalanceOf(-5)))
+	for field, condition := range map[string]Condition{
+		"account_id":  Unchanged(Account{}),
+		"max_debits":  MaxDebits(IDOf(1), Amount{}),
+		"max_credits": MaxCredits(IDOf(1), Units(-1)),
+	} {
+		// The index shows that the second option doesn't replace the first.
+		_, err := client.Transactions(700).CaptureAll(t.Context(), "a", valid, WithConditions(condition))
+		expectInvalid(t, err, "conditions[1]."+field)
+	}
+	_, err := client.Together(t.Context(), []PreparedStep{Steps(700).CaptureAll("a")}, valid)
+	expectInvalid(t, err, "options")
+}
+
 func TestANegativeIDInAReadIsRefusedByName(t *testing.T) {
 	client, _ := NewClient(Config{Nodes: []string{"127.0.0.1:1"}})
 	_, err := client.GetAccount(t.Context(), IDOf(-1))
@@ -268,6 +286,9 @@ func TestAnAmountKeepsItsSign(t *testing.T) {
 		got, ok := amount.Int64()
 		if !ok || got != want || amount.String() != number.String() || amount.Compare(Units(0)) != number.Sign() {
 			t.Errorf("%d has become %v", want, amount)
+		}
+		if balance := BalanceOf(want); balance.String() != number.String() {
+			t.Errorf("%d has become the balance %v", want, balance)
 		}
 	}
 	if _, ok := All.Int64(); ok {

@@ -140,7 +140,8 @@ func (e *Error) stepAdvice() string {
 	if e.NextAttempt == 0 || e.Step.Refusal == nil || slices.Contains(final, e.Status) {
 		return "no further attempt can succeed"
 	}
-	const advice = "the refusal is stored for attempt %d: to try again on purpose, keep the id and send the attempt %d"
+	const advice = "the refusal is stored for attempt %d, and may be that of an earlier request: " +
+		"to try again on purpose, keep the id and send the attempt %d"
 	return fmt.Sprintf(advice, e.Step.Refusal.Attempt, e.NextAttempt)
 }
 

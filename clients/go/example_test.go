@@ -120,14 +120,33 @@ func ExampleWithAttempt() {
 	// Output: posted
 }
 
-func ExampleClient_Post() {
+func ExampleWithConditions() {
+	wallet, shop := openAccount(), openAccount()
+	orders := client.Transactions(700)
+	items := []jangbu.Item{{Amount: jangbu.Units(300), Code: 1, Sources: []jangbu.Source{{AccountID: wallet}}, To: shop}}
+	spendingCap := jangbu.WithConditions(jangbu.MaxDebits(wallet, jangbu.Units(500)))
+
+	fmt.Println(must(orders.Pay(ctx, "first-"+wallet.String(), items, spendingCap)).State)
+	_, err := orders.Pay(ctx, "second-"+wallet.String(), items, spendingCap)
+	fmt.Println(errors.Is(err, jangbu.StatusAboveMaxDebits))
+	// Output:
+	// posted
+	// true
+}
+
+func ExampleClient_CreateTransfer_holdPostAndRefund() {
 	payer, payee := openAccount(), openAccount()
-	hold := must(client.Hold(ctx, transfer(payer, payee, 2000)))
+	hold := transfer(payer, payee, 2000)
+	hold.Flags = []jangbu.TransferFlag{jangbu.FlagPending}
+	must(client.CreateTransfer(ctx, hold))
+
 	post := jangbu.NewTransfer{ID: jangbu.NewID(), PendingID: hold.ID, Amount: jangbu.All, Ledger: 700}
-	fmt.Println("posted:", must(client.Post(ctx, post)).Amount)
+	post.Flags = []jangbu.TransferFlag{jangbu.FlagPostPendingTransfer}
+	fmt.Println("posted:", must(client.CreateTransfer(ctx, post)).Amount)
 
 	refund := jangbu.NewTransfer{ID: jangbu.NewID(), OriginalID: post.ID, Amount: jangbu.Units(300), Ledger: 700}
-	must(client.Refund(ctx, refund))
+	refund.Flags = []jangbu.TransferFlag{jangbu.FlagRefund}
+	must(client.CreateTransfer(ctx, refund))
 	fmt.Println("refunded:", must(client.GetTransfer(ctx, post.ID)).Refunded)
 	// Output:
 	// posted: 2000

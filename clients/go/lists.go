@@ -29,6 +29,8 @@ type Filter struct {
 	Control bool
 	// Open selects open holds, which are listed newest first. Only a statement takes it.
 	Open bool
+	// PostedOnly selects the transfers that changed the posted balance. Only a statement takes it.
+	PostedOnly bool
 	// Reversed lists the newest record first.
 	Reversed bool
 	// Limit is the most records of the whole list.
@@ -155,6 +157,7 @@ func (l listing) firstPage(read Consistency) (string, error) {
 		parameter("side", l.filter.Side) +
 		parameter("control", l.filter.Control) +
 		parameter("open", l.filter.Open) +
+		parameter("posted_only", l.filter.PostedOnly) +
 		parameter("reversed", l.filter.Reversed) +
 		parameter("limit", min(l.filter.Limit, pageMax))
 	return fmt.Sprintf("%s?%sread=%s", l.path, query, read), nil

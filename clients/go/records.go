@@ -140,7 +140,8 @@ type NewTransfer struct {
 	Timeout int64 `json:"timeout,omitzero"`
 	// The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`.
 	UserData128 ID `json:"user_data_128,omitzero"`
-	// The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`.
+	// The client may use these 64 bits freely. 0 means none. It must be 0 with `effective_at`, and with the flag
+	// `closing_period`.
 	UserData64 uint64 `json:"user_data_64,omitzero,string"`
 	// The client may use these 32 bits freely. 0 means none.
 	UserData32 uint32 `json:"user_data_32,omitzero"`
@@ -159,6 +160,10 @@ type NewTransfer struct {
 	// The past time up to which the ledger's books are closed, inclusive. It is required with the flag
 	// `closing_period`, and must be absent without that flag.
 	ClosedUntil Timestamp `json:"closed_until,omitzero"`
+	// The past time at which the transfer counts in reports. The default is its timestamp. Setting it adds the flag
+	// `backdated`. It must be absent in a pending transfer, a void and a control transfer. A time before March 1973 is
+	// refused.
+	EffectiveAt Timestamp `json:"effective_at,omitzero"`
 }
 
 // Transfer is a transfer of money from the debit account to the credit account.
@@ -185,7 +190,8 @@ type Transfer struct {
 	Timeout int64 `json:"timeout,omitzero"`
 	// The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`.
 	UserData128 ID `json:"user_data_128,omitzero"`
-	// The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`.
+	// The client may use these 64 bits freely. 0 means none. It must be 0 with `effective_at`, and with the flag
+	// `closing_period`.
 	UserData64 uint64 `json:"user_data_64,omitzero,string"`
 	// The client may use these 32 bits freely. 0 means none.
 	UserData32 uint32 `json:"user_data_32,omitzero"`
@@ -204,6 +210,10 @@ type Transfer struct {
 	// The past time up to which the ledger's books are closed, inclusive. It is required with the flag
 	// `closing_period`, and must be absent without that flag.
 	ClosedUntil Timestamp `json:"closed_until,omitzero"`
+	// The past time at which the transfer counts in reports. The default is its timestamp. Setting it adds the flag
+	// `backdated`. It must be absent in a pending transfer, a void and a control transfer. A time before March 1973 is
+	// refused.
+	EffectiveAt Timestamp `json:"effective_at,omitzero"`
 	// The transfer's place in its transaction. It is present only if a step booked the transfer.
 	Leg *Leg `json:"leg,omitzero"`
 	// What became of a pending transfer. It is present only if the transfer is looked up alone.

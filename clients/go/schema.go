@@ -62,6 +62,7 @@ const (
 	FlagFreezing            TransferFlag = "freezing"
 	FlagSettingLimit        TransferFlag = "setting_limit"
 	FlagRefund              TransferFlag = "refund"
+	FlagBackdated           TransferFlag = "backdated"
 )
 
 // TransactionState is a value of the field State, as in [StepResult].
@@ -118,6 +119,10 @@ const (
 type Status string
 
 const (
+	StatusAboveMaxBalance                                 Status = "above_max_balance"
+	StatusAboveMaxCredits                                 Status = "above_max_credits"
+	StatusAboveMaxDebits                                  Status = "above_max_debits"
+	StatusAccountChanged                                  Status = "account_changed"
 	StatusAccountHasNoLimit                               Status = "account_has_no_limit"
 	StatusAccountNotFound                                 Status = "account_not_found"
 	StatusAccountNotFreezable                             Status = "account_not_freezable"
@@ -126,6 +131,7 @@ const (
 	StatusAmountMustBeZero                                Status = "amount_must_be_zero"
 	StatusAttemptAlreadyRefused                           Status = "attempt_already_refused"
 	StatusBelongsToTransaction                            Status = "belongs_to_transaction"
+	StatusBelowMinBalance                                 Status = "below_min_balance"
 	StatusClosedUntilMustAdvance                          Status = "closed_until_must_advance"
 	StatusClosedUntilMustBePast                           Status = "closed_until_must_be_past"
 	StatusClosingTransferMustBePending                    Status = "closing_transfer_must_be_pending"
@@ -158,6 +164,7 @@ const (
 	StatusExistsWithDifferentCode                         Status = "exists_with_different_code"
 	StatusExistsWithDifferentCreditAccountID              Status = "exists_with_different_credit_account_id"
 	StatusExistsWithDifferentDebitAccountID               Status = "exists_with_different_debit_account_id"
+	StatusExistsWithDifferentEffectiveAt                  Status = "exists_with_different_effective_at"
 	StatusExistsWithDifferentFlags                        Status = "exists_with_different_flags"
 	StatusExistsWithDifferentLedger                       Status = "exists_with_different_ledger"
 	StatusExistsWithDifferentLimit                        Status = "exists_with_different_limit"
@@ -246,6 +253,7 @@ var burning = []Status{
 	StatusPendingTransferNotFound,
 	StatusOriginalNotFound,
 	StatusClosedUntilMustBePast,
+	StatusEffectiveAtInFuture,
 	StatusDebitAccountAlreadyClosed,
 	StatusCreditAccountAlreadyClosed,
 	StatusDebitAccountFrozen,
@@ -266,6 +274,7 @@ var conflicting = []Status{
 	StatusExistsWithDifferentAmount,
 	StatusExistsWithDifferentLimit,
 	StatusExistsWithDifferentClosedUntil,
+	StatusExistsWithDifferentEffectiveAt,
 	StatusExistsWithDifferentUserData128,
 	StatusExistsWithDifferentUserData64,
 	StatusExistsWithDifferentUserData32,

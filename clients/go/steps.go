@@ -167,15 +167,16 @@ func transactionPath(ledger uint32, id string) string {
 }
 
 type stepBody struct {
-	Items       []sentItem `json:"items,omitzero"`
-	All         bool       `json:"all,omitzero"`
-	Hold        *holdTerms `json:"hold,omitzero"`
-	Attempt     *uint16    `json:"attempt,omitzero"`
-	EffectiveAt string     `json:"effective_at,omitzero"`
-	Reference   string     `json:"reference,omitzero"`
-	Memo        string     `json:"memo,omitzero"`
-	IncludeLegs bool       `json:"include_legs,omitzero"`
-	Linked      bool       `json:"linked,omitzero"`
+	Items       []sentItem      `json:"items,omitzero"`
+	All         bool            `json:"all,omitzero"`
+	Hold        *holdTerms      `json:"hold,omitzero"`
+	Conditions  []sentCondition `json:"conditions,omitzero"`
+	Attempt     *uint16         `json:"attempt,omitzero"`
+	EffectiveAt string          `json:"effective_at,omitzero"`
+	Reference   string          `json:"reference,omitzero"`
+	Memo        string          `json:"memo,omitzero"`
+	IncludeLegs bool            `json:"include_legs,omitzero"`
+	Linked      bool            `json:"linked,omitzero"`
 }
 
 type holdTerms struct {
@@ -204,6 +205,11 @@ func (b *stepBody) check() error {
 	for index, item := range b.Items {
 		if err := item.Item.check(); err != nil {
 			return inElement("items", index, err)
+		}
+	}
+	for index, condition := range b.Conditions {
+		if err := condition.check(); err != nil {
+			return inElement("conditions", index, err)
 		}
 	}
 	return checkTexts(b.Reference, b.Memo)

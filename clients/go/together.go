@@ -141,7 +141,7 @@ func linkGroup(steps []PreparedStep, options []StepOption) ([]PreparedStep, erro
 		return nil, invalid("steps", "has %d elements; 1 to %d are allowed", len(steps), stepsMax)
 	}
 	shared := withOptions(stepBody{}, options)
-	if shared.Reference != "" || shared.Memo != "" || shared.EffectiveAt != "" {
+	if shared.Reference != "" || shared.Memo != "" || shared.EffectiveAt != "" || len(shared.Conditions) > 0 {
 		return nil, invalid("options", "may only be WithAttempt and IncludeLegs: pass the other options to each step")
 	}
 

@@ -116,6 +116,7 @@ func (t Transactions) Void(ctx context.Context, id string, options ...StepOption
 }
 
 // Refund returns an amount, or [All], of each named item. The refund's id is unique within the transaction.
+// An item with the amount 0 is skipped, but a refund that would move nothing is refused.
 func (t Transactions) Refund(
 	ctx context.Context, id, refundID string, amounts map[string]Amount, options ...StepOption,
 ) (StepResult, error) {

@@ -81,6 +81,9 @@ type Balance struct {
 	isNegative bool
 }
 
+// BalanceOf returns a balance in the ledger's smallest unit. [Balance.UnmarshalText] makes larger balances.
+func BalanceOf(units int64) Balance { return Balance{units: magnitude(units), isNegative: units < 0} }
+
 // Int64 returns the balance, and whether it fits into 64 bits.
 func (b Balance) Int64() (units int64, ok bool) {
 	value := b.BigInt()

@@ -80,26 +80,6 @@ func (c *Client) Chain(ctx context.Context, transfers ...NewTransfer) ([]Created
 	return c.CreateTransfers(ctx, linked...)
 }
 
-// Hold reserves the transfer's Amount until it is posted or voided, or until its Timeout has passed.
-func (c *Client) Hold(ctx context.Context, transfer NewTransfer) (Created, error) {
-	return c.CreateTransfer(ctx, transfer.with(FlagPending))
-}
-
-// Post moves the Amount, which may be [All], of the hold PendingID. It releases the rest of that hold.
-func (c *Client) Post(ctx context.Context, transfer NewTransfer) (Created, error) {
-	return c.CreateTransfer(ctx, transfer.with(FlagPostPendingTransfer))
-}
-
-// Void releases the hold PendingID.
-func (c *Client) Void(ctx context.Context, transfer NewTransfer) (Created, error) {
-	return c.CreateTransfer(ctx, transfer.with(FlagVoidPendingTransfer))
-}
-
-// Refund pays back the Amount, which may be [All], of the transfer OriginalID.
-func (c *Client) Refund(ctx context.Context, transfer NewTransfer) (Created, error) {
-	return c.CreateTransfer(ctx, transfer.with(FlagRefund))
-}
-
 // ClosePeriod closes the books of the transfer's Ledger up to the past time ClosedUntil. The transfer names two
 // accounts of that ledger, and moves nothing. It needs the role account-admin.
 func (c *Client) ClosePeriod(ctx context.Context, transfer NewTransfer) (Created, error) {

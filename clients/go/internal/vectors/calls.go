@@ -42,8 +42,9 @@ type call struct {
 	Cursor       jangbu.Cursor
 	Filter       struct {
 		jangbu.Filter
-		Reference requiredText
-		After     jangbu.Timestamp
+		Reference  requiredText
+		After      jangbu.Timestamp
+		PostedOnly bool `json:"posted_only"`
 	}
 
 	TransactionID string `json:"transaction_id"`
@@ -51,6 +52,7 @@ type call struct {
 	Body          struct {
 		Items           []jangbu.Item
 		All             bool
+		Conditions      []condition
 		Hold            struct{ Timeout int }
 		Attempt         *uint16
 		IncludeLegs     bool             `json:"include_legs"`
@@ -71,6 +73,30 @@ type call struct {
 	Threads        bool
 	FirstID        jangbu.ID `json:"first_id"`
 	Accounts       []jangbu.ID
+}
+
+type condition struct {
+	AccountID  jangbu.ID       `json:"account_id"`
+	MinBalance *jangbu.Balance `json:"min_balance"`
+	MaxBalance *jangbu.Balance `json:"max_balance"`
+	MaxDebits  jangbu.Amount   `json:"max_debits"`
+	MaxCredits jangbu.Amount   `json:"max_credits"`
+	Unchanged  jangbu.Account
+}
+
+func (c condition) build() jangbu.Condition {
+	switch {
+	case c.MinBalance != nil:
+		return jangbu.MinBalance(c.AccountID, *c.MinBalance)
+	case c.MaxBalance != nil:
+		return jangbu.MaxBalance(c.AccountID, *c.MaxBalance)
+	case c.MaxDebits.IsSet():
+		return jangbu.MaxDebits(c.AccountID, c.MaxDebits)
+	case c.MaxCredits.IsSet():
+		return jangbu.MaxCredits(c.AccountID, c.MaxCredits)
+	}
+	c.Unchanged.ID = c.AccountID
+	return jangbu.Unchanged(c.Unchanged)
 }
 
 type accountOrID struct{ jangbu.NewAccount }
@@ -170,6 +196,7 @@ func (c *call) read(ctx context.Context, client *jangbu.Client) (any, error) {
 		return rows(client.TransfersByReference(ctx, reference, filter), 0, row)
 	case "account_transfers":
 		filter.Limit = c.Limit
+		filter.PostedOnly = c.Filter.PostedOnly
 		filter.Until = instant(c.Until)
 		row := func(t jangbu.Transfer) []any { return []any{t.ID, t.BalanceAfter} }
 		return rows(client.AccountTransfers(ctx, c.ID, filter), 0, row)
@@ -251,6 +278,7 @@ func (c *call) options() []jangbu.StepOption {
 		jangbu.WithReference(c.Body.Reference),
 		jangbu.WithMemo(c.Body.Memo),
 		jangbu.WithEffectiveAt(c.Body.EffectiveAt),
+		jangbu.WithConditions(mapped(c.Body.Conditions, condition.build)...),
 	}
 	if c.Body.IncludeLegs {
 		options = append(options, jangbu.IncludeLegs())
