@@ -39,6 +39,16 @@ TYPES = {
     Kind.CURSOR: "String",
 }
 
+#: The method that every record has.
+TO_JSON = """\
+/**
+ * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+ * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+ */
+public Map<String, Object> toJson() {
+    return Records.toJson(this);
+}"""
+
 
 def files(api: Api) -> dict[str, str]:
     classes = {"Schema": schema_class(api)}
@@ -77,6 +87,8 @@ def schema_class(api: Api) -> list[str]:
     for limits in api.limits:
         entries = [f'Map.entry("{name}", {value})' for name, value in limits.values.items()]
         lines += constant(limits.description, f"Map<String, Integer> {limits.name} = Map.ofEntries", entries)
+    times = quoted(api.field_names(Kind.TIMESTAMP))
+    lines += constant("The fields that are nanoseconds since 1970.", "List<String> TIMESTAMP_FIELDS = List.of", times)
     for group in api.status_groups:
         lines += constant(group.description, f"List<String> {group.name} = List.of", quoted(group.values))
     return [*lines, f"{INDENT}private Schema() {{}}", "}"]
@@ -100,7 +112,7 @@ def constants_class(names: Names) -> list[str]:
 
 def record_class(api: Api, record: Record) -> list[str]:
     """Returns a record, and inside it its nested records, its hand-written members and its builder."""
-    body = []
+    body = ["", *indented(TO_JSON.splitlines())]
     for inner in api.records:
         if OUTER.get(inner.name) == record.name:
             body += ["", *indented(record_class(api, inner))]
@@ -114,9 +126,6 @@ def record_class(api: Api, record: Record) -> list[str]:
 
     components = [f"{java_type(field.type)} {camel_case(field.name)}" for field in record.fields]
     lines = record_comment(record) + argument_list(f"public record {record.name}(", components, ") {")
-    if not body:
-        lines[-1] += "}"
-        return lines
     return [*lines, *body, "}"]
 
 
@@ -145,12 +154,15 @@ def builder(record: Record) -> list[str]:
 
 
 def setters(field: Field, indent: str) -> list[str]:
-    """Returns a builder's method for a field. An amount has a second method, which takes a `long`."""
+    """Returns a builder's setter. A second setter takes an amount as a `long`, or a time as an `Instant`."""
     name = camel_case(field.name)
     lines = javadoc(field.description, indent)
     lines += method(f"public Builder {name}({java_type(field.type)} {name})", f'set("{field.name}", {name})', indent)
     if field.is_amount:
         lines += ["", *method(f"public Builder {name}(long {name})", f"{name}(BigInteger.valueOf({name}))", indent)]
+    if field.type.kind is Kind.TIMESTAMP:
+        nanoseconds = f'Records.nanoseconds("{field.name}", {name})'
+        lines += ["", *method(f"public Builder {name}(Instant {name})", f"{name}({nanoseconds})", indent)]
     return lines
 
 

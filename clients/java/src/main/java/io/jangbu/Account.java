@@ -2,7 +2,9 @@
 package io.jangbu;
 
 import java.math.BigInteger;
+import java.time.Instant;
 import java.util.List;
+import java.util.Map;
 
 /**
  * An account, with the sums of its transfers. An absent field is {@code null}, 0 or an empty list.
@@ -48,6 +50,14 @@ public record Account(
         BigInteger limit,
         String author,
         long timestamp) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
 
     public static Builder builder(BigInteger id) {
         return new Builder().set("id", id);
@@ -100,6 +110,10 @@ public record Account(
          */
         public Builder timestamp(long timestamp) {
             return set("timestamp", timestamp);
+        }
+
+        public Builder timestamp(Instant timestamp) {
+            return timestamp(Records.nanoseconds("timestamp", timestamp));
         }
 
         public Account build() {

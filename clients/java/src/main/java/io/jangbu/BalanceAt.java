@@ -2,6 +2,7 @@
 package io.jangbu;
 
 import java.math.BigInteger;
+import java.util.Map;
 
 /**
  * An account's posted sums as of a time.
@@ -17,4 +18,13 @@ public record BalanceAt(
         long at,
         BigInteger debitsPosted,
         BigInteger creditsPosted,
-        BigInteger balance) {}
+        BigInteger balance) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
+}

@@ -2,6 +2,7 @@
 package io.jangbu;
 
 import java.util.List;
+import java.util.Map;
 
 /**
  * A step that was booked. An absent field is {@code null}, 0 or an empty list.
@@ -14,4 +15,13 @@ import java.util.List;
 public record BookedStep(
         String step,
         String refundId,
-        List<Transfer> legs) {}
+        List<Transfer> legs) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
+}

@@ -347,8 +347,8 @@ public final class Client implements AutoCloseable {
      *
      * <p>The filters are {@code since}, {@code until}
      * (an {@link Instant}, or nanoseconds since 1970), {@code limit}, {@code reversed}, {@code side} ({@code debit} or
-     * {@code credit}), {@code control} (only freezes, unfreezes, new limits and closed periods), and {@code open}
-     * (only open holds, newest first).
+     * {@code credit}), {@code control} (only freezes, unfreezes, new limits and closed periods), {@code open} (only
+     * open holds, newest first), and {@code posted_only} (only transfers that changed the posted balance).
      */
     public Stream<Transfer> accountTransfers(BigInteger id, Map<String, ?> filter) {
         return stream(batcher.reads.accountTransfers(id, filter), filter);

@@ -2,6 +2,7 @@
 package io.jangbu;
 
 import java.math.BigInteger;
+import java.util.Map;
 
 /**
  * The result of one account or transfer. An absent field is {@code null}, 0 or an empty list.
@@ -18,6 +19,14 @@ public record Created(
         String status,
         long timestamp,
         BigInteger amount) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
 
     // These members are copied from clients/java/members/Created.java.in.
 

@@ -2,6 +2,7 @@
 package io.jangbu;
 
 import java.util.List;
+import java.util.Map;
 
 /**
  * A page of change events.
@@ -14,6 +15,14 @@ public record Events(
         List<ChangeEvent> events,
         String cursor,
         boolean hasMore) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
 
     /**
      * A change of balances, with both accounts as it left them. An absent field is {@code null}, 0 or an empty list.
@@ -38,5 +47,14 @@ public record Events(
             Account debitAccount,
             Account creditAccount,
             boolean continues,
-            String author) {}
+            String author) {
+
+        /**
+         * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+         * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+         */
+        public Map<String, Object> toJson() {
+            return Records.toJson(this);
+        }
+    }
 }

@@ -2,6 +2,7 @@
 package io.jangbu;
 
 import java.math.BigInteger;
+import java.util.Map;
 
 /**
  * What a step paid, held, captured, released or refunded for one item.
@@ -11,4 +12,13 @@ import java.math.BigInteger;
  */
 public record ItemAmount(
         String name,
-        BigInteger amount) {}
+        BigInteger amount) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
+}

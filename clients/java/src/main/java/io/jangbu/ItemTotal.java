@@ -2,6 +2,7 @@
 package io.jangbu;
 
 import java.math.BigInteger;
+import java.util.Map;
 
 /**
  * An item's amount, and the sum of all its refunds.
@@ -13,4 +14,13 @@ import java.math.BigInteger;
 public record ItemTotal(
         String name,
         BigInteger amount,
-        BigInteger refunded) {}
+        BigInteger refunded) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
+}

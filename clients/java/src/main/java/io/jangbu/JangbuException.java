@@ -252,7 +252,7 @@ public abstract sealed class JangbuException extends RuntimeException implements
             if (stored == null || stored.nextAttempt() == 0 || FINAL_STATES.contains(cause)) {
                 return "no further attempt can succeed";
             }
-            return "the refusal is stored for attempt " + stored.attempt()
+            return "the refusal is stored for attempt " + stored.attempt() + ", and may be that of an earlier request"
                     + ": to try again on purpose, keep the id and send the attempt " + stored.nextAttempt();
         }
     }

@@ -1,6 +1,8 @@
 // Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
 package io.jangbu;
 
+import java.util.Map;
+
 /**
  * The place of a transfer in its transaction. An absent field is {@code null}, 0 or an empty list.
  *
@@ -25,4 +27,13 @@ public record Leg(
         int index,
         int count,
         long effectiveAt,
-        String fingerprint) {}
+        String fingerprint) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
+}

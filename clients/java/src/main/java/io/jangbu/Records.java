@@ -50,11 +50,39 @@ final class Records {
 
     private Records() {}
 
+    /** Returns a record in the form of the HTTP API. Null and a time of 0 mean that a field is absent. */
+    static Map<String, Object> toJson(Record record) {
+        Shape shape = SHAPES.get(record.getClass());
+        Map<String, Object> fields = new LinkedHashMap<>();
+        for (int index = 0; index < shape.components.length; index++) {
+            String name = shape.names.get(index);
+            Object value = read(shape.components[index], record);
+            if (Schema.TIMESTAMP_FIELDS.contains(name)) {
+                if (!value.equals(0L)) {
+                    fields.put(name, value.toString());
+                }
+            } else if (value != null) {
+                fields.put(name, valueToJson(value));
+            }
+        }
+        return fields;
+    }
+
+    private static Object valueToJson(Object value) {
+        if (value instanceof Record record) {
+            return toJson(record);
+        }
+        if (value instanceof List<?> list) {
+            return list.stream().map(Records::valueToJson).toList();
+        }
+        return value instanceof BigInteger ? value.toString() : value;
+    }
+
     /**
      * Returns the fields of an account or a transfer for a request, without those that aren't set. Throws for a value
      * that a node would refuse, because the node would refuse the whole batch.
      */
-    static Map<String, Object> toJson(Record record) {
+    static Map<String, Object> toRequest(Record record) {
         Shape shape = SHAPES.get(record.getClass());
         Map<String, Object> fields = new LinkedHashMap<>();
         for (int index = 0; index < shape.components.length; index++) {
@@ -77,13 +105,13 @@ final class Records {
             } else if (Schema.SET_BY_LEDGER.get(record.getClass()).contains(name)) {
                 throw new InvalidRequest(name, "is set by the ledger, not in a request");
             }
-            fields.put(name, fieldToJson(record, name, value));
+            fields.put(name, fieldToRequest(record, name, value));
         }
         return fields;
     }
 
     /** Checks the value of a field, and returns it for JSON, where a field of more than 32 bits is a string. */
-    private static Object fieldToJson(Record record, String name, Object value) {
+    private static Object fieldToRequest(Record record, String name, Object value) {
         if (value instanceof String) {
             checkText(name, value);
         } else if (value instanceof List<?> flags) {

@@ -47,7 +47,8 @@ final class Schema {
                     "unfreezing",
                     "freezing",
                     "setting_limit",
-                    "refund")));
+                    "refund",
+                    "backdated")));
 
     /** The width of each integer in a request. Those above 32 bits are strings in JSON. */
     static final Map<String, Integer> BITS = Map.ofEntries(
@@ -65,12 +66,21 @@ final class Schema {
             Map.entry("timeout", 32),
             Map.entry("original_id", 128),
             Map.entry("limit", 128),
-            Map.entry("closed_until", 64));
+            Map.entry("closed_until", 64),
+            Map.entry("effective_at", 64));
 
     /** The most bytes of UTF-8 in each text of a request. */
     static final Map<String, Integer> TEXT_BYTES_MAX = Map.ofEntries(
             Map.entry("reference", 64),
             Map.entry("memo", 255));
+
+    /** The fields that are nanoseconds since 1970. */
+    static final List<String> TIMESTAMP_FIELDS = List.of(
+            "at",
+            "closed_until",
+            "effective_at",
+            "expires_at",
+            "timestamp");
 
     /** These statuses mean that a node didn't admit the event at a limit of the cluster. The id remains usable. */
     static final List<String> AT_LIMIT = List.of(
@@ -84,6 +94,7 @@ final class Schema {
             "pending_transfer_not_found",
             "original_not_found",
             "closed_until_must_be_past",
+            "effective_at_in_future",
             "debit_account_already_closed",
             "credit_account_already_closed",
             "debit_account_frozen",
@@ -103,6 +114,7 @@ final class Schema {
             "exists_with_different_amount",
             "exists_with_different_limit",
             "exists_with_different_closed_until",
+            "exists_with_different_effective_at",
             "exists_with_different_user_data_128",
             "exists_with_different_user_data_64",
             "exists_with_different_user_data_32",

@@ -3,6 +3,10 @@ package io.jangbu;
 
 /** The statuses in the results of accounts, transfers and steps. */
 final class Status {
+    static final String ABOVE_MAX_BALANCE = "above_max_balance";
+    static final String ABOVE_MAX_CREDITS = "above_max_credits";
+    static final String ABOVE_MAX_DEBITS = "above_max_debits";
+    static final String ACCOUNT_CHANGED = "account_changed";
     static final String ACCOUNT_HAS_NO_LIMIT = "account_has_no_limit";
     static final String ACCOUNT_NOT_FOUND = "account_not_found";
     static final String ACCOUNT_NOT_FREEZABLE = "account_not_freezable";
@@ -11,6 +15,7 @@ final class Status {
     static final String AMOUNT_MUST_BE_ZERO = "amount_must_be_zero";
     static final String ATTEMPT_ALREADY_REFUSED = "attempt_already_refused";
     static final String BELONGS_TO_TRANSACTION = "belongs_to_transaction";
+    static final String BELOW_MIN_BALANCE = "below_min_balance";
     static final String CLOSED_UNTIL_MUST_ADVANCE = "closed_until_must_advance";
     static final String CLOSED_UNTIL_MUST_BE_PAST = "closed_until_must_be_past";
     static final String CLOSING_TRANSFER_MUST_BE_PENDING = "closing_transfer_must_be_pending";
@@ -43,6 +48,7 @@ final class Status {
     static final String EXISTS_WITH_DIFFERENT_CODE = "exists_with_different_code";
     static final String EXISTS_WITH_DIFFERENT_CREDIT_ACCOUNT_ID = "exists_with_different_credit_account_id";
     static final String EXISTS_WITH_DIFFERENT_DEBIT_ACCOUNT_ID = "exists_with_different_debit_account_id";
+    static final String EXISTS_WITH_DIFFERENT_EFFECTIVE_AT = "exists_with_different_effective_at";
     static final String EXISTS_WITH_DIFFERENT_FLAGS = "exists_with_different_flags";
     static final String EXISTS_WITH_DIFFERENT_LEDGER = "exists_with_different_ledger";
     static final String EXISTS_WITH_DIFFERENT_LIMIT = "exists_with_different_limit";

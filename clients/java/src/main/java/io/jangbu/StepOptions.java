@@ -2,7 +2,10 @@ package io.jangbu;
 
 import io.jangbu.JangbuException.InvalidRequest;
 import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 
 /**
@@ -23,6 +26,20 @@ public final class StepOptions {
     /** Requests the step's legs in its result, which costs a read on the node. A repeated step may differ in it. */
     public StepOptions includeLegs() {
         return set("include_legs", true);
+    }
+
+    /**
+     * Sets the conditions that must hold for a payment, a hold, a capture or a refund. A void can't have conditions.
+     * A repeated step gets its stored result, whatever its conditions are.
+     *
+     * <p>{@code with} adds these conditions to those of earlier calls of {@code with}. A step may have eight in all.
+     */
+    public StepOptions conditions(List<Condition> conditions) {
+        return set("conditions", Records.listToJson("conditions", conditions, Condition::toJson));
+    }
+
+    public StepOptions conditions(Condition... conditions) {
+        return conditions(Arrays.asList(conditions));
     }
 
     /** Sets the past time at which a payment, a capture or a refund counts in reports. */
@@ -51,8 +68,15 @@ public final class StepOptions {
         }
     }
 
+    /** Adds the options to a step's fields. Conditions are appended, because replacing them would lift a limit. */
     void addTo(Map<String, Object> details) {
+        Object earlierConditions = details.get("conditions");
         details.putAll(fields);
+        if (earlierConditions instanceof List<?> earlier && fields.get("conditions") instanceof List<?> own) {
+            List<Object> conditions = new ArrayList<>(earlier);
+            conditions.addAll(own);
+            details.put("conditions", conditions);
+        }
     }
 
     private StepOptions set(String name, Object value) {

@@ -2,6 +2,7 @@
 package io.jangbu;
 
 import java.math.BigInteger;
+import java.util.Map;
 
 /**
  * The stored refusal of an attempt. No attempt up to this one will ever be booked. An absent field is {@code null},
@@ -22,4 +23,13 @@ public record StepRefusal(
         int nextAttempt,
         String item,
         BigInteger accountId,
-        int stepIndex) {}
+        int stepIndex) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
+}

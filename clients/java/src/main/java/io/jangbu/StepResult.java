@@ -36,6 +36,14 @@ public record StepResult(
         List<Transfer> legs,
         StepRefusal refusal) {
 
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
+
     // These members are copied from clients/java/members/StepResult.java.in.
 
     /** Returns the amount that the step has paid, held, captured, released or refunded, by the name of each item. */

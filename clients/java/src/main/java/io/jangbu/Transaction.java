@@ -2,6 +2,7 @@
 package io.jangbu;
 
 import java.util.List;
+import java.util.Map;
 
 /**
  * A transaction's state and sums, with its steps.
@@ -17,4 +18,13 @@ public record Transaction(
         String transactionId,
         String state,
         List<ItemTotal> items,
-        List<BookedStep> steps) {}
+        List<BookedStep> steps) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
+}

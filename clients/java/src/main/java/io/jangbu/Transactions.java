@@ -56,7 +56,8 @@ public final class Transactions {
 
     /**
      * Returns money of a payment or a capture. The refund's id is unique within the transaction. Each item has only a
-     * name and an amount. A retry must list the items in the same order.
+     * name and an amount. A retry must list the items in the same order. An item with the amount 0 is skipped, but a
+     * refund that would move nothing is refused.
      */
     public StepResult refund(String transactionId, String refundId, List<Item> items) {
         return client.call(StepOperations.alone(steps.refund(transactionId, refundId, items)));

@@ -6,6 +6,7 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Map;
 
 /**
  * A transfer of money from the debit account to the credit account. An absent field is {@code null}, 0 or an empty
@@ -27,8 +28,8 @@ import java.util.List;
  * @param timeout The seconds until a pending transfer expires. 0 means never.
  * @param userData128 The client may use these 128 bits freely. 0 means none. It must be 0 with the flag {@code
  *     setting_limit}.
- * @param userData64 The client may use these 64 bits freely. 0 means none. It must be 0 with the flag {@code
- *     closing_period}.
+ * @param userData64 The client may use these 64 bits freely. 0 means none. It must be 0 with {@code effective_at},
+ *     and with the flag {@code closing_period}.
  * @param userData32 The client may use these 32 bits freely. 0 means none.
  * @param reference The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is
  *     indexed, and needn't be unique. A post, void or refund doesn't inherit it.
@@ -41,6 +42,9 @@ import java.util.List;
  *     setting_limit}, and must be absent without that flag.
  * @param closedUntil The past time up to which the ledger's books are closed, inclusive. It is required with the
  *     flag {@code closing_period}, and must be absent without that flag.
+ * @param effectiveAt The past time at which the transfer counts in reports. The default is its timestamp. Setting
+ *     it adds the flag {@code backdated}. It must be absent in a pending transfer, a void and a control transfer. A
+ *     time before March 1973 is refused.
  * @param leg The transfer's place in its transaction. It is present only if a step booked the transfer.
  * @param pending What became of a pending transfer. It is present only if the transfer is looked up alone.
  * @param refunded The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up
@@ -67,11 +71,20 @@ public record Transfer(
         BigInteger originalId,
         BigInteger limit,
         long closedUntil,
+        long effectiveAt,
         Leg leg,
         Hold pending,
         BigInteger refunded,
         List<Transfer> refunds,
         BigInteger balanceAfter) {
+
+    /**
+     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     */
+    public Map<String, Object> toJson() {
+        return Records.toJson(this);
+    }
 
     /**
      * What became of a pending transfer. An absent field is {@code null}, 0 or an empty list.
@@ -87,7 +100,16 @@ public record Transfer(
             String state,
             BigInteger by,
             BigInteger amount,
-            long expiresAt) {}
+            long expiresAt) {
+
+        /**
+         * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
+         * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+         */
+        public Map<String, Object> toJson() {
+            return Records.toJson(this);
+        }
+    }
 
     // These members are copied from clients/java/members/Transfer.java.in.
 
@@ -134,7 +156,7 @@ public record Transfer(
     public static Builder closePeriod(
             BigInteger id, Instant closedUntil, BigInteger account, BigInteger against, long ledger, int code) {
         return builder(id).debitAccountId(account).creditAccountId(against).ledger(ledger).code(code)
-                .closedUntil(Records.nanoseconds("closed_until", closedUntil)).flags("closing_period");
+                .closedUntil(closedUntil).flags("closing_period");
     }
 
     /** Returns a chain, of which all transfers succeed or none. Sets {@code linked} on all but the last. */
@@ -220,7 +242,10 @@ public record Transfer(
             return set("user_data_128", userData128);
         }
 
-        /** The client may use these 64 bits freely. 0 means none. It must be 0 with the flag {@code closing_period}. */
+        /**
+         * The client may use these 64 bits freely. 0 means none. It must be 0 with {@code effective_at}, and with the
+         * flag {@code closing_period}.
+         */
         public Builder userData64(BigInteger userData64) {
             return set("user_data_64", userData64);
         }
@@ -251,6 +276,10 @@ public record Transfer(
             return set("timestamp", timestamp);
         }
 
+        public Builder timestamp(Instant timestamp) {
+            return timestamp(Records.nanoseconds("timestamp", timestamp));
+        }
+
         /**
          * The single-phase transfer or the post that a refund pays back. It must be 0 without the flag {@code refund}.
          */
@@ -276,6 +305,23 @@ public record Transfer(
          */
         public Builder closedUntil(long closedUntil) {
             return set("closed_until", closedUntil);
+        }
+
+        public Builder closedUntil(Instant closedUntil) {
+            return closedUntil(Records.nanoseconds("closed_until", closedUntil));
+        }
+
+        /**
+         * The past time at which the transfer counts in reports. The default is its timestamp. Setting it adds the flag
+         * {@code backdated}. It must be absent in a pending transfer, a void and a control transfer. A time before
+         * March 1973 is refused.
+         */
+        public Builder effectiveAt(long effectiveAt) {
+            return set("effective_at", effectiveAt);
+        }
+
+        public Builder effectiveAt(Instant effectiveAt) {
+            return effectiveAt(Records.nanoseconds("effective_at", effectiveAt));
         }
 
         public Transfer build() {

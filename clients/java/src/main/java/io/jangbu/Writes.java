@@ -17,11 +17,11 @@ final class Writes {
     private Writes() {}
 
     static Operation<Created, Created> createAccount(Account account) {
-        return new Operation<>(put("accounts", account.id(), Records.toJson(account)), Writes::only, null);
+        return new Operation<>(put("accounts", account.id(), Records.toRequest(account)), Writes::only, null);
     }
 
     static Operation<Created, Created> createTransfer(Transfer transfer) {
-        Map<String, Object> fields = Records.toJson(transfer);
+        Map<String, Object> fields = Records.toRequest(transfer);
         if (!isAmountKnown(transfer) || !isBatchable(List.of(transfer))) {
             return new Operation<>(put("transfers", transfer.id(), fields), Writes::only, null, isUrgent(transfer));
         }
@@ -107,7 +107,7 @@ final class Writes {
     /** Checks the records, and returns them as the elements of a JSON array, without the brackets. */
     private static String elements(String name, List<? extends Record> records) {
         Records.checkCount(name, records);
-        return records.stream().map(Records::toJson).map(Json::write).collect(Collectors.joining(","));
+        return records.stream().map(Records::toRequest).map(Json::write).collect(Collectors.joining(","));
     }
 
     /** Returns the request that creates one record. Removes the id from {@code fields}, because the path has it. */

@@ -13,6 +13,7 @@ import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -336,6 +337,48 @@ final class ClientTest {
         List<Transfer> chain = Transfer.chain(hold.flags("balancing_debit").build(), payment(1).build());
         assert chain.get(0).equals(hold.flags("linked").build()) && chain.get(0).has("pending");
         assert chain.get(1).flags().isEmpty();
+    }
+
+    public void aRecordTurnsIntoTheJsonOfTheHttpApi() {
+        Object json = Json.parse("""
+                {"id": "2174683928563056537359618948456919184", "amount": "0", "ledger": 700, "code": 1,
+                 "flags": ["pending"], "timeout": 60, "timestamp": "1769871600000000001", "balance_after": "-5",
+                 "pending": {"state": "posted", "by": "8"},
+                 "refunds": [{"id": "9", "ledger": 700, "code": 1, "flags": [], "timeout": 0, "user_data_32": 7,
+                              "refunds": []}],
+                 "user_data_32": 0}""");
+        String written = Json.write(Records.fromJson(Transfer.class, json).toJson());
+        assert Json.parse(written).equals(json) : written;
+    }
+
+    public void aTransferTakesItsEffectiveTimeAsAnInstant() {
+        Transfer transfer = payment(1).effectiveAt(Instant.parse("2026-01-31T15:00:00Z")).build();
+        assert Records.toRequest(transfer).get("effective_at").equals("1769871600000000000");
+    }
+
+    public void laterOptionsKeepTheEarlierConditions() {
+        StepOptions minimum = new StepOptions().conditions(Condition.minBalance(BigInteger.ONE, -5));
+        StepOptions cap = new StepOptions().conditions(Condition.maxDebits(BigInteger.TWO, 9));
+        Step step = new Steps(700).with(minimum).with(cap).with(new StepOptions().memo("m")).captureAll("a");
+        assert step.body.get("conditions").equals(List.of(
+                Map.of("account_id", "1", "min_balance", "-5"), Map.of("account_id", "2", "max_debits", "9")));
+    }
+
+    public void aMalformedOrMisplacedConditionIsRefusedByName() throws Exception {
+        BigInteger one = BigInteger.ONE;
+        Map<String, Condition> conditions = Map.of(
+                "account_id", Condition.maxCredits(null, 5),
+                "min_balance", Condition.minBalance(one, one.shiftLeft(128).negate()),
+                "max_debits", Condition.maxDebits(one, -1),
+                "unchanged.debits_pending", Condition.unchanged(Account.builder(one).build()));
+        for (String field : conditions.keySet()) {
+            Runnable setCondition = () -> new StepOptions().conditions(conditions.get(field));
+            Throwable error = error(CompletableFuture.runAsync(setCondition));
+            assert error.getMessage().contains("conditions[0]." + field) : error;
+        }
+        StepOptions options = new StepOptions().conditions(Condition.maxDebits(one, 5));
+        Throwable error = error(client.async().together(List.of(new Steps(700).captureAll("a")), options));
+        assert error.getMessage().contains("conditions: belongs to each step") : error;
     }
 
     public void aRefusalHasItsStatusAndItsAdviceOnce() {

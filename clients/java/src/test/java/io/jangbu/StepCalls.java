@@ -1,5 +1,6 @@
 package io.jangbu;
 
+import java.math.BigInteger;
 import java.time.Instant;
 import java.util.Arrays;
 import java.util.LinkedHashMap;
@@ -140,6 +141,7 @@ record StepCalls(Map<String, Object> call) {
             switch (name) {
                 case "attempt" -> options.attempt(((Number) value).intValue());
                 case "include_legs" -> options.includeLegs();
+                case "conditions" -> options.conditions(((List<?>) value).stream().map(StepCalls::condition).toList());
                 case "effective_at" -> options.effectiveAt(Instant.EPOCH.plusNanos(Long.parseLong((String) value)));
                 case "reference" -> options.reference((String) value);
                 case "memo" -> options.memo((String) value);
@@ -147,6 +149,24 @@ record StepCalls(Map<String, Object> call) {
             }
         });
         return options;
+    }
+
+    private static Condition condition(Object json) {
+        Map<String, Object> fields = new LinkedHashMap<>((Map<String, Object>) json);
+        BigInteger accountId = new BigInteger((String) fields.remove("account_id"));
+        String name = fields.keySet().iterator().next();
+        if (name.equals("unchanged")) {
+            Account balances = Records.fromJson(Account.class, fields.get(name));
+            return Condition.unchanged(Records.with(balances, "id", accountId));
+        }
+        BigInteger bound = new BigInteger((String) fields.get(name));
+        return switch (name) {
+            case "min_balance" -> Condition.minBalance(accountId, bound);
+            case "max_balance" -> Condition.maxBalance(accountId, bound);
+            case "max_debits" -> Condition.maxDebits(accountId, bound);
+            case "max_credits" -> Condition.maxCredits(accountId, bound);
+            default -> throw new AssertionError(name);
+        };
     }
 
     private long timeout() {
