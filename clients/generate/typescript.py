@@ -18,9 +18,6 @@ TYPES = {
     Kind.CURSOR: "string",
 }
 
-#: The records that have another name in this library, where `Hold` is the argument of `Client.hold`.
-RENAMED = {"Hold": "Pending"}
-
 #: The declarations that are more exact than the document: an account lacks its limit only in a change event.
 EXACT_DECLARATIONS = {
     "Account.limit": "limit: bigint",
@@ -58,11 +55,10 @@ def schema_module(api: Api) -> list[str]:
             lines += collection("flags: [", quoted(record.flags), "],", INDENT)
             lines.append("};")
 
-    fields = [field for record in api.records for field in record.fields]
-    wide = {field.name for field in fields if field.type.kind in (Kind.WIDE_INTEGER, Kind.TIMESTAMP)}
-    times = {field.name for field in fields if field.type.kind is Kind.TIMESTAMP}
-    lines += array("BIGINT_FIELDS", "The fields that are decimal strings in JSON, and bigint here.", sorted(wide))
-    lines += array("TIMESTAMP_FIELDS", "The fields that are nanoseconds since 1970.", sorted(times))
+    wide = api.field_names(Kind.WIDE_INTEGER, Kind.TIMESTAMP)
+    times = api.field_names(Kind.TIMESTAMP)
+    lines += array("BIGINT_FIELDS", "The fields that are decimal strings in JSON, and bigint here.", wide)
+    lines += array("TIMESTAMP_FIELDS", "The fields that are nanoseconds since 1970.", times)
 
     for limits in api.limits:
         entries = [f'["{name}", {value}]' for name, value in limits.values.items()]
@@ -97,7 +93,7 @@ def request_interface(record: Record) -> list[str]:
 
 def response_interface(record: Record) -> list[str]:
     lines = doc_comment(record.description)
-    lines.append(f"export interface {RENAMED.get(record.name, record.name)} {{")
+    lines.append(f"export interface {record.name} {{")
     for field in record.fields:
         mark = "" if field.is_always_returned else "?"
         declaration = f"{camel_case(field.name)}{mark}: {response_type(record, field)}"
@@ -121,7 +117,7 @@ def response_type(record: Record, field: Field) -> str:
         return "readonly " + array_type([f"{record.name}Flag", *quoted(set_by_ledger)])
 
     if field.type.kind is Kind.RECORD:
-        alternatives = [RENAMED.get(field.type.record, field.type.record)]
+        alternatives = [field.type.record]
     elif field.type.choices:
         alternatives = quoted(field.type.choices)
     else:

@@ -6,12 +6,11 @@ import { Absent, Cluster } from "./cluster.ts";
 import { InvalidRequest, Refused } from "./errors.ts";
 import { IdGenerator } from "./ids.ts";
 import type {
-  AccountFilter, AttemptOptions, CallOptions, Closing, EventsOptions, Hold, Post, QueryFilter, Refund, Settings,
-  StepResult, Void,
+  AccountFilter, AttemptOptions, CallOptions, Closing, EventsOptions, QueryFilter, Settings, StepResult,
 } from "./options.ts";
 import { BATCHED_EVENTS_MAX, BATCH_EVENTS_MAX, Queue } from "./queue.ts";
 import {
-  ALL, CLOSING, type EventJson, REFUND, checkedTransfer, refuseUnknown, toDecimal, toJson, toQuery, toTime,
+  ALL, CLOSING, type EventJson, checkedTransfer, refuseUnknown, toDecimal, toJson, toQuery, toTime,
 } from "./records.ts";
 import { type BatchKind, type NewCall, type Request, SEND_ALONE, type Share } from "./request.ts";
 import { ACCOUNT, AT_LIMIT, Status } from "./schema.ts";
@@ -154,32 +153,6 @@ export class Client {
    */
   async createTransfers(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]> {
     return this.#createAll("transfers", transfersOf(transfers), options);
-  }
-
-  /** Reserves an amount until it is posted or voided, or expires. */
-  async hold(transfer: Hold, options?: CallOptions): Promise<Created> {
-    return this.#createTransfer(withFlag(toJson(transfer), "pending"), options);
-  }
-
-  /** Transfers what a hold has reserved, or a part of it. */
-  async post(transfer: Post, options?: CallOptions): Promise<Created> {
-    const event = toJson(transfer);
-    // `amount: undefined` is a mistake more often than a wish to take everything.
-    event.amount = toDecimal("amount", "amount" in transfer ? transfer.amount : ALL);
-    return this.#createTransfer(withFlag(event, "post_pending_transfer"), options);
-  }
-
-  /** Releases what a hold has reserved. */
-  async void(transfer: Void, options?: CallOptions): Promise<Created> {
-    return this.#createTransfer(withFlag(toJson(transfer), "void_pending_transfer"), options);
-  }
-
-  /** Pays back a transfer, or a part of it. All its refunds together never exceed its amount. */
-  async refund(refund: Refund, options?: CallOptions): Promise<Created> {
-    const event = toJson(refund, REFUND);
-    if (!event.original_id) throw new InvalidRequest("original_id", "is missing");
-    if (!event.amount) throw new InvalidRequest("amount", "is missing; to refund all that is left, pass ALL");
-    return this.#createTransfer(withFlag(event, "refund"), options);
   }
 
   /** Closes a ledger's books: no later step can be effective in the closed period. Needs the role `account-admin`. */

@@ -151,7 +151,7 @@ function stepAdvice({ step, booked, refusal: stored }: StepResult, cause: string
     return "the id belongs to an open hold, and nothing is paid: capture or void it";
   }
   if (!stored?.nextAttempt || FINAL_STATES.includes(cause)) return "no further attempt can succeed";
-  return `the refusal is stored for attempt ${stored.attempt}: `
+  return `the refusal is stored for attempt ${stored.attempt}, and may be that of an earlier request: `
     + `to try again on purpose, keep the id and send the attempt ${stored.nextAttempt}`;
 }
 

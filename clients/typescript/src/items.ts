@@ -1,9 +1,10 @@
-// The JSON of the items that a step sends, with their sources and splits.
+// The JSON of the items that a step sends, with their sources and splits, and of its conditions.
 //
 // Only the type and the range of each value are checked here. A node checks whether the values fit together.
 
 import { InvalidRequest } from "./errors.ts";
 import { ALL, toDecimal, toFields } from "./records.ts";
+import { isObject } from "./stringify.ts";
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._:-]{0,63}$/;
 
@@ -37,6 +38,14 @@ const ITEM: Table = {
   to: toDecimal,
   splits: (path, splits) => toList(path, splits, SPLIT),
 };
+const CONDITION: Table = {
+  account_id: toDecimal,
+  min_balance: toSignedDecimal,
+  max_balance: toSignedDecimal,
+  max_debits: toDecimal,
+  max_credits: toDecimal,
+  unchanged: toBalances,
+};
 
 /** Returns the JSON of a list of items. An error names the field as a node does, such as `items[1].splits[0].code`. */
 export function toItems(items: unknown): ItemJson[] {
@@ -44,6 +53,11 @@ export function toItems(items: unknown): ItemJson[] {
   const index = list.findIndex((item) => item.amount === undefined);
   if (index >= 0) throw new InvalidRequest(`items[${index}].amount`, "is missing");
   return list;
+}
+
+/** Returns the JSON of a list of conditions. */
+export function toConditions(conditions: unknown): object[] {
+  return toList("conditions", conditions, CONDITION);
 }
 
 /** Returns the id of a transaction or a refund, or the name of an item. It needs no escaping in a URL. */
@@ -69,6 +83,22 @@ function toElement(path: string, element: unknown, table: Table): object {
     if (!Object.hasOwn(table, name)) throw new InvalidRequest(`${path}.${name}`, "is not a field of this request");
     return table[name](`${path}.${name}`, value);
   });
+}
+
+function toSignedDecimal(path: string, value: unknown): string {
+  if (typeof value === "bigint" && value >= -ALL && value <= ALL) return value.toString();
+  throw new InvalidRequest(path, `must be a bigint from -(2^128 - 1) to 2^128 - 1, and is ${String(value)}`);
+}
+
+/** Returns the four sums of an account, without its other fields. */
+function toBalances(path: string, account: unknown): object {
+  if (!isObject(account)) throw new InvalidRequest(path, "must be an account, as getAccount returns it");
+  return {
+    debits_pending: toDecimal(`${path}.debits_pending`, account.debitsPending),
+    debits_posted: toDecimal(`${path}.debits_posted`, account.debitsPosted),
+    credits_pending: toDecimal(`${path}.credits_pending`, account.creditsPending),
+    credits_posted: toDecimal(`${path}.credits_posted`, account.creditsPosted),
+  };
 }
 
 function toCode(path: string, value: unknown): number {

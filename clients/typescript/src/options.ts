@@ -1,44 +1,13 @@
 // The types of the client's settings and of the calls' arguments. Those of the records are generated, in types.ts.
 
-import type { NewTransfer, StepResult as StepResultFields } from "./types.ts";
+import type { Account, NewTransfer, StepResult as StepResultFields } from "./types.ts";
 
-/** What holds, posts, voids, refunds and closings take of a transfer, beside their own fields. */
-export type Details = Omit<
-  NewTransfer,
-  "debitAccountId" | "creditAccountId" | "amount" | "pendingId" | "originalId" | "limit" | "timeout" | "timestamp"
-  | "closedUntil"
->;
+/** The fields of a transfer that `Client.closePeriod` doesn't take, or declares itself. */
+type NotInClosing =
+  | "debitAccountId" | "creditAccountId" | "amount" | "pendingId" | "originalId" | "limit" | "timeout" | "timestamp"
+  | "closedUntil" | "effectiveAt";
 
-export interface Hold extends Details {
-  debitAccountId: bigint;
-  creditAccountId: bigint;
-  amount: bigint;
-  ledger: number;
-  code: number;
-  /** The seconds until the hold expires. By default it never does. */
-  timeout?: number;
-}
-
-export interface Void extends Details {
-  /** The id of the hold. */
-  pendingId: bigint;
-  ledger: number;
-}
-
-export interface Post extends Void {
-  /** The amount to post, `ALL` if left out; `undefined` is refused. The rest of the hold is released. */
-  amount?: bigint;
-}
-
-export interface Refund extends Details {
-  /** The id of a single-phase transfer, or of a post. */
-  originalId: bigint;
-  ledger: number;
-  /** The amount to pay back. `ALL` means all that isn't refunded yet. */
-  amount: bigint;
-}
-
-export interface Closing extends Details {
+export interface Closing extends Omit<NewTransfer, NotInClosing> {
   /** The past time up to which the books are closed, inclusive. A bigint is nanoseconds since 1970. */
   closedUntil: Date | bigint;
   /** `account` and `against` are any two accounts of the ledger, whose statements show the transfer. */
@@ -88,6 +57,24 @@ export interface Split {
   rest?: boolean;
 }
 
+/**
+ * A requirement on one account of the step's ledger. A condition has `accountId` and exactly one other field. The four
+ * bounds are inclusive, are in the ledger's smallest unit, and are checked after the step's last leg.
+ */
+export interface Condition {
+  accountId: bigint;
+  /** The minimum of the posted credits minus the posted and pending debits. It may be negative. */
+  minBalance?: bigint;
+  /** The maximum of the posted and pending credits minus the posted debits. It may be negative. */
+  maxBalance?: bigint;
+  /** The maximum of the posted and pending debits, since the account was created. */
+  maxDebits?: bigint;
+  /** The maximum of the posted and pending credits, since the account was created. */
+  maxCredits?: bigint;
+  /** The account as `getAccount` has returned it. It must still have these four sums before the step's first leg. */
+  unchanged?: Pick<Account, "debitsPending" | "debitsPosted" | "creditsPending" | "creditsPosted">;
+}
+
 export interface AttemptOptions extends CallOptions {
   /** The attempt is 1 if left out. A refusal's `nextAttempt` has a refused step or group decided again. */
   attempt?: number;
@@ -101,12 +88,17 @@ export interface StepDetails {
   memo?: string;
 }
 
-export interface PostingDetails extends StepDetails {
+export interface ConditionalDetails extends StepDetails {
+  /** Up to eight conditions that must hold. A repeated step gets its stored result, whatever its conditions are. */
+  conditions?: readonly Condition[];
+}
+
+export interface PostingDetails extends ConditionalDetails {
   /** The past time at which the step counts in reports. A bigint is nanoseconds since 1970. */
   effectiveAt?: Date | bigint;
 }
 
-export interface HoldDetails extends StepDetails {
+export interface HoldDetails extends ConditionalDetails {
   /** The seconds until the hold expires. By default it never does. */
   timeout?: number;
 }
@@ -220,9 +212,11 @@ export interface AccountFilter {
   control?: boolean;
   /** Selects only open holds, which are listed newest first. */
   open?: boolean;
+  /** Selects only the transfers that changed the posted balance. */
+  postedOnly?: boolean;
 }
 
-export interface QueryFilter extends Omit<AccountFilter, "side" | "control" | "open"> {
+export interface QueryFilter extends Omit<AccountFilter, "side" | "control" | "open" | "postedOnly"> {
   /** Selects the records with exactly this reference, which is indexed. */
   reference?: string;
   ledger?: number;

@@ -34,10 +34,6 @@ const LATEST_MS = Date.UTC(9999, 0, 1);
 // The unit that a present-day time since 1970 probably has, by its number of digits. Nanoseconds have 19 digits.
 const WRONG_UNITS: Partial<Record<number, string>> = { 10: "seconds", 13: "milliseconds", 16: "microseconds" };
 
-const NOT_IN_REFUND = ["pending_id", "timeout", "timestamp", "limit", "closed_until"];
-/** The fields and the flags that `Client.refund` takes. */
-export const REFUND = { ...TRANSFER, fields: TRANSFER.fields.filter((name) => !NOT_IN_REFUND.includes(name)) };
-
 const NOT_IN_CLOSING = ["debit_account_id", "credit_account_id"];
 /** The fields and the flags that `Client.closePeriod` takes, beside `account` and `against`. */
 export const CLOSING = { ...TRANSFER, fields: TRANSFER.fields.filter((name) => !NOT_IN_CLOSING.includes(name)) };
@@ -76,7 +72,7 @@ function cached(convert: (name: string) => string): (name: string) => string {
 export function toJson(record: unknown, known = TRANSFER): EventJson {
   const fields = toFields(record, (name, value) => {
     if (!known.fields.includes(name)) {
-      const advice = name === "pending" ? '; to hold money, call hold, or pass flags: ["pending"]' : "";
+      const advice = name === "pending" ? '; to hold money, pass flags: ["pending"]' : "";
       throw new InvalidRequest(name, `is not a field of this request${advice}`);
     }
     if (WIDE.has(name)) return toDecimal(name, value);

@@ -47,6 +47,7 @@ export const TRANSFER = {
     "original_id",
     "limit",
     "closed_until",
+    "effective_at",
   ],
   flags: [
     "linked",
@@ -63,6 +64,7 @@ export const TRANSFER = {
     "freezing",
     "setting_limit",
     "refund",
+    "backdated",
   ],
 };
 
@@ -119,6 +121,7 @@ export const BITS = new Map([
   ["original_id", 128],
   ["limit", 128],
   ["closed_until", 64],
+  ["effective_at", 64],
 ]);
 
 /** The most bytes of UTF-8 in each text of a request. */
@@ -140,6 +143,7 @@ export const BURNING = [
   "pending_transfer_not_found",
   "original_not_found",
   "closed_until_must_be_past",
+  "effective_at_in_future",
   "debit_account_already_closed",
   "credit_account_already_closed",
   "debit_account_frozen",
@@ -160,6 +164,7 @@ export const CONFLICTING = [
   "exists_with_different_amount",
   "exists_with_different_limit",
   "exists_with_different_closed_until",
+  "exists_with_different_effective_at",
   "exists_with_different_user_data_128",
   "exists_with_different_user_data_64",
   "exists_with_different_user_data_32",
@@ -208,6 +213,10 @@ export const Reason = {
 
 /** The statuses in the results of accounts, transfers and steps. */
 export const Status = {
+  ABOVE_MAX_BALANCE: "above_max_balance",
+  ABOVE_MAX_CREDITS: "above_max_credits",
+  ABOVE_MAX_DEBITS: "above_max_debits",
+  ACCOUNT_CHANGED: "account_changed",
   ACCOUNT_HAS_NO_LIMIT: "account_has_no_limit",
   ACCOUNT_NOT_FOUND: "account_not_found",
   ACCOUNT_NOT_FREEZABLE: "account_not_freezable",
@@ -216,6 +225,7 @@ export const Status = {
   AMOUNT_MUST_BE_ZERO: "amount_must_be_zero",
   ATTEMPT_ALREADY_REFUSED: "attempt_already_refused",
   BELONGS_TO_TRANSACTION: "belongs_to_transaction",
+  BELOW_MIN_BALANCE: "below_min_balance",
   CLOSED_UNTIL_MUST_ADVANCE: "closed_until_must_advance",
   CLOSED_UNTIL_MUST_BE_PAST: "closed_until_must_be_past",
   CLOSING_TRANSFER_MUST_BE_PENDING: "closing_transfer_must_be_pending",
@@ -248,6 +258,7 @@ export const Status = {
   EXISTS_WITH_DIFFERENT_CODE: "exists_with_different_code",
   EXISTS_WITH_DIFFERENT_CREDIT_ACCOUNT_ID: "exists_with_different_credit_account_id",
   EXISTS_WITH_DIFFERENT_DEBIT_ACCOUNT_ID: "exists_with_different_debit_account_id",
+  EXISTS_WITH_DIFFERENT_EFFECTIVE_AT: "exists_with_different_effective_at",
   EXISTS_WITH_DIFFERENT_FLAGS: "exists_with_different_flags",
   EXISTS_WITH_DIFFERENT_LEDGER: "exists_with_different_ledger",
   EXISTS_WITH_DIFFERENT_LIMIT: "exists_with_different_limit",

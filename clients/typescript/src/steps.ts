@@ -3,7 +3,7 @@
 // Not here: the requests and their outcomes (transactions.ts).
 
 import { InvalidRequest } from "./errors.ts";
-import { type ItemJson, toItems, toName, toWhole } from "./items.ts";
+import { type ItemJson, toConditions, toItems, toName, toWhole } from "./items.ts";
 import type { HoldDetails, Item, PostingDetails, StepDetails, StepResult } from "./options.ts";
 import { ALL, refuseUnknown, toText, toTime } from "./records.ts";
 import { isObject } from "./stringify.ts";
@@ -23,6 +23,7 @@ interface StepBody {
   items?: ItemJson[];
   all?: boolean;
   hold?: { timeout?: number };
+  conditions?: object[];
   effective_at?: string;
   reference?: string;
   memo?: string;
@@ -36,7 +37,7 @@ export class Step {
   readonly body: StepBody;
 
   constructor(key: StepKey, route: string, fields: StepBody, details: PostingDetails = {}) {
-    const { effectiveAt, reference, memo, ...unknown } = checkedOptions(details);
+    const { conditions, effectiveAt, reference, memo, ...unknown } = checkedOptions(details);
     for (const name of ["attempt", "includeLegs"]) {
       if (name in unknown) throw new InvalidRequest(name, "belongs to the whole group: pass it to `together`");
     }
@@ -44,6 +45,7 @@ export class Step {
     this.key = key;
     this.route = route;
     this.body = { ...fields };
+    if (conditions !== undefined) this.body.conditions = toConditions(conditions);
     if (effectiveAt !== undefined) this.body.effective_at = toTime("effective_at", effectiveAt);
     if (reference !== undefined) this.body.reference = toText("reference", reference);
     if (memo !== undefined) this.body.memo = toText("memo", memo);

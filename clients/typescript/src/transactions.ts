@@ -96,7 +96,8 @@ export class Transactions {
 
   /**
    * Returns money of a payment or a capture. The refund's id is unique within the transaction. `amounts` has the amount
-   * for each item's name. `ALL`, for one amount or for all items, means all that is left.
+   * for each item's name. `ALL`, for one amount or for all items, means all that is left. An item with the amount 0 is
+   * skipped, but a refund that would move nothing is refused.
    */
   async refund(
     transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL, options?: PostingOptions,

@@ -99,7 +99,7 @@ export interface BalanceAt {
 }
 
 /** What became of a pending transfer. */
-export interface Pending {
+export interface Hold {
   /** The state is `open`, `posted`, `voided` or `expired`. */
   state: "open" | "posted" | "voided" | "expired";
   /** The id of the post or the void. It is absent if more than 4,096 transfers of the account lie in between. */
@@ -147,7 +147,8 @@ export type TransferFlag =
   | "unfreezing"
   | "freezing"
   | "setting_limit"
-  | "refund";
+  | "refund"
+  | "backdated";
 
 /** The fields that a request may set in a new `Transfer`. */
 export interface NewTransfer {
@@ -177,7 +178,10 @@ export interface NewTransfer {
   timeout?: number;
   /** The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`. */
   userData128?: bigint;
-  /** The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`. */
+  /**
+   * The client may use these 64 bits freely. 0 means none. It must be 0 with `effective_at`, and with the flag
+   * `closing_period`.
+   */
   userData64?: bigint;
   /** The client may use these 32 bits freely. 0 means none. */
   userData32?: number;
@@ -202,6 +206,12 @@ export interface NewTransfer {
    * and must be absent without that flag.
    */
   closedUntil?: Date | bigint;
+  /**
+   * The past time at which the transfer counts in reports. The default is its timestamp. Setting it adds the flag
+   * `backdated`. It must be absent in a pending transfer, a void and a control transfer. A time before March 1973 is
+   * refused.
+   */
+  effectiveAt?: Date | bigint;
 }
 
 /** A transfer of money from the debit account to the credit account. */
@@ -232,7 +242,10 @@ export interface Transfer {
   timeout: number;
   /** The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`. */
   userData128: bigint;
-  /** The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`. */
+  /**
+   * The client may use these 64 bits freely. 0 means none. It must be 0 with `effective_at`, and with the flag
+   * `closing_period`.
+   */
   userData64: bigint;
   /** The client may use these 32 bits freely. 0 means none. */
   userData32: number;
@@ -257,10 +270,16 @@ export interface Transfer {
    * and must be absent without that flag.
    */
   closedUntil?: bigint;
+  /**
+   * The past time at which the transfer counts in reports. The default is its timestamp. Setting it adds the flag
+   * `backdated`. It must be absent in a pending transfer, a void and a control transfer. A time before March 1973 is
+   * refused.
+   */
+  effectiveAt?: bigint;
   /** The transfer's place in its transaction. It is present only if a step booked the transfer. */
   leg?: Leg;
   /** What became of a pending transfer. It is present only if the transfer is looked up alone. */
-  pending?: Pending;
+  pending?: Hold;
   /** The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up alone. */
   refunded?: bigint;
   /** The newest 100 refunds, newest first. They come together with `refunded`. */

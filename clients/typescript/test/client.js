@@ -9,7 +9,7 @@ import { json } from "node:stream/consumers";
 import { test } from "node:test";
 
 import { refusal } from "#internal/errors";
-import { ALL, AlreadyBooked, Client, OutcomeUnknown, Refused, StepRefused } from "jangbu";
+import { ALL, AlreadyBooked, Client, OutcomeUnknown, Refused, StepRefused, Steps } from "jangbu";
 import { Queue } from "#internal/queue";
 import { toJson } from "#internal/records";
 
@@ -145,26 +145,13 @@ test("a waiting call is sent as it was when it was made", async (t) => {
   assert.deepEqual(body.flags, ["pending"]);
 });
 
-test("hold, post, void, refund and chain set their flags", async (t) => {
+test("chain links all transfers but the last", async (t) => {
   const { client, next } = await start(t);
-  const sent = async (call) => {
-    const { body, create } = await next();
-    create();
-    await call;
-    return body;
-  };
-  const [id, ledger] = [8n, 700];
-  assert.deepEqual((await sent(client.hold(payment(id)))).flags, ["pending"]);
-  assert.deepEqual(await sent(client.post({ id, pendingId: 7n, ledger })),
-    { pending_id: "7", ledger, amount: `${ALL}`, flags: ["post_pending_transfer"] });
-  assert.deepEqual(await sent(client.void({ id, pendingId: 7n, ledger })),
-    { pending_id: "7", ledger, flags: ["void_pending_transfer"] });
-  assert.deepEqual(await sent(client.refund({ id, originalId: 7n, ledger, amount: 2n, memo: "late" })),
-    { original_id: "7", ledger, amount: "2", memo: "late", flags: ["refund"] });
-  const { transfers } = await sent(client.chain([payment(1n), payment(2n)]));
-  assert.deepEqual(transfers.map(({ flags }) => flags), [["linked"], undefined]);
-  await assert.rejects(client.post({ id, pendingId: 7n, ledger, amount: undefined }), { field: "amount" });
-  await assert.rejects(client.refund({ id, originalId: 7n, ledger }), { field: "amount" });
+  const call = client.chain([payment(1n), payment(2n)]);
+  const { body, create } = await next();
+  create();
+  await call;
+  assert.deepEqual(body.transfers.map(({ flags }) => flags), [["linked"], undefined]);
 });
 
 test("a bad address or setting is refused", () => {
@@ -309,6 +296,14 @@ test("an argument of a step that isn't understood is refused by name", async (t)
   await refuses("items", orders.refund("a", "b", 700n));
   await refuses("items[0].amount", orders.refund("a", "b", { fare: undefined }));
   await refuses("items[0].sources[0].maximum", orders.pay("a", [{ amount: 5n, sources: [{ maximum: 1n }] }]));
+  const payIf = (condition) => orders.pay("a", items, { conditions: [{ accountId: 1n, ...condition }] });
+  await refuses("conditions[0].min_balance", payIf({ minBalance: -5 }));
+  await refuses("conditions[0].max_balance", payIf({ maxBalance: -ALL - 1n }));
+  await refuses("conditions[0].max_debits", payIf({ maxDebits: -1n }));
+  await refuses("conditions[0].max_debit", payIf({ maxDebit: 5n }));
+  await refuses("conditions[0].unchanged", payIf({ unchanged: true }));
+  await refuses("conditions[0].unchanged.debits_pending", payIf({ unchanged: { id: 1n } }));
+  await refuses("conditions", client.together([new Steps(700).pay("a", items)], { conditions: [] }));
   await refuses("closed_until", client.createTransfer({ ...payment(1n), closedUntil: new Date() }));
 });
 

@@ -22,9 +22,10 @@ const wide = (value) => typeof value === "bigint" && value;
 
 /** Converts the JSON of a step to the library's arguments. */
 function argumentsOf(body) {
+  const bigints = ["to", "max", "min_balance", "max_balance", "max_debits", "max_credits"];
   const convert = (name, value) => {
     if (name === "amount" && value === "all") return ALL;
-    return name === "to" || name === "max" ? BigInt(value) : value;
+    return bigints.includes(name) ? BigInt(value) : value;
   };
   return fromJson(JSON.parse(JSON.stringify(body), convert));
 }
