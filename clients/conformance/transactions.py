@@ -185,6 +185,44 @@ class Transactions(unittest.TestCase):
         self.assert_has(self.together([payment, self.member("void")]), field="steps[1].transaction_id")
         self.assertEqual(self.call("get_transaction"), "absent")
 
+    def test_concurrent_payments_reach_a_cap_exactly(self):
+        body = {"items": self.fare(100), "conditions": [{"account_id": str(self.wallet), "max_debits": "1200"}]}
+        calls = [steps.with_defaults(self.member("pay", f":{index}", **body)) for index in range(20)]
+        (reports,) = self.runner.run({"call": "together", "calls": calls}, batches_max=1)
+
+        self.assertEqual(sorted(report["status"] for report in reports), ["above_max_debits"] * 8 + ["created"] * 12)
+        self.assertEqual(self.available(self.wallet), 800)
+
+    def test_a_stale_read_is_refused_until_the_next_attempt(self):
+        def unchanged():
+            account = self.checker.get_account(self.wallet).to_json()
+            names = ("debits_pending", "debits_posted", "credits_pending", "credits_posted")
+            return [{"account_id": account["id"], "unchanged": {name: account[name] for name in names}}]
+
+        items = self.fare(800)
+        stale = unchanged()
+        self.fund(self.wallet, 1)
+        refused = self.call("pay", items=items, conditions=stale)
+        self.assert_has(refused, cause="account_changed", account_id=str(self.wallet), next_attempt=2)
+        self.assertEqual(self.call("pay", items=items, conditions=unchanged()), refused)
+        self.assert_has(self.call("pay", items=items, conditions=unchanged(), attempt=2), status="created")
+        self.assert_has(self.call("pay", items=items, conditions=stale), status="exists")
+
+    def test_a_bound_in_a_group_counts_the_earlier_steps(self):
+        minimum = [{"account_id": str(self.wallet), "min_balance": "500"}]
+        items = self.fare(800)
+        payments = [self.member("pay", items=items), self.member("pay", ":2", items=items, conditions=minimum)]
+        refused = self.together(payments)
+        self.assert_has(refused, cause="below_min_balance", account_id=str(self.wallet), step_index=1)
+        self.assertEqual(self.available(self.wallet), 2000)
+
+    def test_too_many_conditions_and_those_of_a_void_are_malformed(self):
+        conditions = [{"account_id": str(self.wallet), "min_balance": "-1"}]
+        malformed = {"error": "InvalidRequest", "field": "conditions"}
+        self.assertEqual(self.call("pay", items=self.fare(1), conditions=conditions * 9), malformed)
+        self.assertEqual(self.call("void", conditions=conditions), malformed)
+        self.assertEqual(self.call("get_transaction"), "absent")
+
     def member(self, name, suffix="", **body):
         """Returns a step for `together`. Its transaction's id is this test's order with the suffix."""
         return {"call": name, "transaction_id": self.order + suffix, "body": body}
