@@ -180,8 +180,9 @@ impl Transactions {
         Self { client: self.client.clone(), steps: self.steps.with_effective_at(effective_at) }
     }
 
-    /// Returns a clone whose steps are refused unless these conditions hold. A void with conditions, or a step with
-    /// more than [`CONDITIONS_MAX`](crate::CONDITIONS_MAX), fails with [`ClientError::InvalidRequest`].
+    /// Returns a clone whose steps are refused unless these conditions hold, and those of earlier calls. A void with
+    /// conditions, or a step with more than [`CONDITIONS_MAX`](crate::CONDITIONS_MAX) in all, fails with
+    /// [`ClientError::InvalidRequest`].
     ///
     /// ```no_run
     /// # use jangbu_client::*;
@@ -191,7 +192,7 @@ impl Transactions {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn with_conditions(&self, conditions: impl Into<Vec<Condition>>) -> Self {
+    pub fn with_conditions(&self, conditions: impl IntoIterator<Item = Condition>) -> Self {
         Self { client: self.client.clone(), steps: self.steps.with_conditions(conditions) }
     }
 
@@ -270,12 +271,16 @@ fn describe_refusal(status: StepStatus, cause: StepStatus, item: Option<&Name>, 
     if let Some(account) = account {
         text += &format!(", account {account}");
     }
-    if status == StepStatus::ExistsWithDifferentBody {
-        text += "; the id belongs to an open hold, and nothing is paid: capture or void it";
-    }
-    if status == StepStatus::StepAlreadyBooked {
-        text += "; another call has booked a part of the group, so the group can never be booked";
-    }
+    text += match status {
+        StepStatus::ExistsWithDifferentBody => {
+            "; the id belongs to an open hold, and nothing is paid: capture or void it"
+        }
+        StepStatus::StepAlreadyBooked => {
+            "; another call has booked a part of the group, so the group can never be booked"
+        }
+        _ if cause.is_final_state() => "",
+        _ => "; this may be the stored refusal of an earlier request",
+    };
     text
 }
 

@@ -36,7 +36,7 @@ use self::backdated::Backdated;
 pub enum TimeBasis {
     /// Each transfer counts from its timestamp.
     Booking,
-    /// A leg of a transaction counts from its step's effective time, and any other transfer from its timestamp.
+    /// Each transfer counts from its effective time, which is its timestamp unless it or its step is backdated.
     Effective,
 }
 

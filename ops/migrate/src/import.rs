@@ -147,6 +147,7 @@ impl Arguments {
         if !self.reset_timestamps {
             report.dates_failure = plan.keep_dates(&extract, target).await.err();
         }
+        plan.report_early_refunds(&extract)?;
         spinner.finish_and_clear();
         plan.check_chains(self.batch as usize)?;
         report.add_plan(&extract, &plan);

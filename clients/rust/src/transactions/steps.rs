@@ -76,10 +76,12 @@ impl Steps {
         Self { effective_at: Some(effective_at), ..self.clone() }
     }
 
-    /// Returns a clone whose steps have these conditions. In a group, a step's conditions see the legs of the earlier
-    /// steps, but not those of the later steps.
-    pub fn with_conditions(&self, conditions: impl Into<Vec<Condition>>) -> Self {
-        Self { conditions: conditions.into(), ..self.clone() }
+    /// Returns a clone whose steps have these conditions, in addition to those of earlier calls. In a group, a step's
+    /// conditions see the legs of the earlier steps, but not those of the later steps.
+    pub fn with_conditions(&self, conditions: impl IntoIterator<Item = Condition>) -> Self {
+        let mut steps = self.clone();
+        steps.conditions.extend(conditions);
+        steps
     }
 
     /// Returns a clone whose steps ask for their [legs](crate::StepResult::legs), which are otherwise empty in a
@@ -100,5 +102,19 @@ impl Steps {
             linked: false,
             include_legs: self.include_legs,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_ledger::{AccountId, Amount, Requirement};
+
+    use super::*;
+
+    #[test]
+    fn later_conditions_keep_the_earlier_ones() {
+        let [daily, monthly] = [5, 50].map(|cap| Condition::new(AccountId(1), Requirement::MaxDebits(Amount(cap))));
+        let steps = Steps::new(1).with_conditions([daily]).with_conditions([monthly]);
+        assert_eq!(steps.capture("a", Selection::All).unwrap().conditions, [daily, monthly]);
     }
 }

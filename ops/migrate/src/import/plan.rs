@@ -12,8 +12,8 @@
 //! * Planning only reads.
 //! * The ledger accepts every row of a plan that has no problems, unless another client has since written to the plan's
 //!   accounts or, if dates are kept, to the cluster. The last request of a killed run counts as such a write, because
-//!   balances are read before ids. The guarantee needs a credential for all ledgers. It doesn't cover effective times,
-//!   which also depend on the cluster's closed periods and on the timestamps that the rows get (`run.rs`).
+//!   balances are read before ids. The guarantee needs a credential for all ledgers. It doesn't cover an effective
+//!   time in one of the cluster's closed periods (`run.rs`).
 
 use std::{
     collections::{HashMap, HashSet, VecDeque, hash_map::Entry},
@@ -571,6 +571,33 @@ impl Plan {
         Ok(())
     }
 
+    /// Reports each backdated refund that would be effective before its original, given the timestamp that the original
+    /// will get. If dates are kept, call [`Plan::keep_dates`] first.
+    pub fn report_early_refunds(&mut self, extract: &Extract) -> io::Result<()> {
+        if self.dated_originals.is_empty() {
+            return Ok(());
+        }
+        let now = clock::now_ns();
+        let mut originals_timestamps = HashMap::new();
+        let mut problems = Vec::new();
+        for (timestamp, index) in self.timestamps(extract).skip(self.accounts.len()).zip(&self.transfers) {
+            let row = extract.row(*index)?;
+            if self.dated_originals.contains(&row.transfer.id) {
+                originals_timestamps.insert(row.transfer.id, if timestamp == 0 { now } else { timestamp });
+            }
+            if let Some(effective_at) = row.transfer.backdated_to()
+                && let Some(original_id) = row.transfer.original_id()
+                && originals_timestamps.get(&original_id).is_some_and(|original| effective_at < *original)
+            {
+                let reason = "effective_at_before_payment: the original gets a later timestamp; \
+                              give the original an effective_at too";
+                problems.push(row.problem(ProblemKind::Refused, reason));
+            }
+        }
+        self.problems.extend(problems);
+        Ok(())
+    }
+
     /// Returns the increasing timestamps of the accounts and then of the transfers. All are 0 if dates aren't kept.
     pub fn timestamps<'a>(&'a self, extract: &'a Extract) -> impl Iterator<Item = u64> + 'a {
         // The ledger accepts only timestamps in the past, and none before the row's effective time. An import waits
@@ -772,6 +799,25 @@ mod tests {
         .await;
         assert_eq!(refused(&plan), [("2", "effective_at_before_payment")]);
         assert!(plan.is_uncertain(TransferId(1)));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_backdated_refund_is_compared_with_the_timestamp_that_its_original_gets() {
+        // Transfer 2 shares its date with transfer 1, so it gets the next nanosecond.
+        let (extract, mut plan) = plan_with_effective_times(
+            "1,1,2,,,2020-02-01T00:00:00Z,
+             2,1,2,,,2020-02-01T00:00:00Z,
+             3,2,1,refund,1,2020-04-01T00:00:00Z,2020-02-01T00:00:00Z
+             4,2,1,refund,2,2020-04-01T00:00:00Z,2020-02-01T00:00:00Z",
+        )
+        .await;
+        let mut refused_ids = |dated_after| {
+            plan.dated_after = dated_after;
+            plan.report_early_refunds(&extract).unwrap();
+            plan.problems.drain(..).map(|problem| problem.key).collect::<Vec<_>>()
+        };
+        assert_eq!(refused_ids(Some(1)), ["4"]);
+        assert_eq!(refused_ids(None), ["3", "4"], "without dates, both originals count from today");
     }
 
     #[tokio::test(flavor = "multi_thread")]

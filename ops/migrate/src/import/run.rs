@@ -17,7 +17,7 @@ use jangbu_ledger::{
     Account, AccountFlags, CreateAccountStatus, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
 };
 use jangbu_program::{
-    connection,
+    clock, connection,
     failure::{Failure, Kind},
     interruption, progress, text,
 };
@@ -72,6 +72,11 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
 /// Waits until the cluster's clock has passed the effective time of `transfer`. Before then, the ledger would refuse
 /// the transfer and burn its id. Blocks on a quorum.
 async fn wait_until_effective(transfer: &Transfer, target: Target<'_>) -> Result<(), Failure> {
+    // The cluster's clock isn't this far behind, and each probe counts as a refusal in the metrics.
+    if transfer.effective_at().saturating_add(EFFECTIVE_TIME_LEAD_MAX) < clock::now_ns() {
+        return Ok(());
+    }
+
     // An idle cluster's log time doesn't advance, so only a write reveals its clock. The probe has the id 0, so it is
     // refused, and a refusal has the log time.
     let probe = [Transfer { ledger: transfer.ledger, ..Transfer::default() }];

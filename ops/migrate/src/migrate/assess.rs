@@ -70,6 +70,7 @@ impl Arguments {
             }
             Ok(()) => {}
         }
+        plan.report_early_refunds(&extract)?;
         report.add_plan(&extract, &plan);
         spinner.finish_and_clear();
 

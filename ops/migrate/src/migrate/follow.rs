@@ -284,6 +284,7 @@ impl<'a> Loader<'a> {
                 kept => kept?,
             }
         }
+        plan.report_early_refunds(extract)?;
         if let Some(spinner) = spinner {
             spinner.finish_and_clear();
         }

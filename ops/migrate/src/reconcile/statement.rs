@@ -326,6 +326,10 @@ fn check_row(transfer: &Transfer, line: u64, account: AccountId) -> Result<(), F
     if transfer.debit_account_id == transfer.credit_account_id {
         return Err(Failure::usage(format!("line {line}: both sides are account {account}")));
     }
+    if transfer.backdated_to().is_some() {
+        return Err(Failure::usage(format!("line {line}: a statement's row can't have effective_at"))
+            .advise("ignore the column: --set effective_at="));
+    }
     if transfer.flags != TransferFlags::default() {
         return Err(Failure::usage(format!("line {line}: a statement's row can't have flags"))
             .advise("ignore the column: --set flags="));

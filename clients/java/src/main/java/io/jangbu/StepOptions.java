@@ -29,13 +29,18 @@ public final class StepOptions {
     }
 
     /**
-     * Sets the conditions that must hold for a payment, a hold, a capture or a refund. A void can't have conditions.
+     * Adds conditions that must hold for a payment, a hold, a capture or a refund. A void can't have conditions.
      * A repeated step gets its stored result, whatever its conditions are.
      *
-     * <p>{@code with} adds these conditions to those of earlier calls of {@code with}. A step may have eight in all.
+     * <p>The conditions of earlier calls of this method, or of {@code with}, are kept. A step may have eight in all.
      */
     public StepOptions conditions(List<Condition> conditions) {
-        return set("conditions", Records.listToJson("conditions", conditions, Condition::toJson));
+        List<Object> all = new ArrayList<>();
+        if (fields.get("conditions") instanceof List<?> earlier) {
+            all.addAll(earlier);
+        }
+        all.addAll(Records.listToJson("conditions", conditions, Condition::toJson));
+        return set("conditions", all);
     }
 
     public StepOptions conditions(Condition... conditions) {

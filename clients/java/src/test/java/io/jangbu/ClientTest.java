@@ -362,6 +362,9 @@ final class ClientTest {
         Step step = new Steps(700).with(minimum).with(cap).with(new StepOptions().memo("m")).captureAll("a");
         assert step.body.get("conditions").equals(List.of(
                 Map.of("account_id", "1", "min_balance", "-5"), Map.of("account_id", "2", "max_debits", "9")));
+
+        StepOptions both = minimum.conditions(Condition.maxDebits(BigInteger.TWO, 9));
+        assert new Steps(700).with(both).captureAll("a").body.get("conditions").equals(step.body.get("conditions"));
     }
 
     public void aMalformedOrMisplacedConditionIsRefusedByName() throws Exception {
