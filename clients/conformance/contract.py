@@ -33,7 +33,7 @@ BEYOND_SCHEMAS = re.compile(
     r"|\b(pending_id|original_id|user_data_128|limit): .*(refund|setting_limit)"
     r"|\b(user_data_64|closed_until): .*closing_period"
     # The same holds for the fields that each kind of step needs or rules out, and for the rules within an item.
-    r"|is not allowed in the step|are not allowed in a hold|is allowed only in|must not be zero in a refund"
+    r"|is not allowed in the step|are not allowed in a hold|is allowed only in"
     r"|items\[\d+\]\.(code|to): is missing|must have at least one source|is that of an earlier item"
     r"|must differ from the item's `to`|must be set if the item's amount is `all`|have too many legs"
     r"|^steps\[\d+\]\.(items|all|refund_id): |^steps\[\d+\]\.items\[\d+\].* are name, amount$"
@@ -42,7 +42,7 @@ BEYOND_SCHEMAS = re.compile(
     r"|^steps\[\d+\]\.(linked|attempt|transaction_id): .*link"
     # Schemas could state these rules, but only in ways that break generated clients (generate/portability.py).
     r"|must not have control characters|must be true, or be left out|must not be set together with"
-    r"|unless `all` is set|a split needs `amount`"
+    r"|unless `all` is set|a split needs `amount`|a condition needs `min_balance`"
 )
 
 
