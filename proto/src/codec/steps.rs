@@ -1,7 +1,7 @@
 //! Checks an encoded request of steps before prost decodes it: its lists are bounded, and it has no unknown field.
 //!
-//! prost drops unknown fields. If a later version added a kind of condition to steps, this node would book a step without
-//! checking it. The known fields come from the descriptors of `ledger.proto`, so no second list must be maintained.
+//! prost drops unknown fields. If a later version added a field to steps, this node would book a step without checking
+//! it. The known fields come from the descriptors of `ledger.proto`, so no second list must be maintained.
 
 use std::sync::LazyLock;
 
