@@ -21,12 +21,22 @@ DOCUMENT = CLIENTS.parent / "node/src/api/http/openapi.json"
 BACK_ENDS = [python.files, java.files, typescript.files, go.files]
 
 
+def without_duplicates(pairs):
+    """Builds a JSON object. Python would keep the last value of a repeated key, but other parsers reject it."""
+    fields = {}
+    for key, value in pairs:
+        if key in fields:
+            raise SystemExit(f"the OpenAPI document has the key {key} twice in one object")
+        fields[key] = value
+    return fields
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python3 clients/generate", description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing, and fail if a generated file is stale")
     arguments = parser.parse_args()
 
-    document = json.loads(DOCUMENT.read_bytes())
+    document = json.loads(DOCUMENT.read_bytes(), object_pairs_hook=without_duplicates)
     portability.check(document)
     api = model.read_api(document)
     stale = {}
