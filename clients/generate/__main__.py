@@ -21,7 +21,7 @@ DOCUMENT = CLIENTS.parent / "node/src/api/http/openapi.json"
 BACK_ENDS = [python.files, java.files, typescript.files, go.files]
 
 
-def without_duplicates(pairs):
+def without_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
     """Builds a JSON object. Python would keep the last value of a repeated key, but other parsers reject it."""
     fields = {}
     for key, value in pairs:
