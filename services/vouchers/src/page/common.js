@@ -10,7 +10,7 @@ const STATUS_MS = 3_000
 const TERMS_MS = 600_000
 /** A balance is called up to date while it is no older than this, and while its refresh takes no longer. */
 const FRESH_MS = 2_000
-const REPEAT_MS = 1_000
+export const REPEAT_MS = 1_000
 const GIVE_UP_MS = 120_000
 /** The deadline of a call for which a customer waits at the till. */
 export const TILL_MS = 4_000
@@ -28,8 +28,15 @@ export const user = { role: '', number: undefined, isDenied: false }
  * reached. `terms` are stored, so that they outlast an outage.
  */
 export const service = { status: undefined, terms: read('terms') }
+/** Returns whether a request sent now would probably get no response. */
+export const isUnreachable = () => service.status === null || !navigator.onLine
+export const isPaymentDown = () => isUnreachable() || service.status?.payment === 'down'
 /** The definition of the running page: see `start`. */
 let page
+
+/** Returns the key in local storage of one of the user's records. Users may share a device. */
+export const storageKey = (kind, id = '') => `${kind} ${user.number} ${id}`
+export const storedKeys = (kind) => Object.keys(localStorage).filter((key) => key.startsWith(storageKey(kind)))
 
 // Text
 
@@ -37,8 +44,9 @@ let language = localStorage.language ?? (navigator.language.startsWith('ko') ? '
 export const t = (ko, en) => (language === 'ko' ? ko : en)
 const inKorea = (date, options) => date.toLocaleString(language, { timeZone: 'Asia/Seoul', ...options })
 export const day = (text) => inKorea(new Date(text), { dateStyle: t('long', 'medium') })
-export const time = (ns) =>
-  inKorea(new Date(Number(BigInt(ns) / 1_000_000n)), { dateStyle: 'medium', timeStyle: 'short' })
+/** Formats a time that is given in milliseconds, or as an RFC 3339 text. */
+export const moment = (at) => inKorea(new Date(at), { dateStyle: 'medium', timeStyle: 'short' })
+export const time = (ns) => moment(Number(BigInt(ns) / 1_000_000n))
 export const sum = (items) => items.reduce((total, { amount }) => total + BigInt(amount), 0n)
 export const signedOut = () => t('다시 로그인한 뒤 페이지를 새로 고쳐 주세요', 'Sign in again, then reload this page')
 export const notDone = () => t('처리되지 않았습니다', 'It was refused')
@@ -286,6 +294,8 @@ function pageButton(label, before) {
 // was closed. So it is done once, whatever fails in between. If every attempt was definitely not done, only the page on
 // which it was submitted repeats it, for a short time; then it is forgotten. A user has one open operation, in all
 // tabs; users may share a device.
+//
+// Not here: a person's payments, which must not be repeated without asking (`payments.js`).
 
 const operationKey = () => (user.role === 'person' ? `operation ${user.number}` : `operation merchant ${user.number}`)
 export const isBusy = () => Boolean(read(operationKey()))
@@ -411,7 +421,7 @@ function drawStatus() {
 
 // The page
 
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
+export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
 
 async function poll(load, intervalMs) {
   while (true) {

@@ -36,6 +36,7 @@ import {
   isBusy,
   isDenied,
   isFinal,
+  isUnreachable,
   message,
   newId,
   notDone,
@@ -115,8 +116,6 @@ async function verify({ serial, proof }) {
 }
 
 const check = (code) => call('POST', '/v1/notes/check', { code }, TILL_MS)
-/** Returns whether a redemption sent now would get no response, and stay in doubt. */
-const isUnreachable = () => service.status === null || !navigator.onLine
 
 /**
  * Shows a note, and redeems it if `action` is `redeem`. Unless that gives an outcome, checks the note with the service

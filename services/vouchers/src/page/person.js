@@ -35,6 +35,8 @@ import {
   user,
   won,
 } from '/common.js'
+import { drawPayments, openPayments, sendPayments, startPayment } from '/payments.js'
+import { noAccount, refundRule, shopName, why } from '/reasons.js'
 
 let tab = 'pay'
 /** The response about the merchant whose number is in the form. */
@@ -43,44 +45,6 @@ let shop = {}
 let vouchers = {}
 /** The balance for which the vouchers were last requested. */
 let vouchersAskedFor
-
-const noAccount = () => t('아직 구매한 상품권이 없습니다', 'No vouchers bought yet')
-const shopName = (number, name) => name || t(`가맹점 ${number}`, `Shop ${number}`)
-
-/** Returns the text for the reason of a refusal, or undefined for an unknown reason. */
-const why = (reason) =>
-  ({
-    account_frozen: t('지갑이 동결되었습니다', 'Your wallet is frozen'),
-    insufficient_balance: t('잔액이 부족합니다', 'Your balance is too low'),
-    no_such_merchant: t('없는 가맹점입니다', 'There is no such shop'),
-    no_such_wallet: noAccount(),
-    holding_cap: t('보유 한도를 넘습니다', 'You would hold more than is allowed'),
-    purchase_limit: t('이번 달 구매 한도를 넘습니다', 'You would buy more than is allowed this month'),
-    purchase_minimum: t('최소 구매 금액보다 적습니다', 'The amount is below the smallest purchase'),
-    payment_minimum: t('최소 결제 금액보다 적습니다', 'The amount is below the smallest payment'),
-    budget_used_up: t('할인 예산이 모두 소진되었습니다', 'The budget for discounts is used up'),
-    bank_refused: t('은행에서 출금되지 않았습니다', 'Your bank hasn’t paid'),
-    cancelled: t('결제가 취소되었습니다', 'The payment was cancelled'),
-    refunded: t('이미 환불된 구매입니다', 'The purchase was refunded'),
-    in_progress: t(
-      '진행 중인 구매나 카드 결제가 끝난 뒤 환불할 수 있습니다',
-      'No refund until your open purchase or card payment is complete',
-    ),
-    overdraft_limit: t(
-      '마이너스 한도가 있는 지갑은 환불할 수 없습니다',
-      'No refund from a wallet with an overdraft limit',
-    ),
-    not_refundable: refundRule(),
-  })[reason]
-
-function refundRule() {
-  if (!service.terms) return t('지금은 환불할 수 없습니다', 'Not refundable now')
-  const { full_refund_days: days, refund_used_percent: percent } = service.terms
-  return t(
-    `구매 후 ${days}일 안에 쓰지 않았거나 ${percent}% 이상(소액권은 그 이상) 쓴 경우에 환불됩니다`,
-    `Refundable if unused within ${days} days, or once ${percent}% is used (more for small vouchers)`,
-  )
-}
 
 // Paying
 
@@ -112,18 +76,17 @@ async function pay({ merchant, amount }) {
   )
   if (!isConfirmed) return
 
-  const isSubmitted = submit({
-    what: 'pay',
-    name,
-    path: `/v1/payments/${newId()}`,
-    body: { wallet: user.number, merchant, amount },
-  })
-  if (!isSubmitted) return
   // A reload doesn't offer the same payment again.
   history.replaceState(null, '', '/')
   find('pay').reset()
   shop = {}
-  draw()
+  const result = await startPayment({ id: newId(), merchant, amount, name })
+  if (result?.reason) refill('pay', { merchant, amount })
+}
+
+/** Puts the values of a refused operation back into its form, so that the user can correct them. */
+function refill(form, values) {
+  for (const input of find(form).querySelectorAll('input')) input.value ||= values[input.name]
 }
 
 // Buying
@@ -238,18 +201,13 @@ function voucherLine(voucher) {
 // The page
 
 /** Reacts to a finished operation, and returns the function that creates its message. */
-function outcome({ what, name, body }, response) {
+function outcome({ what, body }, response) {
   if (what === 'refund') {
     if (response.code !== 200) reloadVouchers()
     return () => refundMessage(response)
   }
-  // A refused operation can be corrected without typing all of it again.
-  if (response.reason) {
-    for (const input of find(what).querySelectorAll('input')) input.value ||= body[input.name]
-  }
+  if (response.reason) refill('buy', body)
   return () => {
-    const to = body.merchant && shopName(body.merchant, name)
-    if (response.status === 'paid') return message('well', `${t('결제했습니다', 'Paid')}: ${won(body.amount)}`, to)
     if (response.status === 'done') {
       return message(
         'well',
@@ -260,8 +218,8 @@ function outcome({ what, name, body }, response) {
         ),
       )
     }
-    // A repetition reports the present state, which may be `cancelled` or `refunded`.
-    return message('bad', why(response.reason ?? response.status) ?? notDone(), to)
+    // A repetition reports the present state, which may be `refunded`.
+    return message('bad', why(response.reason ?? response.status) ?? notDone())
   }
 }
 
@@ -295,7 +253,7 @@ function describe({ kind, merchant, subsidy }) {
   return { title: name, detail: subsidy && t(`${won(subsidy)} 할인`, `${won(subsidy)} discount`) }
 }
 
-/** Shows the balance, the chosen form, the vouchers and the history. */
+/** Shows the balance, the chosen form, the payments, the vouchers and the history. */
 function drawPage() {
   const { balance } = account
   const hasNoWallet = account.age === noAccount
@@ -317,8 +275,10 @@ function drawPage() {
   for (const choice of document.querySelectorAll('.tabs button')) {
     choice.setAttribute('aria-pressed', choice.value === tab)
     find(choice.value).hidden = choice.value !== tab
-    find(choice.value).querySelector('button').disabled = isBusy()
   }
+  find('buy').querySelector('button').disabled = isBusy()
+  find('pay').querySelector('button').disabled = openPayments().some(({ state }) => state === 'sending')
+  drawPayments()
   fill('shop', shop.code === 404 ? why('no_such_merchant') : shop.name && h('strong', shop.name))
   fill('quote', quote(find('buy').elements.amount.value))
 
@@ -375,7 +335,10 @@ start({
   role: 'person',
   paths: (number) => ({ balance: `/v1/wallets/${number}`, history: `/v1/wallets/${number}/transactions?limit=50` }),
   entered: () => lookUpShop(merchant.value),
-  refreshed: loadVouchers,
+  refreshed: () => {
+    sendPayments()
+    loadVouchers()
+  },
   draw: drawPage,
   noAccount,
   advice,

@@ -4,7 +4,17 @@
 // Each load of a page that reaches the service replaces all files at once, so a page doesn't run with the script of
 // another version.
 
-const FILES = ['/', '/merchant', '/page.css', '/common.js', '/person.js', '/merchant.js', '/icon.svg']
+const FILES = [
+  '/',
+  '/merchant',
+  '/page.css',
+  '/common.js',
+  '/person.js',
+  '/merchant.js',
+  '/icon.svg',
+  '/payments.js',
+  '/reasons.js',
+]
 /** How long a customer at the till waits for a network that may never answer. */
 const NETWORK_TIMEOUT_MS = 2_500
 

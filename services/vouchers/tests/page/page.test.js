@@ -32,7 +32,7 @@ for (const [locale, wallet, bought, paid, refused] of [
     await submit("pay", {});
     await shows("dialog", SHOPS[12]);
     await confirm();
-    await shows("outcome", paid);
+    await shows("payments", paid);
     await shows("balance", "47,000");
     await shows("history", new RegExp(`${SHOPS[12]}.*3,000`));
     await shows("vouchers", new RegExp(`47,000.*50,000.*${valid_until.slice(0, 4)}`));
@@ -40,7 +40,7 @@ for (const [locale, wallet, bought, paid, refused] of [
     await inspect(page, `person-${locale}`);
     await submit("pay", { merchant: "12", amount: "47001" });
     await confirm();
-    await shows("outcome .bad", refused);
+    await shows("payments .bad", refused);
     assert.equal(await page.locator("#pay [name=amount]").inputValue(), "47001", "a refusal keeps the fields");
     assert.ok(await page.locator("#enter").isHidden(), "the page chooses no wallet");
     await end();
@@ -90,25 +90,11 @@ test("development mode lets the page choose its person, on loopback only", { tim
   assert.match(vouchers(words).stderr, /--gateway-token-file/);
   assert.match(vouchers([...words, "--gateway-token-file", file("gateway"), "--operator-listen", "127.0.0.1:0"]).stderr, /needs --operator-token-file/);
   const { child, address } = await start(...words, "--dev", "--listen", "127.0.0.1:0");
-  const { page, submit, confirm, shows, end } = await telephone("en-US", address, "/");
+  const { submit, confirm, shows, end } = await telephone("en-US", address, "/");
   await submit("enter", { number: "10" });
   await submit("buy", { amount: "50000" });
   await confirm();
   await shows("balance", "50,000");
-
-  // The terminal cancels a payment whose response the page has lost.
-  const body = { wallet: "10", merchant: "12", amount: "3000" };
-  await expect(201, "person:10", "PUT /v1/payments/1", body);
-  await expect(200, "merchant:12", "POST /v1/payments/1/cancel", { wallet: "10", merchant: "12" });
-  await page.evaluate((text) => localStorage.setItem("operation 10", text), JSON.stringify({ what: "pay", path: "/v1/payments/1", body, inDoubt: 1 }));
-  await page.reload();
-  await shows("outcome", /The payment was cancelled.*Shop 12/);
-
-  // A payment that was definitely not made isn't sent again by a later page.
-  await page.evaluate((text) => localStorage.setItem("operation 10", text), JSON.stringify({ what: "pay", path: "/v1/payments/2", body, inDoubt: 0 }));
-  await page.reload();
-  await shows("outcome", /It was refused.*Shop 12/);
-  assert.equal((await expect(200, "person:10", "GET /v1/wallets/10")).balance, "50000");
   await end();
   child.kill();
 });
@@ -198,6 +184,8 @@ test("a purchase that is imported from a file of lots is refunded", { timeout: D
 
 test("a payment outlives its service and its quorum, and the balance is always there", { timeout: 5 * DEADLINE_MS }, async () => {
   const { page, submit, confirm, shows, openTab, end } = await signedIn("en-US", "person:9");
+  // However long the outages take, the page's time for resending doesn't run out.
+  await page.clock.setFixedTime(Date.now());
   await submit("buy", { amount: "50000" });
   await confirm();
   await shows("balance", "50,000");
@@ -208,11 +196,11 @@ test("a payment outlives its service and its quorum, and the balance is always t
     await submit("pay", { merchant: "12", amount: "1000" });
     await shows("dialog", "name can’t be looked up");
     await confirm();
-    await shows("outcome", "Waiting for the outcome");
+    await shows("payments", "Waiting for the outcome");
     await other.page.locator("#pay button:disabled").waitFor();
     await other.page.close();
   });
-  await shows("outcome", "Paid");
+  await shows("payments", "Paid");
   await shows("balance", "49,000");
 
   dev("kill", "leader");
@@ -225,12 +213,12 @@ test("a payment outlives its service and its quorum, and the balance is always t
   await shows("balance", "49,000");
   await submit("pay", { merchant: "12", amount: "2000" });
   await confirm();
-  await shows("outcome", "Waiting for the outcome");
+  await shows("payments", "Waiting for the outcome");
   const unanswered = await call("person:9", "POST /v1/purchases/1/refund");
   assert.deepEqual([unanswered.code, unanswered.detail.includes("127.0.0.1")], [503, false], "no error names a node");
   await inspect(page, "person-no-quorum");
   dev("restart");
-  await shows("outcome", "Paid");
+  await shows("payments", "Paid: ₩2,000");
   await shows("balance", "47,000");
   await end();
 });

@@ -16,3 +16,4 @@ mkdir -p "$PICTURES"
 # One after the other: each has its own cluster, in the same directory.
 node --test "$here/page.test.js"
 node --test "$here/merchant.test.js"
+node --test "$here/outage.test.js"

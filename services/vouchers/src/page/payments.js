@@ -1,0 +1,219 @@
+// A person's payments: stores each one, sends it, and shows its state until the person has seen its outcome.
+//
+//   confirmed ──► sending ── 30 s ──► undecided ── "Pay when the service is back" ──► queued
+//
+// A response that tells the outcome makes a payment `finished`, in any state.
+//
+// Invariants
+// * A payment is stored with its id before it is sent.
+// * After `RESEND_MS`, a payment is sent only if the person has queued it. By then they may have paid in cash.
+// * A payment's record is never rewritten. Each later fact is stored under a key of its own, so that no tab can
+//   overwrite what another tab has stored.
+
+import {
+  REPEAT_MS,
+  button,
+  call,
+  draw,
+  fill,
+  find,
+  h,
+  isFinal,
+  isPaymentDown,
+  message,
+  moment,
+  notDone,
+  pause,
+  read,
+  refresh,
+  storageKey,
+  storedKeys,
+  t,
+  tell,
+  user,
+  won,
+  write,
+} from '/common.js'
+import { shopName, why } from '/reasons.js'
+
+/** How long a payment is resent without asking: about as long as a customer waits at the till. */
+const RESEND_MS = 30_000
+/** How many payments are remembered after the person has seen their outcomes. */
+const REMEMBERED_MAX = 200
+/** The facts that can be added to a payment. `result` is the response that has told its outcome. */
+const FACTS = ['isQueued', 'result', 'isSeen']
+
+/** The key of the payment that was last confirmed in this tab. It stays on the screen after its outcome was seen. */
+let currentKey
+/** The requests that this tab is waiting for, each as a payment's state and key. */
+const inFlight = new Set()
+let isSendingAll = false
+
+// Storage
+
+/** Returns the payment that is stored under `key`, with its facts and its state. */
+function load(key) {
+  const payment = { ...read(key), key }
+  for (const fact of FACTS) payment[fact] = read(`${fact} ${key}`)
+  return { ...payment, state: stateOf(payment) }
+}
+
+function stateOf({ result, isQueued, at }) {
+  if (result) return 'finished'
+  if (isQueued) return 'queued'
+  // The age is negative if the phone's clock was set back.
+  const ageMs = Date.now() - at
+  return ageMs >= 0 && ageMs < RESEND_MS ? 'sending' : 'undecided'
+}
+
+/** Adds a fact to a payment, unless the payment has that fact already. */
+function record(key, fact, value = true) {
+  if (!read(`${fact} ${key}`)) write(`${fact} ${key}`, value)
+}
+
+/** Returns the user's payments, oldest first. */
+function payments() {
+  const all = storedKeys('payment').map(load)
+  return all.sort((one, other) => one.at - other.at)
+}
+
+export const openPayments = () => payments().filter(({ state }) => state !== 'finished')
+
+function forgetOldPayments() {
+  const seen = payments().filter(({ isSeen }) => isSeen)
+  for (const { key } of seen.slice(0, -REMEMBERED_MAX)) {
+    localStorage.removeItem(key)
+    for (const fact of FACTS) localStorage.removeItem(`${fact} ${key}`)
+  }
+}
+
+// Sending
+
+/**
+ * Stores a payment that the person has confirmed, and sends it while they wait at the till. Resolves to the response
+ * that has told its outcome in that time, if there is one.
+ */
+export async function startPayment({ id, merchant, amount, name }) {
+  const key = storageKey('payment', `${merchant} ${id}`)
+  write(key, { id, wallet: user.number, merchant, amount, name, at: Date.now() })
+  forgetOldPayments()
+  currentKey = key
+  tell(() => '')
+  find('payments').firstElementChild?.scrollIntoView({ block: 'nearest' })
+
+  await send(key)
+  while (load(key).state === 'sending') {
+    await pause(REPEAT_MS)
+    await send(key)
+  }
+  const { result, isQueued } = load(key)
+  // An outcome that the person has waited for needn't be dismissed.
+  if (result && !isQueued && !document.hidden) record(key, 'isSeen')
+  draw()
+  return result
+}
+
+/** Makes one request for each open payment, oldest first. */
+export async function sendPayments() {
+  if (isSendingAll) return
+  isSendingAll = true
+  try {
+    for (const { key } of openPayments()) await send(key)
+  } finally {
+    isSendingAll = false
+  }
+}
+
+/** Makes the request that the payment's state calls for, and stores the outcome if the response tells it. */
+async function send(key) {
+  const payment = load(key)
+  const request = `${payment.state} ${key}`
+  if (payment.state === 'finished' || inFlight.has(request)) return
+
+  inFlight.add(request)
+  const result = await requestOutcome(payment)
+  inFlight.delete(request)
+  if (!result) return
+  record(key, 'result', result)
+  draw()
+  refresh()
+}
+
+/** Returns the service's response if it tells the payment's outcome. */
+async function requestOutcome({ state, id, wallet, merchant, amount }) {
+  const path = `/v1/payments/${id}`
+  if (state === 'undecided') {
+    // A lookup books nothing. It finds a payment that was booked, and whose response was lost.
+    const response = await call('GET', `${path}?wallet=${wallet}&merchant=${merchant}`)
+    return response.code === 200 && response.amount === amount && response
+  }
+  const response = await call('PUT', path, { wallet, merchant, amount })
+  return isFinal(response) && response
+}
+
+// Choices
+
+export const payLaterLabel = () => t('복구되면 결제', 'Pay when the service is back')
+
+function queue({ key }) {
+  record(key, 'isQueued')
+  navigator.storage?.persist?.()
+  draw()
+  send(key)
+}
+
+function dismiss({ key }) {
+  record(key, 'isSeen')
+  if (key === currentKey) currentKey = undefined
+  draw()
+}
+
+// Messages
+
+/** Returns the tone, the title, the text and the buttons of the message about a payment. */
+function describe(payment) {
+  const choice = (label, choose) => button(label, () => choose(payment), { value: payment.key })
+  switch (payment.state) {
+    case 'sending':
+      return {
+        title: t('결과 확인 중', 'Waiting for the outcome'),
+        text: t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It is done only once.'),
+      }
+    case 'undecided':
+      return {
+        title: t('결제 여부 미확인', 'Outcome not known'),
+        text: t(
+          '이미 결제되었을 수도 있습니다. 선택하기 전에는 다시 보내지 않습니다.',
+          'It may have been paid. It isn’t sent again unless you choose to pay.',
+        ),
+        buttons: [choice(isPaymentDown() ? payLaterLabel() : t('지금 결제', 'Pay now'), queue)],
+      }
+    case 'queued':
+      return {
+        title: t('전송 대기', 'Waiting to be sent'),
+        text: t('복구된 뒤 이 페이지가 열려 있을 때 결제됩니다.', 'It is paid when the service is back and this page is open.'),
+      }
+    case 'finished':
+      return { ...describeOutcome(payment), buttons: !payment.isSeen && choice(t('확인', 'Dismiss'), dismiss) }
+  }
+}
+
+function describeOutcome({ result }) {
+  if (result.status === 'paid') return { tone: 'well', title: t('결제했습니다', 'Paid') }
+  // A repetition reports the present state, which may be `cancelled`.
+  const text = why(result.reason ?? result.status) ?? notDone()
+  return { tone: 'bad', title: t('결제되지 않았습니다', 'Not paid'), text }
+}
+
+function paymentMessage(payment) {
+  const { merchant, name, amount, at } = payment
+  const { tone = 'held', title, text, buttons } = describe(payment)
+  const details = h('small', `${shopName(merchant, name)} · ${moment(at)}`)
+  return message(tone, `${title}: ${won(amount)}`, details, text, buttons && h('div.actions', buttons))
+}
+
+/** Shows the open payments and the outcomes that the person hasn't seen, newest first. */
+export function drawPayments() {
+  const shown = payments().filter(({ isSeen, key }) => !isSeen || key === currentKey)
+  fill('payments', !user.isDenied && shown.reverse().map(paymentMessage))
+}
