@@ -103,7 +103,8 @@ Notes of 10,000 won. Open a link as a camera would, or type its short code on th
 To try, in another bash:
   . $work/env.sh
   jangbu dev stop       # both pages show the outage, and the shop accepts a valid link provisionally
-  printf 'ko = "복구 중입니다."\nen = "We are working on it."\n' > notice.toml
+  printf '[[notices]]\nat = %s\nko = "복구 중입니다."\nen = "We are working on it."\n' \\
+    \$(date -u +%FT%TZ) >> notice.toml
   jangbu dev start      # the shop's page sends its queue
   vouchers settle       # today is settled, so this prints payout.csv again
   curl --data-binary @payout.csv http://\$bank/payouts > answer.csv

@@ -6,7 +6,7 @@
 //! both                  GET  /v1/payments/{id}      POST /v1/payments/{id}/capture, …/cancel
 //!                       GET  /v1/wallets/{number}, …/vouchers, …/transactions
 //!                       GET  /v1/merchants/{number}, …/balance, …/transactions     POST /v1/notes/check
-//!                       GET  /v1/status, /v1/terms, /livez, /readyz, without a token or an actor
+//!                       GET  /v1/status, /v1/notices, /v1/notices.atom, /v1/terms, /livez, /readyz: open to all
 //! operator's listener   POST /v1/compensations/{id} PUT  /v1/paper-sales/{id}
 //! ```
 //!
@@ -23,6 +23,7 @@
 
 mod call;
 mod keep_alive;
+mod notices;
 mod pages;
 mod shops;
 mod wallet_limit;
@@ -193,6 +194,8 @@ pub async fn serve(
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(readiness))
         .route("/v1/status", get(status))
+        .route("/v1/notices", get(notices::list))
+        .route("/v1/notices.atom", get(notices::feed))
         .route("/v1/terms", get(terms))
         .route("/v1/payments/{id}", get(receipt))
         .route("/v1/payments/{id}/capture", post(capture))

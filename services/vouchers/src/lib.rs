@@ -12,6 +12,7 @@
 //!   │    recovery               finishes what interrupted operations left
 //!   ├──► statement              balances and histories, also without a quorum
 //!   └──► status, metrics        what works now
+//! notices                        what the operator announces about outages
 //! serial, note                   serials and codes of paper
 //! audit                         checks the rules over the whole ledger
 //! opening                       converts the lots of another operator, for an import
@@ -31,6 +32,7 @@ pub mod json;
 pub mod ledger;
 pub mod metrics;
 pub mod note;
+pub mod notices;
 pub mod opening;
 pub mod problem;
 pub mod recovery;

@@ -23,7 +23,7 @@ use jangbu_program::{
     metrics::{MeteredAllocator, MetricsListener},
     output::Stdout,
     program::{self, print},
-    small_file::read_secret,
+    small_file::{self, read_secret},
     text,
 };
 use jangbu_proto::json::parse_number;
@@ -33,11 +33,12 @@ use jangbu_vouchers::{
     bank::http::{self, HttpBank},
     chart,
     metrics::Metrics,
+    notices::Notices,
     opening::Import,
     recovery::ABANDONED_AFTER,
     secret::Secret,
     service::{Failure, PURCHASES_MAX, Shop, Vouchers},
-    status::{Notice, ROUND, Status},
+    status::{ROUND, Status},
     terms::Scheme,
 };
 use serde_json::json;
@@ -175,8 +176,8 @@ struct ServeOptions {
     /// The address of the (simulated) bank.
     #[arg(long, default_value = "127.0.0.1:7500")]
     bank: String,
-    /// A TOML file with the operator's notice for both pages, as `ko = "…"` and `en = "…"`. It is read every three
-    /// seconds; without the file there is no notice.
+    /// A TOML file with the operator's notices: a `[[notices]]` section for each, with `at`, `ko`, `en`, and optionally
+    /// `resolved = true`. The file is read every three seconds. If it doesn't exist, there are no notices.
     #[arg(long)]
     notice_file: Option<PathBuf>,
     /// Concurrency limit of payments and redemptions; further ones are refused.
@@ -328,7 +329,7 @@ async fn serve(cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
     let listeners = options.listeners(&cluster.files.secret()?).await?;
     let client = cluster.connect(&options.replicas)?;
     let status = Status::default();
-    status.set_notice(read_notice(options.notice_file.as_deref())?);
+    status.set_notices(read_notices(options.notice_file.as_deref())?);
     let api = Arc::new(Api {
         vouchers: cluster.vouchers(client.without_read_endpoints(), &options.bank)?,
         inquirer: cluster.vouchers(client, "")?,
@@ -410,28 +411,29 @@ async fn check_secret(api: &Api) -> Result<bool, Failure> {
     Ok(api.secret_checked.get().is_some())
 }
 
-/// Once in each round, reloads the operator's notice, probes the dependencies and updates the status. Never returns.
+/// Once in each round, reloads the operator's notices, probes the dependencies and updates the status. Never returns.
 async fn keep_status(api: Arc<Api>, notice_file: Option<PathBuf>) {
     let mut due = interval(ROUND);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         due.tick().await;
-        match read_notice(notice_file.as_deref()) {
-            Ok(notice) => api.status.set_notice(notice),
-            Err(error) => tracing::error!(%error, "the notice stays as it was"),
+        match read_notices(notice_file.as_deref()) {
+            Ok(notices) => api.status.set_notices(notices),
+            Err(error) => tracing::error!(%error, "failed to reload the notices; the previous ones are still served"),
         }
         api.status.end_round(api.probe().await);
     }
 }
 
-/// Reads the operator's notice. There is none if the file doesn't exist.
-fn read_notice(path: Option<&Path>) -> Result<Option<Notice>, Error> {
-    let Some(path) = path else { return Ok(None) };
+/// Reads the operator's notices. There are none if the file doesn't exist.
+fn read_notices(path: Option<&Path>) -> Result<Notices, Error> {
+    let Some(path) = path else { return Ok(Notices::default()) };
     if matches!(path.try_exists(), Ok(false)) {
-        return Ok(None);
+        return Ok(Notices::default());
     }
-    let notice: Notice = parse(path, |text| toml::from_str(text).map_err(|error| error.to_string()))?;
-    Ok(Some(notice))
+    // The limit on a small file's size also bounds the responses, which any caller can request.
+    let notices = small_file::read(path)?.parse::<Notices>();
+    Ok(notices.map_err(|error| failure::Failure::usage(format!("{}: {error}", path.display())))?)
 }
 
 /// Finishes what interrupted operations left, of this instance and of others. Returns only if the check of the secret

@@ -1,4 +1,4 @@
-//! Whether each function of the service works on this instance, and the operator's notice.
+//! Whether each function of the service works on this instance, and the operator's notices.
 //!
 //! Time is cut into rounds. A round's verdict rests on the results of the callers' requests in it, and on one probe, so
 //! that an outage shows without traffic too. Any caller can cause a refusal without the ledger, so refusals count as
@@ -8,11 +8,13 @@
 //! * Reading the status asks neither the ledger nor the bank.
 
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+
+use crate::notices::{Notice, Notices};
 
 /// The length of a round. With a probe's two seconds, an outage shows within eight seconds.
 pub const ROUND: Duration = Duration::from_secs(3);
@@ -49,14 +51,6 @@ pub enum Outcome {
     Shed,
 }
 
-/// What the operator tells people.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Notice {
-    pub ko: String,
-    pub en: String,
-}
-
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
     pub payment: State,
@@ -86,7 +80,7 @@ struct Rounds {
     /// The verdicts of the last round, indexed by `Function`.
     states: [State; 4],
     ended: Option<Instant>,
-    notice: Option<Notice>,
+    notices: Arc<Notices>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -115,15 +109,19 @@ impl Status {
         rounds.ended = Some(Instant::now());
     }
 
-    pub fn set_notice(&self, notice: Option<Notice>) {
-        self.lock().notice = notice;
+    pub fn set_notices(&self, notices: Notices) {
+        self.lock().notices = Arc::new(notices);
+    }
+
+    pub fn notices(&self) -> Arc<Notices> {
+        self.lock().notices.clone()
     }
 
     pub fn report(&self) -> Report {
         let rounds = self.lock();
         let [payment, purchase, inquiry, paper] = rounds.states;
         let age_ms = rounds.ended.map_or(0, |ended| ended.elapsed().as_millis() as u64);
-        Report { payment, purchase, inquiry, paper, notice: rounds.notice.clone(), age_ms }
+        Report { payment, purchase, inquiry, paper, notice: rounds.notices.current().cloned(), age_ms }
     }
 
     fn lock(&self) -> MutexGuard<'_, Rounds> {

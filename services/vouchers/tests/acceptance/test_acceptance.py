@@ -170,11 +170,12 @@ class Outage(unittest.TestCase):
     def test_an_instance_that_starts_without_the_ledger_serves_status_notice_and_pages(self):
         with Scheme(nodes=1) as scheme:
             scheme.jangbu("dev", "stop")
-            scheme.write("notice.toml", 'ko = "복구 중입니다."\nen = "We are working on it."\n')
+            scheme.write("notice.toml", '[[notices]]\nat = 2025-03-10T05:05:00Z\nko = "복구 중"\nen = "Restoring"\n')
             scheme.instances.append(scheme.serve())
             status = scheme.status(1)
             self.assertEqual([status[function] for function in FUNCTIONS], ["down"] * 4)
-            self.assertEqual(status["notice"], dict(ko="복구 중입니다.", en="We are working on it."))
+            notice = dict(at="2025-03-10T05:05:00Z", ko="복구 중", en="Restoring", resolved=False)
+            self.assertEqual(status["notice"], notice)
             self.assertEqual(scheme.request(scheme.instances[1].addresses[0], "GET /merchant")[0], 200)
             self.assertEqual(scheme.request(scheme.instances[1].addresses[0], "GET /readyz")[0], 503)
             self.assertEqual(scheme.attempt("merchant:1", "GET /v1/merchants/1/balance", 1)["http"], 503)
@@ -394,8 +395,10 @@ class Commands(unittest.TestCase):
             refused(2, "bad: line 2", "setup", "--merchants", "bad")
             scheme.write("bad", "1,Another name\n")
             refused(7, "merchant 1 is open with another name", "setup", "--merchants", "bad")
-            scheme.write("bad", 'ko = "영어가 없습니다."\n')
+            scheme.write("bad", '[[notices]]\nat = 2025-03-10T05:05:00Z\nko = "영어가 없습니다."\n')
             refused(2, "missing field `en`", "serve", "--dev", "--listen", "127.0.0.1:0", "--notice-file", "bad")
+            scheme.write("bad", "#" * 65_537)
+            refused(2, "more than 65536 bytes", "serve", "--dev", "--listen", "127.0.0.1:0", "--notice-file", "bad")
 
             scheme.sell(notes := scheme.print_notes(2, 10_000))
             scheme.redeem(1, signed(notes[0]))
