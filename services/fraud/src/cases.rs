@@ -83,7 +83,7 @@ struct Review {
 /// How an automatic freeze has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FreezeEnd {
-    /// A reviewer has confirmed the fraud, so the account stays frozen until a person unfreezes it.
+    /// A reviewer has confirmed the fraud or has run `take-over`. The account stays frozen until a person unfreezes it.
     Kept,
     /// This program has unfrozen the account.
     Lifted,
@@ -435,6 +435,11 @@ impl Cases {
             self.missed_freeze_candidates.remove(&account);
         }
         Ok(())
+    }
+
+    /// Returns whether `order_missed_freezes` will order a freeze of an account.
+    pub(crate) fn has_missed_freeze(&self, account: u128) -> bool {
+        self.missed_freeze(account).is_some()
     }
 
     /// Finds the first alert that still asks for an account's last freeze, if that freeze was lifted.

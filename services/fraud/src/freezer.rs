@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! ordered ─► frozen ─┬─ its time is over, or its alerts are clear ─► lifted
-//!    │               ├─ the verdict is fraud ──────────────────────► kept
+//!    │               ├─ the verdict is fraud, or `take-over` runs ─► kept
 //!    │               └─ a person has unfrozen the account since ───► taken_over
 //!    └─ the account is frozen already ─────────────────────────────► taken_over
 //! ```
@@ -11,9 +11,9 @@
 //! freeze uses that id up, in a chain that unfreezes and freezes again, so a lift that is still on its way does
 //! nothing.
 //!
-//! The ledger can't make a lift depend on other clients' freezes. If a person unfreezes and freezes the account between
-//! the last read and the lift, the lift ends that person's freeze. The account's history shows this afterwards, and the
-//! person's freeze is restored at once.
+//! The ledger can't make a lift depend on other clients' freezes. If a person bypasses `take-over`, and unfreezes and
+//! freezes the account between the last read and the lift, the lift ends that person's freeze. The account's history
+//! shows this afterwards, and the person's freeze is restored at once.
 //!
 //! Terms
 //! * A *case* is an alert with what followed it: an order to freeze, a verdict, and the end of the freeze.
@@ -43,7 +43,7 @@ const UNFREEZING: TransferFlags = TransferFlags::UNFREEZING;
 enum Step {
     Freeze,
     Lift,
-    /// Freezes the account without an end, after the verdict fraud.
+    /// Freezes the account without an end, after the verdict fraud or for `take-over`.
     Keep,
     /// Freezes the account again, after a lift has ended another client's freeze.
     Restore,
@@ -114,8 +114,7 @@ impl<'a> Freezer<'a> {
     /// Sends the freeze of a case with an order, which is safe to repeat. Then keeps or lifts the freeze, if a verdict
     /// or its expiry calls for that, and records the end.
     pub(crate) async fn advance(&self, cases: &mut Cases, case: &Case, expiry: Expiry) -> Result<(), Failure> {
-        let memo = format!("automatic freeze, by rule {}", case.alert.rule);
-        let freeze_exists = self.send(vec![self.control(cases, case, Step::Freeze, &memo)]).await?;
+        let freeze_exists = self.freeze(cases, case).await?;
         if !freeze_exists {
             return cases.end(case.id, FreezeEnd::TakenOver).await;
         }
@@ -133,6 +132,33 @@ impl<'a> Freezer<'a> {
         cases.end(case.id, end).await
     }
 
+    /// Atomically replaces the freeze of a case with an order by one without an end, and records how the freeze has
+    /// ended. An account that was unfrozen first stays unfrozen.
+    pub(crate) async fn take_over(&self, cases: &mut Cases, case: &Case) -> Result<(), Failure> {
+        let freeze_exists = self.freeze(cases, case).await?;
+        if !freeze_exists {
+            return cases.end(case.id, FreezeEnd::TakenOver).await;
+        }
+
+        let memo = "a reviewer has taken the freeze over: it has no end";
+        let chain = vec![self.control(cases, case, Step::Lift, memo), self.control(cases, case, Step::Keep, memo)];
+        self.send(chain).await?;
+        let end = self.conclude(cases, case).await?;
+        cases.end(case.id, end).await
+    }
+
+    /// Returns whether the account is frozen by the freeze without an end that has replaced this case's freeze.
+    pub(crate) async fn is_kept(&self, cases: &Cases, case: &Case) -> Result<bool, Failure> {
+        let controls = self.controls_since_freeze(cases, case).await?;
+        Ok(controls.last().is_some_and(|control| control.id == Step::Keep.id(cases, case)))
+    }
+
+    /// Sends a case's freeze, which is safe to repeat. Returns whether the ledger has that freeze.
+    async fn freeze(&self, cases: &Cases, case: &Case) -> Result<bool, Failure> {
+        let memo = format!("automatic freeze, by rule {}", case.alert.rule);
+        self.send(vec![self.control(cases, case, Step::Freeze, &memo)]).await
+    }
+
     /// Replaces a case's freeze by one without an end, and uses up the id of its lift.
     async fn keep(&self, cases: &Cases, case: &Case) -> Result<FreezeEnd, Failure> {
         let memo = "a reviewer has confirmed the fraud: this freeze has no end";
@@ -144,8 +170,7 @@ impl<'a> Freezer<'a> {
         Ok(FreezeEnd::Kept)
     }
 
-    /// Lifts a case's freeze, unless the account was unfrozen or frozen since. Returns how the freeze has ended,
-    /// according to the account's history.
+    /// Lifts a case's freeze, unless the account was unfrozen or frozen since. Returns how the freeze has ended.
     async fn lift(&self, cases: &Cases, case: &Case) -> Result<FreezeEnd, Failure> {
         let mut lift = self.control(cases, case, Step::Lift, "the automatic freeze ends");
         if !self.controls_since_freeze(cases, case).await?.is_empty() {
@@ -153,13 +178,19 @@ impl<'a> Freezer<'a> {
             // another instance's lift that is on its way fails too.
             lift.debit_account_id = AccountId(lift.id.0);
         }
-        self.send(vec![lift.clone()]).await?;
+        self.send(vec![lift]).await?;
+        self.conclude(cases, case).await
+    }
 
+    /// Returns how a case's freeze has ended, according to the account's history. The id of its lift must be used up.
+    /// If the lift has ended another client's freeze, restores that freeze.
+    async fn conclude(&self, cases: &Cases, case: &Case) -> Result<FreezeEnd, Failure> {
+        let lift_id = Step::Lift.id(cases, case);
         let controls = self.controls_since_freeze(cases, case).await?;
-        let Some(lift_index) = controls.iter().position(|control| control.id == lift.id) else {
+        let Some(lift_index) = controls.iter().position(|control| control.id == lift_id) else {
             return Ok(FreezeEnd::TakenOver);
         };
-        // Only `keep` sends the lift in a chain.
+        // Only `keep` and `take_over` send the lift in a chain.
         if controls[lift_index].flags.contains(TransferFlags::LINKED) {
             return Ok(FreezeEnd::Kept);
         }

@@ -42,6 +42,7 @@ Examples:
   jangbu-fraud backtest --since 30d
   jangbu-fraud watch --enforce --metrics-listen 127.0.0.1:7420
   jangbu-fraud alerts
+  jangbu-fraud take-over 17
   jangbu-fraud resolve 1907 --fraud --note 'Kim: the shop does not exist'
   jangbu-fraud train --since 180d --until 30d --out model.json
   jangbu-fraud backtest --model model.json --csv transfers.csv --accounts accounts.csv --scores scores.csv";
@@ -70,6 +71,8 @@ enum Command {
     Alerts(review::Alerts),
     /// Record the verdict on an alert, and keep or lift its account's automatic freeze.
     Resolve(review::Resolve),
+    /// Keep an account frozen without a verdict: atomically replace its automatic freeze by one without an end.
+    TakeOver(review::TakeOver),
     /// Train a model on the verdicts, or on labels, and test it on later days.
     #[command(mut_arg("endpoints", unless_csv))]
     Train(backtest::Train),
@@ -93,6 +96,7 @@ async fn run(Cli { rules, command }: Cli) -> Result<(), Failure> {
         Command::Watch(command) => interruption::until_signal(command.run(config)).await,
         Command::Alerts(command) => command.run(config).await,
         Command::Resolve(command) => command.run(config).await,
+        Command::TakeOver(command) => command.run(config).await,
         Command::Train(command) => command.run(config).await,
     }
 }

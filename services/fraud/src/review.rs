@@ -1,4 +1,4 @@
-//! The reviewer's commands: `alerts` and `resolve`.
+//! The reviewer's commands: `alerts`, `resolve` and `take-over`.
 //!
 //! Terms
 //! * An *alert* reports a suspicious payment of an account. A rule raises at most one for an account and a day.
@@ -45,6 +45,24 @@ pub(crate) struct Resolve {
     /// Who decided, and why; at most 255 bytes. It can never be erased, so name no customer.
     #[arg(long, default_value = "")]
     note: String,
+    #[command(flatten)]
+    access: Access,
+}
+
+const TAKE_OVER_HELP: &str = "\
+The account can't be debited at any moment of the takeover, and stays frozen until `jangbu account unfreeze`. The
+command is safe to repeat. It exits with 7 if the account has no automatic freeze, such as after that freeze has ended.
+
+Examples:
+  jangbu-fraud take-over 17
+  jangbu-fraud take-over 17 -o json";
+
+#[derive(Args)]
+#[command(after_help = TAKE_OVER_HELP)]
+pub(crate) struct TakeOver {
+    /// The account's id, as `jangbu-fraud alerts` shows it.
+    #[arg(value_parser = text::id)]
+    account: u128,
     #[command(flatten)]
     access: Access,
 }
@@ -148,6 +166,40 @@ impl Resolve {
                 eprintln!("alert {} of this account has no verdict, and keeps no freeze in place", unresolved.id);
             }
         }
+    }
+}
+
+impl TakeOver {
+    /// Takes over the account's automatic freezes, and prints the result. Fails unless the account is then frozen by
+    /// the freeze without an end.
+    pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
+        let account = self.account;
+        let mut cases = Cases::read(&self.access, config).await?;
+        let freezer = Freezer::new(self.access.cluster.client()?, config).await?;
+
+        let open: Vec<Case> =
+            cases.of_account(account).filter(|case| cases.open_freezes.contains(&case.id)).cloned().collect();
+        for case in &open {
+            freezer.take_over(&mut cases, case).await.map_err(|failure| {
+                let message = format!("the freeze may or may not have been taken over: {failure}");
+                Failure::new(Kind::OutcomeUnknown, message).advise("run the command again")
+            })?;
+        }
+
+        for case in cases.of_account(account).filter(|case| case.has_order()) {
+            if freezer.is_kept(&cases, case).await? {
+                let json = json!({"account": account.to_string(), "alert": case.id.to_string()});
+                return program::print(&json, &format!("account {account} is frozen, until `jangbu account unfreeze`"));
+            }
+        }
+
+        let (state, advice) = if freezer.is_frozen(account).await? {
+            ("is frozen", "`jangbu account history --debits --control` shows what has frozen it")
+        } else {
+            ("isn't frozen", "`jangbu account freeze` freezes it")
+        };
+        let message = format!("there was no automatic freeze to take over, and account {account} {state}");
+        Err(Failure::new(Kind::Conflict, message).advise(advice))
     }
 }
 

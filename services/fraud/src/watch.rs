@@ -264,7 +264,8 @@ impl Watcher<'_> {
 
         let case = self.cases.get(id).expect("it is recorded");
         self.metrics.alerts.get_or_create(&[("rule", alert.rule.clone())]).inc();
-        if needs_freeze && !case.has_order() {
+        // A freeze that continues one that was just lifted needs no slot of the budget, and is ordered next.
+        if needs_freeze && !case.has_order() && !self.cases.has_missed_freeze(alert.account) {
             warn!(alert = %id, "the account isn't frozen: the hour's budget of freezes is used up");
             self.metrics.over_budget.inc();
         }

@@ -23,6 +23,15 @@ def is_past(alert):
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime()) > alert["freeze"]["until"]
 
 
+def delay_lift(ledger):
+    """Returns when an instance has found that a freeze is still its own, and has sent the lift."""
+    ledger.pay_each(shops := ledger.shops(1))
+    delay = Delay(ledger, LIFT)
+    watch = ledger.watch("--enforce", JANGBU_GRPC_ENDPOINTS=delay.address)
+    wait_for("the lift is on its way", lambda: delay.is_holding)
+    return shops[0], watch, delay
+
+
 class Bounds(unittest.TestCase):
     def test_nothing_is_frozen_without_enforce_or_by_a_rule_that_only_alerts(self):
         with Ledger(rules(rule(), rule("small", "amount == 1", action="alert"))) as ledger:
@@ -199,6 +208,15 @@ class Ends(unittest.TestCase):
             ledger.once("--enforce")
             self.assertEqual(ledger.frozen(shops), [])
 
+    def test_an_alert_just_after_a_lift_continues_the_freeze_and_is_not_reported_as_over_budget(self):
+        with Ledger(rules(rule(), rule("larger", f"amount > {LARGE}"), per_hour=1)) as ledger:
+            ledger.pay_each(shops := ledger.shops(1))
+            (first,) = ledger.once("--enforce")
+            ledger.resolve(first, "clear")
+            ledger.pay_each(shops, LARGE + 1)
+            self.assertNotIn("budget", ledger.fraud("watch", "--once", "--enforce").stderr)
+            self.assertEqual(steps(ledger, shops[0]), ["freezing", "unfreezing", "freezing"])
+
     def test_a_repeated_verdict_does_not_claim_a_later_freeze(self):
         with Ledger(rules(rule(), rule("small", "amount == 1", action="alert"))) as ledger:
             ledger.pay_each(shops := ledger.shops(1), 1)
@@ -276,7 +294,7 @@ class Ends(unittest.TestCase):
 
     def test_a_lift_that_is_on_its_way_does_nothing_after_the_verdict_fraud(self):
         with Ledger(rules(duration="1s")) as ledger:
-            shop, watch, delay = self.delay_lift(ledger)
+            shop, watch, delay = delay_lift(ledger)
             ledger.resolve(ledger.alerts()[0], "fraud")
             delay.release()
             wait_for("the instance is done with the freeze", lambda: ledger.metrics(watch)["freezes"] == 0)
@@ -312,7 +330,7 @@ class Ends(unittest.TestCase):
 
     def test_a_persons_freeze_that_overtakes_the_lift_is_restored_even_by_another_instance(self):
         with Ledger(rules(duration="1s")) as ledger:
-            shop, watch, delay = self.delay_lift(ledger)
+            shop, watch, delay = delay_lift(ledger)
             ledger.by_hand(shop, "unfreezing", "freezing")
             os.kill(watch.child.pid, signal.SIGSTOP)
             delay.release()
@@ -323,20 +341,76 @@ class Ends(unittest.TestCase):
 
     def test_a_lift_that_is_on_its_way_does_nothing_after_another_instance_has_seen_a_persons_freeze(self):
         with Ledger(rules(duration="1s")) as ledger:
-            shop, watch, delay = self.delay_lift(ledger)
+            shop, watch, delay = delay_lift(ledger)
             ledger.by_hand(shop, "unfreezing", "freezing")
             ledger.once("--enforce")
             delay.release()
             wait_for("the instance is done with the freeze", lambda: ledger.metrics(watch)["freezes"] == 0)
             self.assertEqual(steps(ledger, shop), ["freezing", "unfreezing", "freezing"])
 
-    def delay_lift(self, ledger):
-        """Returns when an instance has found that a freeze is still its own, and has sent the lift."""
-        ledger.pay_each(shops := ledger.shops(1))
-        delay = Delay(ledger, LIFT)
-        watch = ledger.watch("--enforce", JANGBU_GRPC_ENDPOINTS=delay.address)
-        wait_for("the lift is on its way", lambda: delay.is_holding)
-        return shops[0], watch, delay
+
+class Takeovers(unittest.TestCase):
+    KEPT = ["freezing", "linked+unfreezing", "freezing"]
+
+    def test_a_takeover_is_repeatable_gives_no_verdict_and_only_a_person_ends_it(self):
+        with Ledger(rules()) as ledger:
+            shop, other = shops = ledger.shops(2)
+            ledger.pay_each(shops)
+            alert, _ = ledger.once("--enforce")
+            for _ in range(2):
+                printed = json.loads(ledger.fraud("take-over", shop, "-o", "json").stdout)
+                self.assertEqual(printed, dict(account=str(shop), alert=alert["id"]))
+            ends = {int(it["account"]): it["freeze"]["end"] for it in ledger.alerts()}
+            self.assertEqual(ends, {shop: "kept", other: None})
+
+            self.assertIn("is frozen, until", ledger.resolve(alert, "clear").stderr)
+            ledger.once("--enforce")
+            self.assertEqual(steps(ledger, shop), self.KEPT)
+            ledger.by_hand(shop, "unfreezing")
+            self.assertIn("isn't frozen", ledger.fraud("take-over", shop, code=7).stderr)
+            self.assertEqual(ledger.frozen(shops), [other])
+
+    def test_a_lift_that_is_on_its_way_does_nothing_after_a_takeover(self):
+        with Ledger(rules(duration="1s")) as ledger:
+            shop, watch, delay = delay_lift(ledger)
+            ledger.fraud("take-over", shop)
+            delay.release()
+            wait_for("the instance is done with the freeze", lambda: ledger.metrics(watch)["freezes"] == 0)
+            self.assertEqual((steps(ledger, shop), ledger.ends()), (self.KEPT, {shop: "kept"}))
+
+    def test_a_takeover_that_the_lift_overtakes_fails_and_changes_nothing(self):
+        with Ledger(rules()) as ledger:
+            ledger.pay_each(shops := ledger.shops(1))
+            (alert,), delay = ledger.once("--enforce"), Delay(ledger, "has taken the freeze over")
+            environment = ledger.environment | dict(JANGBU_GRPC_ENDPOINTS=delay.address)
+            takeover = ledger.spawn("jangbu-fraud", "take-over", str(shops[0]), **environment)
+            wait_for("the takeover is on its way", lambda: takeover.check_running() or delay.is_holding)
+            ledger.resolve(alert, "clear")
+            delay.release()
+            self.assertIn("isn't frozen", takeover.finish(7))
+            self.assertEqual(steps(ledger, shops[0]), ["freezing", "unfreezing"])
+            self.assertEqual(ledger.ends(), {shops[0]: "lifted"})
+
+    def test_a_freeze_that_was_ordered_and_has_not_arrived_is_taken_over(self):
+        with Ledger(rules()) as ledger:
+            ledger.pay_each(shops := ledger.shops(1))
+            delay = Delay(ledger, "automatic freeze, by")
+            watch = ledger.watch("--enforce", JANGBU_GRPC_ENDPOINTS=delay.address)
+            wait_for("the freeze that gets lost", lambda: watch.check_running() or delay.is_holding)
+            watch.stop()
+            ledger.fraud("take-over", shops[0])
+            self.assertEqual(steps(ledger, shops[0]), self.KEPT)
+
+    def test_an_account_without_an_automatic_freeze_is_left_as_it_is(self):
+        with Ledger(rules()) as ledger:
+            by_person, unfrozen, without_alert = shops = ledger.shops(3)
+            ledger.by_hand(by_person, "freezing")
+            ledger.pay_each([by_person, unfrozen])
+            ledger.once("--enforce")
+            ledger.by_hand(unfrozen, "unfreezing")
+            for shop, state in [(by_person, "is frozen"), (unfrozen, "isn't frozen"), (without_alert, "isn't frozen")]:
+                self.assertIn(f"account {shop} {state}", ledger.fraud("take-over", shop, code=7).stderr)
+            self.assertEqual([steps(ledger, shop) for shop in shops], [["freezing"], ["freezing", "unfreezing"], []])
 
 
 class Access(unittest.TestCase):
