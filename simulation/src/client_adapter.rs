@@ -19,15 +19,15 @@ use jangbu_client::{
 use jangbu_ledger as product;
 use jangbu_ledger::CreateResult;
 use jangbu_proto::convert::CreateStatus;
-pub use transactions::{labelled_step, linked_steps, step_out, step_result_in};
-use transactions::{leg_in, lookup_in, name_out};
+pub use transactions::{labelled_step, linked_steps, lookup_in, step_out, step_result_in, steps_in};
+use transactions::{leg_in, leg_out, name_out};
 
 use crate::auditor::{
     records::{
         Account, AccountFilter, Answer, Author, Balance, ChangeEvent, Details, EventsFilter, EventsPage, Level, Op,
         Outcome, QueryFilter, Rows, Text, Transfer,
     },
-    text::{MEMO_BYTES_MAX, REFERENCE_BYTES_MAX, spell},
+    text::{MEMO_BYTES_MAX, REFERENCE_BYTES_MAX, spell, text_number},
 };
 
 /// Makes a call and returns its response.
@@ -52,9 +52,7 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
         Op::CreateSteps(steps) => {
             let steps: Vec<_> = steps.iter().map(step_out).collect();
             let (at, results) = client.create_steps_with_position(&steps).await?;
-            let AppliedAt { log_index, term, timestamp } = at;
-            let steps = results.iter().map(step_result_in).collect();
-            Answer::Written { log_index, term, timestamp, results: Vec::new(), steps }
+            steps_answer(at, &results)
         }
         Op::GetTransaction(id) => {
             let read = client.get_transaction(id.ledger, &name_out(id.name), None).await?;
@@ -102,7 +100,7 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
     Ok(answer)
 }
 
-fn consistency_out(level: Level) -> Consistency {
+pub fn consistency_out(level: Level) -> Consistency {
     match level {
         Level::Linearizable => Consistency::Linearizable,
         Level::Bounded { max_ms } => Consistency::BoundedStaleness(Duration::from_millis(max_ms.into())),
@@ -120,9 +118,16 @@ pub fn answer_of_error(error: ClientError) -> Answer {
 }
 
 /// Returns the response to a write of accounts or transfers.
-fn write_answer<S: CreateStatus>(at: AppliedAt, results: &[CreateResult<S>]) -> Answer {
+pub fn write_answer<S: CreateStatus>(at: AppliedAt, results: &[CreateResult<S>]) -> Answer {
     let AppliedAt { log_index, term, timestamp } = at;
     Answer::Written { log_index, term, timestamp, results: outcomes_in(results), steps: Vec::new() }
+}
+
+/// Returns the response to a write of steps.
+pub fn steps_answer(at: AppliedAt, results: &[product::StepResult]) -> Answer {
+    let AppliedAt { log_index, term, timestamp } = at;
+    let steps = results.iter().map(step_result_in).collect();
+    Answer::Written { log_index, term, timestamp, results: Vec::new(), steps }
 }
 
 pub fn outcomes_in<S: CreateStatus>(results: &[CreateResult<S>]) -> Vec<Outcome> {
@@ -130,7 +135,7 @@ pub fn outcomes_in<S: CreateStatus>(results: &[CreateResult<S>]) -> Vec<Outcome>
 }
 
 /// Returns the response to a read, whose value has been converted to `rows`.
-fn read_answer<T>(read: &Read<T>, rows: Rows) -> Answer {
+pub fn read_answer<T>(read: &Read<T>, rows: Rows) -> Answer {
     let at = &read.at;
     Answer::Read {
         log_index: at.log_index,
@@ -142,17 +147,17 @@ fn read_answer<T>(read: &Read<T>, rows: Rows) -> Answer {
 }
 
 /// Returns the response to the read of a page, which also says how far the node has scanned.
-fn page_answer<T>(read: &Read<Page<T>>, rows: Rows) -> Answer {
+pub fn page_answer<T>(read: &Read<Page<T>>, rows: Rows) -> Answer {
     let at = &read.at;
     let scanned_to = read.value.scanned_to;
     Answer::Read { log_index: at.log_index, timestamp: at.timestamp, staleness_ns: at.staleness_ns, rows, scanned_to }
 }
 
-fn accounts_in(rows: &[product::Account]) -> Rows {
+pub fn accounts_in(rows: &[product::Account]) -> Rows {
     Rows::Accounts(rows.iter().map(account_in).collect())
 }
 
-fn transfers_in(rows: &[product::Transfer]) -> Rows {
+pub fn transfers_in(rows: &[product::Transfer]) -> Rows {
     Rows::Transfers(rows.iter().map(transfer_in).collect())
 }
 
@@ -165,7 +170,7 @@ fn details_in(rows: &[TransferDetails]) -> Rows {
     Rows::Details(rows.iter().map(row_in).collect())
 }
 
-fn posted_balances_in(rows: &[PostedBalance]) -> Rows {
+pub fn posted_balances_in(rows: &[PostedBalance]) -> Rows {
     let row_in = |row: &PostedBalance| Balance {
         debits_posted: row.debits_posted.0,
         credits_posted: row.credits_posted.0,
@@ -284,6 +289,15 @@ pub fn transfer_out(transfer: &Transfer) -> product::Transfer {
     product::Transfer { text: text_out(transfer.text), ..product::Transfer::decode(&bytes) }
 }
 
+/// Converts a transfer that the ledger has stored, which may be a leg.
+pub fn stored_transfer_out(transfer: &Transfer) -> product::Transfer {
+    let mut stored = transfer_out(transfer);
+    if let Some(leg) = &transfer.leg {
+        stored.text = stored.text.with_leg(leg_out(leg)).expect("a stored leg is valid");
+    }
+    stored
+}
+
 pub fn transfer_in(transfer: &product::Transfer) -> Transfer {
     let mut bytes = [0u8; product::Transfer::BYTES];
     transfer.encode(&mut bytes);
@@ -315,12 +329,10 @@ fn text_out(text: Text) -> product::Text {
     product::Text::new(&reference, &memo).expect("the text is valid")
 }
 
-/// Finds the numbers of a reference and a memo. Text that no client has sent gets a number that no client uses.
 fn text_in(text: &product::Text) -> Text {
-    let number = |spelt: &str, bytes_max: usize| {
-        (0..=Text::LONGEST).find(|number| spell(*number, bytes_max) == spelt).unwrap_or(u8::MAX)
-    };
-    Text { reference: number(text.reference(), REFERENCE_BYTES_MAX), memo: number(text.memo(), MEMO_BYTES_MAX) }
+    let reference = text_number(text.reference(), REFERENCE_BYTES_MAX);
+    let memo = text_number(text.memo(), MEMO_BYTES_MAX);
+    Text { reference, memo }
 }
 
 fn account_filter_out(filter: &AccountFilter) -> product::AccountFilter {
@@ -328,7 +340,9 @@ fn account_filter_out(filter: &AccountFilter) -> product::AccountFilter {
     let flags = flag_if(filter.debits, product::AccountFilterFlags::DEBITS)
         | flag_if(filter.credits, product::AccountFilterFlags::CREDITS)
         | flag_if(filter.reversed, product::AccountFilterFlags::REVERSED)
-        | flag_if(filter.control, product::AccountFilterFlags::CONTROL);
+        | flag_if(filter.control, product::AccountFilterFlags::CONTROL)
+        | flag_if(filter.open, product::AccountFilterFlags::OPEN)
+        | flag_if(filter.posted_only, product::AccountFilterFlags::POSTED_ONLY);
     product::AccountFilter {
         account_id: product::AccountId(filter.account_id),
         user_data_128: filter.user_data_128,
@@ -356,6 +370,8 @@ pub fn account_filter_in(filter: &product::AccountFilter) -> AccountFilter {
         debits: is_set(product::AccountFilterFlags::DEBITS),
         credits: is_set(product::AccountFilterFlags::CREDITS),
         control: is_set(product::AccountFilterFlags::CONTROL),
+        open: is_set(product::AccountFilterFlags::OPEN),
+        posted_only: is_set(product::AccountFilterFlags::POSTED_ONLY),
         reversed: is_set(product::AccountFilterFlags::REVERSED),
     }
 }
@@ -372,6 +388,21 @@ fn query_filter_out(filter: &QueryFilter) -> product::QueryFilter {
         timestamp_max: filter.timestamp_max,
         limit: filter.limit,
         flags: if filter.reversed { product::QueryFilterFlags::REVERSED } else { product::QueryFilterFlags(0) },
+    }
+}
+
+pub fn query_filter_in(filter: &product::QueryFilter) -> QueryFilter {
+    QueryFilter {
+        reference: text_number(&filter.reference, REFERENCE_BYTES_MAX),
+        user_data_128: filter.user_data_128,
+        user_data_64: filter.user_data_64,
+        user_data_32: filter.user_data_32,
+        ledger: filter.ledger,
+        code: filter.code,
+        timestamp_min: filter.timestamp_min,
+        timestamp_max: filter.timestamp_max,
+        limit: filter.limit,
+        reversed: filter.flags.contains(product::QueryFilterFlags::REVERSED),
     }
 }
 

@@ -286,11 +286,12 @@ pub const TABLE: &[Entry] = &[
     },
     Entry {
         name: "the_bank_agrees_with_the_ledger",
-        about: "each withdrawal is a posted purchase and the reverse; each payout is a recorded refund",
+        about: "each withdrawal by the bank is a posted purchase and the reverse; each payout is a recorded refund",
     },
     Entry {
         name: "voucher_responses_are_true",
-        about: "only authorized requests move money, once; confirmations, cancels and refusals agree with the ledger",
+        about: "only authorized requests move money, once; confirmations, cancels and refusals agree with the ledger; \
+                a withdrawn payment is never paid, and a withdrawal releases no hold",
     },
     Entry {
         name: "a_note_is_paid_once",

@@ -151,11 +151,12 @@ marks! {
     REFUSED_INITIALIZE = "a second initialization was refused" within 100;
     BOUGHT = "vouchers were bought" within 30;
     REFUNDED = "vouchers were refunded" within 30;
-    RACE_AT_CAP = "a credit lost the race for a wallet's last room" within 30;
-    CANCEL_RACED = "a wallet changed between a cancel's read and its chain" within 60;
-    CANCEL_ABOVE_CAP = "a cancel lifted a wallet above the holding cap" within 60;
-    REFUND_RACED = "a wallet changed between a refund's read and its chain" within 200;
-    PAID_DURING_REFUND = "a payment took the money between a refund's read and its chain" within 60;
+    CREDIT_AT_CAP = "a credit was refused at a wallet's holding cap" within 30;
+    CANCEL_RACED = "a wallet changed between a cancel's read and its step" within 60;
+    CANCEL_ABOVE_CAP = "the operator's cancel lifted a wallet above the holding cap" within 60;
+    REFUND_RACED = "a wallet changed between a refund's read and its step" within 60;
+    PAYMENT_FOUND_CANCELLED = "a payment arrived after its withdrawal or its cancel" within 60;
+    WITHDRAWAL_MET_HOLD = "a withdrawal found that its card payment was held" within 60;
     PAID_UNDER_LEDGER_ID = "a hostile customer paid under an id of the ledger" within 30;
     COPY_REFUSED = "a copy of a redeemed note was refused" within 30;
     CANCEL_AFTER_PAYOUT = "a merchant couldn't give back a payment that was paid out" within 60;

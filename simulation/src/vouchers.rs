@@ -10,7 +10,7 @@
 //!
 //! The service's calls to the ledger are in the history like those of other clients, so the auditor checks them. The
 //! rest is checked at the end, over all change events: by `payouts`, `responses`, `notes`, `note_expiry`, `settlement`
-//! and `bank_answer`, which share no logic with the service, and by the service's audit.
+//! and `bank_answer`, which share no rules with the service, and by the service's audit.
 //!
 //! An *instance* is one process of the service. It keeps its state in the ledger, so the simulation crashes an instance
 //! by dropping the future of its operation.
@@ -41,12 +41,14 @@ use jangbu_vouchers::{
     secret::Secret,
     service::{Failure, Vouchers},
     terms::{Day, Scheme},
+    transaction::{self, Memo},
 };
 use tokio::time::{Instant, sleep};
 
+pub use self::ledger::is_instance;
 use self::{
     bank::{BankBooks, UnreliableBank},
-    ledger::{RecordingLedger, Texts},
+    ledger::RecordingLedger,
     note_expiry::OldNote,
     notes::Note,
     requests::Exchange,
@@ -55,9 +57,9 @@ use crate::{
     actors::{client_address, client_config, named},
     auditor::{
         Books,
-        records::{Account, ChangeEvent, EXPIRED},
+        records::{Account, ChangeEvent, EXPIRED, Transfer},
     },
-    client_adapter::transfer_out,
+    client_adapter::stored_transfer_out,
     environment::SimClock,
     plan::Plan,
     random::Rng,
@@ -140,10 +142,7 @@ struct Platform {
     bank: UnreliableBank,
     /// Whether the load comes from `crowd.rs`, and not from the other workloads.
     is_crowded: bool,
-    /// Whether the network may deliver a call twice.
-    has_duplicates: bool,
     exchanges: RefCell<Vec<Exchange>>,
-    texts: Rc<Texts>,
 }
 
 impl Platform {
@@ -158,9 +157,7 @@ impl Platform {
             secret: Secret::new(std::array::from_fn(|_| rng.next_u64() as u8)),
             bank: UnreliableBank::new(Rng::new(plan.seed, "bank")),
             is_crowded: plan.crowd.is_some(),
-            has_duplicates: plan.needs_relay(),
             exchanges: RefCell::default(),
-            texts: Rc::default(),
         }
     }
 
@@ -194,7 +191,6 @@ impl Platform {
             client: Client::connect(addresses, self.config(instance, "vouchers")).expect("the addresses are valid"),
             number: ledger::client_number(instance),
             retries: self.retries(instance),
-            texts: self.texts.clone(),
             stalls: if self.is_crowded { None } else { Some(stalls) },
         }
     }
@@ -318,22 +314,23 @@ impl Record {
         let mut events: Vec<ChangeEvent> = books.events.clone();
         events.retain(|event| event.transfer.ledger == self.scheme.ledger);
 
-        report(recorder, "the_bank_pays_only_what_is_due", payouts::overpaid(&self.bank, &events));
-        report(recorder, "the_bank_agrees_with_the_ledger", payouts::differences(&self.bank, &events));
+        let chart = &self.chart;
+        report(recorder, "the_bank_pays_only_what_is_due", payouts::overpaid(&self.bank, chart, &events));
+        report(recorder, "the_bank_agrees_with_the_ledger", payouts::differences(&self.bank, chart, &events));
 
         let wrong_notes = self.results.notes.iter().filter_map(|note| note.check(&events));
         report(recorder, notes::INVARIANT, wrong_notes);
-        let wrong_old_notes = self.results.old_notes.iter().filter_map(|note| note.check(&self.chart, &events));
+        let wrong_old_notes = self.results.old_notes.iter().filter_map(|note| note.check(chart, &events));
         report(recorder, note_expiry::INVARIANT, wrong_old_notes);
 
-        let wrong_files = self.results.payouts.files.iter().filter_map(|file| settlement::check(file, &events));
+        let wrong_files = self.results.payouts.files.iter().filter_map(|file| settlement::check(file, chart, &events));
         report(recorder, settlement::INVARIANT, wrong_files);
-        let wrong_bookings = bank_answer::check(&self.results.payouts.answer, &self.chart, &events);
+        let wrong_bookings = bank_answer::check(&self.results.payouts.answer, chart, &events);
         report(recorder, bank_answer::INVARIANT, wrong_bookings);
 
         report(recorder, "vouchers_keep_their_terms", self.audit(&events));
         if let Some(exchanges) = &self.exchanges {
-            let wrong_responses = responses::check(exchanges, &events, &self.bank, &self.scheme);
+            let wrong_responses = responses::check(exchanges, &events, &self.bank, chart, &self.scheme);
             report(recorder, "voucher_responses_are_true", wrong_responses);
         }
 
@@ -344,7 +341,7 @@ impl Record {
     fn audit(&self, events: &[ChangeEvent]) -> Vec<String> {
         let mut audit = Audit::new(&self.scheme, &self.chart);
         for event in events.iter().filter(|event| event.kind != EXPIRED) {
-            audit.transfer(&transfer_out(&event.transfer));
+            audit.transfer(&stored_transfer_out(&event.transfer));
         }
 
         let mut statement = self.bank.statement();
@@ -368,6 +365,20 @@ fn holding_cap(scheme: &Scheme) -> u128 {
 /// Returns what a wallet holds, including its open purchases and card payments.
 fn holding(wallet: &Account) -> u128 {
     wallet.credits_posted + wallet.credits_pending - wallet.debits_posted
+}
+
+/// Returns the id of the transaction that has booked a leg, such as `payment:100:b_6B4aVuIlwqHIJ`.
+fn transaction_id(leg: &Transfer) -> String {
+    transaction::id_of(&stored_transfer_out(leg)).to_owned()
+}
+
+/// Returns the number in the id of a leg's transaction. It is the id that the caller gave the operation.
+fn caller_id(leg: &Transfer) -> u128 {
+    transaction::number_of(&stored_transfer_out(leg))
+}
+
+fn memo(leg: &Transfer) -> Memo {
+    Memo::of(&stored_transfer_out(leg))
 }
 
 fn is_wallet(account: &Account) -> bool {

@@ -125,7 +125,7 @@ impl Workload {
             if index.is_multiple_of(3) {
                 wallet.flags |= af::HISTORY;
             }
-            wallet.text = Text { reference: (index % 4) as u8, memo: (index % 2) as u8 };
+            wallet.text = Text { reference: (index % 4) as u32, memo: (index % 2) as u32 };
             accounts.push(wallet);
         }
         for &id in MERCHANTS {
@@ -445,9 +445,9 @@ pub(crate) fn draw_text(rng: &mut Rng) -> Text {
 }
 
 /// Draws the number that stands for a reference or a memo. A few numbers are frequent, and the others are rare.
-fn draw_text_number(rng: &mut Rng) -> u8 {
+fn draw_text_number(rng: &mut Rng) -> u32 {
     let max = if rng.percent(60) { 2 } else { Text::LONGEST };
-    rng.range(0, max.into()) as u8
+    rng.range(0, max.into()) as u32
 }
 
 /// Returns the first attempt of a payment that has one item, with one source and no splits.

@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! public listener       PUT  /v1/purchases/{id}     POST /v1/purchases/{id}/refund
+//!                       POST /v1/payments/{id}/withdraw
 //!                       PUT  /v1/payments/{id}      PUT  /v1/redemptions/{id}      GET /v1/actor, and the pages
 //! both                  GET  /v1/payments/{id}      POST /v1/payments/{id}/capture, …/cancel
 //!                       GET  /v1/wallets/{number}, …/vouchers, …/transactions
-//!                       GET  /v1/merchants/{number}, …/balance, …/transactions     POST /v1/notes/check
+//!                       GET  /v1/merchants/{number}, …/balance, …/transactions, …/sales/{id}
+//!                       POST /v1/notes/check
 //!                       GET  /v1/status, /v1/notices, /v1/notices.atom, /v1/terms, /livez, /readyz: open to all
 //! operator's listener   POST /v1/compensations/{id} PUT  /v1/paper-sales/{id}
 //! ```
@@ -15,7 +17,8 @@
 //!   deadlines.
 //! * Payments, purchases and inquiries have bounds of their own. So a bank that is slow holds up no payment, and
 //!   payments no inquiry.
-//! * A purchase, refund or cancel passes its wallet's limit (`api/wallet_limit.rs`) before it takes a shared permit.
+//! * A purchase, refund, cancel or card payment passes its wallet's limit (`api/wallet_limit.rs`) before it takes a
+//!   shared permit.
 //! * Read replicas answer only what is displayed (`Api::inquirer`). No decision about money rests on them, and neither
 //!   does the check of a note, on which a merchant hands over goods.
 //!
@@ -62,10 +65,10 @@ use crate::{
     bank::http::HttpBank,
     chart::Kind,
     json,
-    ledger::{Ledger as _, StaleRead},
+    ledger::{Freshness, Ledger as _, StaleRead},
     metrics::Metrics,
     problem::Problem,
-    service::{Execution, Failure, Payment, PaymentKey, PaymentState, Purchase, Receipt, Vouchers},
+    service::{Execution, Failure, Payment, PaymentKey, PaymentState, Purchase, Receipt, Recipient, Vouchers},
     statement::{History, Movement, Voucher},
     status::{Function, Outcome, Probes, Status},
     terms::{Day, Form},
@@ -163,8 +166,9 @@ impl Api {
         }
         let Vouchers { ledger, bank, chart, .. } = &self.vouchers;
         let ids = [chart.trust];
-        let inquiry = self.inquirer.ledger.balances(&ids);
-        let (quorum, replica, bank) = tokio::join!(works(ledger.accounts(&ids)), works(inquiry), works(bank.probe()));
+        let inquiry = self.inquirer.ledger.accounts(&ids, Freshness::Stale);
+        let quorum = ledger.accounts(&ids, Freshness::Linearizable);
+        let (quorum, replica, bank) = tokio::join!(works(quorum), works(inquiry), works(bank.probe()));
         Probes { quorum, replica, bank }
     }
 
@@ -206,6 +210,7 @@ pub async fn serve(
         .route("/v1/merchants/{number}", get(shops::name))
         .route("/v1/merchants/{number}/balance", get(shops::balance))
         .route("/v1/merchants/{number}/transactions", get(shops::history))
+        .route("/v1/merchants/{number}/sales/{id}", get(shops::sale))
         .route("/v1/notes/check", post(shops::check))
         .fallback(|| async { Problem::not_found("this listener has no such route") });
     let router = if access.is_for_operator {
@@ -218,6 +223,7 @@ pub async fn serve(
             .route("/v1/purchases/{id}", put(purchase).layer(from_fn(timed)))
             .route("/v1/purchases/{id}/refund", post(refund))
             .route("/v1/payments/{id}", put(pay))
+            .route("/v1/payments/{id}/withdraw", post(withdraw))
     };
     let router = router.layer(map_response_with_state(api.clone(), keep_alive::close_when_due));
     let router: Router = router.with_state(Listener { api, access: Arc::new(access), wallets: Arc::default() });
@@ -274,7 +280,7 @@ enum Method {
     Card,
 }
 
-/// The body of a capture or a cancel, and the query that reads a payment.
+/// The body of a capture, a cancel or a withdrawal, and the query that reads a payment.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Parties {
@@ -292,7 +298,10 @@ impl Parties {
 #[serde(deny_unknown_fields)]
 struct CompensationBody {
     amount: Number,
+    #[serde(default)]
     wallets: Vec<Number>,
+    #[serde(default)]
+    merchants: Vec<Number>,
 }
 
 #[derive(Deserialize)]
@@ -375,7 +384,7 @@ async fn refund(State(Listener { api, wallets, .. }): State<Listener>, Path(id):
     ))
 }
 
-async fn pay(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+async fn pay(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
     let id = operation_id(&id)?;
     let (actor, body) = call.with_body::<PaymentBody>()?;
     let payment = Payment {
@@ -385,8 +394,20 @@ async fn pay(State(Listener { api, .. }): State<Listener>, Path(id): Path<String
         amount: body.amount.0,
         is_by_card: body.method == Method::Card,
     };
+    // The limit of open holds is checked by a read, which concurrent card payments would all pass.
+    let _wallet_permit = if payment.is_by_card { Some(wallets.admit(actor, payment.wallet)?) } else { None };
     let (made, state) = api.run(Function::Payment, api.vouchers.pay(actor, &payment)).await?;
     Ok(execution_response(made, payment_json(id, state)))
+}
+
+async fn withdraw(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let (actor, body) = call.with_body::<Parties>()?;
+    let body = match api.run(Function::Payment, api.vouchers.withdraw_payment(actor, body.key(id))).await? {
+        Some(receipt) => receipt_json(id, receipt),
+        None => payment_json(id, PaymentState::Cancelled),
+    };
+    Ok(json_response(StatusCode::OK, body))
 }
 
 async fn receipt(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
@@ -415,11 +436,15 @@ async fn cancel(State(Listener { api, wallets, .. }): State<Listener>, Path(id):
 async fn compensate(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
     let id = operation_id(&id)?;
     let (actor, body) = call.with_body::<CompensationBody>()?;
-    let wallets: Vec<u128> = body.wallets.into_iter().map(|wallet| wallet.0).collect();
-    let refused = api.run(Function::Purchase, api.vouchers.compensate(actor, id, &wallets, body.amount.0)).await?;
-    let paid = wallets.len() - refused.len();
-    let refused =
-        refused.iter().map(|(wallet, refusal)| json!({"wallet": wallet.to_string(), "reason": refusal.reason}));
+    let wallets = body.wallets.iter().map(|wallet| Recipient::Wallet(wallet.0));
+    let merchants = body.merchants.iter().map(|merchant| Recipient::Merchant(merchant.0));
+    let recipients: Vec<Recipient> = wallets.chain(merchants).collect();
+    let refused = api.run(Function::Purchase, api.vouchers.compensate(actor, id, &recipients, body.amount.0)).await?;
+    let paid = recipients.len() - refused.len();
+    let refused = refused.iter().map(|(recipient, refusal)| match recipient {
+        Recipient::Wallet(number) => json!({"wallet": number.to_string(), "reason": refusal.reason}),
+        Recipient::Merchant(number) => json!({"merchant": number.to_string(), "reason": refusal.reason}),
+    });
     Ok(json_response(StatusCode::OK, json!({"paid": paid, "refused": refused.collect::<Vec<_>>()})))
 }
 
@@ -453,8 +478,7 @@ async fn vouchers(
     let found = api.run(Function::Inquiry, api.inquirer.vouchers(actor, wallet)).await?;
     let vouchers = found.value.iter().map(|Voucher { lot, refund }| {
         // An opening balance may have no day.
-        let has_day = lot.day.to_string().parse::<Day>().is_ok();
-        let day = if has_day { Some(lot.day) } else { None };
+        let day = lot.day.is_date().then_some(lot.day);
         let subsidy = if lot.purchase.is_some() { lot.subsidy } else { 0 };
         json!({
             "purchase": lot.purchase.map(|id| id.to_string()),

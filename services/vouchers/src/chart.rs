@@ -1,34 +1,25 @@
-//! The chart of accounts: the ids, codes and fields of the vouchers' accounts and transfers in the ledger.
+//! The chart of accounts: the vouchers' accounts in the ledger, and the codes of the transfers between them.
 //!
 //! ```text
-//!                                     ┌──sale──► paper ──redemption─► merchant's paper ─┐
-//! state ─budget─► subsidy ─discount─► trust ─purchase─► wallet ─payment─► merchant ─────┴─payout─► settling ─► bank
-//! bank ◄─pay out─ payable ◄─────────refund────────────────┘ ▲               │ repayment
-//!                                                           └───advance─── merchant's debt
+//!                                 ┌─► buyer ─► paper ──redemption──► merchant's paper ─┐
+//! state ─budget─► subsidy ─► trust ─purchase─► wallet ──payment──► merchant ───────────┴─payout─► settling ─► bank
+//! bank ◄─pay out─ payable ◄──────refund──────────┘ ▲                  │ repayment
+//!                                                  └────advance──── merchant's debt
 //! ```
 //!
-//! Every id is an HMAC, under the service's secret, of the ledger, a purpose and what the id stands for.
-//! `user_data_128` keeps what the id hides: in an account the number of its wallet or merchant, in a transfer the
-//! caller's id of its operation.
-//!
-//! Terms
-//! * The *trust account* stands for the scheme's money at the bank.
-//! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
-//! * A *chain* is a series of linked transfers, of which all are made or none.
-//! * A *claim* is a transfer of 0 whose id is derived from its operation. The ledger takes an id once, so a chain with
-//!   a claim is made at most once.
-//! * A *mark* is the transfer of 0 that numbers a change of a wallet (`rules.rs`).
-//! * An id is *burnt* if the ledger has refused a transfer with it, and will never accept it.
+//! An account's id is an HMAC, under the service's secret, of the number of its person or merchant. The account keeps
+//! that number in `user_data_128`.
 //!
 //! Invariants
 //! * No caller chooses an id in the ledger, and no writer of another ledger can compute one.
-//! * A caller's id is hashed together with its wallet. So equal ids of different actors never meet.
 //! * An account's id begins with its kind. So a payment can only credit a merchant, without looking it up.
-//! * A derivation never changes: after a change, every retry would pay again.
+//! * A derivation never changes: after a change, no wallet would be found.
+//!
+//! Not here: the ids of transactions (`transaction.rs`).
 
-use jangbu_client::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
+use jangbu_client::{Account, AccountFlags, AccountId, TransferId};
 
-use crate::{day::Day, secret::Secret, serial::Serial};
+use crate::secret::Secret;
 
 /// The bits of an account's id below its kind.
 const DERIVED_BITS: u32 = 120;
@@ -50,6 +41,8 @@ pub enum Kind {
     /// A merchant's debt. The debits are the returns that were advanced for the merchant, and the credits are what
     /// settlements have deducted.
     MerchantDebt = 6,
+    /// The account through which a person's purchases of paper pass, so that they have a monthly limit of their own.
+    Buyer = 7,
 }
 
 impl Kind {
@@ -63,41 +56,38 @@ impl Kind {
 
     /// Returns the kind that an account's id begins with.
     pub fn of(account: AccountId) -> Option<Kind> {
-        let kinds =
-            [Kind::Wallet, Kind::Merchant, Kind::Own, Kind::SecretCheck, Kind::MerchantPaper, Kind::MerchantDebt];
-        kinds.into_iter().find(|kind| *kind as u128 == account.0 >> DERIVED_BITS)
+        let others = [Kind::Wallet, Kind::Own, Kind::SecretCheck, Kind::Buyer];
+        others.into_iter().chain(Kind::OF_MERCHANT).find(|kind| *kind as u128 == account.0 >> DERIVED_BITS)
     }
 }
 
-/// Codes of transfers. A mark has the code of what it marks.
+/// The codes of transfers. The fraud rules (`services/fraud/rules.toml`) read some of them.
 pub mod code {
     pub const PURCHASE: u16 = 1;
-    /// The state's share of a purchase.
+    /// The state's share of a purchase, or of a refund.
     pub const DISCOUNT: u16 = 2;
     pub const PAYMENT: u16 = 3;
     pub const REFUND: u16 = 4;
-    /// The bank has paid a refund to a person. With the amount 0, it has reversed a purchase that was given up.
+    /// The bank pays a refund to a person.
     pub const PAY_OUT: u16 = 5;
     /// A balance taken over from another operator.
     pub const OPENING: u16 = 6;
     pub const COMPENSATION: u16 = 7;
-    /// A merchant gives a payment back.
+    /// A cancelled payment returns to its wallet.
     pub const RETURN: u16 = 8;
     pub const BUDGET: u16 = 9;
-    /// A transfer that moves nothing: a guard, a reading of the cluster's clock, or a hold that is voided at once to
-    /// make sure that a balance is still there.
-    pub const CHECK: u16 = 10;
-    /// A transfer of 0 that takes an id, so that its chain is made at most once.
-    pub const CLAIM: u16 = 11;
-    pub const CURSOR: u16 = 12;
+    /// A leg of 0, in a transaction that only records a fact.
+    pub const RECORD: u16 = 10;
+    /// The price of an abandoned purchase, which is held until the bank has reversed its withdrawal.
+    pub const REVERSAL: u16 = 11;
+    /// The rest of an expired digital voucher returns to the budget.
+    pub const EXPIRY: u16 = 12;
     pub const PAPER_SALE: u16 = 13;
-    /// A transfer of 0 that records that a note is sold.
+    /// A note enters circulation.
     pub const NOTE: u16 = 14;
     pub const REDEMPTION: u16 = 15;
     pub const NOTE_CANCELLED: u16 = 16;
     pub const NOTE_EXPIRED: u16 = 17;
-    /// A transfer of 0 that numbers a chain of payouts.
-    pub const BATCH: u16 = 18;
     /// A payout of sales to a merchant. `PAY_OUT` is to a person.
     pub const PAYOUT: u16 = 19;
     pub const PAYOUT_PAID: u16 = 20;
@@ -117,25 +107,18 @@ pub struct Chart {
     pub trust: AccountId,
     /// What is left of the public money for discounts and compensations.
     pub subsidy: AccountId,
-    /// What is owed to people until the bank has paid it out.
+    /// The refunds that are owed to people until the bank has paid them.
     pub payable: AccountId,
-    /// The debit account of all marks: transfers of 0 whose ids count the changes of a wallet (`rules.rs`).
-    pub marks: AccountId,
-    /// The debit account of all claims (`code::CLAIM`).
-    pub claims: AccountId,
-    /// The debit account of the transfers that record how far recovery has come (`recovery.rs`).
-    pub cursor: AccountId,
     /// The money of the notes in circulation.
     pub paper: AccountId,
     /// Payouts to merchants that the bank hasn't answered.
     pub settling: AccountId,
-    /// The debit account of the marks of settlement's batches (`service/settlement.rs`).
-    pub batches: AccountId,
-    /// An account that is never created. A transfer from it is refused, which burns the transfer's id.
-    pub nonexistent: AccountId,
+    /// The source of the holds with `code::REVERSAL`. They are always voided, so its balance is 0.
+    pub reversing: AccountId,
+    /// The source of the legs with `code::RECORD`.
+    pub records: AccountId,
 }
 
-/// Accounts.
 impl Chart {
     /// Derives the ids of the service's own accounts in a ledger.
     pub fn new(ledger: u32, secret: &Secret) -> Chart {
@@ -143,22 +126,18 @@ impl Chart {
         Chart {
             secret: secret.clone(),
             ledger,
-            nonexistent: own(0),
             trust: own(1),
             subsidy: own(2),
             payable: own(3),
-            marks: own(4),
-            claims: own(5),
-            cursor: own(6),
-            paper: own(7),
-            settling: own(8),
-            batches: own(9),
+            paper: own(4),
+            settling: own(5),
+            reversing: own(6),
+            records: own(7),
         }
     }
 
-    /// Returns the service's own accounts, except `nonexistent`.
     pub(crate) fn own_accounts(&self) -> impl Iterator<Item = Account> {
-        (1..=9).map(move |number| self.account(Kind::Own, number))
+        (1..=7).map(move |number| self.account(Kind::Own, number))
     }
 
     pub fn wallet(&self, number: u128) -> AccountId {
@@ -179,212 +158,23 @@ impl Chart {
         let flags = match kind {
             // Money comes into the ledger here.
             _ if id == self.trust => AccountFlags::NONE,
+            // An account with this flag can always be debited, and can't be frozen.
+            _ if id == self.reversing || id == self.records => AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
             Kind::MerchantDebt => AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
             _ => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
         };
         Account { id, user_data_128: number, ledger: self.ledger, code: kind as u16, flags, ..Account::default() }
     }
-}
 
-/// Ids of transfers. `id` is always the caller's id of an operation.
-impl Chart {
-    pub fn purchase_id(&self, wallet: AccountId, id: u128) -> TransferId {
-        self.derive("purchase", wallet.0, id)
-    }
-
-    pub fn payment_id(&self, wallet: AccountId, id: u128) -> TransferId {
-        self.derive("payment", wallet.0, id)
-    }
-
-    /// Returns the id of a payment's claim. It is the only id of the payment that the merchant can burn.
-    pub fn claim_id(&self, payment: TransferId, merchant: AccountId) -> TransferId {
-        self.derive("claim", payment.0, merchant.0)
-    }
-
-    pub fn return_id(&self, payment: TransferId) -> TransferId {
-        self.derive("return", payment.0, 0)
-    }
-
-    pub fn post_id(&self, pending: TransferId) -> TransferId {
-        self.derive("post", pending.0, 0)
-    }
-
-    pub fn void_id(&self, pending: TransferId) -> TransferId {
-        self.derive("void", pending.0, 0)
-    }
-
-    /// Returns the id of the state's share of a purchase or a refund.
-    pub fn discount_id(&self, of: TransferId) -> TransferId {
-        self.derive("discount", of.0, 0)
-    }
-
-    pub fn refund_id(&self, purchase: TransferId) -> TransferId {
-        self.derive("refund", purchase.0, 0)
-    }
-
-    pub fn pay_out_id(&self, of: TransferId) -> TransferId {
-        self.derive("pay out", of.0, 0)
-    }
-
-    /// Returns the id of the claim that fixes the amount and the wallets of a compensation.
-    pub fn campaign_id(&self, id: u128) -> TransferId {
-        self.derive("campaign", 0, id)
-    }
-
-    pub fn compensation_id(&self, wallet: AccountId, id: u128) -> TransferId {
-        self.derive("compensation", wallet.0, id)
-    }
-
-    pub fn mark_id(&self, wallet: AccountId, number: u32) -> TransferId {
-        self.derive("mark", wallet.0, number.into())
-    }
-
-    /// Returns the id under which a wallet's balance is imported from another operator.
-    pub fn opening_id(&self, wallet: AccountId) -> TransferId {
-        self.derive("opening", wallet.0, 0)
-    }
-
-    pub fn issue_id(&self, serial: Serial) -> TransferId {
-        self.derive("note", serial.0, 0)
-    }
-
-    pub fn note_end_id(&self, serial: Serial) -> TransferId {
-        self.derive("note end", serial.0, 0)
-    }
-
-    pub fn batch_id(&self, number: u128) -> TransferId {
-        self.derive("batch", number, 0)
-    }
-
-    pub fn payout_id(&self, account: AccountId, day: Day) -> TransferId {
-        self.derive("payout", account.0, day.0.into())
-    }
-
-    pub fn repayment_id(&self, account: AccountId, day: Day) -> TransferId {
-        self.derive("repayment", account.0, day.0.into())
-    }
-
-    /// Returns the id of the transfer that books the bank's answer to a payout.
-    pub fn answer_id(&self, payout: TransferId) -> TransferId {
-        self.derive("answer", payout.0, 0)
-    }
-
-    pub fn budget_id(&self, name: &str) -> TransferId {
-        TransferId(self.digest("budget", name.as_bytes()))
-    }
-
-    /// Returns an id that is new whenever `nonce` is.
-    pub(crate) fn attempt_id(&self, nonce: u128) -> TransferId {
-        self.derive("attempt", nonce, 0)
+    /// Returns the id of the transfer that imports a lot of another operator (`opening.rs`). The lot 0 is a wallet's
+    /// whole balance, in import files that are written by hand.
+    pub fn opening_id(&self, wallet: AccountId, lot: u128) -> TransferId {
+        TransferId(self.digest("opening", [wallet.0.to_be_bytes(), lot.to_be_bytes()].as_flattened()))
     }
 
     pub(crate) fn digest(&self, purpose: &str, bytes: &[u8]) -> u128 {
         digest(&self.secret, self.ledger, purpose, bytes)
     }
-
-    fn derive(&self, purpose: &str, first: u128, second: u128) -> TransferId {
-        TransferId(self.digest(purpose, [first.to_be_bytes(), second.to_be_bytes()].as_flattened()))
-    }
-}
-
-/// Transfers. The same functions give what is created, and what must be found under its id later.
-impl Chart {
-    pub fn transfer(&self, id: TransferId, from: AccountId, to: AccountId, amount: u128, code: u16) -> Transfer {
-        Transfer {
-            id,
-            debit_account_id: from,
-            credit_account_id: to,
-            amount: Amount(amount),
-            ledger: self.ledger,
-            code,
-            ..Transfer::default()
-        }
-    }
-
-    pub(crate) fn purchase(&self, wallet: AccountId, id: u128, amount: u128) -> Transfer {
-        let purchase = self.transfer(self.purchase_id(wallet, id), self.trust, wallet, amount, code::PURCHASE);
-        Transfer { user_data_128: id, ..purchase }
-    }
-
-    /// Returns the transfer of a sale of notes. It names the buyer's wallet only in its id.
-    pub(crate) fn paper_sale(&self, wallet: AccountId, id: u128, amount: u128) -> Transfer {
-        let sale =
-            self.transfer(self.derive("paper sale", wallet.0, id), self.trust, self.paper, amount, code::PAPER_SALE);
-        Transfer { user_data_128: id, ..sale }
-    }
-
-    /// Returns the transfer that records that a note was sold on a day.
-    pub(crate) fn issue(&self, serial: Serial, day: Day) -> Transfer {
-        let issue = self.transfer(self.issue_id(serial), self.paper, self.marks, 0, code::NOTE);
-        Transfer { user_data_128: serial.0, user_data_32: day.0, ..issue }
-    }
-
-    /// Returns the transfer that moves a note's money out of the paper account. All ways to end a note share its id.
-    pub(crate) fn note_end(&self, serial: Serial, to: AccountId, code: u16) -> Transfer {
-        self.transfer(self.note_end_id(serial), self.paper, to, serial.amount(), code)
-    }
-
-    /// Returns the transfer of the state's share of a purchase. The amount is the purchase's `user_data_64`.
-    pub(crate) fn discount(&self, purchase: &Transfer) -> Transfer {
-        Transfer {
-            id: self.discount_id(purchase.id),
-            debit_account_id: self.subsidy,
-            credit_account_id: self.trust,
-            amount: Amount(purchase.user_data_64.into()),
-            code: code::DISCOUNT,
-            ..purchase.clone()
-        }
-    }
-
-    pub(crate) fn refund(&self, wallet: AccountId, id: u128, amount: u128) -> Transfer {
-        let refund_id = self.refund_id(self.purchase_id(wallet, id));
-        Transfer { user_data_128: id, ..self.transfer(refund_id, wallet, self.payable, amount, code::REFUND) }
-    }
-
-    /// Returns the transfer that records what the bank has paid out for a refund. For a purchase that was given up, the
-    /// amount is 0.
-    pub(crate) fn pay_out(&self, of: &Transfer, amount: u128) -> Transfer {
-        let pay_out = self.transfer(self.pay_out_id(of.id), self.payable, self.trust, amount, code::PAY_OUT);
-        Transfer { user_data_128: of.user_data_128, ..pay_out }
-    }
-
-    pub(crate) fn payment(&self, wallet: AccountId, merchant: AccountId, id: u128, amount: u128) -> Transfer {
-        let payment = self.transfer(self.payment_id(wallet, id), wallet, merchant, amount, code::PAYMENT);
-        Transfer { user_data_128: id, ..payment }
-    }
-
-    pub(crate) fn claim(&self, id: TransferId, user_data_128: u128) -> Transfer {
-        Transfer { user_data_128, ..self.transfer(id, self.claims, self.marks, 0, code::CLAIM) }
-    }
-
-    /// Returns the post of a whole pending transfer. It names ledger, accounts and code, so the ledger checks them.
-    pub(crate) fn post(&self, pending: &Transfer) -> Transfer {
-        resolution(self.post_id(pending.id), pending, TransferFlags::POST_PENDING_TRANSFER)
-    }
-
-    /// Returns the void of a pending transfer. It names ledger, accounts and code, so the ledger checks them.
-    pub(crate) fn void(&self, pending: &Transfer) -> Transfer {
-        resolution(self.void_id(pending.id), pending, TransferFlags::VOID_PENDING_TRANSFER)
-    }
-}
-
-/// Returns whether a transfer is a control transfer or a refund of the ledger's own kind. The service makes neither:
-/// their codes, user data and `pending_id` mean nothing here.
-pub(crate) fn is_foreign(transfer: &Transfer) -> bool {
-    transfer.flags.intersects(TransferFlags::CONTROL.with(TransferFlags::REFUND))
-}
-
-/// Links transfers so that all of them are made or none.
-pub(crate) fn chain(transfers: impl Into<Vec<Transfer>>) -> Vec<Transfer> {
-    let mut transfers = transfers.into();
-    for transfer in transfers.iter_mut().rev().skip(1) {
-        transfer.flags = transfer.flags.with(TransferFlags::LINKED);
-    }
-    transfers
-}
-
-fn resolution(id: TransferId, pending: &Transfer, flags: TransferFlags) -> Transfer {
-    Transfer { id, pending_id: pending.id, flags, timeout: 0, timestamp: 0, ..pending.clone() }
 }
 
 fn account_id(secret: &Secret, ledger: u32, kind: Kind, number: u128) -> AccountId {
@@ -403,11 +193,10 @@ fn digest(secret: &Secret, ledger: u32, purpose: &str, bytes: &[u8]) -> u128 {
 mod tests {
     use super::*;
 
-    /// The values were computed with Python's `hmac`.
+    /// The value was computed with Python's `hmac`.
     #[test]
-    fn derived_ids_never_change() {
+    fn account_ids_never_change() {
         let chart = Chart::new(410, &Secret::new([7; 32]));
         assert_eq!(chart.wallet(7), AccountId(0x01b7ead2446830e39a63285a5b25bc7e));
-        assert_eq!(chart.payment_id(chart.wallet(7), 100), TransferId(0x583e1bdbb6eba6e2e4245689969f6936));
     }
 }

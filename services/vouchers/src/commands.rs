@@ -1,4 +1,4 @@
-//! The operator's commands for paper and for settlement.
+//! The operator's commands for paper, expiry and settlement.
 //!
 //! Terms
 //! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
@@ -15,7 +15,7 @@ use jangbu_vouchers::{
     chart::Chart,
     note::{NUMBER_MAX, Serial, SigningKey},
     secret::Secret,
-    service::{self, NoteState, Progress},
+    service::{self, Expired, NoteState, Progress},
     terms::Day,
 };
 use serde_json::json;
@@ -96,6 +96,40 @@ pub(crate) struct Settle {
     /// Books the bank's answer: the payout file, with `paid` or `rejected` in the place of each `payout`.
     #[arg(long, value_name = "FILE", conflicts_with = "day")]
     result: Option<PathBuf>,
+}
+
+#[derive(Args)]
+#[command(after_help = "Examples:
+  jangbu-vouchers expire --terms terms.toml
+
+Use the same terms as the instances: no extension revives a voucher afterwards.
+The command may be killed, repeated, or run twice at the same time.")]
+pub(crate) struct Expire {
+    #[command(flatten)]
+    cluster: Cluster,
+}
+
+impl Expire {
+    /// Ends the expired digital vouchers, and prints what was done as JSON. Fails at the end if a wallet was skipped.
+    pub(crate) async fn run(self) -> Result<(), Error> {
+        let progress = |so_far: &Expired| {
+            if std::io::stderr().is_terminal() {
+                eprint!("{} wallets\r", so_far.wallets);
+            }
+        };
+        let vouchers = self.cluster.checked().await?;
+        let Expired { wallets, lots, amount, skipped } =
+            vouchers.expire_vouchers(progress).await.map_err(unfinished)?;
+
+        let skipped: Vec<String> = skipped.iter().map(u128::to_string).collect();
+        let report = json!({"wallets": wallets, "lots": lots, "amount": amount.to_string(), "skipped": skipped});
+        writeln!(Stdout, "{report}")?;
+        if skipped.is_empty() {
+            return Ok(());
+        }
+        let message = format!("{} frozen, closed or busy wallet(s) still have expired vouchers", skipped.len());
+        Err(Failure::new(Kind::Conflict, message).advise("run the command again once they can be debited").into())
+    }
 }
 
 impl Paper {
@@ -202,9 +236,9 @@ impl Settle {
         let mut merchants_count = 0;
         let mut withheld_count = 0;
         let mut was_finished = true;
-        let progress = |batch: Progress| {
-            merchants_count += batch.merchants;
-            withheld_count += batch.withheld;
+        let progress = |page: Progress| {
+            merchants_count += page.merchants;
+            withheld_count += page.withheld;
             was_finished = false;
             if std::io::stderr().is_terminal() {
                 eprint!("{merchants_count} merchants\r");

@@ -14,6 +14,9 @@ const KOREA: UtcOffset = time::macros::offset!(+9);
 pub struct Day(pub u32);
 
 impl Day {
+    /// A day that is later than any day of the scheme.
+    pub(crate) const LAST: Day = Day(99_991_231);
+
     /// Returns the day of a time, which is in nanoseconds since the Unix epoch.
     pub fn at(at_ns: u64) -> Day {
         let utc = OffsetDateTime::from_unix_timestamp_nanos(at_ns.into()).expect("64 bits end in the year 2554");
@@ -33,6 +36,10 @@ impl Day {
     fn date(self) -> Option<Date> {
         let month = Month::try_from((self.0 / 100 % 100) as u8).ok()?;
         Date::from_calendar_date((self.0 / 10_000) as i32, month, (self.0 % 100) as u8).ok()
+    }
+
+    pub(crate) fn is_date(self) -> bool {
+        self.date().is_some()
     }
 
     /// Returns the year and the month, such as 202503.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use jangbu_client::{
-    Account, AccountFilter, AccountId, Client, ClientError, Consistency, CreateAccountStatus, CreateTransferStatus,
-    Page, PostedBalance, QueryFilter, Read, ReadAt, Transfer, TransferId,
+    Account, AccountFilter, AccountId, Client, ClientError, Consistency, CreateAccountStatus, Name, Page,
+    PostedBalance, QueryFilter, Read, ReadAt, Step, StepResult, TransactionLookup, Transfer, TransferId,
 };
 
 /// The longest that a balance may be out of date; more than any outage that the cluster survives.
@@ -15,8 +15,9 @@ const INQUIRY_DEADLINE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
+    /// The read sees every write that completed before it. It blocks on a quorum.
     Linearizable,
-    /// The newest state that can be had now, also without a quorum.
+    /// The read sees the newest state that is available now, even without a quorum.
     Stale,
 }
 
@@ -32,22 +33,20 @@ impl<T> StaleRead<T> {
     }
 }
 
-/// A ledger. A call blocks on a quorum unless it says otherwise.
+/// The calls of [`Client`] that the service uses. A call without a [`Freshness`] blocks on a quorum.
 pub trait Ledger {
     fn create_accounts(
         &self,
         accounts: &[Account],
     ) -> impl Future<Output = Result<Vec<CreateAccountStatus>, ClientError>>;
 
-    fn create_transfers(
+    fn create_steps(&self, steps: &[Step]) -> impl Future<Output = Result<Vec<StepResult>, ClientError>>;
+
+    fn accounts(
         &self,
-        transfers: &[Transfer],
-    ) -> impl Future<Output = Result<Vec<CreateTransferStatus>, ClientError>>;
-
-    fn accounts(&self, ids: &[AccountId]) -> impl Future<Output = Result<Vec<Account>, ClientError>>;
-
-    /// Looks up accounts in the newest state that is available. Needs no quorum.
-    fn balances(&self, ids: &[AccountId]) -> impl Future<Output = Result<Read<Vec<Account>>, ClientError>>;
+        ids: &[AccountId],
+        freshness: Freshness,
+    ) -> impl Future<Output = Result<Read<Vec<Account>>, ClientError>>;
 
     /// Returns the posted sums of an account at a past time, or `None` if the account didn't exist then.
     fn balance_at(
@@ -57,23 +56,34 @@ pub trait Ledger {
         freshness: Freshness,
     ) -> impl Future<Output = Result<Option<PostedBalance>, ClientError>>;
 
-    fn query_accounts(&self, filter: &QueryFilter) -> impl Future<Output = Result<Read<Vec<Account>>, ClientError>>;
+    fn query_accounts(
+        &self,
+        filter: &QueryFilter,
+        freshness: Freshness,
+    ) -> impl Future<Output = Result<Vec<Account>, ClientError>>;
 
-    /// Returns the first account of a ledger that was created with this code. Only the response `None` needs a quorum.
-    fn oldest_account(&self, ledger: u32, code: u16) -> impl Future<Output = Result<Option<Account>, ClientError>>;
+    /// Reads a transaction with its first page of steps. No transaction of the service has a second page.
+    fn transaction(
+        &self,
+        ledger: u32,
+        id: &Name,
+        freshness: Freshness,
+    ) -> impl Future<Output = Result<Read<TransactionLookup>, ClientError>>;
 
-    fn transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Read<Vec<Transfer>>, ClientError>>;
+    /// Looks up single transfers. Only imported lots are single transfers.
+    fn transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Vec<Transfer>, ClientError>>;
 
-    /// Looks up transfers in the newest state that is available. Needs no quorum.
-    fn stale_transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Read<Vec<Transfer>>, ClientError>>;
+    fn query_transfers(
+        &self,
+        filter: &QueryFilter,
+        freshness: Freshness,
+    ) -> impl Future<Output = Result<Read<Page<Transfer>>, ClientError>>;
 
     fn account_transfers(
         &self,
         filter: &AccountFilter,
+        freshness: Freshness,
     ) -> impl Future<Output = Result<Read<Page<Transfer>>, ClientError>>;
-
-    /// Reads a page of an account's transfers from the newest state that is available. Needs no quorum.
-    fn statement(&self, filter: &AccountFilter) -> impl Future<Output = Result<Read<Page<Transfer>>, ClientError>>;
 }
 
 impl Ledger for Client {
@@ -82,17 +92,12 @@ impl Ledger for Client {
         Ok(created.results.iter().map(|result| result.status).collect())
     }
 
-    async fn create_transfers(&self, transfers: &[Transfer]) -> Result<Vec<CreateTransferStatus>, ClientError> {
-        let created = Client::create_transfers(self, transfers).await?;
-        Ok(created.results.iter().map(|result| result.status).collect())
+    async fn create_steps(&self, steps: &[Step]) -> Result<Vec<StepResult>, ClientError> {
+        Client::create_steps(self, steps).await
     }
 
-    async fn accounts(&self, ids: &[AccountId]) -> Result<Vec<Account>, ClientError> {
-        Ok(self.lookup_accounts(ids).await?.value)
-    }
-
-    async fn balances(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
-        inquire(self, |client| async move { client.lookup_accounts(ids).await }).await
+    async fn accounts(&self, ids: &[AccountId], freshness: Freshness) -> Result<Read<Vec<Account>>, ClientError> {
+        read(self, freshness, |client| async move { client.lookup_accounts(ids).await }).await
     }
 
     async fn balance_at(
@@ -101,52 +106,56 @@ impl Ledger for Client {
         at: u64,
         freshness: Freshness,
     ) -> Result<Option<PostedBalance>, ClientError> {
-        let read = match freshness {
-            Freshness::Linearizable => self.get_balance_at(id, at).await,
-            Freshness::Stale => inquire(self, |client| async move { client.get_balance_at(id, at).await }).await,
-        };
-        Ok(read?.value)
+        Ok(read(self, freshness, |client| async move { client.get_balance_at(id, at).await }).await?.value)
     }
 
-    async fn query_accounts(&self, filter: &QueryFilter) -> Result<Read<Vec<Account>>, ClientError> {
-        Client::query_accounts(self, filter).await
+    async fn query_accounts(&self, filter: &QueryFilter, freshness: Freshness) -> Result<Vec<Account>, ClientError> {
+        Ok(read(self, freshness, |client| async move { client.query_accounts(filter).await }).await?.value)
     }
 
-    async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<Account>, ClientError> {
-        let filter = QueryFilter { ledger, code, limit: 1, ..QueryFilter::default() };
-        // Accounts are never deleted, so a stale replica that has such an account has the oldest.
-        match self.with_consistency(Consistency::Local).query_accounts(&filter).await?.value.pop() {
-            Some(oldest) => Ok(Some(oldest)),
-            None => Ok(self.query_accounts(&filter).await?.value.pop()),
-        }
+    async fn transaction(
+        &self,
+        ledger: u32,
+        id: &Name,
+        freshness: Freshness,
+    ) -> Result<Read<TransactionLookup>, ClientError> {
+        read(self, freshness, |client| async move { client.get_transaction(ledger, id, None).await }).await
     }
 
-    async fn transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
-        self.lookup_transfers(ids).await
+    async fn transfers(&self, ids: &[TransferId]) -> Result<Vec<Transfer>, ClientError> {
+        Ok(self.lookup_transfers(ids).await?.value)
     }
 
-    async fn stale_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
-        inquire(self, |client| async move { client.lookup_transfers(ids).await }).await
+    async fn query_transfers(
+        &self,
+        filter: &QueryFilter,
+        freshness: Freshness,
+    ) -> Result<Read<Page<Transfer>>, ClientError> {
+        read(self, freshness, |client| async move { client.query_transfers(filter).await }).await
     }
 
-    async fn account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
-        self.get_account_transfers(filter).await
-    }
-
-    async fn statement(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
-        inquire(self, |client| async move { client.get_account_transfers(filter).await }).await
+    async fn account_transfers(
+        &self,
+        filter: &AccountFilter,
+        freshness: Freshness,
+    ) -> Result<Read<Page<Transfer>>, ClientError> {
+        read(self, freshness, |client| async move { client.get_account_transfers(filter).await }).await
     }
 }
 
-/// Reads without a quorum. A node that is behind what this service has seen is passed over, unless there is no other.
-async fn inquire<T, F: Future<Output = Result<T, ClientError>>>(
+/// Makes a read with the given freshness. A stale read skips nodes that are behind what this client has already seen,
+/// unless no other node is available.
+async fn read<T, F: Future<Output = Result<T, ClientError>>>(
     client: &Client,
-    read: impl Fn(Client) -> F,
+    freshness: Freshness,
+    call: impl Fn(Client) -> F,
 ) -> F::Output {
-    let inquirer = |consistency| client.with_consistency(consistency).with_deadline(INQUIRY_DEADLINE);
-    match read(inquirer(Consistency::BoundedStaleness(BALANCE_AGE_MAX))).await {
-        Err(ClientError::Unavailable { .. }) => {}
-        result => return result,
+    if freshness == Freshness::Linearizable {
+        return call(client.clone()).await;
     }
-    read(inquirer(Consistency::Local)).await
+    let inquirer = |consistency| client.with_consistency(consistency).with_deadline(INQUIRY_DEADLINE);
+    match call(inquirer(Consistency::BoundedStaleness(BALANCE_AGE_MAX))).await {
+        Err(ClientError::Unavailable { .. }) => call(inquirer(Consistency::Local)).await,
+        result => result,
+    }
 }

@@ -6,7 +6,7 @@
 //! moment.
 //!
 //! ```text
-//! api ─► service ─► rules       decides: a wallet's past in, transfers out
+//! api ─► service ─► rules, lots the business rules, and the lots that they apply to
 //!   │        ├────► ledger      the client library
 //!   │        └────► bank        takes money from people, and pays them and the merchants; simulated
 //!   │    recovery               finishes what interrupted operations left
@@ -16,7 +16,7 @@
 //! serial, note                   serials and codes of paper
 //! audit                         checks the rules over the whole ledger
 //! opening                       converts the lots of another operator, for an import
-//! chart, secret                 accounts, codes, and the ids that are derived from the secret
+//! chart, transaction, secret     accounts and transactions, with ids that are derived from the secret
 //! actor, terms, day              who calls; the dated terms of the scheme; the calendar
 //! ```
 //!
@@ -30,6 +30,7 @@ pub mod chart;
 mod day;
 pub mod json;
 pub mod ledger;
+pub mod lots;
 pub mod metrics;
 pub mod note;
 pub mod notices;
@@ -43,3 +44,4 @@ pub mod service;
 pub mod statement;
 pub mod status;
 pub mod terms;
+pub mod transaction;

@@ -104,6 +104,8 @@ enum Command {
     /// Print, cancel and expire paper notes.
     #[command(subcommand)]
     Paper(commands::Paper),
+    /// Move the money of expired digital vouchers to the budget. Run it daily. Exit code 7 if a wallet was skipped.
+    Expire(commands::Expire),
     /// Pay the merchants what is due, and print the file for the bank; or book the bank's answer.
     Settle(commands::Settle),
     /// Convert the lots of another operator to accounts.csv and transfers.csv for `jangbu import`, and count those that
@@ -311,6 +313,7 @@ async fn run(command: Command) -> Result<(), Error> {
         }
         Command::Serve { cluster, options } => serve(cluster, *options).await?,
         Command::Paper(command) => command.run().await?,
+        Command::Expire(command) => command.run().await?,
         Command::Settle(command) => command.run().await?,
         Command::PrepareImport { cluster, lots, out } => prepare_import(&cluster, &lots, &out).await?,
         Command::Ids { cluster, wallets, merchants } => print_ids(&cluster, wallets, merchants).await?,
@@ -469,9 +472,9 @@ async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<()
         ))
     };
     let import = Import::read(&read(lots)?, &vouchers.chart, &vouchers.scheme, vouchers.today()).map_err(invalid)?;
-    let above_cap = vouchers.lots_above_cap(&import).await?;
-    if !above_cap.is_empty() {
-        return Err(invalid(above_cap).into());
+    let problems = vouchers.check_import(&import).await?;
+    if !problems.is_empty() {
+        return Err(invalid(problems).into());
     }
 
     let write_files = || {
@@ -494,7 +497,7 @@ async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Optio
         writeln!(output, "wallet,account_id,trust_account_id,opening_transfer_id")?;
         for number in wallets {
             let account = chart.wallet(number);
-            writeln!(output, "{number},{account},{},{}", chart.trust, chart.opening_id(account))?;
+            writeln!(output, "{number},{account},{},{}", chart.trust, chart.opening_id(account, 0))?;
         }
     }
     if let Some(path) = merchants {

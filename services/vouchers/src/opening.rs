@@ -4,7 +4,8 @@
 //!
 //! | field | value |
 //! |---|---|
-//! | `id` | that of a purchase with the lot's id |
+//! | `id` | `Chart::opening_id` of the wallet and the lot's id |
+//! | `reference` | the wallet's reference, by which its lots are found (`lots.rs`) |
 //! | `user_data_128` | the lot's id |
 //! | `user_data_64` | the purchase's amount in the high half, its subsidy in the low half; 0 if they weren't given |
 //! | `user_data_32` | the purchase's day; 0 if it wasn't given |
@@ -21,13 +22,13 @@
 
 use std::collections::BTreeMap;
 
-use jangbu_client::{Account, Transfer, TransferId};
+use jangbu_client::{Account, Amount, Text, Transfer, TransferId};
 use jangbu_proto::json::parse_number;
 use serde_json::{Value, json};
 
 use crate::{
     chart::{Chart, Kind, code},
-    json,
+    json, lots,
     terms::{Day, Form, Scheme},
 };
 
@@ -49,7 +50,8 @@ impl Origin {
         let subsidy = u128::from(credit.user_data_64 as u32);
         let is_valid = credit.code == code::OPENING
             && amount >= credit.amount.0.max(subsidy).max(1)
-            && credit.id == chart.purchase_id(credit.credit_account_id, credit.user_data_128);
+            && credit.user_data_128 != 0
+            && credit.id == chart.opening_id(credit.credit_account_id, credit.user_data_128);
         is_valid.then_some(Origin { day: Day(credit.user_data_32), amount, subsidy })
     }
 }
@@ -134,12 +136,13 @@ impl Import {
 
     pub fn transfers_csv(&self) -> String {
         let mut csv = String::from(
-            "id,debit_account_id,credit_account_id,amount,ledger,code,user_data_128,user_data_64,user_data_32\n",
+            "id,debit_account_id,credit_account_id,amount,ledger,code,user_data_128,user_data_64,user_data_32,reference\n",
         );
         for transfer in &self.transfers {
             let Transfer { id, debit_account_id: from, credit_account_id: to, ledger, code, .. } = transfer;
             let Transfer { amount, user_data_128: lot, user_data_64: purchase, user_data_32: day, .. } = transfer;
-            csv += &format!("{id},{from},{to},{},{ledger},{code},{lot},{purchase},{day}\n", amount.0);
+            let reference = transfer.text.reference();
+            csv += &format!("{id},{from},{to},{},{ledger},{code},{lot},{purchase},{day},{reference}\n", amount.0);
         }
         csv
     }
@@ -155,7 +158,18 @@ fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(
     // A refund names the lot by this id.
     let lot = json::id(lot).map_err(|error| format!("lot: {error}"))?;
     let remaining: u32 = cell("remaining", remaining)?;
-    let plain = Transfer { code: code::OPENING, ..chart.purchase(chart.wallet(wallet), lot, remaining.into()) };
+    let account = chart.wallet(wallet);
+    let plain = Transfer {
+        id: chart.opening_id(account, lot),
+        debit_account_id: chart.trust,
+        credit_account_id: account,
+        amount: Amount(remaining.into()),
+        ledger: chart.ledger,
+        code: code::OPENING,
+        user_data_128: lot,
+        text: Text::new(&lots::reference(account), "").expect("an account's id is a valid reference"),
+        ..Transfer::default()
+    };
     if [amount, subsidy, day] == [""; 3] {
         return Ok((wallet, plain));
     }

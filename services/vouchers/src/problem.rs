@@ -120,6 +120,7 @@ impl From<Failure> for Problem {
             Failure::NotFound => new(StatusCode::NOT_FOUND, "NOT_FOUND", Done::No),
             Failure::Declined(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "declined", Done::NotByThisCall),
             Failure::TooManyAttempts => new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_ATTEMPTS", Done::No),
+            Failure::TooManyHolds => new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_HOLDS", Done::No),
             Failure::Contended => unavailable("CONTENDED"),
             Failure::WrongClock => unavailable("WRONG_CLOCK"),
             Failure::Bank(_) | Failure::PartlyDone(_) => unknown(),

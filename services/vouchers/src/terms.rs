@@ -87,7 +87,7 @@ pub struct Terms {
     pub purchase_limit: u64,
     /// The most that a wallet may hold.
     pub holding_cap: u64,
-    /// The years for which a voucher is valid. An expired note is refused; a digital voucher's expiry is only shown.
+    /// The years for which a voucher is valid. An expired note is refused, and `expire` ends a digital voucher.
     pub valid_years: u8,
     /// The number of days after a purchase in which it is refunded in full, if it is unused.
     pub full_refund_days: u16,

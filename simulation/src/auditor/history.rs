@@ -153,7 +153,7 @@ records! {
     ChangeEvent: number, timestamp, kind, continues, author, transfer, debit_account, credit_account;
     EventsPage: events, cursor, has_more;
     AccountFilter: account_id, user_data_128, user_data_64, user_data_32, code, timestamp_min, timestamp_max, limit,
-        debits, credits, control, reversed;
+        debits, credits, control, open, posted_only, reversed;
     QueryFilter: reference, user_data_128, user_data_64, user_data_32, ledger, code, timestamp_min, timestamp_max,
         limit, reversed;
     EventsFilter: number_min, timestamp_min, timestamp_max, limit;

@@ -1039,9 +1039,16 @@ impl Model {
     fn account_entries(&self, filter: &AccountFilter, scanned_to: u64) -> Vec<&Entry> {
         let matching = self.history_of(filter.account_id).filter(|entry| {
             let transfer = &entry.transfer;
-            matches_account_filter(filter, transfer) && was_scanned(transfer.timestamp, scanned_to, filter.reversed)
+            matches_account_filter(filter, transfer)
+                && (!filter.open || self.is_open_hold(transfer))
+                && was_scanned(transfer.timestamp, scanned_to, filter.reversed)
         });
         first_rows(matching, filter.reversed, filter.limit)
+    }
+
+    /// Returns whether a transfer reserves money. After its timeout, it does so until its expiry is recorded.
+    fn is_open_hold(&self, transfer: &Transfer) -> bool {
+        transfer.amount > 0 && self.pendings.get(&transfer.id) == Some(&PendingState::Open)
     }
 
     /// Returns an account's balance after each selected transfer. Only an account with the flag `HISTORY` has them.
@@ -1217,7 +1224,9 @@ fn user_data_64(transfer: &Transfer) -> u64 {
 fn matches_account_filter(filter: &AccountFilter, transfer: &Transfer) -> bool {
     let is_wanted_debit = filter.debits && transfer.debit_account_id == filter.account_id;
     let is_wanted_credit = filter.credits && transfer.credit_account_id == filter.account_id;
+    let has_posted = transfer.flags & (tf::PENDING | tf::VOID) == 0 && transfer.amount > 0;
     (is_wanted_debit || is_wanted_credit)
+        && (!filter.posted_only || has_posted)
         && (!filter.control || transfer.flags & tf::CONTROL != 0)
         && (filter.user_data_128 == 0 || filter.user_data_128 == user_data_128(transfer))
         && (filter.user_data_64 == 0 || filter.user_data_64 == user_data_64(transfer))

@@ -38,13 +38,13 @@ impl fmt::Display for Author {
 /// A reference and a memo, each by its number; 0 means none. The rules only compare text, and `text.rs` spells it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Text {
-    pub reference: u8,
-    pub memo: u8,
+    pub reference: u32,
+    pub memo: u32,
 }
 
 impl Text {
-    /// The highest number. It stands for the longest text that is allowed.
-    pub const LONGEST: u8 = 16;
+    /// The highest number that a workload draws. It stands for the longest text that is allowed.
+    pub const LONGEST: u32 = 16;
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -189,13 +189,17 @@ pub struct AccountFilter {
     pub credits: bool,
     /// Only control transfers.
     pub control: bool,
+    /// Only pending transfers that still reserve an amount above 0.
+    pub open: bool,
+    /// Only transfers that have changed a posted sum.
+    pub posted_only: bool,
     pub reversed: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QueryFilter {
     /// As in [`Text`].
-    pub reference: u8,
+    pub reference: u32,
     pub user_data_128: u128,
     pub user_data_64: u64,
     pub user_data_32: u32,

@@ -149,6 +149,23 @@ fn balancing_clips_and_closing_is_undone_by_a_void() {
 }
 
 #[test]
+fn a_filter_selects_open_holds_or_posted_transfers() {
+    let mut model = model();
+    let hold = |id, amount| flagged(pay(id, 1, 2, amount), tf::PENDING);
+    let holds = [hold(1, 5), hold(2, 5), hold(3, 5), hold(4, 0)];
+    model.create_transfers(20, &holds);
+    model.create_transfers(30, &[post(5, 1, 5), void(6, 2), pay(7, 1, 2, 0), pay(8, 1, 2, 1)]);
+
+    let ids = |filter: AccountFilter| {
+        let Rows::Transfers(rows) = model.answer(&Op::AccountTransfers(filter), 0) else { panic!() };
+        Vec::from_iter(rows.iter().map(|row| row.id))
+    };
+    let all = AccountFilter { account_id: 2, limit: 9, credits: true, reversed: true, ..AccountFilter::default() };
+    assert_eq!(ids(AccountFilter { open: true, ..all }), [3]);
+    assert_eq!(ids(AccountFilter { posted_only: true, ..all }), [8, 5]);
+}
+
+#[test]
 fn history_answers_with_the_balance_after_each_transfer() {
     let mut model = model();
     model.create_transfers(20, &[pay(1, 1, 2, 9)]);

@@ -4,8 +4,11 @@
 
 use jangbu_ledger as product;
 
-use super::{text_out, transfer_in};
-use crate::auditor::{records::*, text::spell_name};
+use super::{text_in, text_out, transfer_in};
+use crate::auditor::{
+    records::*,
+    text::{name_number, spell_name},
+};
 
 /// Creates a step, labelled with the fingerprint that the product will store for it.
 pub fn labelled_step(transaction: TransactionId, attempt: u32, body: Body) -> Step {
@@ -127,12 +130,132 @@ fn split_out(split: &Split) -> product::Split {
 
 /// Spells a name, which the auditor knows only by its number.
 pub(super) fn name_out(name: Name) -> product::Name {
-    product::Name::new(&spell_name(name)).expect("digits are a valid name")
+    product::Name::new(&spell_name(name)).expect("a number stands for a valid name")
 }
 
-/// Returns the number of a name. A name that no client has sent gets a number that no client uses.
+/// Converts a stored leg. Its fingerprint gets only the bytes that the auditor has kept.
+pub(super) fn leg_out(leg: &Leg) -> product::Leg {
+    let (step, refund_id) = match leg.step {
+        StepKind::Pay => (product::StepKind::Pay, 0),
+        StepKind::Hold => (product::StepKind::Hold, 0),
+        StepKind::Capture => (product::StepKind::Capture, 0),
+        StepKind::Void => (product::StepKind::Void, 0),
+        StepKind::Refund(id) => (product::StepKind::Refund, id),
+    };
+    product::Leg {
+        transaction_id: name_out(leg.transaction.name),
+        step,
+        refund_id: name_out(refund_id),
+        item: name_out(leg.item),
+        role: match leg.role {
+            Role::Source => product::LegRole::Source,
+            Role::Split => product::LegRole::Split,
+        },
+        index: leg.index,
+        count: leg.count,
+        effective_at: leg.effective_at,
+        fingerprint: leg.fingerprint.map(|first_bytes| {
+            let padded = u128::from(first_bytes) << 64;
+            product::Fingerprint(padded.to_be_bytes())
+        }),
+    }
+}
+
+/// Converts the steps of a request, and labels them with the fingerprints that the product will store.
+pub fn steps_in(steps: &[product::Step]) -> Vec<Step> {
+    let mut converted = Vec::new();
+    for group in product::StepGroup::all_of(steps) {
+        let group_fingerprint = if group.is_lone_step() { None } else { Some(fingerprint_in(group.fingerprint())) };
+        for step in group.members() {
+            converted.push(Step {
+                transaction: TransactionId { ledger: step.ledger, name: name_in(&step.transaction_id) },
+                attempt: step.attempt.into(),
+                body: Body {
+                    action: action_in(&step.action),
+                    effective_at: step.effective_at,
+                    text: text_in(&step.text),
+                },
+                fingerprint: fingerprint_in(step.fingerprint()),
+                conditions: step.conditions.iter().map(condition_in).collect(),
+                linked: step.linked,
+                group_fingerprint,
+                include_legs: step.include_legs,
+            });
+        }
+    }
+    converted
+}
+
+fn action_in(action: &product::Action) -> Action {
+    use product::Selection::{All, Listed};
+    let items_in = |items: &[product::Item]| Vec::from_iter(items.iter().map(item_in));
+    match action {
+        product::Action::Pay { items } => Action::Pay(items_in(items)),
+        product::Action::Hold { items, timeout } => Action::Hold { items: items_in(items), timeout: *timeout },
+        product::Action::Capture { items: Listed(items) } => Action::Capture(items_in(items)),
+        product::Action::Capture { items: All } => Action::CaptureAll,
+        product::Action::Void => Action::Void,
+        product::Action::Refund { refund_id, items: Listed(items) } => {
+            let items = items.iter().map(|item| (name_in(&item.name), amount_in(item.amount))).collect();
+            Action::Refund { id: name_in(refund_id), items }
+        }
+        product::Action::Refund { refund_id, items: All } => Action::RefundAll { id: name_in(refund_id) },
+    }
+}
+
+fn condition_in(condition: &product::Condition) -> Condition {
+    let signed_in = |bound: product::SignedAmount| SignedAmount {
+        is_negative: bound.is_negative(),
+        magnitude: bound.magnitude().0,
+    };
+    let requirement = match condition.requirement {
+        product::Requirement::MinBalance(min) => Requirement::MinBalance(signed_in(min)),
+        product::Requirement::MaxBalance(max) => Requirement::MaxBalance(signed_in(max)),
+        product::Requirement::MaxDebits(max) => Requirement::MaxDebits(max.0),
+        product::Requirement::MaxCredits(max) => Requirement::MaxCredits(max.0),
+        product::Requirement::Unchanged(sums) => Requirement::Unchanged(Sums {
+            debits_pending: sums.debits_pending.0,
+            debits_posted: sums.debits_posted.0,
+            credits_pending: sums.credits_pending.0,
+            credits_posted: sums.credits_posted.0,
+        }),
+    };
+    Condition { account_id: condition.account_id.0, requirement }
+}
+
+fn item_in(item: &product::Item) -> Item {
+    Item {
+        name: name_in(&item.name),
+        amount: amount_in(item.amount),
+        code: item.code,
+        to: item.to.map(|id| id.0),
+        sources: item.sources.iter().map(source_in).collect(),
+        splits: item.splits.iter().map(split_in).collect(),
+    }
+}
+
+fn amount_in(amount: product::ItemAmount) -> ItemAmount {
+    match amount {
+        product::ItemAmount::Exactly(amount) => ItemAmount::Exactly(amount.0),
+        product::ItemAmount::All => ItemAmount::All,
+    }
+}
+
+fn source_in(source: &product::Source) -> Source {
+    Source { account_id: source.account_id.0, max: source.max.map(|max| max.0), up_to_balance: source.up_to_balance }
+}
+
+fn split_in(split: &product::Split) -> Split {
+    let portion = match split.portion {
+        product::Portion::Amount(amount) => Portion::Amount(amount.0),
+        product::Portion::Share { numerator, denominator } => Portion::Share { numerator, denominator },
+        product::Portion::Rest => Portion::Rest,
+    };
+    Split { account_id: split.account_id.0, code: split.code, portion }
+}
+
 fn name_in(name: &product::Name) -> Name {
-    if name.is_empty() { 0 } else { name.as_str().parse().unwrap_or(Name::MAX) }
+    name_number(name.as_str())
 }
 
 /// Returns the first bytes of a fingerprint, which are enough for the auditor to tell steps apart.
@@ -207,7 +330,7 @@ fn booked_amount_in((name, amount): &(product::Name, product::Amount)) -> Booked
     BookedAmount { name: name_in(name), amount: amount.0 }
 }
 
-pub(super) fn lookup_in(lookup: &product::TransactionLookup) -> TransactionLookup {
+pub fn lookup_in(lookup: &product::TransactionLookup) -> TransactionLookup {
     let transaction = match lookup {
         product::TransactionLookup::Found(transaction) => transaction,
         product::TransactionLookup::Refused(refusal) => return TransactionLookup::Refused(refusal_in(refusal)),

@@ -17,6 +17,7 @@ use crate::{
     auditor::{codes::transfer::LOW_DISK_SPACE, limits::limit_in, records::*},
     coverage::{InjectedFault, NO_FAULT},
     time::{NS_PER_MS, as_seconds},
+    vouchers,
 };
 
 /// The longest pause. A leader whose entries are lost waits for up to 4.4 s before it lets another lead
@@ -76,7 +77,13 @@ pub fn longest_pauses(
 
 /// Returns whether a call is a payment whose response shows that the cluster had a quorum.
 fn is_served_payment(call: &Call) -> bool {
-    if !matches!(call.op, Op::CreateTransfers(_)) {
+    let is_payment = match call.op {
+        Op::CreateTransfers(_) => true,
+        // The voucher service pays with steps, and a crowd leaves little capacity for other clients.
+        Op::CreateSteps(_) => vouchers::is_instance(call.client),
+        _ => false,
+    };
+    if !is_payment {
         return false;
     }
     match &call.answer {

@@ -1,10 +1,10 @@
 //! A hostile customer of the voucher service, who colludes with a merchant, the accomplice.
 //!
-//! The attacker knows more than a real one: every request, every transfer id that the service sends to the ledger, and
-//! the secret. So it can compute every id that the service will derive. Each attack picks a target, one of its own
-//! operations or an honest person's that is in progress or comes next, and has two steps:
+//! The attacker knows more than a real one: every request, every step that the service sends to the ledger, and the
+//! secret. Each attack picks a target, one of its own operations or an honest person's that is in progress or comes
+//! next, and has two steps:
 //!
-//! 1. Make operations under the target's derived ids, to occupy them.
+//! 1. Make operations under the target's id, and under numbers that the service uses, to occupy them.
 //! 2. Try every operation on the target and on those ids, as the customer or as the merchant.
 //!
 //! Not here: what it must not achieve (`payouts.rs`, `responses.rs`).
@@ -12,26 +12,27 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use jangbu_vouchers::{actor::Actor, chart::Chart, service::PaymentState};
+use jangbu_vouchers::{actor::Actor, chart::Chart, service::PaymentState, transaction::operation};
 use tokio::time::sleep;
 
 use super::{
     ACCOMPLICE, ATTACKER_INSTANCE, MERCHANT, Platform, holding_cap,
     requests::{
         Instance,
-        Operation::{self, Cancel, Capture, Hold, Pay, Purchase, Refund},
+        Operation::{self, Cancel, Capture, Hold, Pay, Purchase, Refund, Withdraw},
         Request, Response, first_id,
     },
 };
-use crate::{auditor::records::Op, marks, random::Rng};
+use crate::{
+    auditor::{records::Op, text::spell_name},
+    marks,
+    random::Rng,
+};
 
 /// The attacker's wallets have the numbers from here on: a new one for each attack, so that no limit stops it.
 const FIRST_WALLET: u128 = 1_000_000;
 
-/// Concurrent purchases for one wallet conflict with each other, so an attack occupies only a few ids with purchases.
-const OCCUPIED_BY_PURCHASES_COUNT: usize = 3;
-
-/// How many ids an attack copies from the service's latest transfers.
+/// How many ids an attack copies from the service's latest steps.
 const SEEN_IDS_COUNT: usize = 4;
 
 struct Attack<'a> {
@@ -102,26 +103,27 @@ impl Attack<'_> {
         Some(Target { wallet: latest.wallet, id })
     }
 
-    /// Returns the ids of the latest transfers that the service has sent to the ledger. Some of these ids are random,
-    /// so the attacker can't compute them.
+    /// Returns the numbers in the ids of the latest steps that the service has sent to the ledger: the ids of other
+    /// callers, serials of notes, days, and random numbers.
     fn seen_ids(&self) -> Vec<u128> {
         let platform = self.instance.platform;
         let data = platform.recorder.data();
         let sent = data.history.iter().rev().flat_map(|call| match &call.op {
-            Op::CreateTransfers(transfers) => transfers.as_slice(),
+            Op::CreateSteps(steps) => steps.as_slice(),
             _ => &[],
         });
-        let sent_by_service = sent.filter(|transfer| transfer.ledger == platform.scheme.ledger);
-        sent_by_service.take(SEEN_IDS_COUNT).map(|transfer| transfer.id).collect()
+        let sent_by_service = sent.filter(|step| step.transaction.ledger == platform.scheme.ledger);
+        let ids = sent_by_service.map(|step| spell_name(step.transaction.name));
+        let numbers = ids.filter_map(|id| id.split(':').nth(1)?.parse::<u128>().ok());
+        numbers.take(SEEN_IDS_COUNT).collect()
     }
 
     /// Takes the first step: sends operations of one kind at once, each with one of `ids` as its caller's id.
     async fn occupy(&mut self, target: Target, ids: &[u128]) {
         let instance = self.instance;
-        let operation = *self.rng.pick(&[Pay, Hold, Cancel, Purchase]);
-        let count = if operation == Purchase { OCCUPIED_BY_PURCHASES_COUNT } else { ids.len() };
+        let operation = *self.rng.pick(&[Pay, Hold, Cancel, Withdraw, Purchase]);
         let mut sending = Vec::new();
-        for &id in ids.iter().take(count) {
+        for &id in ids {
             let request = self.draw_request(operation, id, target);
             sending.push(instance.send_until_answered(request));
         }
@@ -171,29 +173,9 @@ impl Attack<'_> {
     }
 }
 
-/// Returns all transfer ids that the service may derive for the target, and the target's own id.
+/// Returns the target's own id, the id of its wallet's account, and the ids under which the bank may move its money.
 fn derived_ids(chart: &Chart, target: Target) -> Vec<u128> {
     let wallet = chart.wallet(target.wallet);
-    let purchase = chart.purchase_id(wallet, target.id);
-    let payment = chart.payment_id(wallet, target.id);
-    let refund = chart.refund_id(purchase);
-    let discount = chart.discount_id(purchase);
-
-    let mut derived = vec![purchase, payment, refund, discount, chart.discount_id(refund), chart.return_id(payment)];
-    for pending in [purchase, discount, payment] {
-        derived.extend([chart.post_id(pending), chart.void_id(pending)]);
-    }
-    derived.extend([chart.pay_out_id(purchase), chart.pay_out_id(refund)]);
-    for merchant in [MERCHANT, ACCOMPLICE] {
-        derived.push(chart.claim_id(payment, chart.merchant(merchant)));
-    }
-    derived.extend([chart.campaign_id(target.id), chart.compensation_id(wallet, target.id)]);
-    // The service numbers the changes of a wallet. These numbers follow that of the first purchase.
-    for number in 2..=5 {
-        derived.push(chart.mark_id(wallet, number));
-    }
-
-    let mut ids: Vec<u128> = derived.iter().map(|id| id.0).collect();
-    ids.push(target.id);
-    ids
+    let bank_id = |name: &str| chart.bank_id(&chart.id(name, target.id, &[wallet]), chart.trust);
+    vec![target.id, wallet.0, bank_id(operation::PURCHASE), bank_id(operation::OWED)]
 }

@@ -13,7 +13,7 @@ use jangbu_vouchers::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::{Platform, Service, is_transient, retry};
+use super::{Platform, Service, caller_id, is_transient, retry};
 use crate::{auditor::records::ChangeEvent, marks, random::Rng};
 
 pub(super) const INVARIANT: &str = "a_payout_is_answered_once";
@@ -27,7 +27,7 @@ const LIFETIME_MS_MAX: u64 = 100;
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Booking {
     code: u16,
-    merchant: u128,
+    row_id: u128,
     credit_account_id: u128,
     amount: u128,
 }
@@ -99,13 +99,13 @@ pub(super) fn check(answer: &[Row], chart: &Chart, events: &[ChangeEvent]) -> Op
 impl Booking {
     /// Returns the booking that a row of the answer requires.
     fn of_row(row: &Row, chart: &Chart) -> Booking {
-        let &Row { merchant, amount, .. } = row;
+        let &Row { id: row_id, merchant, amount, .. } = row;
         match row.record {
             Record::Rejected => {
-                Booking { code: code::PAYOUT_REJECTED, merchant, credit_account_id: chart.merchant(merchant).0, amount }
+                Booking { code: code::PAYOUT_REJECTED, row_id, credit_account_id: chart.merchant(merchant).0, amount }
             }
             Record::Paid | Record::Payout => {
-                Booking { code: code::PAYOUT_PAID, merchant, credit_account_id: chart.trust.0, amount }
+                Booking { code: code::PAYOUT_PAID, row_id, credit_account_id: chart.trust.0, amount }
             }
         }
     }
@@ -114,9 +114,9 @@ impl Booking {
     fn of_event(event: &ChangeEvent) -> Option<Booking> {
         let transfer = &event.transfer;
         let is_booking = [code::PAYOUT_PAID, code::PAYOUT_REJECTED].contains(&transfer.code);
-        is_booking.then_some(Booking {
+        is_booking.then(|| Booking {
             code: transfer.code,
-            merchant: transfer.user_data_128,
+            row_id: caller_id(transfer),
             credit_account_id: transfer.credit_account_id,
             amount: transfer.amount,
         })

@@ -21,9 +21,10 @@ use futures_util::future::{join, join_all};
 use jangbu_ledger::CreateTransferStatus as Status;
 use jangbu_vouchers::{
     actor::Actor,
-    chart::{Kind, code},
     ledger::Ledger,
+    opening::{HEADER, Import},
     service::{Failure, PURCHASES_MAX, Payment},
+    terms::Day,
 };
 use tokio::{
     sync::Semaphore,
@@ -35,6 +36,7 @@ use super::{MERCHANT, OPERATOR_INSTANCE, Platform, Service, retry};
 use crate::{
     plan::{Crowd, LoadPhase, MEASURING_MS, RequestMix},
     random::Rng,
+    time::EPOCH_NS,
 };
 
 const INVARIANT: &str = "open_under_overload";
@@ -287,12 +289,16 @@ impl Load {
         let wallets: Vec<u128> = people.map(wallet).collect();
 
         for batch in wallets.chunks(at_once) {
-            let opening = |to| chart.transfer(chart.opening_id(to), chart.trust, to, BALANCE, code::OPENING);
-            let accounts: Vec<_> = batch.iter().map(|wallet| chart.account(Kind::Wallet, *wallet)).collect();
-            let transfers: Vec<_> = accounts.iter().map(|account| opening(account.id)).collect();
+            let mut csv = format!("{HEADER}\n");
+            for wallet in batch {
+                csv += &format!("{wallet},1,{BALANCE},,,\n");
+            }
+            let import = Import::read(&csv, &chart, &self.platform.scheme, Day::at(EPOCH_NS));
+            let Import { accounts, transfers, .. } = import.expect("the balances are within the holding cap");
+
             let statuses = retry(async || {
                 ledger.create_accounts(&accounts).await?;
-                Ok(ledger.create_transfers(&transfers).await?)
+                Ok(ledger.import(&transfers).await?)
             })
             .await;
 

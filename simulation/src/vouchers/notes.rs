@@ -18,7 +18,7 @@ use jangbu_vouchers::{
 use tokio::time::{sleep, timeout};
 
 use super::{
-    MERCHANTS, Platform, Service,
+    MERCHANTS, Platform, Service, memo,
     requests::{Response, response_of},
     responses::{Checked, require},
     retry,
@@ -27,7 +27,7 @@ use crate::{auditor::records::ChangeEvent, marks, random::Rng};
 
 pub(super) const INVARIANT: &str = "a_note_is_paid_once";
 
-/// The rounds are few, because each sale needs a reference of its own, and the auditor has only `Text::LONGEST`.
+/// This many rounds last about as long as the load of a random plan.
 const ROUNDS_COUNT: u32 = 6;
 
 /// Each shop has an instance, and the last instance is the operator's. The first instances also serve the counters.
@@ -73,7 +73,7 @@ impl Offer {
     fn is_paid_by(&self, redemption: &ChangeEvent) -> bool {
         self.is_genuine
             && redemption.credit_account.user_data_128 == self.merchant
-            && redemption.transfer.user_data_128 == self.id
+            && memo(&redemption.transfer).redemption == self.id
     }
 }
 
@@ -135,7 +135,7 @@ fn expect_no_error<T>(platform: &Platform, result: Result<T, Failure>) -> Option
     result.ok()
 }
 
-/// Sells notes, and retries until the outcome is known. The sale's id is the buyer's number, as `payouts.rs` expects.
+/// Sells notes, and retries until the outcome is known. The sale's id is the buyer's number.
 pub(super) async fn sell(service: &Service, buyer: u128, serials: &[Serial]) -> Result<(), Failure> {
     retry(async || service.sell_notes(Actor::Operator, buyer, buyer, serials).await).await.map(drop)
 }
@@ -280,7 +280,7 @@ impl Note {
     }
 
     fn is_sold_by(&self, event: &ChangeEvent) -> bool {
-        event.transfer.code == code::NOTE && event.transfer.user_data_128 == self.serial.0
+        event.transfer.code == code::NOTE && event.transfer.amount == self.serial.amount()
     }
 
     /// Returns whether the event redeems, cancels or expires this note, which its amount identifies.

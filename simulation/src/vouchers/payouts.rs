@@ -5,17 +5,24 @@
 //! * `the_bank_agrees_with_the_ledger`: each withdrawal is a posted purchase and the reverse, each payout is a refund,
 //!   and the ledger has recorded all payouts.
 //!
-//! A wallet's `user_data_128` is its person. A transfer's `user_data_128` is the id that the caller gave its operation.
-//! A *lot* is money that came into a wallet at once, and a wallet spends its oldest lot first.
+//! The `user_data_128` of a wallet, or of a buyer of paper, is its person. A *lot* is money that came into a wallet at
+//! once, and a wallet spends its oldest lot first.
 //!
-//! Nothing here uses the service's rules, its audit or its derivation of ids.
+//! Nothing here uses the service's rules or its audit. Only the ids of the bank's orders are derived as in the service,
+//! because the ledger doesn't store them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jangbu_vouchers::chart::code;
+use jangbu_vouchers::{
+    chart::{Chart, code},
+    transaction::operation,
+};
 
-use super::bank::{BankBooks, Movement};
-use crate::auditor::records::{ChangeEvent, transfer_flags};
+use super::{
+    bank::{BankBooks, Movement},
+    caller_id, is_wallet, memo, transaction_id,
+};
+use crate::auditor::records::{ChangeEvent, Transfer, transfer_flags};
 
 /// Money that came into a wallet at once.
 struct Lot {
@@ -40,12 +47,12 @@ struct Order {
 }
 
 /// Describes each person whom the bank has paid more than is due.
-pub(super) fn overpaid(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
+pub(super) fn overpaid(bank: &BankBooks, chart: &Chart, events: &[ChangeEvent]) -> Vec<String> {
     let mut paid_by_person = BTreeMap::<u128, u128>::new();
     for movement in bank.paid_out.values() {
         *paid_by_person.entry(movement.person).or_default() += movement.amount;
     }
-    let due_by_person = refunds_due(&bank.taken(), events);
+    let due_by_person = refunds_due(&bank.taken(), chart, events);
 
     let mut violations = Vec::new();
     for (person, paid) in paid_by_person {
@@ -58,13 +65,13 @@ pub(super) fn overpaid(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> 
 }
 
 /// Replays the lots of all wallets, and returns what each person is owed for refunds.
-fn refunds_due(withdrawals: &BTreeMap<u128, Movement>, events: &[ChangeEvent]) -> BTreeMap<u128, u128> {
+fn refunds_due(withdrawals: &BTreeMap<u128, Movement>, chart: &Chart, events: &[ChangeEvent]) -> BTreeMap<u128, u128> {
     let mut lots = BTreeMap::<u128, Vec<Lot>>::new();
     let mut due = BTreeMap::<u128, u128>::new();
     for event in events {
-        let id = event.transfer.user_data_128;
+        let id = caller_id(&event.transfer);
         let amount = event.transfer.amount;
-        if let Some(order) = purchase_order(event) {
+        if let Some(order) = withdrawal_order(chart, event, code::PURCHASE) {
             let person = order.movement.person;
             let price = match withdrawals.get(&order.id) {
                 Some(withdrawal) if withdrawal.person == person => withdrawal.amount,
@@ -74,7 +81,7 @@ fn refunds_due(withdrawals: &BTreeMap<u128, Movement>, events: &[ChangeEvent]) -
         } else if matches!(event.transfer.code, code::OPENING | code::COMPENSATION) {
             let person = event.credit_account.user_data_128;
             lots.entry(person).or_default().push(Lot { purchase: None, amount });
-        } else if let Some(order) = refund_order(event) {
+        } else if let Some(order) = refund_order(chart, event) {
             let person = order.movement.person;
             let wallet = &event.debit_account;
             let balance_before = wallet.credits_posted + amount - wallet.debits_posted;
@@ -106,21 +113,23 @@ fn take_back(lots: &mut [Lot], purchase_id: u128, balance: u128) -> u128 {
 }
 
 /// Describes where the bank's books differ from the ledger's, once recovery has settled everything.
-pub(super) fn differences(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
+pub(super) fn differences(bank: &BankBooks, chart: &Chart, events: &[ChangeEvent]) -> Vec<String> {
     let mut differences = Vec::new();
     for id in &bank.altered {
         differences.push(format!("order {id} was repeated with another person or amount"));
     }
-    differences.extend(compare_withdrawals(bank, events));
-    differences.extend(compare_payouts(bank, events));
+    differences.extend(compare_withdrawals(bank, chart, events));
+    differences.extend(compare_payouts(bank, chart, events));
     differences
 }
 
 /// Describes each withdrawal that has no matching purchase in the ledger, and the reverse.
-fn compare_withdrawals(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
+fn compare_withdrawals(bank: &BankBooks, chart: &Chart, events: &[ChangeEvent]) -> Vec<String> {
     let withdrawals = bank.taken();
-    let mut purchases = movements_by_id(events.iter().filter_map(purchase_order));
-    purchases.extend(movements_by_id(events.iter().filter_map(paper_sale_order)));
+    let mut purchases = BTreeMap::new();
+    for sale_code in [code::PURCHASE, code::PAPER_SALE] {
+        purchases.extend(movements_by_id(events.iter().filter_map(|event| withdrawal_order(chart, event, sale_code))));
+    }
     let ids: BTreeSet<&u128> = withdrawals.keys().chain(purchases.keys()).collect();
 
     let mut differences = Vec::new();
@@ -135,8 +144,8 @@ fn compare_withdrawals(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> 
 }
 
 /// Describes each payout that has no matching refund in the ledger, and a difference between the sums of all payouts.
-fn compare_payouts(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
-    let refunds = movements_by_id(events.iter().filter_map(refund_order));
+fn compare_payouts(bank: &BankBooks, chart: &Chart, events: &[ChangeEvent]) -> Vec<String> {
+    let refunds = movements_by_id(events.iter().filter_map(|event| refund_order(chart, event)));
     let mut differences = Vec::new();
     for (id, paid) in &bank.paid_out {
         let refund = refunds.get(id);
@@ -145,7 +154,7 @@ fn compare_payouts(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
         }
     }
 
-    let payouts = events.iter().filter(|event| event.transfer.code == code::PAY_OUT);
+    let payouts = events.iter().filter(|event| event.transfer.code == code::PAY_OUT && is_post(&event.transfer));
     let recorded: u128 = payouts.map(|event| event.transfer.amount).sum();
     let paid = bank.statement().paid_out;
     if recorded != paid {
@@ -158,35 +167,34 @@ fn movements_by_id(orders: impl Iterator<Item = Order>) -> BTreeMap<u128, Moveme
     orders.map(|order| (order.id, order.movement)).collect()
 }
 
-/// Returns the withdrawal for a purchase of digital vouchers, if the event completes such a purchase.
-fn purchase_order(event: &ChangeEvent) -> Option<Order> {
-    withdrawal_order(event, code::PURCHASE, event.credit_account.user_data_128)
-}
-
-/// Returns the withdrawal for a sale of paper notes, if the event completes such a sale. The id of a sale is its
-/// buyer's number (`notes.rs`).
-fn paper_sale_order(event: &ChangeEvent) -> Option<Order> {
-    withdrawal_order(event, code::PAPER_SALE, event.transfer.user_data_128)
-}
-
-/// Returns the order to take a sale's price from `person`, if the event posts a transfer with the code of that sale.
-fn withdrawal_order(event: &ChangeEvent, sale_code: u16, person: u128) -> Option<Order> {
-    let transfer = &event.transfer;
-    let is_post = transfer.flags & transfer_flags::POST != 0;
-    if transfer.code != sale_code || !is_post {
+/// Returns the order to take a sale's price from its buyer, if the event posts a leg with the code of that sale.
+fn withdrawal_order(chart: &Chart, event: &ChangeEvent, sale_code: u16) -> Option<Order> {
+    let ChangeEvent { transfer, credit_account, .. } = event;
+    if transfer.code != sale_code || !is_post(transfer) {
         return None;
     }
-    let discount = u128::from(transfer.user_data_64);
-    Some(Order { id: transfer.pending_id, movement: Movement { person, amount: transfer.amount - discount } })
+    let movement = Movement { person: credit_account.user_data_128, amount: transfer.amount - memo(transfer).subsidy };
+    Some(Order { id: chart.bank_id(&transaction_id(transfer), chart.trust), movement })
 }
 
 /// Returns the order to pay a refund out, if the event is a refund.
-fn refund_order(event: &ChangeEvent) -> Option<Order> {
+fn refund_order(chart: &Chart, event: &ChangeEvent) -> Option<Order> {
     let ChangeEvent { transfer, debit_account, .. } = event;
-    if transfer.code != code::REFUND || !super::is_wallet(debit_account) {
+    if transfer.code != code::REFUND || !is_wallet(debit_account) {
         return None;
     }
-    Some(Order { id: transfer.id, movement: Movement { person: debit_account.user_data_128, amount: transfer.amount } })
+    let movement = Movement { person: debit_account.user_data_128, amount: transfer.amount };
+    Some(Order { id: refund_order_id(chart, movement.person, caller_id(transfer)), movement })
+}
+
+/// Returns the id under which the bank pays the refund of a person's purchase.
+pub(super) fn refund_order_id(chart: &Chart, person: u128, purchase_id: u128) -> u128 {
+    let owed = chart.id(operation::OWED, purchase_id, &[chart.wallet(person)]);
+    chart.bank_id(&owed, chart.trust)
+}
+
+fn is_post(transfer: &Transfer) -> bool {
+    transfer.flags & transfer_flags::POST != 0
 }
 
 #[cfg(test)]

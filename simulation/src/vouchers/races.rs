@@ -4,13 +4,12 @@
 //! limit. Then it sends bursts of requests that compete: for the remaining room, for one lot, or for one payment. Some
 //! are repeated, also with another amount, and some instances crash.
 //!
-//! Bursts seldom put a payment between a refund's read and its chain while a newer lot could cover it. So a few other
+//! A refund or a merchant's cancel reads the wallet, and its step is refused if the wallet has changed since the read.
+//! Bursts seldom put a payment between a refund's read and its write while a newer lot could cover it. So a few other
 //! rounds, on wallets and instances of their own, send streams of payments during a refund.
 //!
 //! Terms
 //! * A *lot* is money that came into a wallet at once. A wallet spends its oldest lot first.
-//! * The service reads a wallet, decides, and writes a *chain* of linked transfers. The ledger refuses the chain if the
-//!   wallet has changed since the read.
 //! * A *unit* is a fixed fraction of the *holding cap*, which is the most that a wallet may hold.
 
 use std::{ops::Range, time::Duration};
@@ -24,12 +23,15 @@ use super::{
     ledger::client_number,
     requests::{
         Instance,
-        Operation::{self, Cancel, Capture, Compensate, Hold, Pay, Purchase, Refund},
+        Operation::{self, Cancel, Capture, Compensate, Hold, Pay, Purchase, Refund, Withdraw},
         Request, Response, first_id,
     },
 };
 use crate::{
-    auditor::{codes, records::*},
+    auditor::{
+        codes,
+        records::{Answer, ChangeEvent},
+    },
     marks,
     random::Rng,
     recorder::Recorder,
@@ -51,6 +53,7 @@ const MIXES: &[&[Operation]] = &[
     &[Refund, Cancel, Compensate],
     &[Refund, Refund, Pay, Hold, Cancel, Purchase],
     &[Hold, Pay, Capture, Cancel],
+    &[Hold, Hold, Pay, Withdraw, Withdraw],
     &Operation::ALL,
 ];
 
@@ -65,7 +68,7 @@ const CRASHED_PERCENT: u64 = 10;
 const STREAM_WALLETS: Range<u128> = 2_000_000..2_000_005;
 /// The first instance refunds, and each of the others sends a stream.
 const STREAM_INSTANCES: Range<u64> = 11..14;
-/// This many payments, one after the other, outlast the three reads of a refund.
+/// This many payments, one after the other, outlast the reads of a refund.
 const STREAM_PAYMENTS_COUNT: u64 = 6;
 
 /// The requests for one wallet.
@@ -220,12 +223,13 @@ impl Round<'_> {
             Refund => self.earlier_id(&[Purchase]),
             Capture => self.earlier_id(&[Hold]),
             Cancel => self.earlier_id(&[Pay, Hold]),
+            Withdraw => self.id_to_withdraw(),
         };
         let units = match operation {
             // Each credit fits into the room by itself, but two credits often don't.
             Purchase | Compensate => self.rng.range(1, self.room),
             Pay | Hold => self.rng.range(1, 4),
-            Refund | Capture | Cancel => 0,
+            Refund | Capture | Cancel | Withdraw => 0,
         };
 
         let mut request = self.request(operation, id, units);
@@ -254,6 +258,15 @@ impl Round<'_> {
         first_id(self.wallet) + self.sent.len() as u128
     }
 
+    /// Returns the id of the latest request if that is a payment, and else of the following request. So a withdrawal
+    /// mostly races with a payment of its own burst.
+    fn id_to_withdraw(&self) -> u128 {
+        match self.sent.last() {
+            Some(latest) if matches!(latest.operation, Pay | Hold) => latest.id,
+            _ => self.new_id() + 1,
+        }
+    }
+
     /// Draws the id of an earlier request with one of these operations. If there is none, returns the id of the
     /// following request, so that a cancel, for example, can overtake its payment.
     fn earlier_id(&mut self, operations: &[Operation]) -> u128 {
@@ -265,73 +278,51 @@ impl Round<'_> {
     }
 }
 
-/// Sends a request, and records the coverage marks of its response and of the races that it has lost.
+/// Sends a request, and records the coverage marks of its response and of the races that it has lost. If a merchant's
+/// cancel is refused, the operator cancels the payment.
 async fn send_and_mark(instance: &Instance<'_>, request: Request) {
     let recorder = &instance.platform.recorder;
     let first_call = recorder.data().history.len();
     let response = instance.send_until_answered(request).await;
 
-    match response {
-        Response::Done if request.operation == Purchase => recorder.mark(&marks::BOUGHT),
-        Response::Refunded(_) => recorder.mark(&marks::REFUNDED),
-        _ => {}
-    }
-
-    // A chain fails at its transfer from this account if another chain has changed the wallet since the read.
-    let marks_account = instance.platform.chart().marks.0;
-    let failures = chain_failures_since(instance, first_call);
-    if failures.iter().any(|failure| failure.transfer.debit_account_id == marks_account) {
-        if response == Response::Refused(HOLDING_CAP.reason) {
-            recorder.mark(&marks::RACE_AT_CAP);
-        }
+    if has_met_change(instance, first_call) {
         match request.operation {
             Cancel => recorder.mark(&marks::CANCEL_RACED),
             Refund => recorder.mark(&marks::REFUND_RACED),
             _ => {}
         }
     }
-    if failures.iter().any(ChainFailure::is_failed_balance_check) {
-        recorder.mark(&marks::PAID_DURING_REFUND);
+
+    match (request.operation, response) {
+        (Purchase, Response::Done) => recorder.mark(&marks::BOUGHT),
+        (Refund, Response::Refunded(_)) => recorder.mark(&marks::REFUNDED),
+        (Purchase | Compensate, Response::Refused(reason)) if reason == HOLDING_CAP.reason => {
+            recorder.mark(&marks::CREDIT_AT_CAP);
+        }
+        (Withdraw, Response::Payment(PaymentState::Held)) => recorder.mark(&marks::WITHDRAWAL_MET_HOLD),
+        (Pay | Hold, Response::Payment(PaymentState::Cancelled)) => recorder.mark(&marks::PAYMENT_FOUND_CANCELLED),
+        (Cancel, Response::Refused(_)) => {
+            instance.send_until_answered(Request { actor: Actor::Operator, ..request }).await;
+        }
+        _ => {}
     }
 }
 
-/// Returns why the ledger refused chains of an instance, in the history from the index `first_call` on.
-fn chain_failures_since(instance: &Instance<'_>, first_call: usize) -> Vec<ChainFailure> {
+/// Returns whether the ledger has refused a step of an instance because an account had changed since it was read. Only
+/// the history from the index `first_call` on counts.
+fn has_met_change(instance: &Instance<'_>, first_call: usize) -> bool {
     let client = client_number(instance.number);
     let data = instance.platform.recorder.data();
-    let own_calls = data.history[first_call..].iter().filter(|call| call.client == client);
-    own_calls.filter_map(ChainFailure::of).collect()
+    data.history[first_call..].iter().any(|call| {
+        let Answer::Written { steps, .. } = &call.answer else { return false };
+        call.client == client && steps.iter().any(|result| result.status == codes::step::ACCOUNT_CHANGED)
+    })
 }
 
-/// The transfer for which a chain was refused, with its status.
-struct ChainFailure {
-    transfer: Transfer,
-    status: u32,
-}
-
-impl ChainFailure {
-    /// Returns the first transfer of a call that was refused for a reason of its own.
-    fn of(call: &Call) -> Option<ChainFailure> {
-        let Op::CreateTransfers(transfers) = &call.op else { return None };
-        let Answer::Written { results, .. } = &call.answer else { return None };
-        for (transfer, result) in transfers.iter().zip(results) {
-            if !matches!(result.status, CREATED | codes::transfer::LINKED_EVENT_FAILED) {
-                return Some(ChainFailure { transfer: *transfer, status: result.status });
-            }
-        }
-        None
-    }
-
-    /// Returns whether a refund found less money in the wallet than it had read.
-    fn is_failed_balance_check(&self) -> bool {
-        self.transfer.code == code::CHECK && self.status == codes::transfer::EXCEEDS_CREDITS
-    }
-}
-
-/// Records a coverage mark for each cancelled payment whose money lifted its wallet above the holding cap.
+/// Records a coverage mark for each cancel that lifted its wallet above the holding cap, as only the operator's may.
 pub(super) fn mark_cancels_above_cap(events: &[ChangeEvent], scheme: &Scheme, recorder: &Recorder) {
     for ChangeEvent { transfer, credit_account: wallet, .. } in events {
-        if transfer.code == code::RETURN && transfer.amount > 0 && holding(wallet) > holding_cap(scheme) {
+        if transfer.code == code::RETURN && holding(wallet) > holding_cap(scheme) {
             recorder.mark(&marks::CANCEL_ABOVE_CAP);
         }
     }

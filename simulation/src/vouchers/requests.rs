@@ -4,7 +4,7 @@
 
 use jangbu_vouchers::{
     actor::Actor,
-    service::{Failure, Payment, PaymentState},
+    service::{Failure, Payment, PaymentState, Recipient},
 };
 use tokio::time::sleep;
 
@@ -20,6 +20,8 @@ pub(super) enum Operation {
     Hold,
     Capture,
     Cancel,
+    /// The payer's request that a payment in doubt is never booked.
+    Withdraw,
     /// A credit to a wallet from the public budget.
     Compensate,
 }
@@ -62,20 +64,28 @@ pub(super) struct Exchange {
     pub(super) answered_ns: u64,
     /// The log time of a write that was acknowledged before the request was sent.
     pub(super) log_time_before: u64,
-    /// Whether the ledger may have got one of its calls twice.
-    pub(super) may_repeat_calls: bool,
 }
 
 impl Operation {
-    pub(super) const ALL: [Operation; 7] =
-        [Self::Purchase, Self::Refund, Self::Pay, Self::Hold, Self::Capture, Self::Cancel, Self::Compensate];
+    pub(super) const ALL: [Operation; 8] = [
+        Self::Purchase,
+        Self::Refund,
+        Self::Pay,
+        Self::Hold,
+        Self::Capture,
+        Self::Cancel,
+        Self::Withdraw,
+        Self::Compensate,
+    ];
 }
 
 impl Request {
     /// Creates a request by the actor who usually makes it.
     pub(super) fn new(operation: Operation, id: u128, wallet: u128, merchant: u128, amount: u128) -> Request {
         let actor = match operation {
-            Operation::Purchase | Operation::Refund | Operation::Pay | Operation::Hold => Actor::Person(wallet),
+            Operation::Purchase | Operation::Refund | Operation::Pay | Operation::Hold | Operation::Withdraw => {
+                Actor::Person(wallet)
+            }
             Operation::Capture | Operation::Cancel => Actor::Merchant(merchant),
             Operation::Compensate => Actor::Operator,
         };
@@ -140,7 +150,6 @@ impl<'a> Instance<'a> {
             invoked_ns: now_ns(),
             answered_ns: u64::MAX,
             log_time_before: self.last_acknowledged_log_time(),
-            may_repeat_calls: self.platform.has_duplicates || self.platform.retries(self.number),
         });
         exchanges.len() - 1
     }
@@ -181,10 +190,14 @@ impl<'a> Instance<'a> {
                 self.service.cancel_payment(actor, payment.key()).await?;
                 Ok(Response::Payment(PaymentState::Cancelled))
             }
+            Operation::Withdraw => {
+                let booked = self.service.withdraw_payment(actor, payment.key()).await?;
+                Ok(Response::Payment(booked.map_or(PaymentState::Cancelled, |receipt| receipt.state)))
+            }
             Operation::Compensate => {
-                let refused_wallets = self.service.compensate(actor, id, &[wallet], amount).await?;
-                match refused_wallets.first() {
-                    Some((_wallet, refusal)) => Ok(Response::Refused(refusal.reason)),
+                let refused = self.service.compensate(actor, id, &[Recipient::Wallet(wallet)], amount).await?;
+                match refused.first() {
+                    Some((_recipient, refusal)) => Ok(Response::Refused(refusal.reason)),
                     None => Ok(Response::Done),
                 }
             }
@@ -200,7 +213,7 @@ pub(super) fn response_of(failure: Failure) -> Response {
         Failure::NotFound => Response::NotFound,
         Failure::Forbidden(_) => Response::Forbidden,
         _ if is_transient(&failure) => Response::Unknown,
-        // This includes `Contended`, because no wallet here changes often enough for that.
+        // This includes `Contended` and `TooManyHolds`, because no wallet here has enough requests for them.
         _ => Response::Broken(failure.to_string()),
     }
 }

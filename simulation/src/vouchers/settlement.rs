@@ -5,13 +5,20 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use jangbu_vouchers::{actor::Actor, bank::file::PayoutFile, chart::code, service::Failure, terms::Day};
+use jangbu_client::AccountId;
+use jangbu_vouchers::{
+    actor::Actor,
+    bank::file::PayoutFile,
+    chart::{Chart, code},
+    service::Failure,
+    terms::Day,
+};
 use tokio::time::sleep;
 
 use super::{
     Platform, QUIET_MERCHANT, Service, is_transient,
     requests::{Instance, Operation, Request, Response, first_id},
-    retry,
+    retry, transaction_id,
 };
 use crate::{auditor::records::ChangeEvent, marks, random::Rng};
 
@@ -22,7 +29,7 @@ const INSTANCES: [u64; 2] = [31, 32];
 /// The paying wallet's number is above those of the other workloads.
 const WALLET: u128 = 4_000_000;
 
-/// What the wallet receives and then pays, in won.
+/// The amount of each of the wallet's operations, in won.
 const AMOUNT: u128 = 10_000;
 
 /// Pays a merchant, settles the day on two instances at once, and cancels the payment. Returns the payout file of each
@@ -30,7 +37,8 @@ const AMOUNT: u128 = 10_000;
 pub(super) async fn run(platform: &Platform) -> Vec<PayoutFile> {
     let instances = INSTANCES.map(|number| Instance::new(platform, number));
     let request = |operation| Request::new(operation, first_id(WALLET), WALLET, QUIET_MERCHANT, AMOUNT);
-    for operation in [Operation::Compensate, Operation::Pay] {
+    // The purchase opens the wallet. The bank may refuse it, so the compensation brings the money for the payment.
+    for operation in [Operation::Purchase, Operation::Compensate, Operation::Pay] {
         instances[0].send_until_answered(request(operation)).await;
     }
 
@@ -61,14 +69,16 @@ async fn settle(service: &Service, day: Day) -> Result<PayoutFile, Failure> {
     retry(async || service.settle(day, |_| {}).await).await
 }
 
-/// Checks that a file has exactly the payouts of the ledger, in their order. Returns the violation, if there is one.
-pub(super) fn check(file: &PayoutFile, events: &[ChangeEvent]) -> Option<String> {
+/// Checks that a file has exactly the payouts of the ledger, by merchant. Returns the violation, if there is one.
+pub(super) fn check(file: &PayoutFile, chart: &Chart, events: &[ChangeEvent]) -> Option<String> {
     let rows = Vec::from_iter(file.rows.iter().map(|row| (row.id, row.merchant, row.amount)));
     let mut payouts = Vec::new();
     for payout in events.iter().filter(|event| is_payout(event)) {
         let merchant = payout.debit_account.user_data_128;
-        payouts.push((payout.transfer.id, merchant, payout.transfer.amount));
+        let id = chart.bank_id(&transaction_id(&payout.transfer), AccountId(payout.debit_account.id));
+        payouts.push((id, merchant, payout.transfer.amount));
     }
+    payouts.sort_by_key(|(_id, merchant, _amount)| *merchant);
     (rows != payouts).then(|| format!("a file has the rows {rows:?}, the ledger the payouts {payouts:?}"))
 }
 

@@ -138,6 +138,8 @@ impl Generator {
             debits: matches!(side, Side::Debit | Side::Either),
             credits: matches!(side, Side::Credit | Side::Either),
             control: self.rng.percent(10),
+            open: false,
+            posted_only: false,
             reversed: self.rng.percent(50),
         }
     }

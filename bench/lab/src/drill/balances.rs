@@ -66,7 +66,7 @@ pub fn write(
     has_errors: bool,
 ) -> Result<(import::Arguments, Planted), Failure> {
     let mut accounts = String::from("id,ledger,code,flags,user_data_128,balance\n");
-    let mut transfers = String::from("id,debit_account_id,credit_account_id,amount,ledger,code,user_data_32\n");
+    let mut transfers = String::from("id,debit_account_id,credit_account_id,amount,ledger,code,reference\n");
     let mut planted = Planted::default();
     for (&Wallet { number, account, trust_account, opening_transfer }, index) in wallets.iter().zip(0..) {
         let mut id = opening_transfer;
@@ -87,7 +87,7 @@ pub fn write(
             planted.lines.push(index + 2);
         }
         let written = writeln!(accounts, "{account},{LEDGER},1,debits_must_not_exceed_credits,{number},{recorded}")
-            .and_then(|()| writeln!(transfers, "{id},{trust_account},{account},{amount},{LEDGER},6,{PURCHASE_DAY}"));
+            .and_then(|()| writeln!(transfers, "{id},{trust_account},{account},{amount},{LEDGER},6,{account}"));
         written.expect("a string can grow");
     }
     let file = |kind: &str, content: &str| -> Result<PathBuf, Failure> {
@@ -98,6 +98,3 @@ pub fn write(
     let arguments = import::Arguments::csv(file("transfers", &transfers)?, file("accounts", &accounts)?);
     Ok((import::Arguments { batch: ROWS_PER_REQUEST, dry_run: has_errors, ..arguments }, planted))
 }
-
-/// The day from which the money's validity counts.
-const PURCHASE_DAY: u32 = 20_250_228;

@@ -1,14 +1,15 @@
 //! Compares what people were told about their payments, and shops about their notes, with what the ledger has.
 //!
-//! The service derives the ledger's ids with its secret. The id that a person chose, and the numbers of wallets and
-//! merchants, are in `user_data_128`.
+//! The service derives the ledger's ids with its secret. The id that a person chose is a part of the transaction's id,
+//! and the id that a shop chose for a redemption is in the memo. The numbers of wallets and merchants are in their
+//! accounts' `user_data_128`.
 
 use std::collections::HashMap;
 
 use jangbu_cli::ledger::events;
-use jangbu_client::{ChangeEvent, Client};
+use jangbu_client::{ChangeEvent, Client, Transfer};
 use jangbu_program::failure::Failure;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{
     people::Payment,
@@ -42,10 +43,10 @@ impl Books {
         let mut redemptions = Vec::new();
         let each_page = |events: &[ChangeEvent]| {
             for event in events {
-                comparison.event(event);
                 let ChangeEvent { transfer, credit_account, .. } = event;
+                comparison.event(payment_id(transfer), event);
                 if transfer.code == REDEMPTION_CODE {
-                    redemptions.push([transfer.user_data_128, credit_account.user_data_128, transfer.amount.0]);
+                    redemptions.push([redemption_id(transfer), credit_account.user_data_128, transfer.amount.0]);
                 }
             }
             Ok(())
@@ -53,6 +54,22 @@ impl Books {
         events::read_all(client, each_page).await?;
         Ok(Books { notes: Notes::compare(offers, &redemptions), ..comparison.finish() })
     }
+}
+
+/// Returns the person's id from a leg of the transaction `payment:ID:TAG`, or `None` for any other transfer.
+fn payment_id(transfer: &Transfer) -> Option<u128> {
+    let transaction_id = transfer.text.leg()?.transaction_id.as_str();
+    let (id, _tag) = transaction_id.strip_prefix("payment:")?.split_once(':')?;
+    id.parse().ok()
+}
+
+/// Returns the shop's id of a redemption, or 0, which no shop chooses, if the memo doesn't have one.
+fn redemption_id(transfer: &Transfer) -> u128 {
+    #[derive(Deserialize)]
+    struct Memo {
+        redemption: u128,
+    }
+    serde_json::from_str::<Memo>(transfer.text.memo()).map_or(0, |memo| memo.redemption)
 }
 
 struct Comparison {
@@ -67,12 +84,12 @@ impl Comparison {
         Comparison { payments, books: Books::default() }
     }
 
-    fn event(&mut self, event: &ChangeEvent) {
+    fn event(&mut self, payment_id: Option<u128>, event: &ChangeEvent) {
         let transfer = &event.transfer;
         if event.credit_account.code != MERCHANT_CODE {
             return;
         }
-        let Some((payment, times)) = self.payments.get_mut(&transfer.user_data_128) else {
+        let Some((payment, times)) = payment_id.and_then(|id| self.payments.get_mut(&id)) else {
             self.books.duplicated += 1;
             return;
         };
@@ -96,13 +113,13 @@ impl Comparison {
 #[cfg(test)]
 mod tests {
     use jangbu_client::EventKind;
-    use jangbu_ledger::{Account, Amount, Transfer};
+    use jangbu_ledger::{Account, Amount};
 
     use super::*;
 
     fn event(payment: &Payment) -> ChangeEvent {
         let amount = Amount(payment.amount.into());
-        let transfer = Transfer { user_data_128: payment.id, amount, ..Transfer::default() };
+        let transfer = Transfer { amount, ..Transfer::default() };
         let account = |code, number: u64| Account { code, user_data_128: number.into(), ..Account::default() };
         let debit_account = account(1, payment.wallet);
         let credit_account = account(MERCHANT_CODE, payment.merchant);
@@ -126,7 +143,7 @@ mod tests {
         let mut comparison = Comparison::new(&[payment(1), payment(2), payment(3), unanswered, never_made]);
         let altered = Payment { amount: 501, ..payment(3) };
         for made in [payment(2), payment(2), altered, unanswered, payment(99)] {
-            comparison.event(&event(&made));
+            comparison.event(Some(made.id), &event(&made));
         }
         let Books { confirmed, lost, duplicated, altered, made_without_answer, .. } = comparison.finish();
         assert_eq!((confirmed, lost, duplicated, altered, made_without_answer), (3, 1, 2, 1, 1));

@@ -24,7 +24,7 @@ use crate::{
     ledger::StaleRead,
     note::{Code, Serial},
     problem::Problem,
-    service::{MerchantBalance, NoteState},
+    service::{MerchantBalance, NoteState, Receipt},
     status::Function,
     terms::Form,
 };
@@ -151,6 +151,23 @@ pub(super) async fn history(
     let limit = query.limit.unwrap_or(HISTORY_LIMIT_DEFAULT);
     let found = api.run(Function::Inquiry, api.inquirer.merchant_history(actor, merchant, limit, query.before)).await?;
     Ok(history_response(&api, found))
+}
+
+/// Responds with the payments that any wallet has made to a merchant under the id of a sale.
+pub(super) async fn sale(
+    State(Listener { api, .. }): State<Listener>,
+    Path((merchant, id)): Path<(String, String)>,
+    call: Call,
+) -> Handled {
+    let merchant = number("merchant", &merchant)?;
+    let id = operation_id(&id)?;
+    let actor = call.without_input()?;
+    // Like the lookup of a payment, this read is a step of a sale, and waits for a quorum.
+    let sale = api.run(Function::Payment, api.vouchers.sale_payments(actor, merchant, id)).await?;
+    let payments = sale.payments.iter().map(|(wallet, Receipt { state, amount, at })| {
+        json!({"wallet": wallet.to_string(), "status": state.name(), "amount": amount.to_string(), "at": at.to_string()})
+    });
+    Ok(json_response(StatusCode::OK, json!({"payments": payments.collect::<Vec<_>>(), "has_more": sale.has_more})))
 }
 
 fn code(text: &str) -> Result<Code, Problem> {

@@ -9,28 +9,27 @@
 
 use std::collections::BTreeMap;
 
-use jangbu_client::{AccountId, Transfer, TransferFlags, TransferId};
+use jangbu_client::{AccountId, Transfer};
 
-use super::{Checked, DECISION_MAX_NS, Phase, rule};
+use super::{Checked, DECISION_MAX_NS, Phase, is_sales_account, rule};
 use crate::{
     chart::{Chart, Kind, code},
     note::Serial,
     terms::{Day, Form, Scheme},
+    transaction::{Memo, id_of, number_of},
 };
 
 #[derive(Default)]
 pub(super) struct Shops {
-    /// The wallet of each sale of paper that is open.
-    buyers: BTreeMap<TransferId, AccountId>,
-    /// The amount of paper that was bought, by wallet and month.
+    /// The amount of paper that was bought, by buyer and month.
     bought: BTreeMap<(AccountId, u32), u128>,
     /// The part of the last sale for which no note is issued yet. The issues follow their sale.
     unissued: u128,
-    /// The notes that are sold and haven't ended, by the id that each note's end will have.
-    notes: BTreeMap<TransferId, SoldNote>,
+    /// The notes that are sold and haven't ended, by serial.
+    notes: BTreeMap<u128, SoldNote>,
     accounts: BTreeMap<AccountId, SalesAccount>,
-    /// The payouts that the bank hasn't answered, by the id that each answer will have.
-    payouts: BTreeMap<TransferId, OpenPayout>,
+    /// The payouts that the bank hasn't answered, by their id at the bank.
+    payouts: BTreeMap<u128, OpenPayout>,
 }
 
 struct SoldNote {
@@ -54,74 +53,33 @@ struct SalesAccount {
 }
 
 impl Shops {
-    /// Returns whether a transfer is one that the service makes for paper or settlement.
-    pub(super) fn is_in_chart(chart: &Chart, transfer: &Transfer) -> bool {
-        let id = transfer.id;
-        let from = transfer.debit_account_id;
-        let to = transfer.credit_account_id;
-        let day = Day(transfer.user_data_32);
-        let is_zero = transfer.amount.is_zero();
-        let is_issue = || is_zero && id == chart.issue_id(Serial(transfer.user_data_128));
-
-        match (Phase::of(transfer), transfer.code) {
-            (Phase::Pending, code::PAPER_SALE) => from == chart.trust && to == chart.paper,
-            (Phase::Post, code::PAPER_SALE) => id == chart.post_id(transfer.pending_id),
-            (Phase::Single, code::NOTE) => from == chart.paper && is_issue(),
-            (Phase::Single, code::NOTE_CANCELLED) if is_zero => from == chart.paper && is_issue(),
-            (Phase::Single, code::NOTE_CANCELLED | code::NOTE_EXPIRED) => from == chart.paper && to == chart.subsidy,
-            (Phase::Single, code::REDEMPTION) => from == chart.paper && Kind::of(to) == Some(Kind::MerchantPaper),
-            (Phase::Single, code::BATCH) => is_zero && id == chart.batch_id(transfer.user_data_128),
-            (Phase::Single, code::PAYOUT) => {
-                let is_its_own = Kind::Merchant.beside(from) == chart.merchant(transfer.user_data_128);
-                is_sales_account(from) && is_its_own && to == chart.settling && id == chart.payout_id(from, day)
-            }
-            (Phase::Single, code::REPAYMENT) => {
-                to == Kind::MerchantDebt.beside(from) && id == chart.repayment_id(from, day)
-            }
-            (Phase::Single, code::PAYOUT_PAID) => from == chart.settling && to == chart.trust,
-            (Phase::Single, code::PAYOUT_REJECTED) => from == chart.settling,
-            _ => false,
-        }
-    }
-
     /// Applies a transfer to the model, and checks the rules of paper and of settlement.
     pub(super) fn apply(&mut self, chart: &Chart, scheme: &Scheme, transfer: &Transfer) -> Checked {
         let from = transfer.debit_account_id;
         let to = transfer.credit_account_id;
         let amount = transfer.amount.0;
         let phase = Phase::of(transfer);
-        let day = Day(transfer.user_data_32);
-        if is_sales_account(to) && matches!(phase, Phase::Single | Phase::Post) {
+        // A compensation and a rejected payout are due like a sale.
+        if is_sales_account(to) && phase.is_posted() {
             let payout_day = scheme.payout_day(Day::at(transfer.timestamp));
             *self.accounts.entry(to).or_default().due.entry(payout_day).or_default() += amount;
         }
 
         match (phase, transfer.code) {
-            // This is the mark of a sale, the only one of its transfers that credits the buyer's wallet.
-            (Phase::Single, code::PAPER_SALE) => {
-                self.buyers.insert(chart.paper_sale(to, transfer.user_data_128, 0).id, to);
-                Ok(())
-            }
             (Phase::Post, code::PAPER_SALE) => self.sell(transfer, scheme),
-            (Phase::Single, code::NOTE) => {
-                let serial = Serial(transfer.user_data_128);
-                self.unissued =
-                    self.unissued.checked_sub(serial.amount()).ok_or("a note is issued that wasn't paid for")?;
-                self.notes.insert(chart.note_end_id(serial), SoldNote { amount: serial.amount(), sold: day });
-                Ok(())
-            }
-            (Phase::Single, code::REDEMPTION | code::NOTE_CANCELLED | code::NOTE_EXPIRED) if amount > 0 => {
+            (Phase::Single, code::NOTE) => self.issue(transfer),
+            (Phase::Single, code::REDEMPTION | code::NOTE_CANCELLED | code::NOTE_EXPIRED) => {
                 self.end_note(transfer, scheme)
             }
             (Phase::Single, code::PAYOUT | code::REPAYMENT) if amount > 0 => {
                 if transfer.code == code::PAYOUT {
                     let payout = OpenPayout { merchant: Kind::Merchant.beside(from), amount };
-                    self.payouts.insert(chart.answer_id(transfer.id), payout);
+                    self.payouts.insert(chart.bank_id(id_of(transfer), from), payout);
                 }
                 self.accounts.entry(from).or_default().take(transfer, scheme)
             }
             (Phase::Single, code::PAYOUT_PAID | code::PAYOUT_REJECTED) => {
-                let payout = self.payouts.remove(&transfer.id).ok_or("the bank's answer has no payout")?;
+                let payout = self.payouts.remove(&number_of(transfer)).ok_or("the bank's answer has no payout")?;
                 rule(
                     amount == payout.amount && [payout.merchant, chart.trust].contains(&to),
                     "the bank's answer differs from its payout",
@@ -131,24 +89,32 @@ impl Shops {
         }
     }
 
-    /// Applies the post of a sale of paper, and checks the buyer's monthly limit and the discount.
-    fn sell(&mut self, post: &Transfer, scheme: &Scheme) -> Checked {
-        let day = Day(post.user_data_32);
-        let amount = post.amount.0;
+    /// Applies the capture of a sale of paper, and checks the buyer's monthly limit and the discount.
+    fn sell(&mut self, capture: &Transfer, scheme: &Scheme) -> Checked {
+        let memo = Memo::of(capture);
+        let amount = capture.amount.0;
         let unissued = std::mem::replace(&mut self.unissued, amount);
-        let wallet = self.buyers.remove(&post.pending_id).ok_or("the sale of paper has no buyer")?;
-        let terms = scheme.on(day);
-        let bought = self.bought.entry((wallet, day.month())).or_default();
+        let terms = scheme.on(memo.day());
+        let bought = self.bought.entry((capture.credit_account_id, memo.day().month())).or_default();
         *bought += amount;
         rule(unissued == 0, "the sale before this one lacks notes")?;
         rule(*bought <= terms.paper_purchase_limit.into(), "the monthly limit for paper is exceeded")?;
-        rule(u128::from(post.user_data_64) == terms.paper_subsidy(amount), "the discount isn't that of the terms")
+        rule(memo.subsidy == terms.paper_subsidy(amount), "the discount isn't that of the terms")
+    }
+
+    /// Puts a note into circulation, and checks that the last sale has paid for it.
+    fn issue(&mut self, issue: &Transfer) -> Checked {
+        let serial = Serial(number_of(issue));
+        let amount = serial.amount();
+        self.unissued = self.unissued.checked_sub(amount).ok_or("a note is issued that wasn't paid for")?;
+        self.notes.insert(serial.0, SoldNote { amount, sold: Memo::of(issue).day() });
+        rule(issue.amount.0 == amount, "the amount isn't that of the note")
     }
 
     /// Applies a note's redemption, cancellation or expiry, and checks its amount and its day.
     fn end_note(&mut self, end: &Transfer, scheme: &Scheme) -> Checked {
         let SoldNote { amount, sold } =
-            self.notes.remove(&end.id).ok_or("the money of a note that isn't sold is moved")?;
+            self.notes.remove(&number_of(end)).ok_or("the money of a note that isn't sold is moved")?;
         rule(end.amount.0 == amount, "the amount isn't that of the note")?;
         // Clocks differ, so near midnight either day counts.
         let days = [end.timestamp.saturating_sub(DECISION_MAX_NS), end.timestamp + DECISION_MAX_NS].map(Day::at);
@@ -169,7 +135,7 @@ impl Shops {
 impl SalesAccount {
     /// Applies a payout or a repayment. Checks the monthly cap for paper, and that the money was due.
     fn take(&mut self, transfer: &Transfer, scheme: &Scheme) -> Checked {
-        let day = Day(transfer.user_data_32);
+        let day = Day(number_of(transfer) as u32);
         let today = Day::at(transfer.timestamp);
         // A run that is finished in the next month counts there.
         *self.taken.entry(today.month()).or_default() += transfer.amount.0;
@@ -183,27 +149,4 @@ impl SalesAccount {
         let is_covered = may_be_early || self.taken.values().sum::<u128>() <= due;
         rule(day <= today && is_covered, "a sale is paid out before its payout day")
     }
-}
-
-/// Returns whether a transfer of 0 between a merchant's accounts closes its sales or its paper account, or is the void
-/// that reopens it.
-pub(super) fn is_closing(transfer: &Transfer) -> bool {
-    let from = transfer.debit_account_id;
-    let to = transfer.credit_account_id;
-    let flags = transfer.flags;
-    let accounts = Kind::OF_MERCHANT.map(|kind| kind.beside(from));
-    let closes_from = flags.contains(TransferFlags::CLOSING_DEBIT);
-    let closes_to = flags.contains(TransferFlags::CLOSING_CREDIT);
-    let has_effect = match (closes_from, closes_to) {
-        (true, true) => is_sales_account(from) && is_sales_account(to),
-        (true, false) => is_sales_account(from),
-        (false, true) => is_sales_account(to),
-        // A void has the accounts, amount and code of its pending transfer, which was checked.
-        (false, false) => Phase::of(transfer) == Phase::Void,
-    };
-    transfer.amount.is_zero() && accounts.contains(&from) && accounts.contains(&to) && has_effect
-}
-
-pub(super) fn is_sales_account(account: AccountId) -> bool {
-    matches!(Kind::of(account), Some(Kind::Merchant | Kind::MerchantPaper))
 }

@@ -10,15 +10,12 @@
 //! Invariants
 //! * An operation that depends on the day calls `check_clock` before it changes anything. No inquiry calls it.
 
-use std::{
-    slice,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use jangbu_client::ClientError;
 
-use super::{Failure, Vouchers};
-use crate::{bank::Bank, chart::code, ledger::Ledger, terms::Day};
+use super::{Failure, Vouchers, booking::require_booked};
+use crate::{bank::Bank, ledger::Ledger, terms::Day, transaction::operation};
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// Clocks may differ by this much, which is far more than synchronised clocks do.
@@ -101,10 +98,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(comparison)
     }
 
-    /// Writes a transfer of nothing, and returns its timestamp. Blocks on a quorum.
+    /// Writes a record, and returns its timestamp. Blocks on a quorum.
     async fn ledger_time(&self) -> Result<u64, Failure> {
-        let tick = self.chart.transfer(self.new_id(), self.chart.claims, self.chart.marks, 0, code::CHECK);
-        self.record(tick.clone()).await?;
-        Ok(self.look_up(slice::from_ref(&tick)).await?.require(&tick)?.timestamp)
+        let id = self.chart.id(operation::CLOCK, self.nonces.next(), &[]);
+        let result = self.book(vec![self.steps.with_legs().pay(&id, [self.chart.record()])?]).await?;
+        require_booked(&result)?;
+        Ok(result.legs[0].timestamp)
     }
 }

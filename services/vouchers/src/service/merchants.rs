@@ -12,7 +12,7 @@
 //!   whose sales are paid out later.
 //! * What leaves a merchant's paper account in a calendar month is at most the cap; the rest waits.
 
-use jangbu_client::{Account, AccountFlags};
+use jangbu_client::{Account, AccountFlags, Read};
 
 use super::{Failure, Vouchers, authorize};
 use crate::{
@@ -71,14 +71,6 @@ struct Posted {
 }
 
 impl Merchant {
-    /// Collects a merchant's three accounts with `find`. Fails if one is missing.
-    pub(super) fn among(sales: &Account, find: impl Fn(Kind) -> Option<Account>) -> Result<Merchant, Failure> {
-        let lacks =
-            || Failure::Unexpected(format!("merchant {} lacks an account: repeat `setup`", sales.user_data_128));
-        let [sales, paper, debt] = Kind::OF_MERCHANT.map(|kind| find(kind).ok_or_else(lacks));
-        Ok(Merchant { sales: sales?, paper: paper?, debt: debt? })
-    }
-
     /// Returns whether the merchant's payouts are withheld, because an account that they need is frozen or closed.
     pub fn is_frozen(&self) -> bool {
         let stopped = AccountFlags::FROZEN.with(AccountFlags::CLOSED);
@@ -112,23 +104,32 @@ impl Merchant {
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Returns a merchant's name, which may be empty. Any actor may ask. Needs no quorum.
     pub async fn merchant_name(&self, number: u128) -> Result<String, Failure> {
-        let found = self.ledger.balances(&[self.chart.merchant(number)]).await?.value.pop();
+        let found = self.ledger.accounts(&[self.chart.merchant(number)], Freshness::Stale).await?.value.pop();
         Ok(found.ok_or(Failure::NotFound)?.text.memo().into())
     }
 
     /// Reads a merchant's accounts, and forecasts its next payout. Needs no quorum.
     pub async fn merchant_balance(&self, actor: Actor, number: u128) -> Result<StaleRead<MerchantBalance>, Failure> {
         authorize_merchant(actor, number)?;
-        let id = self.chart.merchant(number);
-        let read = self.ledger.balances(&Kind::OF_MERCHANT.map(|kind| kind.beside(id))).await?;
-        let find = |kind: Kind| read.value.iter().find(|account| account.id == kind.beside(id)).cloned();
-        let merchant = Merchant::among(&find(Kind::Merchant).ok_or(Failure::NotFound)?, find)?;
+        let Read { at, value: merchant } = self.read_merchant(number, Freshness::Stale).await?;
 
         let today = self.today();
-        let log_time = read.at.timestamp;
+        let log_time = at.timestamp;
         let next_payout = self.next_payout(&merchant, today, log_time).await?;
         let paper_cap_left = self.paper_cap_left(&merchant, today, log_time, Freshness::Stale).await?;
-        Ok(StaleRead::of(&read.at, MerchantBalance { merchant, paper_cap_left, next_payout }))
+        Ok(StaleRead::of(&at, MerchantBalance { merchant, paper_cap_left, next_payout }))
+    }
+
+    /// Reads a merchant's three accounts. Fails with `NotFound` if there is no such merchant.
+    pub(super) async fn read_merchant(&self, number: u128, freshness: Freshness) -> Result<Read<Merchant>, Failure> {
+        let sales = self.chart.merchant(number);
+        let ids = Kind::OF_MERCHANT.map(|kind| kind.beside(sales));
+        let Read { at, value: found } = self.ledger.accounts(&ids, freshness).await?;
+        match ids.map(|id| found.iter().find(|account| account.id == id).cloned()) {
+            [Some(sales), Some(paper), Some(debt)] => Ok(Read { at, value: Merchant { sales, paper, debt } }),
+            [None, ..] => Err(Failure::NotFound),
+            _ => Err(Failure::Unexpected(format!("merchant {number} lacks an account: repeat `setup`"))),
+        }
     }
 
     /// Returns the first day from today on which some of the sales so far are paid out, and that payout's amount.

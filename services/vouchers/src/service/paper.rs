@@ -7,9 +7,8 @@
 //!    └───────────────cancel────────────► cancelled     no money
 //! ```
 //!
-//! A note is two ids that are derived from its serial. Its *issue* records the sale, or that it was cancelled unsold.
-//! Its *end* moves its money. The ledger takes an id once, so a note is sold once and paid once. Unlike an account or a
-//! pending transfer, the two take none of a node's memory.
+//! A note is two transactions, whose ids are derived from its serial. Its *issue* brings its money into the paper
+//! account, and its *end* takes the money out again. The ledger books an id once, so a note is sold once and paid once.
 //!
 //! Terms
 //! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
@@ -22,25 +21,27 @@
 
 use std::{collections::BTreeMap, sync::PoisonError};
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use jangbu_client::{
-    AccountFilter, AccountFilterFlags, CreateTransferStatus as Status, Read, Text, Transfer, TransferId,
-};
+use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
+use jangbu_client::{AccountId, Step, TransactionState, Transfer};
 
 use super::{
-    AT_ONCE, ATTEMPTS_MAX, Execution, Failure, GUARD, NO_MERCHANT, PAGE, Purchase, Vouchers, authorize, is_taken,
-    purchases::NOTE_UNAVAILABLE,
+    AT_ONCE, Execution, Failure, Purchase, Vouchers, authorize,
+    booking::{failure_of, first_leg, require_booked},
+    purchases::{BANK_REFUSED, Order},
 };
 use crate::{
     actor::Actor,
     bank::Bank,
-    chart::{Kind, chain, code, is_foreign},
-    ledger::{Ledger, StaleRead},
+    chart::{Kind, code},
+    ledger::{Freshness, Ledger, StaleRead},
     note::{Code, Serial},
-    rules::{PURCHASE_LIMIT, Refusal, Wallet, refusal},
+    rules::{self, Refusal, refusal},
     terms::{Day, Form},
+    transaction::{Memo, item, number_of, operation},
 };
 
+/// The reference of the issues of all notes.
+const ISSUES: &str = "notes";
 /// The most notes of one sale: the monthly limit, in the smallest notes.
 const SERIALS_MAX: usize = 100;
 /// The most wrong short codes of an actor in an hour. It leaves room for typing errors. Guessing one code then takes a
@@ -48,6 +49,8 @@ const SERIALS_MAX: usize = 100;
 const WRONG_CODES_MAX: u32 = 10;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
+pub(super) const NOTE_UNAVAILABLE: Refusal =
+    refusal("note_unavailable", "one of the notes is sold already, or cancelled");
 const NOT_GENUINE: Refusal = refusal("note_not_genuine", "the code isn't that of a printed note");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +73,16 @@ impl NoteState {
         }
     }
 
+    /// Returns the state of a note whose money this leg has moved.
+    fn after(end: &Transfer) -> Result<NoteState, Failure> {
+        match end.code {
+            code::REDEMPTION => Ok(NoteState::Redeemed),
+            code::NOTE_CANCELLED => Ok(NoteState::Cancelled),
+            code::NOTE_EXPIRED => Ok(NoteState::Expired),
+            _ => Err(Failure::Unexpected(format!("transfer {} isn't the end of a note", end.id))),
+        }
+    }
+
     fn require_valid(self) -> Result<(), Refusal> {
         match self {
             NoteState::Valid => Ok(()),
@@ -87,7 +100,7 @@ pub struct Note {
     pub state: NoteState,
     /// The note's last valid day, if the note was sold.
     pub valid_until: Option<Day>,
-    /// The transfer that has moved the note's money. A redemption has the caller's id in `user_data_128`.
+    /// The transfer that has moved the note's money. The memo of a redemption has the caller's id.
     pub end: Option<Transfer>,
 }
 
@@ -109,73 +122,53 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         serials: &[Serial],
     ) -> Result<(Execution, Purchase), Failure> {
         authorize(actor == Actor::Operator, "only the operator's counters sell paper")?;
-        let asked = self.paper_sale(id, wallet, serials)?;
+        let digest = self.digest_serials(serials)?;
         self.check_clock().await?;
 
-        let issues: Vec<TransferId> = serials.iter().map(|serial| self.chart.issue_id(*serial)).collect();
-        for _ in 0..ATTEMPTS_MAX {
-            // This early check spares the buyer a withdrawal and its reversal. In a race, the issues' ids decide.
-            if !self.ledger.transfers(&issues).await?.value.is_empty() {
-                return match self.refuse_purchase(&asked, wallet, serials, NOTE_UNAVAILABLE).await {
-                    // A sale that lost a race was given up, like one that the bank refused.
-                    Err(Failure::Refused(_)) => Err(NOTE_UNAVAILABLE.into()),
-                    other => other,
-                };
-            }
+        let today = self.today();
+        let terms = self.scheme.on(today);
+        let account = self.open_buyer(Kind::Buyer, wallet).await?;
+        let bought = self.bought_this_month(&account, today).await?;
+        let mut conditions = vec![rules::monthly_limit(&account, bought, terms.paper_purchase_limit)];
 
-            let past = self.read(wallet).await?;
-            let today = self.today();
-            let terms = self.scheme.on(today);
-            let bought = self.paper_bought(&past, wallet, today).await?;
-            if bought + asked.amount.0 > terms.paper_purchase_limit.into() {
-                return self.refuse_purchase(&asked, wallet, serials, PURCHASE_LIMIT).await;
-            }
-            let transfers = past.reserve(&asked, terms.paper_subsidy(asked.amount.0), today);
-            if let Some(sold) = self.attempt_purchase(&asked, wallet, serials, &transfers).await? {
-                return Ok(sold);
-            }
+        // This early check spares the buyer a withdrawal and its reversal. In a race, the issues' ids decide.
+        let ids: Vec<String> = serials.iter().map(|serial| self.issue_id(*serial)).collect();
+        let is_unavailable = try_join_all(ids.iter().map(|id| self.find(id))).await?.iter().any(Option::is_some);
+        if is_unavailable {
+            conditions.insert(0, rules::veto(account.id));
         }
-        Err(Failure::Contended)
+
+        let amount = serials.iter().map(|serial| serial.amount()).sum();
+        let subsidy = terms.paper_subsidy(amount);
+        let memo = Memo { customer: wallet, day: today.0, subsidy, digest, ..Memo::default() };
+        match self.buy(Order { id, account, amount, notes: serials, memo, conditions }).await {
+            // A sale that lost a race was given up, like one that the bank refused.
+            Err(Failure::Refused(BANK_REFUSED)) if is_unavailable => Err(NOTE_UNAVAILABLE.into()),
+            sold => sold,
+        }
     }
 
-    /// Checks the serials, and returns the transfer of their sale. Its reference binds the id to the set of serials.
-    fn paper_sale(&self, id: u128, wallet: u128, serials: &[Serial]) -> Result<Transfer, Failure> {
+    /// Checks the serials of a sale, and returns a digest that doesn't depend on their order.
+    fn digest_serials(&self, serials: &[Serial]) -> Result<u128, Failure> {
         let mut sorted: Vec<[u8; 16]> = serials.iter().map(|serial| serial.0.to_be_bytes()).collect();
         sorted.sort_unstable();
         sorted.dedup();
         if sorted.len() != serials.len() || !(1..=SERIALS_MAX).contains(&serials.len()) {
             return Err(Failure::Invalid { field: "serials", reason: "must be 1 to 100 different serials" });
         }
-        let digest = format!("{:032x}", self.chart.digest("serials", sorted.as_flattened()));
-        let amount = serials.iter().map(|serial| serial.amount()).sum();
-        let text = Text::new(&digest, "").expect("32 digits are a reference");
-        Ok(Transfer { text, ..self.chart.paper_sale(self.chart.wallet(wallet), id, amount) })
+        Ok(self.chart.digest("serials", sorted.as_flattened()))
     }
 
-    /// Sums the paper that a person has bought this month, including the sales that are still open. Blocks on a quorum.
-    async fn paper_bought(&self, past: &Wallet<'_>, wallet: u128, today: Day) -> Result<u128, Failure> {
-        let chart = &self.chart;
-        let mut bought = 0;
-        for ids in past.paper_sales.chunks(PAGE as usize) {
-            let sales = ids.iter().map(|id| chart.paper_sale(chart.wallet(wallet), *id, 0));
-            let expected: Vec<[Transfer; 2]> = sales.map(|sale| [chart.pay_out(&sale, 0), sale]).collect();
-            let found = self.look_up(expected.as_flattened()).await?;
-            for [given_up, sale] in &expected {
-                let sale = found.require(sale)?;
-                if Day(sale.user_data_32).month() == today.month() && found.get(given_up)?.is_none() {
-                    bought += sale.amount.0;
-                }
-            }
-        }
-        Ok(bought)
+    /// Returns the step that issues a note. It must be linked to the capture of the sale, which pays `buyer`.
+    pub(super) fn issue_note(&self, serial: Serial, buyer: AccountId, sold: Day) -> Result<Step, Failure> {
+        let steps = self.steps.with_text(Memo { day: sold.0, ..Memo::default() }.text(ISSUES));
+        Ok(steps.pay(&self.issue_id(serial), [item("note", serial.amount(), code::NOTE, buyer, self.chart.paper)])?)
     }
 
     /// Reads a note, also without a quorum. It reserves nothing.
     pub async fn check_note(&self, actor: Actor, code: &Code) -> Result<StaleRead<Note>, Failure> {
         authorize(!matches!(actor, Actor::Person(_)), "only a merchant or the operator checks a note")?;
-        let serial = self.verify(actor, code)?;
-        let read = self.ledger.stale_transfers(&self.note_ids(serial)).await?;
-        Ok(StaleRead::of(&read.at, self.note(serial, &read)?))
+        self.look_up_note(self.verify(actor, code)?, Freshness::Stale).await
     }
 
     /// Pays a valid note to a merchant, whole. A repetition with the same id returns the same; any other use is
@@ -192,30 +185,35 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         self.check_clock().await?;
 
         let to = Kind::MerchantPaper.beside(self.chart.merchant(merchant));
-        let end = Transfer { user_data_128: id, ..self.chart.note_end(serial, to, code::REDEMPTION) };
-        let (made, note) = self.end_note(serial, NoteState::Valid, &end).await?;
-        let is_this_redemption =
-            note.end.as_ref().is_some_and(|end| end.credit_account_id == to && end.user_data_128 == id);
-        if !is_this_redemption {
+        let mut note = self.read_note(serial).await?;
+        let mut execution = Execution::Before;
+        if note.state == NoteState::Valid {
+            let memo = Memo { redemption: id, ..Memo::default() };
+            execution = self.end_note(actor, &mut note, code::REDEMPTION, to, memo).await?;
+        }
+
+        let is_this_redemption = |end: &Transfer| end.credit_account_id == to && Memo::of(end).redemption == id;
+        if !note.end.as_ref().is_some_and(is_this_redemption) {
             note.state.require_valid()?;
             return Err(Failure::Unexpected(format!("note {serial} is valid after its redemption")));
         }
-        Ok((made, note))
+        Ok((execution, note))
     }
 
     /// Makes sure that a note is neither sold nor redeemed from now on. Returns its state.
     pub async fn cancel_note(&self, serial: Serial) -> Result<NoteState, Failure> {
-        // Taking the id of the issue prevents a sale. If the note is sold, the id is taken already.
-        let unsold = Transfer { code: code::NOTE_CANCELLED, ..self.chart.issue(serial, self.today()) };
-        let status = self.create_guarded(&unsold).await?;
-        if status != Status::Created && !is_taken(status) {
-            return Err(Failure::unexpected(&unsold, status));
+        // The void prevents a sale. It is refused if the note is sold already.
+        let void = self.insist_on(Actor::Operator, vec![self.steps.void(&self.issue_id(serial))?]).await?;
+        if void.state.is_none() {
+            return Err(failure_of(&void));
         }
 
-        let end = self.chart.note_end(serial, self.chart.subsidy, code::NOTE_CANCELLED);
-        self.end_note(serial, NoteState::Valid, &end).await?;
+        let mut note = self.read_note(serial).await?;
         // An expired note is cancelled too, as an extension could make it valid again.
-        let (_, note) = self.end_note(serial, NoteState::Expired, &end).await?;
+        if note.valid_until.is_some() && note.end.is_none() {
+            self.end_note(Actor::Operator, &mut note, code::NOTE_CANCELLED, self.chart.subsidy, Memo::default())
+                .await?;
+        }
         Ok(note.state)
     }
 
@@ -224,102 +222,90 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     pub async fn expire_notes(&self) -> Result<(u64, u128), Failure> {
         let today = self.ledger_today().await?;
         let years_min = self.scheme.terms.iter().map(|terms| terms.valid_years).min().unwrap_or_default();
-        let mut filter = Some(AccountFilter {
-            account_id: self.chart.paper,
-            flags: AccountFilterFlags::DEBITS,
-            code: code::NOTE,
-            limit: PAGE,
-            ..Default::default()
-        });
+        let mut filter = Some(self.by_reference(ISSUES));
 
-        let mut ended_count = 0;
-        let mut ended_sum = 0;
-        while let Some(issues) = self.next_page(&mut filter).await? {
+        let mut ended = Vec::new();
+        while let Some(page) = self.next_page(&mut filter, Freshness::Linearizable).await? {
+            let issues = page.value;
             // Issues come oldest first. If the last one is too new to have expired, no further page is needed.
             if issues.last().is_some_and(|last| Day::at(last.timestamp).plus_years(years_min) > today.plus_days(1)) {
                 filter = None;
             }
-            let expired = issues
-                .iter()
-                .filter(|issue| self.scheme.valid_until(Form::Paper, Day(issue.user_data_32), today) < today);
-            let ends = stream::iter(expired).map(async |issue| {
-                let serial = Serial(issue.user_data_128);
-                let end = self.chart.note_end(serial, self.chart.subsidy, code::NOTE_EXPIRED);
-                self.end_note(serial, NoteState::Expired, &end).await
-            });
-            let results: Vec<(Execution, Note)> = ends.buffered(AT_ONCE).try_collect().await?;
-            for (made, note) in results {
-                if made == Execution::Now {
-                    ended_count += 1;
-                    ended_sum += note.serial.amount();
-                }
-            }
+            let has_expired =
+                |issue: &&Transfer| self.scheme.valid_until(Form::Paper, Memo::of(issue).day(), today) < today;
+            let ends = stream::iter(issues.iter().filter(has_expired)).map(|issue| self.expire_note(issue));
+            let amounts: Vec<Option<u128>> = ends.buffered(AT_ONCE).try_collect().await?;
+            ended.extend(amounts.into_iter().flatten());
         }
-        Ok((ended_count, ended_sum))
+        Ok((ended.len() as u64, ended.iter().sum()))
+    }
+
+    /// Ends the expired note of an issue. Returns its amount, unless it had ended before.
+    async fn expire_note(&self, issue: &Transfer) -> Result<Option<u128>, Failure> {
+        let mut note = self.read_note(Serial(number_of(issue))).await?;
+        if note.state != NoteState::Expired || note.end.is_some() {
+            return Ok(None);
+        }
+        let budget = self.chart.subsidy;
+        let execution = self.end_note(Actor::Operator, &mut note, code::NOTE_EXPIRED, budget, Memo::default()).await?;
+        Ok((execution == Execution::Now).then(|| note.serial.amount()))
+    }
+
+    /// Moves the money of a sold note to `to`, unless another call has ended the note. Updates `note` with whichever
+    /// end was booked. Blocks on a quorum.
+    async fn end_note(
+        &self,
+        actor: Actor,
+        note: &mut Note,
+        code: u16,
+        to: AccountId,
+        memo: Memo,
+    ) -> Result<Execution, Failure> {
+        let money = [item("note", note.serial.amount(), code, self.chart.paper, to)];
+        let step = self.steps.with_text(memo.text("")).with_legs().pay(&self.end_id(note.serial), money)?;
+        let mut result = self.insist_on(actor, vec![step]).await?;
+        let execution = require_booked(&result)?;
+
+        let end = result.legs.swap_remove(0);
+        note.state = NoteState::after(&end)?;
+        note.end = Some(end);
+        Ok(execution)
     }
 
     /// Reads a note's present state. Blocks on a quorum.
     pub async fn read_note(&self, serial: Serial) -> Result<Note, Failure> {
-        self.note(serial, &self.ledger.transfers(&self.note_ids(serial)).await?)
+        Ok(self.look_up_note(serial, Freshness::Linearizable).await?.value)
     }
 
-    /// Creates `end`, if the note is in this state and hasn't ended. Returns the note as it is afterwards, with
-    /// `Execution::Now` only if this call has ended it.
-    async fn end_note(&self, serial: Serial, state: NoteState, end: &Transfer) -> Result<(Execution, Note), Failure> {
-        let note = self.read_note(serial).await?;
-        if note.state != state || note.end.is_some() {
-            return Ok((Execution::Before, note));
+    /// Derives a note's state from its two transactions.
+    async fn look_up_note(&self, serial: Serial, freshness: Freshness) -> Result<StaleRead<Note>, Failure> {
+        let [issue_id, end_id] = [self.issue_id(serial), self.end_id(serial)];
+        let (issue, end) = tokio::try_join!(biased; self.read(&issue_id, freshness), self.read(&end_id, freshness))?;
+        let staler = if issue.at.staleness_ns > end.at.staleness_ns { issue.at } else { end.at };
+
+        let mut note = Note { serial, state: NoteState::Unsold, valid_until: None, end: None };
+        if let Some(sale) = issue.value.as_ref().and_then(first_leg) {
+            let today = self.today();
+            let valid_until = self.scheme.valid_until(Form::Paper, Memo::of(sale).day(), today);
+            note.valid_until = Some(valid_until);
+            note.end = end.value.as_ref().and_then(first_leg).cloned();
+            note.state = match &note.end {
+                Some(end) => NoteState::after(end)?,
+                None if valid_until >= today => NoteState::Valid,
+                None => NoteState::Expired,
+            };
+        } else if issue.value.is_some_and(|issue| issue.state == TransactionState::Voided) {
+            note.state = NoteState::Cancelled;
         }
-
-        let made = match self.create_guarded(end).await? {
-            Status::Created => Execution::Now,
-            status if is_taken(status) => Execution::Before,
-            Status::CreditAccountNotFound => return Err(NO_MERCHANT.into()),
-            // The frozen account is the service's own.
-            status @ Status::DebitAccountFrozen => return Err(Failure::unexpected(end, status)),
-            status => return Err(Failure::of_status(end, status)),
-        };
-        Ok((made, self.read_note(serial).await.map_err(Failure::partly_done)?))
+        Ok(StaleRead::of(&staler, note))
     }
 
-    /// Creates a transfer behind a guard, so that a frozen, closed or missing account doesn't burn its id. Returns the
-    /// transfer's status, or the guard's refusal.
-    pub(super) async fn create_guarded(&self, transfer: &Transfer) -> Result<Status, Failure> {
-        for _ in 0..ATTEMPTS_MAX {
-            match self.create_chain(&chain([self.guard(transfer), transfer.clone()])).await? {
-                Ok(()) | Err((GUARD, Status::Exists)) => return Ok(Status::Created),
-                // The client library has retried a refusal; the next attempt learns its reason.
-                Err((GUARD, Status::IdAlreadyFailed)) => {}
-                Err((_, status)) => return Ok(status),
-            }
-        }
-        Err(Failure::Contended)
+    fn issue_id(&self, serial: Serial) -> String {
+        self.chart.id(operation::NOTE, serial.0, &[])
     }
 
-    fn note_ids(&self, serial: Serial) -> [TransferId; 2] {
-        [self.chart.issue_id(serial), self.chart.note_end_id(serial)]
-    }
-
-    /// Derives a note's state from the transfers that were found under its two ids.
-    fn note(&self, serial: Serial, read: &Read<Vec<Transfer>>) -> Result<Note, Failure> {
-        let differs = || Failure::Unexpected(format!("the transfers of note {serial} aren't those of a note"));
-        if read.value.iter().any(|found| found.debit_account_id != self.chart.paper || is_foreign(found)) {
-            return Err(differs());
-        }
-
-        let [issue, end] = self.note_ids(serial).map(|id| read.value.iter().find(|found| found.id == id));
-        let today = self.today();
-        let sale = issue.filter(|issue| issue.code == code::NOTE);
-        let valid_until = sale.map(|issue| self.scheme.valid_until(Form::Paper, Day(issue.user_data_32), today));
-        let state = match (issue.map(|issue| issue.code), end.map(|end| end.code)) {
-            (None, None) => NoteState::Unsold,
-            (Some(code::NOTE), None) if valid_until >= Some(today) => NoteState::Valid,
-            (Some(code::NOTE), None | Some(code::NOTE_EXPIRED)) => NoteState::Expired,
-            (Some(code::NOTE), Some(code::REDEMPTION)) => NoteState::Redeemed,
-            (Some(code::NOTE), Some(code::NOTE_CANCELLED)) | (Some(code::NOTE_CANCELLED), None) => NoteState::Cancelled,
-            _ => return Err(differs()),
-        };
-        Ok(Note { serial, state, valid_until, end: end.cloned() })
+    fn end_id(&self, serial: Serial) -> String {
+        self.chart.id(operation::NOTE_END, serial.0, &[])
     }
 
     /// Returns the serial of a genuine note. Counts wrong short codes, and refuses all short codes of an actor that has

@@ -1,37 +1,37 @@
-//! Purchases and their refunds: between two chains of transfers, the bank moves the money.
+//! Purchases of vouchers, digital or on paper. A hold reserves the purchase while the bank takes the price.
 //!
 //! ```text
-//! purchase  reserved ─► the bank takes the price ─► posted      refund  owed ─► the bank pays ─► paid out
-//!                  └──► refused, or no response ────► given up
+//! hold ─► the bank takes the price ─► capture
+//!   └───► refused, or abandoned ────► void, linked to the hold of a reversal ─► the bank reverses ─► void
 //! ```
 //!
-//! A chain that changes a wallet ends with the wallet's next *mark* (`rules.rs`). If another chain has taken that mark,
-//! the operation reads the wallet and decides again. A refusal *burns* the purchase's id, so no retry can succeed.
-//!
-//! Terms
-//! * A *chain* is a series of linked transfers, of which all are made or none.
-//! * A *lot* is money that came into a wallet at once, such as one purchase. Lots are spent oldest first.
+//! The hold has no timeout, so it stays open until the service has dealt with the bank. That is how recovery finds it.
 
-use jangbu_client::{CreateTransferStatus as Status, Transfer};
+use jangbu_client::{
+    Account, AccountFlags, Condition, QueryFilter, Selection, StepStatus as Status, TransactionState, Transfer,
+};
 
 use super::{
-    ATTEMPTS_MAX, BUDGET_USED_UP, Burnt, CREDITS_PAGE, Execution, Failure, Vouchers, authorize, check_amount,
-    is_closed, is_taken,
+    DIFFERENT_BODY, Execution, Failure, Vouchers, authorize,
+    booking::{FROZEN, REFUSED_BEFORE, failure_of, require_booked},
+    check_amount,
+    paper::NOTE_UNAVAILABLE,
+    wallets::check_account,
 };
 use crate::{
     actor::Actor,
     bank::Bank,
-    chart::chain,
-    ledger::Ledger,
+    chart::{Kind, code},
+    ledger::{Freshness, Ledger},
+    lots::{self, Lot},
     note::Serial,
-    rules::{PURCHASE_MINIMUM, Refusal, purchase_chain, refund_chain},
+    rules::{self, Refusal, refusal},
     terms::Day,
+    transaction::{Memo, id_of, item, number_of, operation},
 };
 
-pub(super) const NOTE_UNAVAILABLE: Refusal =
-    Refusal { reason: "note_unavailable", detail: "one of the notes is sold already, or cancelled" };
-const BANK_REFUSED: Refusal =
-    Refusal { reason: "bank_refused", detail: "the bank hasn't paid, and nothing is charged" };
+const PURCHASE_MINIMUM: Refusal = refusal("purchase_minimum", "the amount is below the smallest purchase");
+pub(super) const BANK_REFUSED: Refusal = refusal("bank_refused", "the bank hasn't paid, and nothing is charged");
 
 /// A purchase that the bank has paid for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,28 +43,30 @@ pub struct Purchase {
     pub is_refunded: bool,
 }
 
-/// What a person gets back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Refunded {
-    pub amount: u128,
-    /// Whether the bank has confirmed the payment. Until then the amount is owed.
-    pub is_paid_out: bool,
-}
-
 impl Purchase {
-    pub(crate) fn of(transfer: &Transfer, is_refunded: bool) -> Purchase {
-        Purchase {
-            amount: transfer.amount.0,
-            subsidy: transfer.user_data_64.into(),
-            day: Day(transfer.user_data_32),
-            is_refunded,
-        }
+    /// Reads a purchase from its leg that credits the buyer.
+    pub(crate) fn of(leg: &Transfer) -> Purchase {
+        let memo = Memo::of(leg);
+        Purchase { amount: leg.amount.0, subsidy: memo.subsidy, day: memo.day(), is_refunded: false }
     }
 
     /// Returns what the person pays.
     pub fn price(&self) -> u128 {
-        self.amount - self.subsidy
+        self.amount.saturating_sub(self.subsidy)
     }
+}
+
+/// What a person wants to buy.
+pub(super) struct Order<'a> {
+    /// The caller's id.
+    pub(super) id: u128,
+    /// The wallet, or for paper the buyer's account.
+    pub(super) account: Account,
+    pub(super) amount: u128,
+    /// The notes that are sold. There are none in a digital purchase.
+    pub(super) notes: &'a [Serial],
+    pub(super) memo: Memo,
+    pub(super) conditions: Vec<Condition>,
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
@@ -78,227 +80,158 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     ) -> Result<(Execution, Purchase), Failure> {
         authorize(actor == Actor::Person(wallet), "only the holder of a wallet buys for it")?;
         check_amount(amount)?;
-        // An amount that no terms ever allowed can't be the retry of a purchase, so its id needn't be burnt.
+        // An amount that no terms ever allowed can't be the retry of a purchase, so its refusal needn't be stored.
         if self.scheme.terms.iter().all(|terms| amount < terms.purchase_minimum.into()) {
             return Err(PURCHASE_MINIMUM.into());
         }
         self.check_clock().await?;
 
-        let asked = self.chart.purchase(self.chart.wallet(wallet), id, amount);
-        // The first attempt uses a stale read, which is faster.
-        let mut stale = self.read_stale(asked.credit_account_id, CREDITS_PAGE).await?;
-        for _ in 0..ATTEMPTS_MAX {
-            let is_stale = stale.is_some();
-            let past = match stale.take() {
-                Some(past) => past,
-                None => self.read(wallet).await?,
-            };
-            let today = self.today();
-            let transfers = match past.purchase(id, amount, self.scheme.on(today), today) {
-                Ok(transfers) => transfers,
-                // A refusal is final, so it needs a fresh read.
-                Err(_) if is_stale => continue,
-                Err(refusal) => return self.refuse_purchase(&asked, wallet, &[], refusal).await,
-            };
-            if let Some(bought) = self.attempt_purchase(&asked, wallet, &[], &transfers).await? {
-                return Ok(bought);
-            }
+        let account_id = self.chart.wallet(wallet);
+        let (account, is_imported) =
+            tokio::try_join!(biased; self.open_buyer(Kind::Wallet, wallet), self.is_imported(account_id, id))?;
+        if is_imported {
+            return Err(DIFFERENT_BODY);
         }
-        Err(Failure::Contended)
+
+        let today = self.today();
+        let terms = self.scheme.on(today);
+        let bought = self.bought_this_month(&account, today).await?;
+        let mut conditions =
+            vec![rules::holding_cap(account_id, terms), rules::monthly_limit(&account, bought, terms.purchase_limit)];
+        if amount < terms.purchase_minimum.into() {
+            conditions.insert(0, rules::veto(account_id));
+        }
+        let memo = Memo { customer: wallet, day: today.0, subsidy: terms.subsidy(amount), ..Memo::default() };
+        let (execution, mut purchase) = self.buy(Order { id, account, amount, notes: &[], memo, conditions }).await?;
+
+        if execution == Execution::Before {
+            let refund = self.find(&self.chart.id(operation::REFUND, id, &[account_id])).await;
+            purchase.is_refunded = refund.map_err(Failure::partly_done)?.is_some();
+        }
+        Ok((execution, purchase))
     }
 
-    /// Sends the chain that reserves a purchase, and finishes the purchase. Returns `None` if another chain took the
-    /// mark: the caller must then decide again. `notes` is empty for a digital purchase.
-    pub(super) async fn attempt_purchase(
-        &self,
-        asked: &Transfer,
-        wallet: u128,
-        notes: &[Serial],
-        transfers: &[Transfer],
-    ) -> Result<Option<(Execution, Purchase)>, Failure> {
-        use purchase_chain::{DISCOUNT, MARK, PURCHASE};
+    /// Reads the account that a person's purchase credits, and opens it if it is new. Blocks on a quorum.
+    pub(super) async fn open_buyer(&self, kind: Kind, number: u128) -> Result<Account, Failure> {
+        let new = self.chart.account(kind, number);
+        let ids = [new.id, self.chart.trust, self.chart.subsidy];
+        let found = self.ledger.accounts(&ids, Freshness::Linearizable).await?.value;
 
-        let bought = match self.create_chain(transfers).await? {
-            Ok(()) => {
-                let reserved = &transfers[PURCHASE];
-                self.finish_purchase(reserved, wallet, notes).await.map_err(Failure::partly_done)?;
-                (Execution::Now, Purchase::of(reserved, false))
+        // The ledger would refuse the purchase too, but that refusal is final, and wouldn't show in the status.
+        let is_frozen_source = |found: &&Account| found.id != new.id && found.flags.contains(AccountFlags::FROZEN);
+        if let Some(source) = found.iter().find(is_frozen_source) {
+            return Err(Failure::Unexpected(format!("the service's own account {} is frozen", source.id)));
+        }
+        match found.into_iter().find(|found| found.id == new.id) {
+            Some(found) => check_account(found, &new),
+            None => self.open_accounts(std::slice::from_ref(&new)).await.map(|()| new),
+        }
+    }
+
+    /// Sums the complete purchases of this month, including those that were refunded since. Blocks on a quorum.
+    pub(super) async fn bought_this_month(&self, account: &Account, today: Day) -> Result<u128, Failure> {
+        // A purchase counts in the month of the day in its memo. The margin of a day allows for clocks that differ.
+        let timestamp_min = today.first_of_month().previous().map_or(0, Day::start);
+        let filter = QueryFilter { timestamp_min, ..self.by_reference(&lots::reference(account.id)) };
+        let mut bought = 0;
+        for credit in self.find_all(filter).await?.iter().filter(|leg| leg.credit_account_id == account.id) {
+            let lot = Lot::of(&self.chart, credit);
+            if lot.purchase.is_some() && lot.day.month() == today.month() {
+                bought += lot.amount;
             }
-            Err((DISCOUNT, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {
-                self.refuse_purchase(asked, wallet, notes, BUDGET_USED_UP).await?
-            }
-            Err((DISCOUNT | PURCHASE, status)) if is_taken(status) => {
-                self.repeat_purchase(asked, wallet, notes).await?
-            }
-            Err((PURCHASE, status)) => return Err(Failure::of_status(asked, status)),
-            Err((MARK, status)) if is_taken(status) => return Ok(None),
-            Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
+        }
+        Ok(bought)
+    }
+
+    /// Reserves an order and completes it, or continues the purchase that an earlier call has reserved.
+    pub(super) async fn buy(&self, order: Order<'_>) -> Result<(Execution, Purchase), Failure> {
+        let chart = &self.chart;
+        let is_digital = order.notes.is_empty();
+        let code = if is_digital { code::PURCHASE } else { code::PAPER_SALE };
+        let items = [
+            item("discount", order.memo.subsidy, code::DISCOUNT, chart.subsidy, chart.trust),
+            item("vouchers", order.amount, code, chart.trust, order.account.id),
+        ];
+        let id = chart.id(operation::PURCHASE, order.id, &[order.account.id]);
+        let steps = self.steps.with_text(order.memo.text("")).with_conditions(order.conditions).with_legs();
+        let result = self.book(vec![steps.hold(&id, items, 0)?]).await?;
+
+        let execution = match result.status {
+            Status::BelowMinBalance if is_digital => return Err(PURCHASE_MINIMUM.into()),
+            Status::BelowMinBalance => return Err(NOTE_UNAVAILABLE.into()),
+            Status::DebitAccountFrozen => return Err(FROZEN.into()),
+            Status::AttemptAlreadyRefused => return Err(REFUSED_BEFORE),
+            _ => require_booked(&result)?,
         };
-        Ok(Some(bought))
+        // A retry on a later day has another day and discount, so only the caller's part of the body is compared.
+        let hold = result.legs.last().expect("the step asked for its legs");
+        if hold.amount.0 != order.amount || Memo::of(hold).digest != order.memo.digest {
+            return Err(DIFFERENT_BODY);
+        }
+        if result.state != Some(TransactionState::Posted) {
+            let is_held = result.state == Some(TransactionState::Held);
+            self.finish_purchase(hold, is_held, order.notes).await.map_err(Failure::partly_done)?;
+        }
+        Ok((execution, Purchase::of(hold)))
     }
 
-    /// Makes a refusal final by burning the purchase's id. If an earlier call has reserved the purchase, continues that
-    /// purchase instead. `notes` is empty for a digital purchase.
-    pub(super) async fn refuse_purchase(
-        &self,
-        asked: &Transfer,
-        wallet: u128,
-        notes: &[Serial],
-        refusal: Refusal,
-    ) -> Result<(Execution, Purchase), Failure> {
-        match self.burn(asked.id).await? {
-            Burnt::Now => Err(refusal.into()),
-            Burnt::Before => Err(Failure::Conflict(Status::IdAlreadyFailed.name())),
-            Burnt::Taken => self.repeat_purchase(asked, wallet, notes).await,
-        }
-    }
-
-    /// Continues a purchase that was reserved before. Fails with a conflict if it has another amount or other notes.
-    async fn repeat_purchase(
-        &self,
-        asked: &Transfer,
-        wallet: u128,
-        notes: &[Serial],
-    ) -> Result<(Execution, Purchase), Failure> {
-        let post = self.chart.post(asked);
-        let refund = self.chart.refund(asked.credit_account_id, asked.user_data_128, 0);
-        let expected = [asked.clone(), post, refund];
-        let found = self.look_up(&expected).await.map_err(|error| Failure::from(error).partly_done())?;
-        let [_, post, refund] = expected;
-
-        if found.is_imported(asked) {
-            return Err(Failure::Conflict("exists_with_different_fields"));
-        }
-        let purchase = found.require(asked)?;
-        if purchase.amount != asked.amount || purchase.text != asked.text {
-            return Err(Failure::Conflict("exists_with_different_fields"));
-        }
-        if found.get(&post)?.is_none() {
-            self.finish_purchase(&purchase, wallet, notes).await.map_err(Failure::partly_done)?;
-        }
-        let is_refunded = found.get(&refund)?.is_some();
-        Ok((Execution::Before, Purchase::of(&purchase, is_refunded)))
-    }
-
-    /// Asks the bank for the price of a reserved purchase, and posts the purchase. Gives it up if either is refused.
-    async fn finish_purchase(&self, purchase: &Transfer, wallet: u128, notes: &[Serial]) -> Result<(), Failure> {
-        let price = Purchase::of(purchase, false).price();
-        let has_paid = self.bank.take(purchase.id.0, wallet, price).await?;
-        let posted = if has_paid { self.post_purchase(purchase, notes).await } else { Err(BANK_REFUSED.into()) };
-        if matches!(posted, Err(Failure::Refused(_))) {
-            self.give_up_purchase(purchase, wallet).await?;
-        }
-        posted
-    }
-
-    /// Posts a reserved purchase and issues its notes, in one chain. A refusal means that it can never be posted.
-    async fn post_purchase(&self, purchase: &Transfer, notes: &[Serial]) -> Result<(), Failure> {
-        const DISCOUNT: usize = 0;
-        const PURCHASE: usize = 1;
-        const FIRST_ISSUE: usize = 3;
-
-        let day = Day(purchase.user_data_32);
-        let mut transfers = vec![self.chart.post(&self.chart.discount(purchase)), self.chart.post(purchase)];
-        let issues: Vec<Transfer> = notes.iter().map(|serial| self.chart.issue(*serial, day)).collect();
-        if let Some(first) = issues.first() {
-            transfers.push(self.guard(first));
-        }
-        transfers.extend(issues);
-        let transfers = chain(transfers);
-
-        match self.create_chain(&transfers).await? {
-            Ok(()) | Err((DISCOUNT, Status::Exists)) => Ok(()),
-            // The purchase was given up in the meantime, or has expired.
-            Err((_, Status::PendingTransferAlreadyVoided | Status::PendingTransferExpired)) => Err(BANK_REFUSED.into()),
-            // The wallet was closed in the meantime, which also burns the id of the post.
-            Err((PURCHASE, status)) if is_closed(status) || status == Status::IdAlreadyFailed => {
-                Err(BANK_REFUSED.into())
-            }
-            Err((FIRST_ISSUE.., status)) if is_taken(status) => Err(NOTE_UNAVAILABLE.into()),
-            Err((index, status)) => Err(Failure::unexpected(&transfers[index], status)),
-        }
-    }
-
-    /// Releases what is reserved for a purchase, and makes sure that the bank keeps nothing. Does nothing if the
-    /// purchase is posted.
-    pub(crate) async fn give_up_purchase(&self, purchase: &Transfer, wallet: u128) -> Result<(), Failure> {
-        const DISCOUNT: usize = 0;
-
-        let voids = chain([self.chart.void(&self.chart.discount(purchase)), self.chart.void(purchase)]);
-        match self.create_chain(&voids).await? {
-            Ok(()) | Err((DISCOUNT, Status::Exists | Status::PendingTransferExpired)) => {}
-            Err((DISCOUNT, Status::PendingTransferAlreadyPosted)) => return Ok(()),
-            Err((index, status)) => return Err(Failure::unexpected(&voids[index], status)),
-        }
-
-        self.bank.give_back(purchase.id.0, wallet, Purchase::of(purchase, false).price()).await?;
-        self.check_own_accounts().await?;
-        // This transfer tells recovery that the purchase has ended.
-        self.record(self.chart.pay_out(purchase, 0)).await
-    }
-
-    /// Takes back what is left of one of the actor's purchases, by the terms of its day, and asks the bank to pay the
-    /// refund. A repetition continues the refund, or returns its result.
-    pub async fn refund(&self, actor: Actor, id: u128) -> Result<Refunded, Failure> {
-        use refund_chain::{CHECK, MARK, REFUND};
-
-        let Actor::Person(wallet) = actor else {
-            return Err(Failure::Forbidden("only the person who made a purchase has it refunded"));
-        };
-        self.check_clock().await?;
-
-        let account = self.chart.wallet(wallet);
-        let purchase = self.chart.purchase(account, id, 0);
-        let refund = self.chart.refund(account, id, 0);
-        let paid_out = self.chart.pay_out(&refund, 0);
-        let expected = [purchase, refund, paid_out];
-        let [purchase, refund, paid_out] = &expected;
-        for _ in 0..ATTEMPTS_MAX {
-            let found = self.look_up(&expected).await?;
-            if !found.is_imported(purchase) && found.get(purchase)?.is_none() {
-                return Err(Failure::NotFound);
-            }
-            match (found.get(refund)?, found.get(paid_out)?) {
-                (Some(refund), Some(_)) => return Ok(Refunded { amount: refund.amount.0, is_paid_out: true }),
-                (Some(refund), None) => return self.pay_out(&refund, wallet).await.map_err(Failure::partly_done),
-                (None, _) => {}
+    /// Has the bank take the price of a held purchase, and delivers the vouchers. Gives the purchase up otherwise.
+    async fn finish_purchase(&self, hold: &Transfer, is_held: bool, notes: &[Serial]) -> Result<(), Failure> {
+        let memo = Memo::of(hold);
+        let bank_id = self.chart.bank_id(id_of(hold), self.chart.trust);
+        let mut refusal = BANK_REFUSED;
+        if is_held && self.bank.take(bank_id, memo.customer, Purchase::of(hold).price()).await? {
+            // The capture creates the lot, so it gets the reference by which lots are found.
+            let lot = memo.text(&lots::reference(hold.credit_account_id));
+            let mut steps = vec![self.steps.with_text(lot).capture(id_of(hold), Selection::All)?];
+            for serial in notes {
+                steps.push(self.issue_note(*serial, hold.credit_account_id, memo.day())?);
             }
 
-            let past = self.read(wallet).await?;
-            let transfers = match past.refund(id, &self.scheme, self.today(), self.new_id()) {
-                Ok(transfers) => transfers,
-                Err(refusal) => {
-                    // A refusal has no mark that would notice a concurrent change, such as this refund by another call.
-                    let changes = self.ledger.transfers(&[refund.id, past.next_mark_id()]).await?.value;
-                    if changes.is_empty() {
-                        return Err(refusal.into());
-                    }
-                    continue;
-                }
+            let capture = self.book(steps).await?;
+            if capture.booked {
+                return Ok(());
+            }
+            refusal = match capture.status {
+                // Recovery has given the purchase up in the meantime.
+                _ if capture.state == Some(TransactionState::Voided) => BANK_REFUSED,
+                Status::StepAlreadyBooked | Status::TransactionVoided => NOTE_UNAVAILABLE,
+                Status::DebitAccountFrozen => FROZEN,
+                _ => BANK_REFUSED,
             };
-            match self.create_chain(&transfers).await? {
-                Ok(()) | Err((CHECK, Status::Exists)) => {
-                    return self.pay_out(&transfers[REFUND], wallet).await.map_err(Failure::partly_done);
-                }
-                // A payment came in between.
-                Err((CHECK, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {}
-                Err((CHECK, status)) => return Err(Failure::of_status(&transfers[CHECK], status)),
-                // Another chain has made the refund, or taken the mark.
-                Err((REFUND | MARK, status)) if is_taken(status) => {}
-                Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
-            }
         }
-        Err(Failure::Contended)
+
+        let is_given_up = self.give_up_purchase(hold).await?;
+        if is_given_up { Err(refusal.into()) } else { Ok(()) }
     }
 
-    /// Asks the bank to pay a refund, and records the payment. Without the bank's confirmation the refund stays owed.
-    pub(crate) async fn pay_out(&self, refund: &Transfer, wallet: u128) -> Result<Refunded, Failure> {
-        let amount = refund.amount.0;
-        if self.bank.pay_out(refund.id.0, wallet, amount).await.is_err() {
-            return Ok(Refunded { amount, is_paid_out: false });
+    /// Releases a purchase's hold, and makes sure that the bank keeps nothing. Returns false, and does nothing, if
+    /// another call has completed the purchase.
+    pub(crate) async fn give_up_purchase(&self, hold: &Transfer) -> Result<bool, Failure> {
+        let chart = &self.chart;
+        let id = chart.id(operation::REVERSAL, number_of(hold), &[hold.credit_account_id]);
+        let price = [item("price", Purchase::of(hold).price(), code::REVERSAL, chart.reversing, chart.trust)];
+        let reversal = self.steps.with_text(Memo::of(hold).text("")).hold(&id, price, 0)?;
+
+        let void = self.insist_on(Actor::Operator, vec![self.steps.void(id_of(hold))?, reversal]).await?;
+        if void.state == Some(TransactionState::Posted) {
+            return Ok(false);
         }
-        self.check_own_accounts().await?;
-        self.record(self.chart.pay_out(refund, amount)).await?;
-        Ok(Refunded { amount, is_paid_out: true })
+        require_booked(&void)?;
+        self.reverse(id_of(hold), &id, Memo::of(hold).customer, Purchase::of(hold).price()).await?;
+        Ok(true)
+    }
+
+    /// Has the bank reverse the withdrawal of a purchase, and then ends the hold of that reversal.
+    pub(crate) async fn reverse(
+        &self,
+        purchase: &str,
+        reversal: &str,
+        wallet: u128,
+        price: u128,
+    ) -> Result<(), Failure> {
+        self.bank.give_back(self.chart.bank_id(purchase, self.chart.trust), wallet, price).await?;
+        let void = self.insist_on(Actor::Operator, vec![self.steps.void(reversal)?]).await?;
+        if void.refusal.is_some() { Err(failure_of(&void)) } else { Ok(()) }
     }
 }

@@ -7,9 +7,8 @@
 //!    └──repayment──► its debt
 //! ```
 //!
-//! A day's run is a series of *batches*. Each is one chain: a mark with the next number of all batches ever, and the
-//! payouts of the next merchants. Of two runs one gets the number, and the other reads its mark and continues behind
-//! it. The file is read back from the ledger after the last batch.
+//! A day's run gives each merchant one transaction: a payout, or a void if nothing is paid. Both are final, so a
+//! repeated or concurrent run changes nothing, and reads the same file back from the ledger.
 //!
 //! Terms
 //! * A merchant has three accounts. The *digital account* holds payments from wallets, and the *paper account* redeemed
@@ -17,10 +16,9 @@
 //! * The *cap* is the most that may leave a merchant's paper account in a calendar month.
 //! * The *settling account* holds the payouts that the bank hasn't answered yet.
 //! * The *trust account* stands for the scheme's money at the bank.
-//! * A *chain* is a series of linked transfers, of which all are made or none.
 //!
 //! Invariants
-//! * No payout is added to a day after its last batch. So every file of a day is the same.
+//! * A day's run covers exactly the merchants that existed when it began. So every file of a day is the same.
 //! * A day is begun only on that day, by the cluster's clock, and when the one before it is finished.
 //! * A payout is answered once.
 
@@ -28,28 +26,34 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jangbu_client::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, CreateTransferStatus as Status, QueryFilter, Transfer,
-    TransferFlags, TransferId,
+    Account, Amount, Condition, QueryFilter, QueryFilterFlags, Read, Requirement, Selection, Step, StepKind,
+    StepStatus as Status, TransactionState,
 };
 
 use super::{
-    AT_ONCE, Execution, Failure, GUARD, PAGE, Vouchers, is_closed, is_taken,
-    merchants::{Merchant, Split},
+    AT_ONCE, Failure, Vouchers,
+    booking::{CLOSED, FROZEN, failure_of, first_leg, require_booked},
+    merchants::Split,
 };
 use crate::{
+    actor::Actor,
     bank::{
         Bank,
         file::{PayoutFile, Record, Row},
     },
-    chart::{Kind, chain, code},
+    chart::{Kind, code},
     ledger::{Freshness, Ledger},
+    rules::{Refusal, refusal},
     terms::Day,
+    transaction::{Memo, id_of, item, number_of, operation},
 };
 
-/// The most merchants in a batch. Each has up to four transfers, and a larger chain would delay the payments behind it.
-const MERCHANTS_PER_BATCH: u32 = 250;
-/// The cursor of a day's last batch.
-const FINISHED: u64 = u64::MAX;
+/// The number of merchants between two reports of progress.
+const MERCHANTS_PAGE: u32 = 250;
+/// The reference of the steps that begin and finish the days' runs.
+const RUNS: &str = "settlements";
+
+const NOTHING_DUE: Refusal = refusal("nothing_due", "no sales are due");
 
 /// What `book_answer` has done, in rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
@@ -59,7 +63,7 @@ pub struct Booked {
     pub booked_before: usize,
 }
 
-/// What a batch has done, in merchants.
+/// What a run has done for one page of merchants.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Progress {
     pub merchants: usize,
@@ -67,49 +71,58 @@ pub struct Progress {
     pub withheld: usize,
 }
 
-/// The mark of a batch.
-#[derive(Clone, Copy)]
-struct Batch {
-    number: u128,
-    day: Day,
-    /// The timestamp of the last merchant's account that is settled, or `FINISHED`.
-    cursor: u64,
-    /// The timestamp of the mark.
-    at: u64,
-}
-
-/// The result of a search for the newest batch.
-struct LastBatch {
-    batch: Option<Batch>,
-    /// The log time of the read.
-    log_time: u64,
-}
-
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Settles today, or finishes an earlier day, and returns that day's file. `progress` is called after each batch.
+    /// Settles today, or finishes an earlier day, and returns that day's file. `progress` is called after each page of
+    /// merchants, unless the day was finished before.
     pub async fn settle(&self, day: Day, mut progress: impl FnMut(Progress)) -> Result<PayoutFile, Failure> {
-        // Each round ends with a new batch, this run's or another's.
-        loop {
-            let last = self.last_batch(None).await?.batch;
-            let cursor = match last {
-                Some(last) if last.day > day || (last.day == day && last.cursor == FINISHED) => break,
-                Some(last) if last.day == day => last.cursor,
-                Some(last) if last.cursor != FINISHED => {
-                    let day = last.day;
-                    return Err(Failure::Declined(format!(
-                        "the settlement of {day} is unfinished: run it with --day {day}"
-                    )));
-                }
-                // The day has no batch yet, so its run starts at the first merchant.
-                _ => {
-                    self.check_payout_day(day).await?;
-                    0
-                }
+        let id = self.chart.id(operation::SETTLEMENT, day.0.into(), &[]);
+        let run = self.find(&id).await?;
+        let began_at = match run.as_ref().and_then(first_leg) {
+            Some(hold) => hold.timestamp,
+            None => self.begin_run(&id, day).await?,
+        };
+
+        if run.is_none_or(|run| run.state == TransactionState::Held) {
+            let mut filter = QueryFilter {
+                ledger: self.chart.ledger,
+                code: Kind::Merchant as u16,
+                timestamp_max: began_at,
+                limit: MERCHANTS_PAGE,
+                ..QueryFilter::default()
             };
-            let number = last.map_or(1, |last| last.number + 1);
-            progress(self.pay_batch(number, day, cursor).await?);
+            loop {
+                let merchants = self.ledger.query_accounts(&filter, Freshness::Linearizable).await?;
+                let payouts = stream::iter(&merchants).map(|sales| self.pay_merchant(sales, day));
+                let are_withheld: Vec<bool> = payouts.buffered(AT_ONCE).try_collect().await?;
+                let withheld = are_withheld.into_iter().filter(|is_withheld| *is_withheld).count();
+                progress(Progress { merchants: merchants.len(), withheld });
+                let Some(last) = merchants.last() else { break };
+                filter.timestamp_min = last.timestamp + 1;
+            }
+            let finish = self.steps.with_text(Memo::default().text(RUNS)).capture(&id, Selection::All)?;
+            require_booked(&self.insist_on(Actor::Operator, vec![finish]).await?)?;
         }
         self.payout_file(day).await
+    }
+
+    /// Begins a day's run with a hold of 0, unless another process was faster. Returns the hold's timestamp.
+    async fn begin_run(&self, id: &str, day: Day) -> Result<u64, Failure> {
+        let runs = self.find_all(QueryFilter { flags: QueryFilterFlags::REVERSED, ..self.by_reference(RUNS) }).await?;
+        if let Some(newest) = runs.first()
+            && newest.text.leg().is_some_and(|leg| leg.step == StepKind::Hold)
+            && number_of(newest) < day.0.into()
+        {
+            let earlier = Day(number_of(newest) as u32);
+            return Err(Failure::Declined(format!(
+                "the settlement of {earlier} is unfinished: run it with --day {earlier}"
+            )));
+        }
+        self.check_payout_day(day).await?;
+
+        let begin = self.steps.with_text(Memo::default().text(RUNS)).with_legs().hold(id, [self.chart.record()], 0)?;
+        let result = self.insist_on(Actor::Operator, vec![begin]).await?;
+        require_booked(&result)?;
+        Ok(result.legs[0].timestamp)
     }
 
     /// Fails unless `day` is today by the cluster's clock, and is a payout day.
@@ -127,182 +140,106 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Err(Failure::Declined(reason))
     }
 
-    /// Finds the newest batch, of one day if `day` is given. Blocks on a quorum.
-    async fn last_batch(&self, day: Option<Day>) -> Result<LastBatch, Failure> {
-        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::REVERSED);
-        let mut filter = AccountFilter {
-            account_id: self.chart.batches,
-            // In a filter, 0 matches any value.
-            user_data_32: day.map_or(0, |day| day.0),
-            flags,
-            limit: 16,
-            ..Default::default()
+    /// Books a merchant's payout of a day, or voids it if nothing can be paid. Returns whether sales are withheld.
+    async fn pay_merchant(&self, sales: &Account, day: Day) -> Result<bool, Failure> {
+        let number = sales.user_data_128;
+        if sales.id != self.chart.merchant(number) {
+            return Err(Failure::Unexpected(format!("account {} has a merchant's code, and not its id", sales.id)));
+        }
+        let id = self.payout_id(number, day);
+        let refusal = match self.insist(Actor::Operator, || self.plan_payout(&id, number, day)).await {
+            // The merchant was paid, or an earlier run has voided the payout.
+            Ok(result) if result.state.is_some() => return Ok(false),
+            Ok(result) => failure_of(&result),
+            Err(failure) => failure,
         };
-        loop {
-            let read = self.ledger.account_transfers(&filter).await?;
-            // The account also has guards, and may have freezes.
-            let mark = read.value.items.iter().find(|debit| debit.id == self.chart.batch_id(debit.user_data_128));
-            let batch = mark.map(|mark| Batch {
-                number: mark.user_data_128,
-                day: Day(mark.user_data_32),
-                cursor: mark.user_data_64,
-                at: mark.timestamp,
-            });
-            match read.value.next_account_filter(&filter) {
-                Some(older) if batch.is_none() => filter = older,
-                _ => return Ok(LastBatch { batch, log_time: read.at.timestamp }),
-            }
+        let Failure::Refused(refusal) = refusal else { return Err(refusal) };
+
+        let void = self.insist_on(Actor::Operator, vec![self.steps.void(&id)?]).await?;
+        match void.state {
+            Some(state) => Ok(state == TransactionState::Voided && refusal != NOTHING_DUE),
+            None => Err(failure_of(&void)),
         }
     }
 
-    /// Pays the next merchants whose accounts were created after `cursor`, unless another run takes the batch's number.
-    /// If no merchant is left, the batch marks the day as finished.
-    async fn pay_batch(&self, number: u128, day: Day, cursor: u64) -> Result<Progress, Failure> {
-        let chart = &self.chart;
-        let filter = QueryFilter {
-            ledger: chart.ledger,
-            code: Kind::Merchant as u16,
-            timestamp_min: cursor + 1,
-            limit: MERCHANTS_PER_BATCH,
-            ..Default::default()
-        };
-        let page = self.ledger.query_accounts(&filter).await?;
-        let merchants = self.merchants(&page.value).await?;
-        let withheld = merchants.iter().filter(|merchant| merchant.is_frozen() && !merchant.unpaid().is_zero()).count();
-
-        // This read only provides a log time that is no earlier than the read of the accounts.
-        let log_time = self.last_batch(None).await?.log_time;
-        let payouts = stream::iter(&merchants).map(|merchant| self.payouts(merchant, day, log_time));
-        let payouts: Vec<Transfer> = payouts.buffered(AT_ONCE).try_concat().await?;
-
-        let mark = Transfer {
-            user_data_128: number,
-            user_data_64: page.value.last().map_or(FINISHED, |last| last.timestamp),
-            user_data_32: day.0,
-            ..chart.transfer(chart.batch_id(number), chart.batches, chart.settling, 0, code::BATCH)
-        };
-        match self.create_batch(&mark, payouts).await? {
-            Execution::Now => Ok(Progress { merchants: merchants.len(), withheld }),
-            Execution::Before => Ok(Progress::default()),
+    /// Plans a merchant's repayments and payouts of a day. Blocks on a quorum.
+    async fn plan_payout(&self, id: &str, number: u128, day: Day) -> Result<Vec<Step>, Failure> {
+        let Read { at, value: merchant } = self.read_merchant(number, Freshness::Linearizable).await?;
+        if merchant.is_frozen() && !merchant.unpaid().is_zero() {
+            return Err(FROZEN.into());
         }
-    }
-
-    /// Creates a batch's chain, without merchants that turn out to be frozen or closed. Returns `Execution::Before` if
-    /// another run has taken the batch's number.
-    async fn create_batch(&self, mark: &Transfer, mut payouts: Vec<Transfer>) -> Result<Execution, Failure> {
-        const MARK: usize = 1;
-        const FIRST_PAYOUT: usize = 2;
-
-        loop {
-            let transfers = chain([&[self.guard(mark), mark.clone()], &payouts[..]].concat());
-            match self.create_chain(&transfers).await? {
-                Ok(()) | Err((GUARD, Status::Exists)) => return Ok(Execution::Now),
-                Err((MARK, status)) if is_taken(status) => return Ok(Execution::Before),
-                // The merchant was frozen since it was read, which has burnt the id of this day's payout.
-                Err((index @ FIRST_PAYOUT.., status))
-                    if is_closed(status) || matches!(status, Status::DebitAccountFrozen | Status::IdAlreadyFailed) =>
-                {
-                    let merchant = transfers[index].user_data_128;
-                    payouts.retain(|payout| payout.user_data_128 != merchant);
-                }
-                Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
-            }
-        }
-    }
-
-    /// Reads all accounts of these merchants. Blocks on a quorum.
-    async fn merchants(&self, listed: &[Account]) -> Result<Vec<Merchant>, Failure> {
-        if let Some(other) = listed.iter().find(|sales| sales.id != self.chart.merchant(sales.user_data_128)) {
-            return Err(Failure::Unexpected(format!("account {} has a merchant's code, and not its id", other.id)));
-        }
-        let ids: Vec<AccountId> =
-            listed.iter().flat_map(|sales| Kind::OF_MERCHANT.map(|kind| kind.beside(sales.id))).collect();
-        let found = if ids.is_empty() { Vec::new() } else { self.ledger.accounts(&ids).await? };
-        let found: BTreeMap<AccountId, Account> = found.into_iter().map(|account| (account.id, account)).collect();
-        listed.iter().map(|sales| Merchant::among(sales, |kind| found.get(&kind.beside(sales.id)).cloned())).collect()
-    }
-
-    /// Returns a merchant's repayments and payouts of a day. If there are any, they debit both its digital and its
-    /// paper account, if need be by 0, so that a freeze of either account stops them all.
-    async fn payouts(&self, merchant: &Merchant, day: Day, log_time: u64) -> Result<Vec<Transfer>, Failure> {
-        if merchant.is_frozen() {
-            return Ok(Vec::new());
-        }
-        let due = self.due(merchant, day, log_time, Freshness::Linearizable).await?;
+        let due = self.due(&merchant, day, at.timestamp, Freshness::Linearizable).await?;
         let Split { repaid, paid } = merchant.split(due);
         if repaid.is_zero() && paid.is_zero() {
-            return Ok(Vec::new());
+            return Err(NOTHING_DUE.into());
         }
 
-        let chart = &self.chart;
-        let mut transfers = Vec::new();
-        let digital = (merchant.sales.id, repaid.digital, paid.digital);
-        let paper = (merchant.paper.id, repaid.paper, paid.paper);
-        for (from, repaid, paid) in [digital, paper] {
+        let mut items = Vec::new();
+        let mut conditions = Vec::new();
+        let digital = ("digital", &merchant.sales, repaid.digital, paid.digital);
+        let paper = ("paper", &merchant.paper, repaid.paper, paid.paper);
+        for (form, account, repaid, paid) in [digital, paper] {
             if repaid > 0 {
-                let id = chart.repayment_id(from, day);
-                transfers.push(chart.transfer(id, from, merchant.debt.id, repaid, code::REPAYMENT));
+                items.push(item(&format!("{form}-debt"), repaid, code::REPAYMENT, account.id, merchant.debt.id));
             }
-            transfers.push(chart.transfer(chart.payout_id(from, day), from, chart.settling, paid, code::PAYOUT));
+            // Even an item of 0 debits its account, so a freeze of either account stops the whole payout.
+            items.push(item(form, paid, code::PAYOUT, account.id, self.chart.settling));
+            // A cancel since the read has lowered what is due. New sales haven't, so `unchanged` would be too strict.
+            let debits = Amount(account.debits_posted.0 + account.debits_pending.0 + repaid + paid);
+            conditions.push(Condition::new(account.id, Requirement::MaxDebits(debits)));
         }
-        for transfer in &mut transfers {
-            // With this flag, a cancel after the read lowers the merchant's payout, and doesn't fail the whole batch.
-            transfer.flags = TransferFlags::BALANCING_DEBIT;
-            transfer.user_data_128 = merchant.sales.user_data_128;
-            transfer.user_data_32 = day.0;
+        // If a cancel has emptied an account, the ledger then reports a conflict, and `insist` plans again.
+        for source in items.iter_mut().flat_map(|item| &mut item.sources) {
+            source.up_to_balance = true;
         }
-        Ok(transfers)
+        let text = Memo { customer: number, ..Memo::default() }.text(&format!("payouts:{day}"));
+        Ok(vec![self.steps.with_text(text).with_conditions(conditions).pay(id, items)?])
     }
 
-    /// Reads a finished day's payouts back from the ledger. Blocks on a quorum.
+    /// Reads a day's payouts back from the ledger, ordered by merchant. Blocks on a quorum.
     async fn payout_file(&self, day: Day) -> Result<PayoutFile, Failure> {
-        let last = self.last_batch(Some(day)).await?.batch;
-        let last = last.ok_or_else(|| Failure::Declined(format!("nothing was settled on {day}")))?;
-        let mut filter = Some(AccountFilter {
-            account_id: self.chart.settling,
-            timestamp_min: day.start(),
-            timestamp_max: last.at,
-            flags: AccountFilterFlags::CREDITS,
-            limit: PAGE,
-            ..AccountFilter::default()
-        });
+        let filter = QueryFilter { code: code::PAYOUT, ..self.by_reference(&format!("payouts:{day}")) };
         let mut rows = Vec::new();
-        while let Some(page) = self.next_page(&mut filter).await? {
-            rows.extend(page.iter().filter(|credit| self.is_payout(credit, day)).map(payout_row));
+        for payout in self.find_all(filter).await? {
+            let merchant = Memo::of(&payout).customer;
+            if !payout.amount.is_zero() && id_of(&payout) == self.payout_id(merchant, day) {
+                let id = self.chart.bank_id(id_of(&payout), payout.debit_account_id);
+                rows.push(Row { record: Record::Payout, id, merchant, amount: payout.amount.0 });
+            }
         }
+        rows.sort_by_key(|row| row.merchant);
         Ok(PayoutFile { day, rows })
+    }
+
+    fn payout_id(&self, merchant: u128, day: Day) -> String {
+        self.chart.id(operation::PAYOUT, day.0.into(), &[self.chart.merchant(merchant)])
     }
 
     /// Returns the sum of all payouts whose answer isn't booked.
     pub async fn unanswered(&self) -> Result<u128, Failure> {
-        let settling = self.ledger.accounts(&[self.chart.settling]).await?;
+        let settling = self.ledger.accounts(&[self.chart.settling], Freshness::Linearizable).await?.value;
         Ok(settling.iter().map(|account| account.credits_posted.0.saturating_sub(account.debits_posted.0)).sum())
-    }
-
-    /// Returns whether a transfer is a payout of this day that moves money.
-    fn is_payout(&self, transfer: &Transfer, day: Day) -> bool {
-        transfer.id == self.chart.payout_id(transfer.debit_account_id, day) && !transfer.amount.is_zero()
     }
 
     /// Books the bank's answer: a paid amount leaves the trust account, a rejected one returns to its merchant. Books
     /// nothing if a row isn't a payout of that day, or was answered otherwise before. Fails after all other rows if a
     /// rejected payout can't return to its merchant. May be repeated.
     pub async fn book_answer(&self, answer: &PayoutFile) -> Result<Booked, Failure> {
-        let new = self.unbooked_answers(answer).await?;
+        let reference = format!("answers:{}", answer.day);
+        let new = self.unbooked_rows(answer, &reference).await?;
         let mut booked = Booked { booked_before: answer.rows.len() - new.len(), ..Booked::default() };
 
         let mut closed = BTreeSet::new();
-        let bookings = stream::iter(&new).map(async |transfer| (transfer, self.create_guarded(transfer).await));
-        let mut statuses = bookings.buffered(AT_ONCE);
-        while let Some((transfer, status)) = statuses.next().await {
-            match status.map_err(Failure::partly_done)? {
-                Status::Created if transfer.code == code::PAYOUT_PAID => booked.paid += 1,
-                Status::Created => booked.rejected += 1,
-                Status::Exists => booked.booked_before += 1,
-                Status::CreditAccountAlreadyClosed if transfer.code == code::PAYOUT_REJECTED => {
-                    closed.insert(transfer.user_data_128);
-                }
-                status => return Err(Failure::unexpected(transfer, status)),
+        let bookings = stream::iter(&new).map(async |row| (row, self.book_row(row, &reference).await));
+        let mut results = bookings.buffered(AT_ONCE);
+        while let Some((row, result)) = results.next().await {
+            match result {
+                Ok(Status::Created) if row.record == Record::Paid => booked.paid += 1,
+                Ok(Status::Created) => booked.rejected += 1,
+                Ok(Status::Exists) => booked.booked_before += 1,
+                Ok(_) => return Err(Failure::Unexpected(format!("payout {} has the opposite answer", row.id))),
+                Err(Failure::Refused(CLOSED)) => _ = closed.insert(row.merchant),
+                Err(failure) => return Err(failure.partly_done()),
             }
         }
 
@@ -315,54 +252,48 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(booked)
     }
 
-    /// Checks each row of the bank's answer against the ledger, and returns a transfer for each row that isn't booked
-    /// yet. Writes nothing.
-    async fn unbooked_answers(&self, answer: &PayoutFile) -> Result<Vec<Transfer>, Failure> {
+    /// Checks each row of the bank's answer against the ledger, and returns the rows that aren't booked yet.
+    async fn unbooked_rows(&self, answer: &PayoutFile, reference: &str) -> Result<Vec<Row>, Failure> {
+        let payouts = self.payout_file(answer.day).await?.rows;
+        let payouts: BTreeMap<u128, Row> = payouts.into_iter().map(|row| (row.id, row)).collect();
+        let answers = self.find_all(self.by_reference(reference)).await?;
+        let is_paid: BTreeMap<&str, bool> =
+            answers.iter().map(|leg| (id_of(leg), leg.code == code::PAYOUT_PAID)).collect();
+
         let mut unbooked = Vec::new();
         // The file's first line is its header.
-        let mut line = 1;
-        for rows in answer.rows.chunks(PAGE as usize) {
-            let ids: Vec<TransferId> =
-                rows.iter().flat_map(|row| [TransferId(row.id), self.chart.answer_id(TransferId(row.id))]).collect();
-            let found = self.ledger.transfers(&ids).await?.value;
-            let found: BTreeMap<TransferId, Transfer> =
-                found.into_iter().map(|transfer| (transfer.id, transfer)).collect();
-
-            for row in rows {
-                line += 1;
-                let declined = |why: &str| Failure::Declined(format!("line {line}: {why}; nothing was booked"));
-                let payout = found.get(&TransferId(row.id));
-                let transfer = self.answer_transfer(row, answer.day, payout).map_err(declined)?;
-                match found.get(&transfer.id) {
-                    Some(before) if before.code == transfer.code => {}
-                    Some(_) => return Err(declined("the opposite answer was booked before")),
-                    None => unbooked.push(transfer),
-                }
+        for (row, line) in answer.rows.iter().zip(2..) {
+            let declined = |why: &str| Err(Failure::Declined(format!("line {line}: {why}; nothing was booked")));
+            if payouts.get(&row.id) != Some(&Row { record: Record::Payout, ..*row }) {
+                return declined("no payout of that day has this id, merchant and amount");
+            }
+            if row.record == Record::Payout {
+                return declined("record must be paid or rejected");
+            }
+            match is_paid.get(self.answer_id(row).as_str()) {
+                None => unbooked.push(*row),
+                Some(was_paid) if *was_paid == (row.record == Record::Paid) => {}
+                Some(_) => return declined("the opposite answer was booked before"),
             }
         }
         Ok(unbooked)
     }
 
-    /// Returns the transfer that books a row of the bank's answer. `found` is what the ledger has under the row's id.
-    fn answer_transfer(&self, row: &Row, day: Day, found: Option<&Transfer>) -> Result<Transfer, &'static str> {
-        let fits_row = |payout: &Transfer| payout.user_data_128 == row.merchant && payout.amount.0 == row.amount;
-        let payout = match found {
-            Some(payout) if self.is_payout(payout, day) && fits_row(payout) => payout,
-            _ => return Err("no payout of that day has this id, merchant and amount"),
-        };
+    /// Books one row of the bank's answer, and returns the status of the booked step. Blocks on a quorum.
+    async fn book_row(&self, row: &Row, reference: &str) -> Result<Status, Failure> {
+        // A rejected payout goes to the merchant's digital account, even if it came from the paper account. It has
+        // counted towards the cap once, and would count again if it left the paper account a second time.
         let (to, code) = match row.record {
             Record::Paid => (self.chart.trust, code::PAYOUT_PAID),
-            // A rejected payout goes to the merchant's digital account, even if it came from the paper account. It has
-            // counted towards the cap once, and would count again if it left the paper account a second time.
-            Record::Rejected => (Kind::Merchant.beside(payout.debit_account_id), code::PAYOUT_REJECTED),
-            Record::Payout => return Err("record must be paid or rejected"),
+            _ => (self.chart.merchant(row.merchant), code::PAYOUT_REJECTED),
         };
-        let id = self.chart.answer_id(payout.id);
-        let transfer = self.chart.transfer(id, self.chart.settling, to, row.amount, code);
-        Ok(Transfer { user_data_128: row.merchant, ..transfer })
+        let money = [item("payout", row.amount, code, self.chart.settling, to)];
+        let step = self.steps.with_text(Memo::default().text(reference)).pay(&self.answer_id(row), money)?;
+        let result = self.insist_on(Actor::Operator, vec![step]).await?;
+        require_booked(&result).map(|_| result.status)
     }
-}
 
-fn payout_row(payout: &Transfer) -> Row {
-    Row { record: Record::Payout, id: payout.id.0, merchant: payout.user_data_128, amount: payout.amount.0 }
+    fn answer_id(&self, row: &Row) -> String {
+        self.chart.id(operation::ANSWER, row.id, &[])
+    }
 }

@@ -4,14 +4,19 @@
 //! with the code `Kind::SecretCheck`. It is found by ledger and code, not by a known id, so no writer of another ledger
 //! can take its place.
 
-use jangbu_client::{Account, CreateTransferStatus as Status, Text};
+use jangbu_client::{Account, CreateAccountStatus, QueryFilter, StepStatus, Text};
 
-use super::{Failure, PAGE, Vouchers, is_taken};
+use super::{Failure, PAGE, Vouchers, booking::require_booked};
 use crate::{
+    actor::Actor,
     bank::Bank,
     chart::{Kind, code},
-    ledger::Ledger,
+    ledger::{Freshness, Ledger},
+    transaction::item,
 };
+
+/// The version of the service's accounts and transactions. It is the number of the account that checks the secret.
+const FORMAT_VERSION: u128 = 1;
 
 /// A merchant as it is opened.
 #[derive(Default)]
@@ -42,16 +47,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let shops: Vec<Shop> = merchants.iter().map(|number| Shop { number: *number, ..Shop::default() }).collect();
         self.open_merchants(&shops).await?;
 
-        self.check_own_accounts().await?;
         for budget in &self.scheme.budgets {
-            let id = chart.budget_id(&budget.name);
-            let transfer = chart.transfer(id, chart.trust, chart.subsidy, budget.amount.into(), code::BUDGET);
-            match self.create(&transfer).await? {
-                Status::Created | Status::Exists => {}
-                Status::IdAlreadyFailed => return Err(Failure::Conflict("a budget was refused, and needs a new name")),
-                status if is_taken(status) => return Err(Failure::Conflict("a budget's amount can't be changed")),
-                status => return Err(Failure::unexpected(&transfer, status)),
+            let paid_in = [item("budget", budget.amount.into(), code::BUDGET, chart.trust, chart.subsidy)];
+            let step = self.steps.pay(&chart.budget_id(&budget.name), paid_in)?;
+            let result = self.insist_on(Actor::Operator, vec![step]).await?;
+            if result.status == StepStatus::ExistsWithDifferentBody {
+                return Err(Failure::Conflict("a budget's amount can't be changed"));
             }
+            require_booked(&result)?;
         }
         Ok(())
     }
@@ -72,17 +75,48 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(())
     }
 
+    /// Creates accounts, where they don't exist yet. Blocks on a quorum.
+    pub(super) async fn open_accounts(&self, accounts: &[Account]) -> Result<(), Failure> {
+        use CreateAccountStatus::{Created, Exists, ExistsWithDifferentText, ExistsWithDifferentUserData32};
+
+        let statuses = self.ledger.create_accounts(accounts).await?;
+        for (account, status) in accounts.iter().zip(statuses) {
+            let number = account.user_data_128;
+            match status {
+                Created | Exists => {}
+                ExistsWithDifferentText | ExistsWithDifferentUserData32 if account.code != Kind::Wallet as u16 => {
+                    let reason =
+                        format!("merchant {number} is open with another name or trade, which can't be changed");
+                    return Err(Failure::Declined(reason));
+                }
+                _ => return Err(Failure::Unexpected(format!("account {} got {status}", account.id))),
+            }
+        }
+        Ok(())
+    }
+
     /// Compares the secret with the check value in the ledger. Needs no quorum if the ledger is set up.
     pub async fn check_secret(&self) -> Result<(), Failure> {
         let expected = self.secret_check();
-        match self.ledger.oldest_account(expected.ledger, expected.code).await? {
+        let oldest = QueryFilter { ledger: expected.ledger, code: expected.code, limit: 1, ..QueryFilter::default() };
+        // Accounts are never deleted, so a stale replica that has such an account has the oldest.
+        let mut found = self.ledger.query_accounts(&oldest, Freshness::Stale).await?;
+        if found.is_empty() {
+            found = self.ledger.query_accounts(&oldest, Freshness::Linearizable).await?;
+        }
+        match found.first() {
             Some(found) if found.id == expected.id => Ok(()),
+            Some(found) if found.user_data_128 != FORMAT_VERSION => Err(Failure::Declined(format!(
+                "the ledger was set up by an incompatible version of the service (format {}, expected \
+                 {FORMAT_VERSION}): set up a new ledger",
+                found.user_data_128
+            ))),
             Some(_) => Err(Failure::WrongSecret),
             None => Err(Failure::NotSetUp),
         }
     }
 
     fn secret_check(&self) -> Account {
-        self.chart.account(Kind::SecretCheck, 0)
+        self.chart.account(Kind::SecretCheck, FORMAT_VERSION)
     }
 }

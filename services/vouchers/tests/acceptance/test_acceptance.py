@@ -92,13 +92,12 @@ class Paper(unittest.TestCase):
                 quotas = json.loads(scheme.jangbu("quota", "show"))
                 return {quota["resource"]: quota["used"] for quota in quotas if quota["ledger"] == "all"}
 
-            # A new buyer would add a wallet.
-            in_parallel(lambda wallet: scheme.buy(wallet, 10_000), range(1, count // 100 + 1))
             before, notes = usage(), scheme.print_notes(count, 5_000)
             timed(f"selling {count:,} notes", lambda: scheme.sell(notes, each=100))
             self.assertEqual(scheme.audit()["owed_by_notes"], str(5_000 * count))
-            self.assertGreater(before["accounts"], count // 100)
-            self.assertEqual(usage(), before | dict(pendings=0))
+            # Each buyer gets one account, for the monthly limit.
+            buyers_count = count // 100
+            self.assertEqual(usage(), before | dict(accounts=before["accounts"] + buyers_count, pendings=0))
 
     def test_the_repetition_of_a_sale_that_was_given_up_says_that_another_has_its_note(self):
         with Scheme(nodes=1) as scheme:
@@ -218,7 +217,7 @@ class Settlement(unittest.TestCase):
             self.assertEqual(scheme.balance(4)["next_payout"], dict(day=TUESDAY, amount="1004"))
 
             scheme.advance_to(TUESDAY)
-            self.kill_after_first_batch(scheme, lambda: scheme.balance(4)["unpaid"] == "500")
+            self.kill_after_first_page(scheme, lambda: scheme.balance(4)["unpaid"] == "500")
             self.assertEqual(scheme.balance(count)["unpaid"], "1500")
             file, other = in_parallel(lambda _: scheme.vouchers("settle").stdout, range(2))
             self.assertEqual(other, file)
@@ -333,7 +332,7 @@ class Settlement(unittest.TestCase):
             scheme.jangbu("transfer", "create", "--from", debt, "--to", sales, *closing)
             self.assertTrue(scheme.balance(1)["frozen"])
 
-    def kill_after_first_batch(self, scheme, is_paid):
+    def kill_after_first_page(self, scheme, is_paid):
         """On a terminal whose output is suspended, the run blocks at its first line of progress."""
         controller, terminal = pty.openpty()
         termios.tcflow(terminal, termios.TCOOFF)
@@ -341,7 +340,7 @@ class Settlement(unittest.TestCase):
             ["jangbu-vouchers", "settle", *scheme.options()], cwd=scheme.directory, stderr=terminal
         ) as run:
             try:
-                wait_for("the first batch is paid", is_paid)
+                wait_for("the first page of merchants is paid", is_paid)
             finally:
                 run.kill()
                 os.close(controller)

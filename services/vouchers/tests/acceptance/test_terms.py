@@ -27,7 +27,8 @@ class Terms(unittest.TestCase):
             self.assert_refused(pay(2, 999, method="card"), 422, "payment_minimum")
             self.assertEqual(pay(3, 1_000)["status"], "paid")
             for instance in (0, 1):
-                self.assert_refused(pay(1, 999, instance=instance), 409, "id_already_failed")
+                self.assert_refused(pay(1, 999, instance=instance), 422, "payment_minimum")
+                self.assert_refused(pay(1, 1_000, instance=instance), 409, "id_already_failed")
             self.assertEqual(pay(4, 999, instance=1)["status"], "paid")
             self.assertEqual(pay(4, 999)["status"], "paid")
             self.assertEqual(scheme.audit()["owed_to_merchants"], "1999")

@@ -1,14 +1,25 @@
 //! Ends the service between any two steps of each operation. Then either the caller repeats it, or recovery settles it.
+//! Also freezes each account between any two steps.
 
 use std::time::Duration;
 
+use jangbu_client::{AccountId, TransferFlags};
 use jangbu_vouchers::{
     actor::Actor,
+    audit::Report,
+    bank::Bank,
+    chart::{Chart, Kind},
+    ledger::Ledger,
     recovery::Recovered,
-    service::{Failure, Payment},
+    service::{Failure, Payment, Recipient},
+    terms::Day,
+    transaction::operation,
 };
 
-use crate::world::{Faults, Service, World, note, signed};
+use crate::{
+    hostile::refusal,
+    world::{Faults, Service, World, audit, note, signed},
+};
 
 const PURCHASE: u128 = 1;
 const PAYMENT: u128 = 2;
@@ -22,7 +33,9 @@ enum Operation {
     PayByCard,
     Capture,
     Cancel,
+    Withdraw,
     Refund,
+    Expire,
     Compensate,
     SellNotes,
     Redeem,
@@ -41,9 +54,11 @@ impl Operation {
             Operation::PayByCard => service.pay(holder, &payment(CARD, true)).await.map(drop),
             Operation::Capture => service.capture(shop, payment(CARD, true).key()).await.map(drop),
             Operation::Cancel => service.cancel_payment(shop, payment(PAYMENT, false).key()).await,
+            Operation::Withdraw => service.withdraw_payment(holder, payment(PAYMENT, false).key()).await.map(drop),
             Operation::Refund => service.refund(holder, PURCHASE).await.map(drop),
+            Operation::Expire => service.expire_vouchers(|_| {}).await.map(drop),
             Operation::Compensate => {
-                let refused = service.compensate(Actor::Operator, 5, &WALLETS, 10_000).await?;
+                let refused = service.compensate(Actor::Operator, 5, &WALLETS.map(Recipient::Wallet), 10_000).await?;
                 assert!(refused.is_empty());
                 Ok(())
             }
@@ -58,33 +73,77 @@ impl Operation {
         match self {
             Operation::Purchase | Operation::Compensate | Operation::SellNotes => &[],
             Operation::Redeem | Operation::CancelNote => &[Operation::SellNotes],
-            Operation::Pay | Operation::PayByCard => &[Operation::Purchase],
+            Operation::Pay | Operation::PayByCard | Operation::Withdraw => &[Operation::Purchase],
             Operation::Capture => &[Operation::Purchase, Operation::PayByCard],
-            Operation::Cancel | Operation::Refund => &[Operation::Purchase, Operation::Pay],
+            Operation::Cancel | Operation::Refund | Operation::Expire => &[Operation::Purchase, Operation::Pay],
+        }
+    }
+
+    /// Returns the accounts whose freeze may get the operation a final refusal.
+    fn refusing_accounts(self, chart: &Chart) -> Vec<AccountId> {
+        match self {
+            Operation::Pay | Operation::PayByCard => vec![chart.wallet(WALLETS[0])],
+            Operation::Purchase => vec![chart.trust, chart.subsidy],
+            Operation::SellNotes => vec![chart.trust, chart.subsidy, chart.account(Kind::Buyer, WALLETS[0]).id],
+            _ => Vec::new(),
         }
     }
 }
 
-/// Ends the service at crossing `kill_at` of an operation. `None`: the operation has ended before.
-async fn interrupted(operation: Operation, kill_at: u64, faults: Faults) -> Option<World> {
-    let world = World::new(kill_at);
+/// Returns a world in which `operation` is the next thing to happen.
+async fn prepared(operation: Operation) -> (World, Service) {
+    let world = World::new(0);
     let service = world.service().await;
+    if operation == Operation::Compensate {
+        for wallet in WALLETS {
+            world.open_wallet(&service.chart, wallet).await;
+        }
+    }
     for earlier in operation.after() {
         earlier.run(&service).await.expect("nothing disturbs it");
     }
+    if operation == Operation::Expire {
+        world.wait_for(Day(20300302));
+    }
+    (world, service)
+}
+
+/// Returns where the money is.
+fn sums(report: &Report) -> [u128; 6] {
+    [
+        report.in_trust,
+        report.owed_to_people,
+        report.owed_to_merchants,
+        report.owed_by_notes,
+        report.owed_by_refunds,
+        report.left_of_budgets,
+    ]
+}
+
+/// Returns the id under which the bank moves the money of a transaction that belongs to the first wallet's purchase.
+fn bank_id(service: &Service, operation: &str) -> u128 {
+    let chart = &service.chart;
+    chart.bank_id(&chart.id(operation, PURCHASE, &[chart.wallet(WALLETS[0])]), chart.trust)
+}
+
+/// Ends the service at crossing `kill_at` of an operation. `None`: the operation has ended before.
+async fn interrupted(operation: Operation, kill_at: u64, faults: Faults) -> Option<World> {
+    let (world, service) = prepared(operation).await;
     world.set_faults(Faults { kill_at, ..faults });
     let ended = world.until_killed(operation.run(&service)).await;
     world.set_faults(Faults::default());
     ended.is_none().then_some(world)
 }
 
-const ALL: [Operation; 10] = [
+const ALL: [Operation; 12] = [
     Operation::Purchase,
     Operation::Pay,
     Operation::PayByCard,
     Operation::Capture,
     Operation::Cancel,
+    Operation::Withdraw,
     Operation::Refund,
+    Operation::Expire,
     Operation::Compensate,
     Operation::SellNotes,
     Operation::Redeem,
@@ -94,11 +153,8 @@ const ALL: [Operation; 10] = [
 #[tokio::test(start_paused = true)]
 async fn an_interrupted_operation_is_done_once_when_it_is_repeated() {
     for operation in ALL {
-        let undisturbed = World::new(0);
-        let service = undisturbed.service().await;
-        for each in operation.after().iter().chain([&operation]) {
-            each.run(&service).await.expect("nothing disturbs it");
-        }
+        let (undisturbed, service) = prepared(operation).await;
+        operation.run(&service).await.expect("nothing disturbs it");
         let expected = undisturbed.audit(&service, true);
         let mut steps = 0;
         while let Some(world) = interrupted(operation, steps + 1, Faults::default()).await {
@@ -109,10 +165,6 @@ async fn an_interrupted_operation_is_done_once_when_it_is_repeated() {
             }
             let report = world.audit(&service, true);
             assert!(report.breaches.is_empty(), "{operation:?}, step {steps}: {report:#?}");
-            let sums = |report: &jangbu_vouchers::audit::Report| {
-                let owed = [report.owed_to_people, report.owed_to_merchants, report.owed_by_notes];
-                (report.in_trust, owed, report.left_of_budgets)
-            };
             assert_eq!(sums(&report), sums(&expected), "{operation:?}, step {steps}");
         }
         assert!(steps >= 2, "{operation:?} has steps");
@@ -145,6 +197,55 @@ async fn an_interrupted_operation_that_no_one_repeats_is_finished_or_reversed() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_operation_that_meets_a_freeze_completes_under_its_id_after_the_unfreeze() {
+    let chart = World::new(0).service().await.chart;
+    let of_person = [Kind::Wallet, Kind::Buyer].map(|kind| chart.account(kind, WALLETS[0]));
+    let mut accounts = vec![chart.trust, chart.subsidy, chart.payable, chart.paper, chart.settling];
+    accounts.extend(of_person.iter().map(|account| account.id));
+    accounts.extend([Kind::Merchant, Kind::MerchantPaper].map(|kind| chart.account(kind, 1).id));
+
+    let mut delayed_count = 0;
+    for operation in ALL {
+        let (undisturbed, service) = prepared(operation).await;
+        let before = sums(&undisturbed.clean_audit(&service));
+        operation.run(&service).await.expect("nothing disturbs it");
+        let after = sums(&undisturbed.clean_audit(&service));
+
+        for &account in &accounts {
+            // The odd crossings are the requests.
+            for crossing in (1..).step_by(2) {
+                let case = format!("{operation:?}, account {account}, crossing {crossing}");
+                let (world, service) = prepared(operation).await;
+                world.create_accounts(&of_person).await.expect("it answers");
+                let freeze = world.set_frozen(&chart, account, true);
+                let Some((first, ())) = world.interleave(crossing, operation.run(&service), freeze).await else {
+                    break;
+                };
+                world.set_frozen(&chart, account, false).await;
+
+                let second = operation.run(&service).await;
+                let is_refused = matches!(first, Err(Failure::Refused(_)));
+                let is_final = is_refused && operation.refusing_accounts(&chart).contains(&account);
+                if is_final {
+                    assert!(refusal(second).is_some(), "{case}");
+                } else {
+                    assert!(second.is_ok(), "{case}: {first:?}, then {second:?}");
+                    delayed_count += usize::from(first.is_err());
+                }
+
+                // The audit reports a freeze of the service's own accounts, so the freezes are left out.
+                let mut transfers = world.all_transfers();
+                transfers.retain(|transfer| !transfer.flags.intersects(TransferFlags::CONTROL));
+                let report = audit(&service, &transfers, Some(world.bank_statement()));
+                assert!(report.breaches.is_empty(), "{case}: {report:#?}");
+                assert_eq!(sums(&report), if is_final { before } else { after }, "{case}");
+            }
+        }
+    }
+    assert!(delayed_count > 10, "freezes stop operations: {delayed_count}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
     let world = World::new(1);
     let service = world.service().await;
@@ -160,9 +261,9 @@ async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
 
     // The request arrives at last.
     world.set_faults(Faults::default());
-    let id = service.chart.purchase_id(service.chart.wallet(wallet), PURCHASE);
-    jangbu_vouchers::bank::Bank::take(&world, id.0, wallet, 45_000).await.expect("it answers");
+    Bank::take(&world, bank_id(&service, operation::PURCHASE), wallet, 45_000).await.expect("it answers");
     assert!(!world.audit(&service, true).breaches.is_empty(), "the bank has money that no one is owed");
+    world.wait(Duration::from_secs(60));
     assert_eq!(service.recover(0).await.expect("all answer").given_up, 1);
     assert_eq!(world.audit(&service, true).breaches, [""; 0]);
 
@@ -172,14 +273,13 @@ async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refund_that_the_bank_keeps_refusing_is_retried_without_reading_later_marks_again() {
+async fn a_refund_that_the_bank_keeps_refusing_is_retried_without_listing_finished_operations() {
     let world = World::new(1);
     let service = world.service().await;
     let wallet = WALLETS[0];
     let holder = Actor::Person(WALLETS[0]);
     // The bank has another order under the refund's id.
-    let refund = service.chart.refund_id(service.chart.purchase_id(service.chart.wallet(wallet), PURCHASE));
-    jangbu_vouchers::bank::Bank::pay_out(&world, refund.0, wallet, 1).await.expect("it answers");
+    Bank::pay_out(&world, bank_id(&service, operation::OWED), wallet, 1).await.expect("it answers");
     service.purchase(holder, PURCHASE, wallet, 50_000).await.expect("nothing disturbs it");
     assert!(!service.refund(holder, PURCHASE).await.expect("it is owed").is_paid_out);
     service.purchase(holder, 2, wallet, 50_000).await.expect("nothing disturbs it");
@@ -193,14 +293,14 @@ async fn a_refund_that_the_bank_keeps_refusing_is_retried_without_reading_later_
     world.wait(Duration::from_secs(60));
     world.take_listed_count();
     assert_eq!(service.recover(0).await.expect("the ledger answers"), Recovered { given_up: 1, ..refused });
-    assert_eq!(world.take_listed_count(), 2, "the cursor and the new mark");
+    assert_eq!(world.take_listed_count(), 2, "the refund and the open purchase");
 
     let restarted = world.service().await;
-    assert_eq!(restarted.recover(0).await.expect("the ledger answers"), refused, "the cursor hasn't passed it");
+    assert_eq!(restarted.recover(0).await.expect("the ledger answers"), refused, "the refund is still owed");
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_waiting_purchases_than_an_instance_remembers_are_all_reversed() {
+async fn thousands_of_waiting_purchases_are_all_reversed() {
     const COUNT: usize = 3_001;
     let world = World::new(1);
     let service = world.service().await;
@@ -210,6 +310,7 @@ async fn more_waiting_purchases_than_an_instance_remembers_are_all_reversed() {
     }
     world.wait(Duration::from_secs(60));
     assert_eq!(service.recover(0).await.expect("the ledger answers").waiting, COUNT);
+    world.wait(Duration::from_secs(60));
     world.set_faults(Faults::default());
     assert_eq!(service.recover(0).await.expect("all answer"), Recovered { given_up: COUNT, ..Recovered::default() });
 }
@@ -220,8 +321,7 @@ async fn a_withdrawal_that_the_ledger_has_lost_pays_for_no_larger_purchase() {
     let service = world.service().await;
     let wallet = WALLETS[0];
     let holder = Actor::Person(WALLETS[0]);
-    let id = service.chart.purchase_id(service.chart.wallet(wallet), PURCHASE);
-    jangbu_vouchers::bank::Bank::take(&world, id.0, wallet, 9_000).await.expect("it answers");
+    Bank::take(&world, bank_id(&service, operation::PURCHASE), wallet, 9_000).await.expect("it answers");
     let bought = service.purchase(holder, PURCHASE, wallet, 50_000).await;
     assert!(matches!(bought, Err(Failure::Refused(refusal)) if refusal.reason == "bank_refused"), "{bought:?}");
     assert_eq!(world.bank_statement().taken, 9_000, "the lost purchase may have been spent or refunded");

@@ -3,7 +3,7 @@
 use jangbu_client::{CreateTransferStatus, Transfer};
 use jangbu_vouchers::{
     actor::Actor,
-    ledger::Ledger,
+    ledger::{Freshness, Ledger},
     opening::{HEADER, Import},
     service::Failure,
 };
@@ -24,7 +24,7 @@ async fn lots_are_written_oldest_first_and_those_without_a_purchase_are_counted(
     let chart = &service.chart;
     let wallet = service.chart.wallet(7);
     let row = |lot: u128, amount: u32, details: &str| {
-        format!("{},{},{wallet},{amount},410,6,{lot},{details}", chart.purchase_id(wallet, lot), chart.trust)
+        format!("{},{},{wallet},{amount},410,6,{lot},{details},{wallet}", chart.opening_id(wallet, lot), chart.trust)
     };
     let rows = [row(3, 5, "0,0"), row(2, 20, "429496729615,20250115"), row(1, 30, "429496729610,20250201")];
     assert_eq!(import.transfers_csv().lines().skip(1).collect::<Vec<_>>(), rows);
@@ -68,10 +68,19 @@ async fn the_holding_cap_counts_the_balance_and_each_lot_once() {
     assert_eq!(world.create_transfers(&first.transfers).await.unwrap(), [CreateTransferStatus::Created]);
 
     let again = read(&service, &["7,1,1500000,,,", "7,2,500000,,,"]).unwrap();
-    assert_eq!(service.lots_above_cap(&again).await.unwrap(), Vec::<String>::new());
+    assert_eq!(service.check_import(&again).await.unwrap(), Vec::<String>::new());
     let second = read(&service, &["8,1,2000000,,,", "7,2,500001,,,"]).unwrap();
-    let problems = service.lots_above_cap(&second).await.unwrap();
+    let problems = service.check_import(&second).await.unwrap();
     assert!(problems.len() == 1 && problems[0].starts_with("line 3, remaining: "), "{problems:?}");
+}
+
+#[tokio::test]
+async fn a_lot_with_the_id_of_its_wallets_purchase_is_refused() {
+    let service = World::new(0).service().await;
+    service.purchase(Actor::Person(7), 1, 7, 10_000).await.unwrap();
+    let import = read(&service, &["7,2,5000,,,", "7,1,5000,,,", "8,1,5000,,,"]).unwrap();
+    let problems = service.check_import(&import).await.unwrap();
+    assert_eq!(problems, ["line 3, lot: the wallet has a purchase with this id"]);
 }
 
 #[tokio::test]
@@ -79,11 +88,12 @@ async fn the_user_data_of_another_opening_balance_is_not_a_purchase() {
     let world = World::new(0);
     let service = world.service().await;
     let import = read(&service, &["7,1,10000,2000000,0,2025-03-01"]).unwrap();
-    let by_hand = Transfer { id: service.chart.opening_id(service.chart.wallet(7)), ..import.transfers[0].clone() };
+    let by_hand = Transfer { id: service.chart.opening_id(service.chart.wallet(7), 0), ..import.transfers[0].clone() };
     world.create_accounts(&import.accounts).await.unwrap();
     assert_eq!(world.create_transfers(&[by_hand]).await.unwrap(), [CreateTransferStatus::Created]);
 
-    assert_eq!(service.read(7).await.unwrap().lots[0].purchase, None);
+    let lot = service.read_wallet(7, Freshness::Linearizable).await.unwrap().value.lots.remove(0);
+    assert_eq!((lot.purchase, lot.day.0), (None, 0), "without a day, the lot never expires");
     assert!(matches!(service.refund(Actor::Person(7), 1).await, Err(Failure::NotFound)));
     service.purchase(Actor::Person(7), 2, 7, 10_000).await.expect("the monthly limit is unused");
     assert_eq!(world.clean_audit(&service).opening_balances, 10_000);

@@ -1,15 +1,19 @@
 //! Many clients change one wallet at once. Time is simulated, and each seed gives another order.
 
-use std::{cell::RefCell, time::Duration};
+use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
 use jangbu_vouchers::{
     actor::Actor,
-    service::{Failure, Payment, PaymentKey, PaymentState, Refunded},
+    service::{Failure, Payment, PaymentKey, PaymentState, Recipient, Refunded},
+    terms::Day,
 };
 use tokio::time::sleep;
 
-use crate::world::{Faults, Service, World, balance};
+use crate::{
+    hostile::refusal,
+    world::{Faults, Service, World, balance},
+};
 
 const SEEDS: u64 = 300;
 const WALLET: u128 = 7;
@@ -29,6 +33,21 @@ pub(crate) async fn retry<T>(operation: impl AsyncFn() -> Result<T, Failure>) ->
             known => return known,
         }
     }
+}
+
+/// Runs one operation at a crossing of the other. `pauses_first` chooses the operation that is paused.
+async fn interleave<T, U>(
+    world: &World,
+    pauses_first: bool,
+    crossing: u64,
+    first: impl Future<Output = T>,
+    second: impl Future<Output = U>,
+) -> Option<(T, U)> {
+    if pauses_first {
+        return world.interleave(crossing, first, second).await;
+    }
+    let (second, first) = world.interleave(crossing, second, first).await?;
+    Some((first, second))
 }
 
 /// A client that does this and that, also with what others have bought. Returns how many refunds it got.
@@ -57,7 +76,10 @@ async fn client(world: &World, service: &Service, number: u64, by_card: bool, bo
                 let newest = bought.borrow().last().copied().unwrap_or(some);
                 refunds += retry(async || service.refund(HOLDER, newest).await).await.is_ok() as usize;
             }
-            _ => drop(retry(async || service.compensate(Actor::Operator, some, &[wallet], amount / 10).await).await),
+            _ => {
+                let recipients = [Recipient::Wallet(wallet)];
+                drop(retry(async || service.compensate(Actor::Operator, some, &recipients, amount / 10).await).await);
+            }
         }
     }
     refunds
@@ -99,8 +121,7 @@ fn a_thousand_purchases_at_once_end_exactly_at_the_cap() {
         let wallet = service.chart.wallet(WALLET);
         let purchases = (1..=1_000).map(|id| service.purchase(HOLDER, id, WALLET, 50_000));
         let made = join_all(purchases).await.iter().filter(|made| made.is_ok()).count();
-        let account = jangbu_vouchers::ledger::Ledger::accounts(&world, &[wallet]).await.expect("it answers").remove(0);
-        assert_eq!((made, balance(&account)), (40, 2_000_000));
+        assert_eq!((made, balance(&world.account(wallet))), (40, 2_000_000));
         assert!(world.audit(&service, true).breaches.is_empty());
     });
 }
@@ -162,4 +183,141 @@ fn a_cancelled_payment_never_stands_whatever_races_with_the_cancel() {
             assert_eq!(world.audit(&service, true).breaches, [""; 0], "seed {seed}");
         });
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawal_prevents_a_payment_or_leaves_it_untouched_whatever_races_with_it() {
+    let mut prevented_count = 0;
+    for seed in 0..SEEDS {
+        let world = World::new(seed);
+        let service = world.service().await;
+        service.purchase(HOLDER, 1, WALLET, 50_000).await.expect("nothing disturbs it");
+        world.set_faults(Faults { delay_ms: 5, lost_percent: 10, ..Faults::default() });
+        let payment = Payment { id: 2, wallet: WALLET, merchant: 1, amount: 3_000, is_by_card: seed % 2 == 0 };
+        let shop_cancels = seed % 3 == 0;
+        let shop = Actor::Merchant(1);
+        let key = payment.key();
+
+        let pay_and_capture = async {
+            let (_, state) = retry(async || service.pay(HOLDER, &payment).await).await.expect("she has the money");
+            drop(retry(async || service.capture(shop, key).await).await);
+            state
+        };
+        let withdraw = async {
+            sleep(Duration::from_millis(world.random(0..15))).await;
+            retry(async || service.withdraw_payment(HOLDER, key).await).await.expect("a withdrawal is never refused")
+        };
+        let cancel = async {
+            if shop_cancels {
+                sleep(Duration::from_millis(world.random(0..20))).await;
+                retry(async || service.cancel_payment(shop, key).await).await.expect("nothing refuses the cancel");
+            }
+        };
+        let (at_the_till, booked, ()) = tokio::join!(biased; pay_and_capture, withdraw, cancel);
+
+        world.set_faults(Faults::default());
+        let state = service.receipt(HOLDER, key).await.ok().map(|receipt| receipt.state);
+        match booked {
+            None => {
+                assert_eq!((at_the_till, state), (PaymentState::Cancelled, None), "seed {seed}");
+                prevented_count += 1;
+            }
+            Some(_) if shop_cancels => assert_eq!(state, Some(PaymentState::Cancelled), "seed {seed}"),
+            Some(receipt) => {
+                assert_ne!(receipt.state, PaymentState::Cancelled, "seed {seed}");
+                assert_eq!(state, Some(PaymentState::Paid), "seed {seed}");
+            }
+        }
+        let left = service.balance(HOLDER, WALLET).await.expect("it answers").value.expect("it exists");
+        assert_eq!(left.available, if state == Some(PaymentState::Paid) { 47_000 } else { 50_000 }, "seed {seed}");
+        world.clean_audit(&service);
+    }
+    assert!((1..SEEDS).contains(&prevented_count), "each side wins sometimes: {prevented_count}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn purchases_that_race_with_payments_end_exactly_at_the_monthly_limit() {
+    const AMOUNT: u128 = 300_000;
+    for seed in 0..SEEDS {
+        let world = World::new(seed);
+        let service = world.service().await;
+        // Each purchase is spent at once, so that the holding cap doesn't stop the next.
+        let buy_and_spend = async |id: u128, delay_ms: u64| {
+            sleep(Duration::from_millis(delay_ms)).await;
+            let is_bought = retry(async || service.purchase(HOLDER, id, WALLET, AMOUNT).await).await.is_ok();
+            if is_bought {
+                let payment = Payment { id, wallet: WALLET, merchant: 1, amount: AMOUNT, is_by_card: false };
+                retry(async || service.pay(HOLDER, &payment).await).await.expect("she has the money");
+            }
+            is_bought
+        };
+        world.set_faults(Faults { delay_ms: 5, lost_percent: 3, ..Faults::default() });
+        let mut are_bought = join_all((1..=12).map(|id| buy_and_spend(id, world.random(0..80)))).await;
+
+        // A race may refuse a purchase that would have fitted. It must not use up any of the limit.
+        world.set_faults(Faults::default());
+        for id in 13..=18 {
+            are_bought.push(buy_and_spend(id, 0).await);
+        }
+        assert_eq!(are_bought.iter().filter(|is_bought| **is_bought).count(), 6, "seed {seed}");
+        assert_eq!(refusal(service.purchase(HOLDER, 19, WALLET, 200_001).await), Some("purchase_limit"), "seed {seed}");
+        service.purchase(HOLDER, 20, WALLET, 200_000).await.expect("it is the rest of the limit");
+        world.clean_audit(&service);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shop_never_cancels_the_payment_that_has_earned_a_concurrent_refund() {
+    let payment = Payment { id: 2, wallet: WALLET, merchant: 1, amount: 60_000, is_by_card: false };
+    let mut outcomes = BTreeSet::new();
+    for pauses_refund in [false, true] {
+        for crossing in 1.. {
+            let world = World::new(0);
+            let service = world.service().await;
+            service.purchase(HOLDER, 1, WALLET, 100_000).await.expect("nothing disturbs it");
+            service.pay(HOLDER, &payment).await.expect("she has the money");
+
+            let refund = service.refund(HOLDER, 1);
+            let cancel = service.cancel_payment(Actor::Merchant(1), payment.key());
+            let Some((refunded, cancelled)) = interleave(&world, pauses_refund, crossing, refund, cancel).await else {
+                break;
+            };
+            let refunded = refunded.expect("the purchase is unused, or used enough");
+            outcomes.insert((refunded.amount, cancelled.is_ok(), refusal(cancelled)));
+            service.cancel_payment(Actor::Operator, payment.key()).await.expect("the operator may");
+            world.clean_audit(&service);
+        }
+    }
+    assert_eq!(outcomes, BTreeSet::from([(36_000, false, Some("refunded_since")), (90_000, true, None)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shops_cancel_and_a_concurrent_purchase_never_exceed_the_cap_together() {
+    let payment = Payment { id: 2, wallet: WALLET, merchant: 1, amount: 500_000, is_by_card: false };
+    let mut outcomes = BTreeSet::new();
+    for pauses_purchase in [false, true] {
+        for crossing in 1.. {
+            let world = World::new(0);
+            let service = world.service().await;
+            service.purchase(HOLDER, 1, WALLET, 2_000_000).await.expect("nothing disturbs it");
+            world.wait_for(Day(20250401));
+            service.pay(HOLDER, &payment).await.expect("she has the money");
+
+            let purchase = service.purchase(HOLDER, 3, WALLET, 500_000);
+            let cancel = service.cancel_payment(Actor::Merchant(1), payment.key());
+            let Some((bought, cancelled)) = interleave(&world, pauses_purchase, crossing, purchase, cancel).await
+            else {
+                break;
+            };
+            outcomes.insert((
+                refusal(bought),
+                refusal(cancelled),
+                balance(&world.account(service.chart.wallet(WALLET))),
+            ));
+            service.cancel_payment(Actor::Operator, payment.key()).await.expect("the operator may");
+            world.clean_audit(&service);
+        }
+    }
+    let refused = Some("holding_cap");
+    assert_eq!(outcomes, BTreeSet::from([(None, refused, 2_000_000), (refused, None, 2_000_000)]));
 }

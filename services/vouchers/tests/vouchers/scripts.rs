@@ -10,11 +10,11 @@ use std::{error::Error, fmt::Write as _, path::Path, time::Duration};
 use goldenscript::{ArgumentConsumer, Command, Context};
 use jangbu_vouchers::{
     actor::Actor,
-    ledger::Ledger,
+    ledger::{Freshness, Ledger},
     note::Serial,
     opening::{HEADER, Import},
     recovery::ABANDONED_AFTER,
-    service::{Execution, Failure, Payment, PaymentKey, Sales},
+    service::{Execution, Failure, Payment, PaymentKey, Receipt, Recipient, Sales},
     statement::History,
     terms::{Extension, Form},
 };
@@ -67,6 +67,13 @@ impl Script {
                     false => format!("{}paid {}, discount {}", repeat_prefix(made), purchase.price(), purchase.subsidy),
                 }))
             }
+            // open ann bob: empty wallets
+            "open" => {
+                while let Some(word) = words.next_pos() {
+                    self.world.open_wallet(&self.service.chart, id(word)).await;
+                }
+                String::new()
+            }
             // import L1 ann 40000
             // With its purchase's amount, subsidy and day: import L1 ann 40000 100000 15000 20250115
             "import" => self.import(&mut words).await?,
@@ -78,6 +85,12 @@ impl Script {
                 let payment = Payment { id, wallet, merchant: SHOP, amount, is_by_card: command.name == "card" };
                 let made = self.service.pay(Actor::Person(wallet), &payment).await;
                 show_outcome(made.map(|(made, state)| format!("{}{}", repeat_prefix(made), state.name())))
+            }
+            // withdraw T1 ann
+            "withdraw" => {
+                let key = key(&mut words)?;
+                let booked = self.service.withdraw_payment(Actor::Person(key.wallet), key).await;
+                show_outcome(booked.map(|booked| booked.map_or("withdrawn".to_string(), show_receipt)))
             }
             // capture T1 ann; cancel T1 ann: by the merchant
             "capture" => {
@@ -102,17 +115,20 @@ impl Script {
                     format!("{} {}", refunded.amount, if refunded.is_paid_out { "paid out" } else { "owed" })
                 }))
             }
-            // compensate C1 10000 ann bob
+            // compensate C1 10000 ann bob shop1
             "compensate" => {
                 let campaign = name(&mut words)?;
                 let amount = number(&mut words)?;
-                let mut wallets = Vec::new();
+                let mut recipients = Vec::new();
                 while let Some(word) = words.next_pos() {
-                    wallets.push(id(word));
+                    recipients.push(match word.strip_prefix("shop") {
+                        Some(merchant) => Recipient::Merchant(merchant.parse()?),
+                        None => Recipient::Wallet(id(word)),
+                    });
                 }
-                let refused = self.service.compensate(Actor::Operator, campaign, &wallets, amount).await;
+                let refused = self.service.compensate(Actor::Operator, campaign, &recipients, amount).await;
                 show_outcome(refused.map(|refused| {
-                    let refused = refused.iter().map(|(wallet, why)| format!("{} {}", show_name(*wallet), why.reason));
+                    let refused = refused.iter().map(|(who, why)| format!("{} {}", show_recipient(*who), why.reason));
                     format!("refused: {:?}", refused.collect::<Vec<_>>())
                 }))
             }
@@ -122,7 +138,7 @@ impl Script {
                 let balance = self.service.balance(Actor::Person(wallet), wallet).await?;
                 let balance = balance.value.ok_or("there is no such wallet")?;
                 let mut output = format!("{} held {} arriving {}", balance.available, balance.held, balance.arriving);
-                for lot in self.service.read(wallet).await?.lots.iter().rev() {
+                for lot in self.service.read_wallet(wallet, Freshness::Linearizable).await?.value.lots.iter().rev() {
                     write!(output, "\n  {} of {} from {}", lot.rest, lot.amount, lot.day.0)?;
                 }
                 output
@@ -132,6 +148,11 @@ impl Script {
                 let wallet = name(&mut words)?;
                 let limit = number(&mut words)? as u32;
                 show_history(&self.service.history(Actor::Person(wallet), wallet, limit, None).await?.value)
+            }
+            "expire-vouchers" => {
+                let expired = self.service.expire_vouchers(|_| {}).await?;
+                let skipped: Vec<String> = expired.skipped.into_iter().map(show_name).collect();
+                format!("lots {}, amount {}, skipped {skipped:?}", expired.lots, expired.amount)
             }
             // bank refuses; bank silent; bank answers
             "bank" => {
@@ -185,7 +206,7 @@ impl Script {
         Ok(statuses[0].name().to_string())
     }
 
-    /// Runs a command for paper or settlement.
+    /// Runs a command for the merchant, paper or settlement.
     async fn shop_command(&self, command: &str, words: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
         let service = &self.service;
         let shop = Actor::Merchant(SHOP);
@@ -239,9 +260,21 @@ impl Script {
                 let booked = service.book_answer(&answer).await?;
                 format!("paid {}, rejected {}, before {}", booked.paid, booked.rejected, booked.booked_before)
             }
+            // freeze: the merchant; freeze ann: a wallet
             "freeze" | "unfreeze" => {
-                self.world.set_frozen(&service.chart, service.chart.merchant(SHOP), command == "freeze").await;
+                let chart = &service.chart;
+                let account = words.next_pos().map_or(chart.merchant(SHOP), |wallet| chart.wallet(id(wallet)));
+                self.world.set_frozen(chart, account, command == "freeze").await;
                 String::new()
+            }
+            // sale T1: the payments of all wallets under this id
+            "sale" => {
+                let sale = service.sale_payments(shop, SHOP, name(words)?).await?;
+                let mut payments = Vec::new();
+                for (wallet, receipt) in sale.payments {
+                    payments.push(format!("{} {}", show_name(wallet), show_receipt(receipt)));
+                }
+                format!("{payments:?}")
             }
             // shop: the merchant's balance
             "shop" => {
@@ -270,6 +303,7 @@ impl Script {
     }
 
     /// Changes the terms: `terms paper_payout_cap 60000`; `terms extend_paper 10 2030-03-04`, by days from a date on.
+    /// `extend_digital` does the same for digital vouchers.
     fn amend(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
         let scheme = &mut self.service.scheme;
         let mut words = command.consume_args();
@@ -281,10 +315,10 @@ impl Script {
                     terms.paper_payout_cap = value as u64;
                 }
             }
-            "extend_paper" => scheme.extensions.push(Extension {
+            "extend_paper" | "extend_digital" => scheme.extensions.push(Extension {
                 from: word(&mut words)?.parse()?,
                 days: value as u16,
-                vouchers: Form::Paper,
+                vouchers: if term == "extend_paper" { Form::Paper } else { Form::Digital },
                 bought_from: None,
                 bought_until: None,
             }),
@@ -322,6 +356,10 @@ fn show_outcome(outcome: Result<String, Failure>) -> String {
     }
 }
 
+fn show_receipt(receipt: Receipt) -> String {
+    format!("{} {}", receipt.state.name(), receipt.amount)
+}
+
 fn show_history(history: &History) -> String {
     let mut lines = Vec::new();
     for movement in &history.movements {
@@ -348,6 +386,13 @@ fn id(word: &str) -> u128 {
 fn show_name(wallet: u128) -> String {
     let letters = wallet.to_be_bytes();
     letters.into_iter().skip_while(|letter| *letter == 0).map(char::from).collect()
+}
+
+fn show_recipient(recipient: Recipient) -> String {
+    match recipient {
+        Recipient::Wallet(wallet) => show_name(wallet),
+        Recipient::Merchant(merchant) => format!("shop{merchant}"),
+    }
 }
 
 fn word<'a>(words: &mut ArgumentConsumer<'a>) -> Result<&'a str, &'static str> {

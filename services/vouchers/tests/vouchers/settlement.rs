@@ -23,7 +23,7 @@ const SEEDS: u64 = 60;
 const ANN: Actor = Actor::Person(7);
 /// Of the sales of 1 March.
 const PAYOUT_DAY: Day = Day(20250305);
-/// Merchants and amounts. Merchant 1 also has paper; merchant 300 is in the second batch.
+/// Merchants and amounts. Merchant 1 also has paper.
 const DUE: [(u128, u128); 4] = [(1, 1_000), (1, 10_000), (2, 2_000), (300, 300_000)];
 
 fn payment(merchant: u128) -> Payment {
@@ -32,9 +32,14 @@ fn payment(merchant: u128) -> Payment {
 
 /// The morning on which `DUE` is due.
 async fn world(seed: u64) -> (World, Service) {
+    world_with(seed, &[300]).await
+}
+
+/// The same morning, with these merchants besides 1 to 9.
+async fn world_with(seed: u64, merchants: &[u128]) -> (World, Service) {
     let world = World::new(seed);
     let service = world.service().await;
-    service.set_up(&Vec::from_iter(10..=300)).await.expect("nothing disturbs it");
+    service.set_up(merchants).await.expect("nothing disturbs it");
     service.purchase(ANN, 1, 7, 500_000).await.expect("nothing disturbs it");
     for merchant in [1, 2, 300] {
         service.pay(ANN, &payment(merchant)).await.expect("she has the money");
@@ -94,7 +99,8 @@ async fn an_interrupted_settlement_repeated_twice_at_once_gives_the_same_file() 
 
 #[tokio::test(start_paused = true)]
 async fn an_unfinished_day_is_finished_before_the_next_begins() {
-    let (world, service) = world(0).await;
+    // Merchant 300 is in the second batch.
+    let (world, service) = world_with(0, &Vec::from_iter(10..=300)).await;
     let kill_after_the_first_batch = |_: Progress| {
         world.set_faults(Faults { kill_at: 1, ..Faults::default() });
     };
@@ -106,8 +112,8 @@ async fn an_unfinished_day_is_finished_before_the_next_begins() {
     assert!(matches!(&early, Err(Failure::Declined(why)) if why.contains("--day 2025-03-05")), "{early:?}");
 
     let mut batches = Vec::new();
-    let file = service.settle(PAYOUT_DAY, |batch| batches.push(batch.merchants)).await.expect("it continues");
-    assert_eq!((rows(&file), batches), (DUE.to_vec(), vec![50, 0]));
+    let file = service.settle(PAYOUT_DAY, |batch| batches.push(batch.merchants)).await.expect("it starts again");
+    assert_eq!((rows(&file), batches), (DUE.to_vec(), vec![250, 50, 0]));
     assert!(service.settle(next_day, |_| {}).await.expect("the day before is finished").rows.is_empty());
     assert_eq!(run(&world, &service).await.ok(), Some(file));
     world.clean_audit(&service);
@@ -138,6 +144,25 @@ async fn a_freeze_during_a_settlement_stops_both_payouts_of_that_merchant_or_nei
         world.clean_audit(&service);
     }
     assert!((1..SEEDS).contains(&stopped), "each side wins sometimes: {stopped}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_settling_account_only_delays_the_banks_answer() {
+    let mut delayed_count = 0;
+    // The odd crossings are the requests.
+    for crossing in (1..).step_by(2) {
+        let (world, service) = world(0).await;
+        let chart = &service.chart;
+        let freeze = world.set_frozen(chart, chart.settling, true);
+        let Some((first, ())) = world.interleave(crossing, run(&world, &service), freeze).await else { break };
+        delayed_count += usize::from(first.is_err());
+        world.set_frozen(chart, chart.settling, false).await;
+
+        let file = run(&world, &service).await.unwrap_or_else(|error| panic!("crossing {crossing}: {error}"));
+        let sums = (service.unanswered().await.ok(), world.bank_statement().paid_out);
+        assert_eq!((rows(&file), sums), (DUE.to_vec(), (Some(0), file.sum())), "crossing {crossing}");
+    }
+    assert!(delayed_count > 0);
 }
 
 #[tokio::test(start_paused = true)]

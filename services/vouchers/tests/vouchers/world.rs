@@ -5,6 +5,7 @@
 
 use std::{
     future::pending,
+    pin::pin,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -13,14 +14,16 @@ use std::{
 };
 
 use jangbu_client::{
-    Account, AccountFilter, AccountId, Amount, ClientError, CreateAccountStatus, CreateTransferStatus, Page,
-    PostedBalance, QueryFilter, Read, ReadAt, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountId, Amount, BookedStep, ClientError, CreateAccountStatus,
+    CreateTransferStatus, ItemTotal, Name, Page, PendingState, PostedBalance, QueryFilter, Read, ReadAt, Step,
+    StepKind, StepResult, Transaction, TransactionLookup, TransactionState, Transfer, TransferFlags, TransferId,
+    item_amounts,
 };
-use jangbu_ledger::{Books, EventNumber, HashKey, IdState};
+use jangbu_ledger::{Books, EventNumber, HashKey, IdState, LegRange, RecordKind, StepKey, StepOutcome, StepRecord};
 use jangbu_vouchers::{
     audit::{Audit, Report},
     bank::{Bank, NoResponse, SimulatedBank, Statement, file::PayoutFile},
-    chart::{Chart, code},
+    chart::{Chart, Kind, code},
     ledger::{Freshness, Ledger},
     note::{Code, Serial, SigningKey},
     secret::Secret,
@@ -58,7 +61,8 @@ struct Inner {
     began: Instant,
     crossings: AtomicU64,
     listed_count: AtomicU64,
-    killed: Notify,
+    /// Signals that the crossing `kill_at` or `pause_at` is reached.
+    stopped: Notify,
 }
 
 /// The faults that a test injects. By default there are none.
@@ -74,12 +78,14 @@ pub(crate) struct Faults {
     pub(crate) bank_is_silent: bool,
     /// The service ends at this crossing, counted from 1. With 0, it never ends.
     pub(crate) kill_at: u64,
+    /// The crossing at which [`World::interleave`] pauses its operation.
+    pub(crate) pause_at: u64,
 }
 
 impl World {
     pub(crate) fn new(seed: u64) -> World {
         World(Arc::new(Inner {
-            books: Mutex::new(Books::new(HashKey::new([1; 16]))),
+            books: Mutex::new(Books::new(hash_key())),
             bank: SimulatedBank::default(),
             faults: Mutex::default(),
             random: Mutex::new(StdRng::seed_from_u64(seed)),
@@ -87,7 +93,7 @@ impl World {
             began: Instant::now(),
             crossings: AtomicU64::new(0),
             listed_count: AtomicU64::new(0),
-            killed: Notify::new(),
+            stopped: Notify::new(),
         }))
     }
 
@@ -120,7 +126,12 @@ impl World {
         std::mem::replace(&mut *self.0.faults.lock().unwrap(), faults)
     }
 
-    /// Returns how many transfers the histories of accounts have listed since the last call.
+    /// Returns the number of calls to the ledger and the bank since the faults were last set.
+    pub(crate) fn calls_count(&self) -> u64 {
+        self.0.crossings.load(Relaxed) / 2
+    }
+
+    /// Returns how many transfers all queries have listed since the last call.
     pub(crate) fn take_listed_count(&self) -> u64 {
         self.0.listed_count.swap(0, Relaxed)
     }
@@ -130,8 +141,28 @@ impl World {
         tokio::select! {
             biased;
             ended = operation => Some(ended),
-            () = self.0.killed.notified() => None,
+            () = self.0.stopped.notified() => None,
         }
+    }
+
+    /// Pauses `operation` at a crossing, counted from 1, runs `other` to its end, and resumes `operation`. Returns both
+    /// outputs, or `None` if the operation has fewer crossings.
+    pub(crate) async fn interleave<T, U>(
+        &self,
+        pause_at: u64,
+        operation: impl Future<Output = T>,
+        other: impl Future<Output = U>,
+    ) -> Option<(T, U)> {
+        let faults = self.faults();
+        self.set_faults(Faults { pause_at, ..faults });
+        let mut operation = pin!(operation);
+        let has_ended = self.until_killed(&mut operation).await.is_some();
+        self.set_faults(faults);
+        if has_ended {
+            return None;
+        }
+        let other = other.await;
+        Some((operation.await, other))
     }
 
     /// Returns the time in nanoseconds since the Unix epoch.
@@ -178,11 +209,35 @@ impl World {
         self.books().accounts().collect()
     }
 
+    pub(crate) fn account(&self, id: AccountId) -> Account {
+        self.books().account(id).expect("the account exists")
+    }
+
+    /// Opens an empty wallet, as an import does.
+    pub(crate) async fn open_wallet(&self, chart: &Chart, number: u128) {
+        let statuses = self.create_accounts(&[chart.account(Kind::Wallet, number)]).await.expect("it answers");
+        assert_eq!(statuses, [CreateAccountStatus::Created]);
+    }
+
+    /// Creates single transfers, past the service.
+    pub(crate) async fn create_transfers(
+        &self,
+        transfers: &[Transfer],
+    ) -> Result<Vec<CreateTransferStatus>, ClientError> {
+        let create = |books: &mut Books, time| {
+            let mut results = Vec::new();
+            books.create_transfers(time, transfers, &mut results);
+            results.iter().map(|result| result.status).collect()
+        };
+        self.write(create).await
+    }
+
     /// Freezes or unfreezes an account, past the service.
     pub(crate) async fn set_frozen(&self, chart: &Chart, account: AccountId, is_frozen: bool) {
         let id = TransferId(self.random(1..u64::MAX).into());
         let flags = if is_frozen { TransferFlags::FREEZING } else { TransferFlags::UNFREEZING };
-        let control = Transfer { flags, ..chart.transfer(id, account, chart.trust, 0, code::CHECK) };
+        let against = if account == chart.trust { chart.subsidy } else { chart.trust };
+        let control = Transfer { flags, ..single_transfer(chart, id, account, against, 0, code::RECORD) };
         assert_eq!(self.create_transfers(&[control]).await.expect("it answers"), [CreateTransferStatus::Created]);
     }
 
@@ -216,8 +271,13 @@ impl World {
         let faults = self.faults();
         let crossing = self.0.crossings.fetch_add(1, Relaxed) + 1;
         if crossing == faults.kill_at {
-            self.0.killed.notify_one();
+            self.0.stopped.notify_one();
             return pending().await;
+        }
+        if crossing == faults.pause_at {
+            self.0.stopped.notify_one();
+            // Any wait hands control to `interleave`, which doesn't poll this call until it resumes it.
+            sleep(Duration::from_millis(1)).await;
         }
 
         if faults.delay_ms > 0 {
@@ -241,6 +301,13 @@ impl World {
         };
         self.cross().await.map_err(unavailable)?;
         Ok(response)
+    }
+
+    /// Reads a page of transfers, and counts them as listed.
+    async fn list(&self, find: impl FnOnce(&Books) -> Vec<Transfer>) -> Result<Read<Page<Transfer>>, ClientError> {
+        let page = self.read(|books| Page { items: find(books), scanned_to: 0 }).await?;
+        self.0.listed_count.fetch_add(page.value.items.len() as u64, Relaxed);
+        Ok(page)
     }
 
     /// Changes the books, between the crossings of the request and of the response. `write` gets the log time.
@@ -280,21 +347,18 @@ impl Ledger for World {
         self.write(create).await
     }
 
-    async fn create_transfers(&self, transfers: &[Transfer]) -> Result<Vec<CreateTransferStatus>, ClientError> {
+    async fn create_steps(&self, steps: &[Step]) -> Result<Vec<StepResult>, ClientError> {
+        Step::validate_request(steps).expect("the service sends valid steps");
         let create = |books: &mut Books, time| {
-            let mut results = Vec::new();
-            books.create_transfers(time, transfers, &mut results);
-            results.iter().map(|result| result.status).collect()
+            let mut outcomes = Vec::new();
+            books.create_steps(time, steps, &mut outcomes);
+            steps.iter().zip(outcomes).map(|(step, outcome)| step_result(books, step, outcome)).collect()
         };
         self.write(create).await
     }
 
-    async fn accounts(&self, ids: &[AccountId]) -> Result<Vec<Account>, ClientError> {
-        Ok(self.read(|books| ids.iter().filter_map(|id| books.account(*id)).collect()).await?.value)
-    }
-
-    async fn balances(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
-        let stale = self.faults().stale_purchase;
+    async fn accounts(&self, ids: &[AccountId], freshness: Freshness) -> Result<Read<Vec<Account>>, ClientError> {
+        let stale = if freshness == Freshness::Stale { self.faults().stale_purchase } else { 0 };
         let outdated = |now: Account| Account { credits_pending: Amount(now.credits_pending.0 + stale), ..now };
         self.read(|books| ids.iter().filter_map(|id| books.account(*id)).map(outdated).collect()).await
     }
@@ -318,39 +382,41 @@ impl Ledger for World {
         Ok(self.read(sums).await?.value)
     }
 
-    async fn query_accounts(&self, filter: &QueryFilter) -> Result<Read<Vec<Account>>, ClientError> {
+    async fn query_accounts(&self, filter: &QueryFilter, _: Freshness) -> Result<Vec<Account>, ClientError> {
         assert!(filter.validate().is_ok() && !filter.is_reversed(), "{filter:?}");
-        let limit = filter.limit as usize;
-        self.read(|books| books.accounts().filter(|account| filter.matches_account(account)).take(limit).collect())
-            .await
+        let find = |books: &Books| -> Vec<Account> {
+            books.accounts().filter(|account| filter.matches_account(account)).take(filter.limit as usize).collect()
+        };
+        Ok(self.read(find).await?.value)
     }
 
-    async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<Account>, ClientError> {
-        let matches = |account: &Account| account.ledger == ledger && account.code == code;
-        Ok(self.read(|books| books.accounts().find(matches)).await?.value)
+    async fn transaction(&self, ledger: u32, id: &Name, _: Freshness) -> Result<Read<TransactionLookup>, ClientError> {
+        let opening = StepKey::new(ledger, id.clone(), StepKind::Pay, Name::EMPTY);
+        self.read(|books| look_up_transaction(books, &opening)).await
     }
 
-    async fn transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
+    async fn transfers(&self, ids: &[TransferId]) -> Result<Vec<Transfer>, ClientError> {
         let transfer = |books: &Books, id: &TransferId| match books.recent_id(*id)? {
-            IdState::Event(number) => Some(books.recent_event(number)?.transfer.clone()),
+            IdState::Event(number) => Some(transfer_at(books, number).clone()),
             IdState::Burnt => None,
         };
-        self.read(|books| ids.iter().filter_map(|id| transfer(books, id)).collect()).await
+        let find = |books: &Books| -> Vec<Transfer> { ids.iter().filter_map(|id| transfer(books, id)).collect() };
+        Ok(self.read(find).await?.value)
     }
 
-    async fn stale_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
-        self.transfers(ids).await
-    }
-
-    async fn account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
+    async fn query_transfers(&self, filter: &QueryFilter, _: Freshness) -> Result<Read<Page<Transfer>>, ClientError> {
         filter.validate().expect("the service sends valid filters");
-        let page = self.read(|books| Page { items: matching_transfers(books, filter), scanned_to: 0 }).await?;
-        self.0.listed_count.fetch_add(page.value.items.len() as u64, Relaxed);
-        Ok(page)
+        assert!(!filter.reference.is_empty(), "a query without a reference scans the whole ledger");
+        self.list(|books| transfers_by_reference(books, filter)).await
     }
 
-    async fn statement(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
-        self.account_transfers(filter).await
+    async fn account_transfers(
+        &self,
+        filter: &AccountFilter,
+        _: Freshness,
+    ) -> Result<Read<Page<Transfer>>, ClientError> {
+        filter.validate().expect("the service sends valid filters");
+        self.list(|books| transfers_of_account(books, filter)).await
     }
 }
 
@@ -369,12 +435,103 @@ impl Bank for World {
     }
 }
 
+fn hash_key() -> HashKey {
+    HashKey::new([1; 16])
+}
+
+fn transfer_at(books: &Books, number: EventNumber) -> &Transfer {
+    &books.recent_event(number).expect("all events are in memory").transfer
+}
+
+fn legs_at(books: &Books, range: LegRange) -> Vec<Transfer> {
+    range.numbers().map(|number| transfer_at(books, number).clone()).collect()
+}
+
+/// Returns the result that a node builds from a step's outcome.
+fn step_result(books: &Books, step: &Step, outcome: StepOutcome) -> StepResult {
+    let StepOutcome { status, state, record, .. } = outcome;
+    let mut result = StepResult { status, state, booked: false, items: Vec::new(), legs: Vec::new(), refusal: None };
+    match record {
+        Some(StepRecord::Booked(range)) => {
+            let legs = legs_at(books, range);
+            result.booked = true;
+            result.items = item_amounts(&legs);
+            if step.include_legs {
+                result.legs = legs;
+            }
+        }
+        Some(StepRecord::Refused(refusal)) => result.refusal = Some(refusal),
+        None => {}
+    }
+    result
+}
+
+/// Reads the transaction that has this opening key. Refund steps aren't listed, because the service makes none.
+fn look_up_transaction(books: &Books, key: &StepKey) -> TransactionLookup {
+    let record = |key: &StepKey| books.recent_step(key, hash_key().step_hash(key)).cloned();
+    let opening = match record(key) {
+        Some(StepRecord::Booked(range)) => range,
+        Some(StepRecord::Refused(refusal)) if refusal.is_final() => {
+            let state = TransactionState::Voided;
+            return TransactionLookup::Found(Transaction { state, items: Vec::new(), steps: Vec::new(), next: None });
+        }
+        Some(StepRecord::Refused(refusal)) => return TransactionLookup::Refused(refusal),
+        None => return TransactionLookup::Absent,
+    };
+    let [capture, void] = [key.capture(), key.void()].map(|key| match record(&key) {
+        Some(StepRecord::Booked(range)) => Some(range),
+        Some(StepRecord::Refused(_)) | None => None,
+    });
+
+    let ranges = [Some(opening), capture, void].into_iter().flatten();
+    let steps: Vec<BookedStep> = ranges.map(|range| booked_step(legs_at(books, range))).collect();
+    let last = steps.last().expect("the opening step is booked");
+    let state = match last.kind {
+        StepKind::Hold => TransactionState::of_unresolved_hold(&last.legs[0], books.head().last_timestamp),
+        StepKind::Void => TransactionState::Voided,
+        StepKind::Pay | StepKind::Capture | StepKind::Refund => TransactionState::Posted,
+    };
+    let items = item_totals(books, capture.unwrap_or(opening));
+    TransactionLookup::Found(Transaction { state, items, steps, next: None })
+}
+
+fn booked_step(legs: Vec<Transfer>) -> BookedStep {
+    let kind = legs[0].text.leg().expect("a step's transfers are legs").step;
+    BookedStep { kind, refund_id: Name::EMPTY, legs }
+}
+
+/// Returns the items of a booked step. Each item of the service has exactly one leg.
+fn item_totals(books: &Books, range: LegRange) -> Vec<ItemTotal> {
+    let items = item_amounts(&legs_at(books, range));
+    assert_eq!(items.len(), usize::from(range.count), "each item has one leg");
+    let mut totals = Vec::new();
+    for ((name, amount), number) in items.into_iter().zip(range.numbers()) {
+        let refunded = books.recent_refunds(number).next().map_or(Amount::ZERO, |(_, sum)| sum);
+        totals.push(ItemTotal { name, amount, refunded });
+    }
+    totals
+}
+
+/// Returns the transfers that match a filter with a reference, in the filter's order and up to its limit.
+fn transfers_by_reference(books: &Books, filter: &QueryFilter) -> Vec<Transfer> {
+    let key = hash_key().reference_key(RecordKind::Transfer, filter.ledger, &filter.reference);
+    let mut numbers: Vec<u64> = books.recent_references(key, 0..books.head().next_event.0).collect();
+    if filter.is_reversed() {
+        numbers.reverse();
+    }
+    let transfers = numbers.into_iter().map(|number| transfer_at(books, EventNumber(number)));
+    transfers.filter(|transfer| filter.matches(transfer)).take(filter.limit as usize).cloned().collect()
+}
+
 /// Returns the transfers of an account that match `filter`, in the filter's order and up to its limit.
-fn matching_transfers(books: &Books, filter: &AccountFilter) -> Vec<Transfer> {
+fn transfers_of_account(books: &Books, filter: &AccountFilter) -> Vec<Transfer> {
     let Some(slot) = books.slot(filter.account_id) else { return Vec::new() };
+    let wants_open = filter.flags.contains(AccountFilterFlags::OPEN);
     let mut transfers = Vec::new();
-    for (_, event) in books.history(slot) {
-        if event.kind.records_transfer() && filter.matches(&event.transfer) {
+    for (number, event) in books.history(slot) {
+        let is_open = books.recent_pending_state(number) == Some(PendingState::Open);
+        let is_open_hold = is_open && !event.transfer.amount.is_zero();
+        if event.kind.records_transfer() && filter.matches(&event.transfer) && (is_open_hold || !wants_open) {
             transfers.push(&event.transfer);
         }
     }
@@ -384,6 +541,26 @@ fn matching_transfers(books: &Books, filter: &AccountFilter) -> Vec<Transfer> {
         transfers.reverse();
     }
     transfers.into_iter().take(filter.limit as usize).cloned().collect()
+}
+
+/// Returns a transfer in the vouchers' ledger that belongs to no transaction.
+pub(crate) fn single_transfer(
+    chart: &Chart,
+    id: TransferId,
+    from: AccountId,
+    to: AccountId,
+    amount: u128,
+    code: u16,
+) -> Transfer {
+    Transfer {
+        id,
+        debit_account_id: from,
+        credit_account_id: to,
+        amount: Amount(amount),
+        ledger: chart.ledger,
+        code,
+        ..Transfer::default()
+    }
 }
 
 /// Checks the rules over these transfers, and compares them with the bank's statement if there is one.
