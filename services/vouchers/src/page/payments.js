@@ -1,6 +1,7 @@
 // A person's payments: stores each one, sends it, and shows its state until the person has seen its outcome.
 //
 //   confirmed ──► sending ── 30 s ──► undecided ── "Pay when the service is back" ──► queued
+//                    ╰────────────────────┴───────────── "Withdraw" ────────────────────┴──► withdrawing
 //
 // A response that tells the outcome makes a payment `finished`, in any state.
 //
@@ -8,12 +9,14 @@
 // * A payment is stored with its id before it is sent.
 // * After `RESEND_MS`, a payment is sent only if the person has queued it. By then they may have paid in cash.
 // * A payment's record is never rewritten. Each later fact is stored under a key of its own, so that no tab can
-//   overwrite what another tab has stored.
+//   overwrite what another tab has stored. A withdrawal overrules the choice to pay, whichever is stored first.
+// * A payment is shown as withdrawn only after the service has confirmed that it can never be booked.
 
 import {
   REPEAT_MS,
   button,
   call,
+  confirm,
   draw,
   fill,
   find,
@@ -41,7 +44,7 @@ const RESEND_MS = 30_000
 /** How many payments are remembered after the person has seen their outcomes. */
 const REMEMBERED_MAX = 200
 /** The facts that can be added to a payment. `result` is the response that has told its outcome. */
-const FACTS = ['isQueued', 'result', 'isSeen']
+const FACTS = ['isQueued', 'isWithdrawn', 'result', 'isSeen']
 
 /** The key of the payment that was last confirmed in this tab. It stays on the screen after its outcome was seen. */
 let currentKey
@@ -58,8 +61,9 @@ function load(key) {
   return { ...payment, state: stateOf(payment) }
 }
 
-function stateOf({ result, isQueued, at }) {
+function stateOf({ result, isWithdrawn, isQueued, at }) {
   if (result) return 'finished'
+  if (isWithdrawn) return 'withdrawing'
   if (isQueued) return 'queued'
   // The age is negative if the phone's clock was set back.
   const ageMs = Date.now() - at
@@ -106,9 +110,9 @@ export async function startPayment({ id, merchant, amount, name }) {
     await pause(REPEAT_MS)
     await send(key)
   }
-  const { result, isQueued } = load(key)
+  const { result, isQueued, isWithdrawn } = load(key)
   // An outcome that the person has waited for needn't be dismissed.
-  if (result && !isQueued && !document.hidden) record(key, 'isSeen')
+  if (result && !isQueued && !isWithdrawn && !document.hidden) record(key, 'isSeen')
   draw()
   return result
 }
@@ -142,6 +146,11 @@ async function send(key) {
 /** Returns the service's response if it tells the payment's outcome. */
 async function requestOutcome({ state, id, wallet, merchant, amount }) {
   const path = `/v1/payments/${id}`
+  if (state === 'withdrawing') {
+    const response = await call('POST', `${path}/withdraw`, { wallet, merchant })
+    // A 400 means that the id or a number is malformed, so the payment can't be booked either.
+    return [200, 400].includes(response.code) && response
+  }
   if (state === 'undecided') {
     // A lookup books nothing. It finds a payment that was booked, and whose response was lost.
     const response = await call('GET', `${path}?wallet=${wallet}&merchant=${merchant}`)
@@ -155,11 +164,29 @@ async function requestOutcome({ state, id, wallet, merchant, amount }) {
 
 export const payLaterLabel = () => t('복구되면 결제', 'Pay when the service is back')
 
-function queue({ key }) {
-  record(key, 'isQueued')
+/** Stores the person's choice, which is `isQueued` or `isWithdrawn`, and acts on it. */
+function decide(key, choice) {
+  record(key, choice)
   navigator.storage?.persist?.()
   draw()
   send(key)
+}
+
+const queue = ({ key }) => decide(key, 'isQueued')
+
+async function withdraw({ key, merchant, name, amount }) {
+  const text = t(
+    '아직 결제되지 않았다면 앞으로도 결제되지 않습니다. 물건을 받았다면 다른 방법으로 값을 치러야 합니다.',
+    'Unless it is paid already, it never will be. If you have the goods, you must pay the shop in another way.',
+  )
+  const isConfirmed = await confirm(
+    t('이 결제를 철회할까요?', 'Withdraw this payment?'),
+    t('결제 철회', 'Withdraw the payment'),
+    h('small', shopName(merchant, name)),
+    h('p.sum', won(amount)),
+    h('p', text),
+  )
+  if (isConfirmed) decide(key, 'isWithdrawn')
 }
 
 function dismiss({ key }) {
@@ -173,32 +200,58 @@ function dismiss({ key }) {
 /** Returns the tone, the title, the text and the buttons of the message about a payment. */
 function describe(payment) {
   const choice = (label, choose) => button(label, () => choose(payment), { value: payment.key })
+  const withdrawal = choice(t('철회', 'Withdraw'), withdraw)
   switch (payment.state) {
     case 'sending':
       return {
         title: t('결과 확인 중', 'Waiting for the outcome'),
         text: t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It is done only once.'),
+        buttons: withdrawal,
       }
     case 'undecided':
       return {
         title: t('결제 여부 미확인', 'Outcome not known'),
         text: t(
-          '이미 결제되었을 수도 있습니다. 선택하기 전에는 다시 보내지 않습니다.',
-          'It may have been paid. It isn’t sent again unless you choose to pay.',
+          '이미 결제되었을 수도 있습니다. 선택하기 전에는 다시 보내지 않습니다. 다른 방법으로 냈다면 철회하세요.',
+          'It may have been paid. It isn’t sent again unless you choose to pay. Withdraw it if you paid another way.',
         ),
-        buttons: [choice(isPaymentDown() ? payLaterLabel() : t('지금 결제', 'Pay now'), queue)],
+        buttons: [choice(isPaymentDown() ? payLaterLabel() : t('지금 결제', 'Pay now'), queue), withdrawal],
       }
     case 'queued':
       return {
         title: t('전송 대기', 'Waiting to be sent'),
-        text: t('복구된 뒤 이 페이지가 열려 있을 때 결제됩니다.', 'It is paid when the service is back and this page is open.'),
+        text: t(
+          '복구된 뒤 이 페이지가 열려 있을 때 결제됩니다. 다른 방법으로 냈다면 철회하세요.',
+          'It is paid when the service is back and this page is open. Withdraw it if you paid another way.',
+        ),
+        buttons: withdrawal,
+      }
+    case 'withdrawing':
+      return {
+        title: t('철회 확인 중', 'Withdrawal not confirmed yet'),
+        text: t(
+          '이 결제는 다시 보내지 않습니다. 이미 결제되었는지는 복구된 뒤 여기에 표시됩니다.',
+          'It won’t be sent again. When the service is back, this page shows whether it was paid already.',
+        ),
       }
     case 'finished':
       return { ...describeOutcome(payment), buttons: !payment.isSeen && choice(t('확인', 'Dismiss'), dismiss) }
   }
 }
 
-function describeOutcome({ result }) {
+function describeOutcome({ result, isWithdrawn }) {
+  const isBooked = result.status === 'paid' || result.status === 'held'
+  if (isWithdrawn && isBooked) {
+    const text = t(
+      '철회하기 전에 처리된 결제입니다. 다른 방법으로도 냈다면 가맹점에 취소를 요청하세요.',
+      'It was booked before the withdrawal. If you also paid another way, ask the shop to cancel it.',
+    )
+    return { tone: 'bad', title: t('이미 결제되어 철회되지 않았습니다', 'Already paid, not withdrawn'), text }
+  }
+  if (isWithdrawn && result.status === 'cancelled') {
+    const text = t('이 금액은 지갑에서 빠져나가지 않습니다.', 'Your wallet isn’t charged for it.')
+    return { tone: '', title: t('철회했습니다', 'Withdrawn'), text }
+  }
   if (result.status === 'paid') return { tone: 'well', title: t('결제했습니다', 'Paid') }
   // A repetition reports the present state, which may be `cancelled`.
   const text = why(result.reason ?? result.status) ?? notDone()
@@ -206,7 +259,9 @@ function describeOutcome({ result }) {
 }
 
 function paymentMessage(payment) {
-  const { merchant, name, amount, at } = payment
+  const { merchant, name, at, result } = payment
+  // If the id was used before, the service reports the amount that was booked under it.
+  const amount = result?.amount ?? payment.amount
   const { tone = 'held', title, text, buttons } = describe(payment)
   const details = h('small', `${shopName(merchant, name)} · ${moment(at)}`)
   return message(tone, `${title}: ${won(amount)}`, details, text, buttons && h('div.actions', buttons))

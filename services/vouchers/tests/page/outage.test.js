@@ -84,3 +84,40 @@ test("a payment in doubt that the shop has cancelled isn't shown as paid", { tim
   await phone.shows("payments", /Not paid: ₩25,000.*was cancelled/);
   await phone.end();
 });
+
+test("a withdrawal outlives a reload and another tab's choice, and stops a delayed payment", { timeout }, async () => {
+  let delayed;
+  const phone = await payInDoubt((route) => {
+    delayed ??= route.request();
+    return route.abort();
+  });
+  const { page, wallet, tap, confirm, shows, openTab, end } = phone;
+  // The other tab's button is kept, so that it can be pressed as if that tab hadn't been redrawn yet.
+  const other = await openTab("/");
+  const staleButton = await other.page.getByRole("button", { name: "Pay now" }).elementHandle();
+  await tap("payments", "Withdraw").then(confirm);
+  await other.shows("payments", "Withdrawal not confirmed yet");
+  await staleButton.evaluate((button) => button.click());
+  await page.reload();
+  await shows("payments", "Withdrawal not confirmed yet: ₩25,000");
+
+  await repairNetwork(phone);
+  await Promise.all([shows("payments", "Withdrawn: ₩25,000"), other.shows("payments", "Withdrawn: ₩25,000")]);
+  const late = await expect(200, `person:${wallet}`, `PUT ${new URL(delayed.url()).pathname}`, delayed.postDataJSON());
+  assert.deepEqual([late.status, await balanceOf(wallet)], ["cancelled", "50000"]);
+  await end();
+});
+
+test("the withdrawal of a payment that was booked says so, until it is dismissed", { timeout }, async () => {
+  const phone = await payInDoubt(loseResponse);
+  const { page, wallet, tap, confirm, shows, end } = phone;
+  await tap("payments", "Withdraw").then(confirm);
+  await shows("payments", "Withdrawal not confirmed yet");
+  await repairNetwork(phone);
+  await shows("payments", /Already paid, not withdrawn: ₩25,000.*ask the shop to cancel/);
+  assert.equal(await balanceOf(wallet), "25000");
+  await page.reload();
+  await tap("payments", "Dismiss");
+  await page.locator("#payments:empty").waitFor({ state: "attached" });
+  await end();
+});
