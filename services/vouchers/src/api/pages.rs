@@ -18,7 +18,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
-const FILES: [(&str, &str, &str); 10] = [
+const FILES: [(&str, &str, &str); 11] = [
     ("/", HTML, include_str!("../page/index.html")),
     ("/merchant", HTML, include_str!("../page/merchant.html")),
     ("/page.css", "text/css; charset=utf-8", include_str!("../page/page.css")),
@@ -28,6 +28,7 @@ const FILES: [(&str, &str, &str); 10] = [
     ("/merchant.js", SCRIPT, include_str!("../page/merchant.js")),
     ("/payments.js", SCRIPT, include_str!("../page/payments.js")),
     ("/reasons.js", SCRIPT, include_str!("../page/reasons.js")),
+    ("/notes.js", SCRIPT, include_str!("../page/notes.js")),
     ("/worker.js", SCRIPT, include_str!("../page/worker.js")),
 ];
 

@@ -14,6 +14,7 @@ const FILES = [
   '/icon.svg',
   '/payments.js',
   '/reasons.js',
+  '/notes.js',
 ]
 /** How long a customer at the till waits for a network that may never answer. */
 const NETWORK_TIMEOUT_MS = 2_500
