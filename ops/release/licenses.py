@@ -77,6 +77,8 @@ def texts_of(crate, directory):
 def components(programs):
     yield "The Rust standard library", "MIT OR Apache-2.0", [APACHE.read_text()]
     yield "lit-html", "BSD-3-Clause", [Path("ops/console/src/web/lit-html.LICENSE").read_text()]
+    if "jangbu-vouchers" in programs:
+        yield "lean-qr", "MIT", [Path("services/vouchers/src/page/lean-qr.LICENSE").read_text()]
     for crate in linked_crates(programs):
         directory = Path(crate["manifest_path"]).parent
         if crate["name"].endswith("-sys") and crate["links"] and crate["name"] not in BUNDLED:

@@ -94,6 +94,9 @@ cat <<END
 A person's page   $url/           wallet 7 or 8
 A shop's page     $url/merchant   shop 12, 13 or 14
 
+To pay, enter an amount on the shop's page, and open the link below its QR code. While the nodes are stopped, the shop
+can accept the sale provisionally, and the person can pay when the service is back.
+
 Notes of 10,000 won. Open a link as a camera would, or type its short code on the shop's page:
   valid      $(note 3 3)   $(note 3 4)
   valid      $(note 4 3)   $(note 4 4)
@@ -105,7 +108,7 @@ To try, in another bash:
   jangbu dev stop       # both pages show the outage, and the shop accepts a valid link provisionally
   printf '[[notices]]\nat = %s\nko = "복구 중입니다."\nen = "We are working on it."\n' \\
     \$(date -u +%FT%TZ) >> notice.toml
-  jangbu dev start      # the shop's page sends its queue
+  jangbu dev start      # both pages send their queues
   vouchers settle       # today is settled, so this prints payout.csv again
   curl --data-binary @payout.csv http://\$bank/payouts > answer.csv
   vouchers settle --result answer.csv

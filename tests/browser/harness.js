@@ -47,6 +47,9 @@ export function launchBrowser() {
 /** The source of axe-core, for `page.evaluate`. */
 export const axe = readFileSync(requireInstalled.resolve("axe-core/axe.min.js"), "utf8");
 
+/** Returns the text of the QR code in a picture of RGBA pixels, or undefined if there is none. */
+export const decodeQr = ({ data, width, height }) => requireInstalled("jsqr")(data, width, height)?.data;
+
 /** The cluster's directory. prepare.sh stops the cluster, however a test ends. */
 export const CLUSTER = join(WORK, "cluster");
 

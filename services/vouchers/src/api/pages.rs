@@ -18,7 +18,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 15] = [
     ("/", HTML, include_str!("../page/index.html")),
     ("/merchant", HTML, include_str!("../page/merchant.html")),
     ("/page.css", "text/css; charset=utf-8", include_str!("../page/page.css")),
@@ -29,7 +29,12 @@ const FILES: [(&str, &str, &str); 11] = [
     ("/payments.js", SCRIPT, include_str!("../page/payments.js")),
     ("/reasons.js", SCRIPT, include_str!("../page/reasons.js")),
     ("/notes.js", SCRIPT, include_str!("../page/notes.js")),
+    ("/sales.js", SCRIPT, include_str!("../page/sales.js")),
+    ("/allowance.js", SCRIPT, include_str!("../page/allowance.js")),
     ("/worker.js", SCRIPT, include_str!("../page/worker.js")),
+    // This is `index.mjs` of the package lean-qr 2.7.4, unmodified.
+    ("/lean-qr.js", SCRIPT, include_str!("../page/lean-qr.js")),
+    ("/lean-qr.LICENSE", "text/plain; charset=utf-8", include_str!("../page/lean-qr.LICENSE")),
 ];
 
 /// Returns a route for each file. In development mode the pages are marked, so that they let the user choose an actor.

@@ -19,10 +19,11 @@ export const isDev = 'dev' in document.body.dataset
 export const read = (key) => JSON.parse(localStorage.getItem(key))
 export const write = (key, value) => localStorage.setItem(key, JSON.stringify(value))
 /**
- * The page's user. `number` is that of the wallet or the merchant. `isDenied` says that the gateway has refused the
+ * The page's user. `number` is that of the wallet or the merchant. During an outage it is the number of the last user,
+ * and `isConfirmed` is false until the gateway has named that user. `isDenied` says that the gateway has refused the
  * user.
  */
-export const user = { role: '', number: undefined, isDenied: false }
+export const user = { role: '', number: undefined, isConfirmed: isDev, isDenied: false }
 /**
  * What is known about the service. `status` is undefined before the first response, and null while the service can't be
  * reached. `terms` are stored, so that they outlast an outage.
@@ -37,6 +38,16 @@ let page
 /** Returns the key in local storage of one of the user's records. Users may share a device. */
 export const storageKey = (kind, id = '') => `${kind} ${user.number} ${id}`
 export const storedKeys = (kind) => Object.keys(localStorage).filter((key) => key.startsWith(storageKey(kind)))
+/** Returns the user's records of one kind, each with its `key`, in the order of their ids. */
+export const stored = (kind) =>
+  storedKeys(kind)
+    .sort()
+    .map((key) => ({ ...read(key), key }))
+
+export function change(key, fields) {
+  const record = read(key)
+  if (record) write(key, { ...record, ...fields })
+}
 
 // Text
 
@@ -166,14 +177,14 @@ export async function loadTerms() {
 
 /**
  * The user's account as it was last loaded. `age` returns the text that says how old `balance` is. `before` is the
- * cursor of the history's page, or null for the newest page.
+ * cursor of the history's page, or null for the newest page. `isRestored` says that `balance` comes from local storage.
  */
-export const account = { balance: null, history: null, before: null, age: () => '' }
-const outdated = () => t('잔액이 최신이 아닐 수 있습니다', 'This balance may be out of date')
+export const account = { balance: null, history: null, before: null, isRestored: false, age: () => '' }
+export const asOf = (at) => t(`${moment(at)} 기준`, `As of ${moment(at)}`)
 
-function disconnected() {
-  const text = t('연결할 수 없습니다', 'No connection')
-  return account.balance ? `${text} · ${outdated()}` : text
+function outdated() {
+  if (!account.balance) return t('지금은 잔액을 확인할 수 없습니다', 'The balance can’t be loaded now')
+  return `${asOf(account.balance.at)} · ${t('최신이 아닐 수 있습니다', 'may be out of date')}`
 }
 
 function describeAge(seconds) {
@@ -182,29 +193,37 @@ function describeAge(seconds) {
   return t(`${seconds}초 전 잔액`, `As of ${seconds} s ago`)
 }
 
+/** Shows the last known balance with its time. */
 function showOutdated() {
+  if (user.isDenied) return
+  if (!account.balance) Object.assign(account, { balance: read(storageKey('balance')), isRestored: true })
   account.age = outdated
   draw()
 }
 
 function clearAccount(age) {
-  Object.assign(account, { balance: null, history: null, before: null, age })
+  Object.assign(account, { balance: null, history: null, before: null, isRestored: false, age })
 }
 
-/** Asks whom the gateway has authenticated. Returns whether that is a user of this page. */
+/** Asks whom the gateway has authenticated. Without a response, the page belongs to its last user. */
 async function signIn() {
   const response = await call('GET', '/v1/actor', undefined, TILL_MS)
   const [role, number] = response.actor?.split(':') ?? []
-  if (role === user.role) enter(number)
+  user.isConfirmed = role === user.role
+  if (user.isConfirmed) enter(number)
   else if (role || isDenied(response)) deny()
-  return role === user.role
+  else if (!user.number && localStorage[user.role]) enter(localStorage[user.role])
 }
 
 /** Makes a wallet or a merchant the page's user, and resumes that user's open operation. */
 function enter(number) {
+  if (user.number && user.number !== number) {
+    clearAccount(() => '')
+    outcome = () => ''
+    find('dialog').close()
+  }
   Object.assign(user, { number, isDenied: false })
-  // A shop's page must know its number without a network.
-  if (isDev || user.role === 'merchant') localStorage[user.role] = number
+  localStorage[user.role] = number
   page.entered()
   finishOperation()
 }
@@ -212,6 +231,7 @@ function enter(number) {
 export function deny() {
   user.isDenied = true
   localStorage.removeItem(user.role)
+  for (const kind of ['balance', 'vouchers']) localStorage.removeItem(storageKey(kind))
   clearAccount(signedOut)
 }
 
@@ -224,14 +244,13 @@ async function loadAccount() {
   clearTimeout(overdue)
   if (isDenied(found)) return deny()
   if (found.code === 404) return clearAccount(page.noAccount)
-  if (found.code !== 200) {
-    account.age = found.code ? outdated : disconnected
-    return
-  }
+  if (found.code !== 200) return showOutdated()
 
   const seconds = Math.ceil((found.age_ms + Date.now() - askedAt) / 1_000)
   if (user.isDenied) enter(user.number)
-  account.balance = found
+  account.balance = { ...found, at: askedAt - found.age_ms }
+  account.isRestored = false
+  write(storageKey('balance'), account.balance)
   account.age = () => describeAge(seconds)
   draw()
 
@@ -242,7 +261,6 @@ async function loadAccount() {
   if (history.code === 200) account.history = history
 }
 
-let isSignedIn = isDev
 /** Refreshes run one after another, so that no late response overwrites a newer one. */
 let refreshing = Promise.resolve()
 
@@ -252,7 +270,7 @@ export function refresh() {
 }
 
 async function refreshNow() {
-  if (!isSignedIn) isSignedIn = await signIn()
+  if (!user.isConfirmed) await signIn()
   if (user.number) await loadAccount()
   if (user.number) page.refreshed()
   // A tab that was closed may have left an operation in doubt.
@@ -327,10 +345,10 @@ export function submit(operation) {
  * attempts that may have been done. It is raised before the call, because the page may be closed during the call.
  */
 export async function attempt(key, { method = 'PUT', path, body }, timeoutMs) {
-  const count = (change) => {
-    const stored = read(key)
+  const count = (difference) => {
+    const latest = read(key)
     // Another tab may have replaced the operation meanwhile.
-    if (stored?.path === path) write(key, { ...stored, inDoubt: stored.inDoubt + change })
+    if (latest?.path === path) change(key, { inDoubt: latest.inDoubt + difference })
   }
   count(1)
   const response = await call(method, path, body, timeoutMs)
@@ -348,7 +366,7 @@ async function finishOperation() {
     if (!operation) break
 
     const isGivenUp = operation.inDoubt === 0 && Date.now() > giveUpAt
-    const response = isGivenUp ? {} : await attempt(key, operation)
+    const response = isGivenUp || !user.isConfirmed ? {} : await attempt(key, operation)
     if (isGivenUp || isFinal(response)) {
       if (read(key)?.path === operation.path) localStorage.removeItem(key)
       tell(page.outcome(operation, response))
@@ -367,10 +385,34 @@ async function loadStatus() {
   const status = await call('GET', '/v1/status', undefined, TILL_MS)
   service.status = status.code === 200 ? status : null
   if (service.status) {
+    if (status.notice?.at !== read('notice')?.at) loadNotices()
     write('notice', status.notice)
     if (Date.now() > termsDueAt) loadTerms().then(draw)
   }
   draw()
+}
+
+/** Loads the history of notices, and stores it, so that it outlasts an outage. */
+async function loadNotices() {
+  const { notices } = await call('GET', '/v1/notices', undefined, TILL_MS)
+  if (notices) write('notices', notices)
+  draw()
+}
+
+function showNotices() {
+  find('archive').open = true
+  find('archive').scrollIntoView()
+}
+
+const noticeText = ({ ko, en }) => h('p.notice', t(ko || en, en || ko))
+
+function drawNotices() {
+  const lines = (read('notices') ?? []).map((notice) => {
+    const heading = h('small', moment(notice.at), notice.resolved && t(' · 해결됨', ' · resolved'))
+    return h('li', h('div', heading, noticeText(notice)))
+  })
+  fill('notices', lines.length > 0 ? lines : remark(t('받은 공지가 없습니다', 'No notices received')))
+  find('feed').href = `/v1/notices.atom?lang=${language}`
 }
 
 /** Shows the operator's notice, and which functions of the service are disrupted, with advice. */
@@ -402,7 +444,9 @@ function drawStatus() {
     message(
       '',
       status ? t('공지', 'Notice') : t('마지막으로 받은 공지', 'Last notice received'),
-      h('p.notice', t(notice.ko || notice.en, notice.en || notice.ko)),
+      h('small', moment(notice.at)),
+      noticeText(notice),
+      button(t('공지 전체 보기', 'All notices'), showNotices, { className: 'plain' }),
     )
   const unreachableBox =
     status === null &&
@@ -423,7 +467,7 @@ function drawStatus() {
 
 export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
 
-async function poll(load, intervalMs) {
+export async function poll(load, intervalMs) {
   while (true) {
     await load().catch(reportError)
     await pause(intervalMs)
@@ -446,6 +490,7 @@ export function draw() {
   find('home').hidden = !user.number
   fill('stranger', user.isDenied && message('bad', signedOut()))
   drawStatus()
+  drawNotices()
   if (!user.number) return
   fill('age', account.age())
   fill(
@@ -487,11 +532,19 @@ export function start(definition) {
     enter(number)
     refresh()
   })
-  addEventListener('storage', draw)
+  find('archive').ontoggle = () => {
+    if (find('archive').open) loadNotices()
+  }
+  addEventListener('storage', ({ key, newValue }) => {
+    // Another user has signed in, in another tab.
+    if (!isDev && key === user.role && newValue && newValue !== user.number) location.reload()
+    else draw()
+  })
   document.addEventListener('visibilitychange', () => {
     if (!document.hidden) refresh()
   })
 
+  // A person's page first asks who has signed in, so that it doesn't show the previous person's payments.
   if (localStorage[user.role] && (isDev || user.role === 'merchant')) enter(localStorage[user.role])
   draw()
   poll(refresh, REFRESH_MS)

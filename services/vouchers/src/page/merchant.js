@@ -2,22 +2,21 @@
 //
 // From `common.js`: `t(ko, en)` chooses a text, `h` creates an element, and `fill` replaces an element's children.
 //
-// Not here: paper notes (`notes.js`).
+// Not here: requests for digital payments (`sales.js`), and paper notes (`notes.js`).
 
 import {
+  REPEAT_MS,
   account,
   button,
   confirm,
   day,
-  draw,
   drawHistory,
   facts,
   fill,
-  find,
   h,
   isBusy,
   message,
-  onSubmit,
+  poll,
   start,
   submit,
   t,
@@ -26,13 +25,13 @@ import {
   won,
 } from '/common.js'
 import { drawNotes, noAccount, presentWaitingNote, sendQueue } from '/notes.js'
+import { drawSales, lookUpSale, watchSales, watchShownSale } from '/sales.js'
 
 /**
  * The payments that are known to be cancelled, as `wallet id`: a return may be on a newer page of the history than its
  * payment.
  */
 const cancelled = new Set()
-let isLinkCopied = false
 
 /** Lets the user confirm, and then submits the cancel of a payment. */
 async function cancel({ id, wallet, amount, at }) {
@@ -51,6 +50,7 @@ async function cancel({ id, wallet, amount, at }) {
   )
   if (isConfirmed) {
     submit({
+      id,
       amount,
       payment: `${wallet} ${id}`,
       method: 'POST',
@@ -62,6 +62,7 @@ async function cancel({ id, wallet, amount, at }) {
 
 const capture = ({ id, wallet, amount }) =>
   submit({
+    id,
     amount,
     isCapture: true,
     method: 'POST',
@@ -69,7 +70,10 @@ const capture = ({ id, wallet, amount }) =>
     body: { wallet, merchant: user.number },
   })
 
-const outcome = (operation, response) => () => outcomeMessage(operation, response)
+function outcome(operation, response) {
+  lookUpSale(operation.id)
+  return () => outcomeMessage(operation, response)
+}
 
 /** Returns the message about a finished capture or cancel, and remembers a payment that is cancelled. */
 function outcomeMessage({ amount, payment, isCapture }, { status, reason }) {
@@ -92,6 +96,11 @@ function outcomeMessage({ amount, payment, isCapture }, { status, reason }) {
       'It exceeds your digital sales that aren’t paid out yet, or you have a debt and its payout day has come.',
     ),
     account_frozen: t('가맹점 계좌가 동결되었습니다.', 'Your account is frozen.'),
+    holding_cap: t('고객의 지갑이 보유 한도를 넘게 됩니다.', 'The customer’s wallet would hold more than is allowed.'),
+    refunded_since: t(
+      '이 결제 뒤에 고객이 상품권 잔액을 환불받았습니다.',
+      'The customer has had the rest of a voucher refunded since this sale.',
+    ),
     cancel_period_over: t('취소 가능 기간이 지난 결제입니다.', 'The period for cancelling it is over.'),
   }[reason]
   return message(
@@ -120,6 +129,7 @@ function describe(line) {
     payout: t('정산', 'Payout'),
     payout_rejected: t('은행이 정산을 반려함', 'Payout rejected by the bank'),
     debt_repaid: t('미수금 상환', 'Debt repaid'),
+    compensation: t('지원금', 'Compensation'),
     opening_balance: t('이전 잔액', 'Opening balance'),
     correction: t('정정', 'Correction'),
   }
@@ -141,24 +151,10 @@ function describe(line) {
   }
 }
 
-function paymentLink() {
-  const amount = find('ask').elements.amount
-  const link = `${location.origin}/?merchant=${user.number}`
-  return amount.value && amount.validity.valid ? `${link}&amount=${amount.value}` : link
-}
-
-async function share() {
-  if (navigator.share) return navigator.share({ url: paymentLink() }).catch(() => {})
-  isLinkCopied = await navigator.clipboard?.writeText(paymentLink()).then(
-    () => true,
-    () => false,
-  )
-  draw()
-}
-
-/** Shows the note, the redemptions, the shop's figures, its history and its payment link. */
+/** Shows the sales, the notes, the shop's figures and its history. */
 function drawPage() {
   const { name, unpaid, paper_unpaid, held, debt, paper_cap_left, frozen, next_payout } = account.balance ?? {}
+  drawSales(cancel)
   drawNotes()
 
   fill('number', [name, t(`가맹점 ${user.number}`, `Shop ${user.number}`)].filter(Boolean).join(' · '))
@@ -190,16 +186,13 @@ function drawPage() {
       ),
   )
   drawHistory(describe)
-
-  const link = paymentLink()
-  find('link').href = link
-  fill('link', link)
-  const copyLabel = isLinkCopied ? t('복사했습니다', 'Copied') : t('링크 복사', 'Copy the link')
-  fill('share', navigator.share ? t('링크 공유', 'Share the link') : copyLabel)
 }
 
 const advice = () => ({
-  payment: t('지류 상품권이나 다른 수단으로 받으세요.', 'Ask for paper vouchers or other means.'),
+  payment: t(
+    '현금으로 받거나, QR 코드를 보여 주고 판매를 임시 접수하세요.',
+    'Ask for cash, or show a QR code and accept the sale provisionally.',
+  ),
   paper: t(
     'QR 코드를 찍어 사용 처리를 시도하거나 임시 접수하세요.',
     'Scan the QR code, then try to redeem or accept provisionally.',
@@ -207,16 +200,11 @@ const advice = () => ({
   purchase: t('고객이 상품권을 살 수 없습니다.', 'Customers can’t buy vouchers.'),
   inquiry: t('매출과 내역이 최신이 아닐 수 있습니다.', 'Your figures may be out of date.'),
   unreachable: t(
-    '지류 상품권은 QR 코드를 찍어 임시 접수할 수 있습니다. 디지털 결제는 확인할 수 없습니다.',
-    'Scan a paper voucher’s QR code to accept it provisionally. Digital payments can’t be confirmed.',
+    '현금으로 받으세요. 디지털 결제와 지류 상품권은 가맹점의 책임으로 임시 접수만 할 수 있습니다.',
+    'Ask for cash. You can accept digital payments and paper vouchers only provisionally, at your own risk.',
   ),
 })
 
-onSubmit('ask', share)
-find('ask').oninput = () => {
-  isLinkCopied = false
-  draw()
-}
 start({
   role: 'merchant',
   paths: (number) => ({
@@ -224,9 +212,13 @@ start({
     history: `/v1/merchants/${number}/transactions?limit=20`,
   }),
   entered: presentWaitingNote,
-  refreshed: sendQueue,
+  refreshed: () => {
+    sendQueue()
+    watchSales()
+  },
   draw: drawPage,
   noAccount,
   advice,
   outcome,
 })
+poll(watchShownSale, REPEAT_MS)

@@ -22,6 +22,7 @@ import {
   attempt,
   button,
   call,
+  change,
   day,
   deny,
   draw,
@@ -39,6 +40,8 @@ import {
   refresh,
   service,
   signedOut,
+  storageKey,
+  stored,
   sum,
   t,
   time,
@@ -46,6 +49,7 @@ import {
   won,
   write,
 } from '/common.js'
+import { allowance, limitObstacle } from '/allowance.js'
 
 /** How many finished redemptions are remembered, to recognise a copy of their notes without a network. */
 const REMEMBERED_MAX = 1_000
@@ -164,27 +168,16 @@ export function presentWaitingNote() {
 
 // Redemptions
 
-const prefix = () => `redemption ${user.number} `
 /**
  * Returns this shop's stored redemptions, oldest first. A finished one has a `result`: `paid` or a refusal's reason.
  */
-const redemptions = () =>
-  Object.keys(localStorage)
-    .filter((key) => key.startsWith(prefix()))
-    .sort()
-    .map((key) => ({ ...read(key), key }))
+const redemptions = () => stored('redemption')
 const unfinished = () => redemptions().filter(({ result }) => !result)
-const provisional = () => unfinished().filter(({ isProvisional }) => isProvisional)
-
-function change(key, fields) {
-  const stored = read(key)
-  if (stored) write(key, { ...stored, ...fields })
-}
 
 /** Stores a new redemption, and returns its key. Forgets the oldest finished ones beyond `REMEMBERED_MAX`. */
 function store({ code, serial, amount }) {
   const id = newId()
-  write(prefix() + id, {
+  write(storageKey('redemption', id), {
     path: `/v1/redemptions/${id}`,
     body: { merchant: user.number, code },
     serial,
@@ -194,7 +187,7 @@ function store({ code, serial, amount }) {
   })
   const seen = redemptions().filter(({ isSeen }) => isSeen)
   for (const { key } of seen.slice(0, -REMEMBERED_MAX)) localStorage.removeItem(key)
-  return prefix() + id
+  return storageKey('redemption', id)
 }
 
 /** Makes one attempt of a stored redemption, and stores its outcome. Returns the response if it tells no outcome. */
@@ -270,13 +263,7 @@ function obstacle() {
       'This phone can’t verify it without the service.',
     )
   }
-  const cap = service.terms.offline_cap
-  if (sum([...provisional(), note]) > BigInt(cap)) {
-    return t(
-      `임시 접수 한도 ${won(cap)}을 넘습니다.`,
-      `It would exceed the limit of ${won(cap)} for provisional acceptance.`,
-    )
-  }
+  return limitObstacle(note)
 }
 
 /** Queues the redemption of the note on the screen, to be sent until the service tells its outcome. */
@@ -464,10 +451,8 @@ function drawResults() {
 /** Shows the unfinished redemptions, and how much of the limit for provisional acceptance they use. */
 function drawQueue() {
   const queue = unfinished()
-  const used = won(sum(provisional()))
-  const cap = service.terms?.offline_cap
   find('waiting').hidden = queue.length === 0
-  fill('allowance', cap && t(`임시 접수 ${used} / 한도 ${won(cap)}`, `Accepted provisionally: ${used} of ${won(cap)}`))
+  fill('allowance', allowance())
   fill(
     'queue',
     queue.map(({ serial, amount, at, isProvisional }) =>

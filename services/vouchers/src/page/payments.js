@@ -3,6 +3,7 @@
 //   confirmed ──► sending ── 30 s ──► undecided ── "Pay when the service is back" ──► queued
 //                    ╰────────────────────┴───────────── "Withdraw" ────────────────────┴──► withdrawing
 //
+// During an outage, the person can confirm a payment as `queued` from the start: a temporary payment.
 // A response that tells the outcome makes a payment `finished`, in any state.
 //
 // Invariants
@@ -10,6 +11,7 @@
 // * After `RESEND_MS`, a payment is sent only if the person has queued it. By then they may have paid in cash.
 // * A payment's record is never rewritten. Each later fact is stored under a key of its own, so that no tab can
 //   overwrite what another tab has stored. A withdrawal overrules the choice to pay, whichever is stored first.
+// * A request is sent only after the gateway has named the payment's person.
 // * A payment is shown as withdrawn only after the service has confirmed that it can never be booked.
 
 import {
@@ -81,6 +83,8 @@ function payments() {
   return all.sort((one, other) => one.at - other.at)
 }
 
+const keyOf = (merchant, id) => storageKey('payment', `${merchant} ${id}`)
+export const isUsed = (merchant, id) => Boolean(read(keyOf(merchant, id)))
 export const openPayments = () => payments().filter(({ state }) => state !== 'finished')
 
 function forgetOldPayments() {
@@ -97,9 +101,10 @@ function forgetOldPayments() {
  * Stores a payment that the person has confirmed, and sends it while they wait at the till. Resolves to the response
  * that has told its outcome in that time, if there is one.
  */
-export async function startPayment({ id, merchant, amount, name }) {
-  const key = storageKey('payment', `${merchant} ${id}`)
+export async function startPayment({ id, merchant, amount, name, isTemporary }) {
+  const key = keyOf(merchant, id)
   write(key, { id, wallet: user.number, merchant, amount, name, at: Date.now() })
+  if (isTemporary) queue({ key })
   forgetOldPayments()
   currentKey = key
   tell(() => '')
@@ -133,6 +138,7 @@ async function send(key) {
   const payment = load(key)
   const request = `${payment.state} ${key}`
   if (payment.state === 'finished' || inFlight.has(request)) return
+  if (!user.isConfirmed || user.isDenied || payment.wallet !== user.number) return
 
   inFlight.add(request)
   const result = await requestOutcome(payment)
@@ -239,7 +245,7 @@ function describe(payment) {
   }
 }
 
-function describeOutcome({ result, isWithdrawn }) {
+function describeOutcome({ result, isWithdrawn, isQueued }) {
   const isBooked = result.status === 'paid' || result.status === 'held'
   if (isWithdrawn && isBooked) {
     const text = t(
@@ -254,7 +260,10 @@ function describeOutcome({ result, isWithdrawn }) {
   }
   if (result.status === 'paid') return { tone: 'well', title: t('결제했습니다', 'Paid') }
   // A repetition reports the present state, which may be `cancelled`.
-  const text = why(result.reason ?? result.status) ?? notDone()
+  const reason = result.code === 409 ? 'sale_used' : (result.reason ?? result.status)
+  const isOwed = isQueued && !isWithdrawn && result.status !== 'cancelled'
+  const debt = t('가맹점에 다른 방법으로 값을 치러 주세요.', 'Settle with the shop in another way.')
+  const text = `${why(reason) ?? notDone()}. ${isOwed ? debt : ''}`
   return { tone: 'bad', title: t('결제되지 않았습니다', 'Not paid'), text }
 }
 

@@ -1,6 +1,7 @@
 // The page of a person: balance, paying, buying, vouchers with their refunds, and history.
 //
-// The code that a merchant shows is this page's address with `?merchant=12&amount=3000`.
+// The code that a merchant shows is this page's address with `?merchant=12&amount=3000&sale=ID`. The sale's id
+// becomes the payment's id, by which the shop recognises the payment.
 //
 // From `common.js`: `t(ko, en)` chooses a text, `h` creates an element, and `fill` replaces an element's children. Both
 // leave out children that are false. `submit` stores an operation, and sends it until its outcome is known.
@@ -8,6 +9,7 @@
 import {
   TILL_MS,
   account,
+  asOf,
   button,
   call,
   confirm,
@@ -21,26 +23,33 @@ import {
   h,
   isBusy,
   isDenied,
+  isPaymentDown,
   loadTerms,
   message,
   newId,
   notDone,
   onSubmit,
+  read,
   remark,
   service,
   start,
+  storageKey,
   submit,
+  sum,
   t,
   tell,
   user,
   won,
+  write,
 } from '/common.js'
-import { drawPayments, openPayments, sendPayments, startPayment } from '/payments.js'
+import { drawPayments, isUsed, openPayments, payLaterLabel, sendPayments, startPayment } from '/payments.js'
 import { noAccount, refundRule, shopName, why } from '/reasons.js'
 
 let tab = 'pay'
 /** The response about the merchant whose number is in the form. */
 let shop = {}
+/** The `merchant` and the `id` of the sale whose code has filled the form. */
+let scanned
 /** The response with the wallet's vouchers. */
 let vouchers = {}
 /** The balance for which the vouchers were last requested. */
@@ -56,32 +65,77 @@ async function lookUpShop(number) {
   return found
 }
 
-/** Lets the user confirm the shop and the amount, and then submits the payment. */
+/** Fills the form from a shop's code in the page's address. Paying still takes a tap and a confirmation. */
+function readCode() {
+  const { merchant = '', amount = '', sale } = Object.fromEntries(new URLSearchParams(location.search))
+  // The id becomes part of a request's path, so only a plain number is accepted.
+  if (sale !== undefined && !/^[1-9]\d{0,37}$/.test(sale)) return
+  refill('pay', { merchant, amount })
+  if (sale) scanned = { merchant, id: sale }
+  // Waiting payments must not push the form off the screen.
+  if (merchant) find('forms').after(find('payments'))
+}
+
+/** Returns what the user must know before they agree to a temporary payment. */
+function temporaryTerms(amount) {
+  const { balance } = account
+  const waiting = openPayments().filter(({ state }) => state !== 'withdrawing')
+  const isShort = balance && sum([...waiting, { amount }]) > BigInt(balance.balance)
+  const lastKnown = balance ? [won(balance.balance), h('small', asOf(balance.at))] : t('알 수 없음', 'Unknown')
+  const figures = facts(
+    [t('마지막으로 확인한 잔액', 'Last known balance'), lastKnown],
+    waiting.length > 0 && [t('대기 중인 결제', 'Payments waiting'), won(sum(waiting))],
+  )
+  const terms = t(
+    '지금은 결제할 수 없습니다. 복구된 뒤 이 페이지를 열면 다시 묻지 않고 결제합니다. ' +
+      '금액이 확보되지 않아 위험은 가맹점이 부담하므로, 가맹점이 거절하거나 보증금을 요청할 수 있습니다.',
+    'Payments are down. When the service is back, open this page, and it pays without asking again. ' +
+      'Nothing is reserved, so the shop bears the risk, and may decline or ask for a deposit.',
+  )
+  return [
+    h('dl', figures),
+    isShort && h('p.warning', t('잔액이 부족해 거절될 수 있습니다.', 'Your balance may be too low for this payment.')),
+    h('p', terms),
+  ]
+}
+
+/** Lets the user confirm the shop and the amount, and then starts the payment. */
 async function pay({ merchant, amount }) {
+  const wallet = user.number
   const { code, name } = await lookUpShop(merchant)
   if (code === 404) return tell(() => message('bad', why('no_such_merchant'), shopName(merchant)))
+  const isScanned = scanned?.merchant === merchant
+  const id = isScanned ? scanned.id : newId()
+  const isTemporary = isPaymentDown()
+  const noName = t(
+    '지금은 가맹점 이름을 확인할 수 없습니다. 번호가 맞는지 확인하세요.',
+    'The shop’s name can’t be looked up now. Make sure of its number.',
+  )
+  const duplicate = t(
+    '이 가맹점에 아직 끝나지 않은 결제가 있습니다. 같은 물건값을 두 번 내지 않도록 확인하세요.',
+    'Another payment to this shop is still open. Make sure that you don’t pay for the same goods twice.',
+  )
   const isConfirmed = await confirm(
     shopName(merchant, name),
-    t(`${won(amount)} 결제`, `Pay ${won(amount)}`),
+    isTemporary ? payLaterLabel() : t(`${won(amount)} 결제`, `Pay ${won(amount)}`),
     h('small', t(`가맹점 번호 ${merchant}`, `Shop number ${merchant}`)),
     h('p.sum', won(amount)),
-    code !== 200 &&
-      h(
-        'p',
-        t(
-          '지금은 가맹점 이름을 확인할 수 없습니다. 번호가 맞는지 확인하세요.',
-          'The shop’s name can’t be looked up now. Make sure of its number.',
-        ),
-      ),
+    code !== 200 && h('p', noName),
+    openPayments().some((payment) => payment.merchant === merchant) && h('p.warning', duplicate),
+    ...(isTemporary ? temporaryTerms(amount) : []),
   )
-  if (!isConfirmed) return
+  if (!isConfirmed || wallet !== user.number) return
 
   // A reload doesn't offer the same payment again.
   history.replaceState(null, '', '/')
   find('pay').reset()
   shop = {}
-  const result = await startPayment({ id: newId(), merchant, amount, name })
-  if (result?.reason) refill('pay', { merchant, amount })
+  scanned = undefined
+  // A shop can show an old id with another amount, and a code can be open in two tabs.
+  if (isUsed(merchant, id)) return tell(() => message('bad', t('다시 결제하지 않았습니다', 'Not sent'), why('sale_used')))
+  const result = await startPayment({ id, merchant, amount, name, isTemporary })
+  // A refusal is final for its id, so a sale needs a new code.
+  if (result?.reason && !isScanned) refill('pay', { merchant, amount })
 }
 
 /** Puts the values of a refused operation back into its form, so that the user can correct them. */
@@ -141,11 +195,14 @@ async function buy({ amount }) {
 /** Loads the wallet's vouchers. The call is costly, so it is made only if the balance has changed. */
 async function loadVouchers() {
   const balance = account.balance && ['balance', 'held', 'arriving'].map((field) => account.balance[field]).join()
-  if (balance === vouchersAskedFor) return
+  if (balance === vouchersAskedFor || account.isRestored) return
+  const key = storageKey('vouchers')
   vouchersAskedFor = balance
   const found = balance ? await call('GET', `/v1/wallets/${user.number}/vouchers`) : {}
   if (isDenied(found)) deny()
-  if (balance === vouchersAskedFor) vouchers = { ...found, hasFailed: Boolean(balance) && found.code !== 200 }
+  if (balance !== vouchersAskedFor || key !== storageKey('vouchers')) return
+  vouchers = { ...found, hasFailed: Boolean(balance) && found.code !== 200 }
+  if (found.code === 200) write(key, { vouchers: found.vouchers, at: Date.now() - found.age_ms })
   draw()
 }
 
@@ -175,21 +232,27 @@ async function refund({ purchase, rest, refund: amount }) {
   if (isConfirmed) submit({ what: 'refund', method: 'POST', path: `/v1/purchases/${purchase}/refund` })
 }
 
+const voucherFacts = ({ amount, rest, valid_until }) => [
+  h('strong', won(rest)),
+  rest !== amount && ` / ${won(amount)}`,
+  valid_until && h('small', t(`${day(valid_until)}까지`, `Valid until ${day(valid_until)}`)),
+]
+
+/** Creates the lines of the vouchers as they were last loaded, with that time and without refunds. */
+function lastKnownVouchers() {
+  const last = read(storageKey('vouchers'))
+  return last && [...last.vouchers.map((voucher) => h('li', h('div', voucherFacts(voucher)))), remark(asOf(last.at))]
+}
+
 /** Creates a voucher's line, with a button for its refund or the reason why there is none. */
 function voucherLine(voucher) {
-  const { purchase, amount, rest, valid_until, refund: refundable, refund_refusal } = voucher
+  const { purchase, refund: refundable, refund_refusal } = voucher
   const refusal = purchase
     ? (why(refund_refusal) ?? refundRule())
     : t('구매한 상품권이 아니어서 환불되지 않습니다', 'Not refundable, as it isn’t a purchase')
   return h(
     'li',
-    h(
-      'div',
-      h('strong', won(rest)),
-      rest !== amount && ` / ${won(amount)}`,
-      valid_until && h('small', t(`${day(valid_until)}까지`, `Valid until ${day(valid_until)}`)),
-      !refundable && h('small', refusal),
-    ),
+    h('div', voucherFacts(voucher), !refundable && h('small', refusal)),
     refundable &&
       button(t(`${won(refundable)} 환불`, `Refund ${won(refundable)}`), () => refund(voucher), {
         value: purchase,
@@ -245,6 +308,7 @@ function describe({ kind, merchant, subsidy }) {
     refund: t('환불', 'Refund'),
     discount_returned: t('할인 반환', 'Discount returned'),
     compensation: t('지원금', 'Compensation'),
+    expiry: t('유효기간 만료', 'Expired'),
     opening_balance: t('이전 잔액', 'Opening balance'),
     correction: t('정정', 'Correction'),
   }
@@ -286,6 +350,7 @@ function drawPage() {
   fill(
     'vouchers',
     balance && vouchers.vouchers?.map(voucherLine),
+    balance && (account.isRestored || vouchers.hasFailed) && lastKnownVouchers(),
     isEmpty && remark(t('남은 상품권이 없습니다', 'You hold no vouchers')),
     balance &&
       vouchers.hasFailed &&
@@ -298,25 +363,29 @@ function drawPage() {
   drawHistory(describe)
 }
 
+/** Returns the advice for an outage of payments. It names paper only while paper works. */
+function otherWaysToPay() {
+  const now =
+    service.status?.paper === 'ok'
+      ? t('지류 상품권이나 현금으로 결제하세요.', 'Pay with paper vouchers or in cash.')
+      : t('현금으로 결제하세요.', 'Pay in cash.')
+  const later = t(
+    '가맹점이 동의하면 가맹점의 QR 코드를 찍고 복구된 뒤에 결제할 수도 있습니다.',
+    'If the shop agrees, you can instead scan its QR code, and pay when the service is back.',
+  )
+  return `${now} ${later}`
+}
+
 const advice = () => ({
-  payment: t(
-    '지류 상품권이나 다른 수단으로 결제하세요. 잔액은 그대로 있습니다.',
-    'Pay with paper vouchers or by other means. Your balance is kept.',
-  ),
-  paper: t(
-    '가맹점이 QR 코드로 임시 접수할 수 있습니다.',
-    'Shops can still accept them provisionally, by their QR code.',
-  ),
+  payment: otherWaysToPay(),
+  paper: t('임시 접수 여부는 가맹점이 정합니다.', 'A shop decides whether it accepts them provisionally.'),
   purchase: t('나중에 다시 시도하세요.', 'Try again later.'),
   inquiry: t('잔액과 내역이 최신이 아닐 수 있습니다.', 'Balance and history may be out of date.'),
-  unreachable: t(
-    '인터넷 연결을 확인하세요. 그동안 지류 상품권이나 다른 수단으로 결제하세요. 잔액은 그대로 있습니다.',
-    'Check your connection. Meanwhile, pay with paper vouchers or by other means. Your balance is kept.',
-  ),
+  unreachable: `${t('인터넷 연결을 확인하세요.', 'Check your connection.')} ${otherWaysToPay()}`,
 })
 
-const { merchant, amount } = find('pay').elements
-for (const input of [merchant, amount]) input.value = new URLSearchParams(location.search).get(input.name) ?? ''
+const { merchant } = find('pay').elements
+readCode()
 for (const choice of document.querySelectorAll('.tabs button')) {
   choice.onclick = () => {
     tab = choice.value
@@ -334,7 +403,11 @@ onSubmit('buy', buy)
 start({
   role: 'person',
   paths: (number) => ({ balance: `/v1/wallets/${number}`, history: `/v1/wallets/${number}/transactions?limit=50` }),
-  entered: () => lookUpShop(merchant.value),
+  entered: () => {
+    vouchers = {}
+    vouchersAskedFor = undefined
+    lookUpShop(merchant.value)
+  },
   refreshed: () => {
     sendPayments()
     loadVouchers()

@@ -19,6 +19,10 @@ export const why = (reason) =>
     budget_used_up: t('할인 예산이 모두 소진되었습니다', 'The budget for discounts is used up'),
     bank_refused: t('은행에서 출금되지 않았습니다', 'Your bank hasn’t paid'),
     cancelled: t('결제가 취소되었습니다', 'The payment was cancelled'),
+    sale_used: t(
+      '이미 사용한 결제 코드입니다. 새로 결제하려면 가맹점에 새 코드를 요청하세요',
+      'This code was used before. To make another payment, ask the shop for a new code',
+    ),
     refunded: t('이미 환불된 구매입니다', 'The purchase was refunded'),
     in_progress: t(
       '진행 중인 구매나 카드 결제가 끝난 뒤 환불할 수 있습니다',

@@ -15,6 +15,9 @@ const FILES = [
   '/payments.js',
   '/reasons.js',
   '/notes.js',
+  '/sales.js',
+  '/allowance.js',
+  '/lean-qr.js',
 ]
 /** How long a customer at the till waits for a network that may never answer. */
 const NETWORK_TIMEOUT_MS = 2_500

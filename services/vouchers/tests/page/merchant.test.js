@@ -280,8 +280,6 @@ test("a shop cancels a payment, and is told why it can't after a payout or while
   await shows("outcome", /Not cancelled: ₩2,000.*frozen/);
   await expect(200, "operator", "POST /v1/payments/2/cancel", { wallet: "900", merchant: "14" });
   await shows("figures", "Debt, deducted from payouts₩7,000");
-  await page.locator("#ask input").fill("4500");
-  await shows("link", `http://${service.address}/?merchant=14&amount=4500`);
   await inspect(page, "merchant-frozen");
   await end();
 });
@@ -291,9 +289,22 @@ test("without a quorum both pages show the outage and the notice, and a note wai
   const [shop, person] = await Promise.all([till("en-US", 12), signedIn("ko-KR", "person:900")]);
   dev("kill", "leader");
   dev("kill", "leader");
-  writeFileSync(file("notice.toml"), 'ko = "오후 3시에 복구될 예정입니다."\nen = "We expect to be back at 3 pm."\n');
+  writeFileSync(file("notice.toml"), `
+    [[notices]]
+    at = 2025-09-26T20:45:00+09:00
+    ko = "이전 장애는 복구되었습니다."
+    en = "The earlier outage is over."
+    resolved = true
+
+    [[notices]]
+    at = 2025-09-27T13:30:00+09:00
+    ko = "오후 3시에 복구될 예정입니다."
+    en = "We expect to be back at 3 pm."
+  `);
   await Promise.all([shop.shows("status", "Paper vouchers: down. Scan", OUTAGE_MS), person.shows("status", "결제 중단", OUTAGE_MS)]);
-  await shop.shows("status", "back at 3 pm");
+  await shop.shows("status", /Sep 27, 2025.*1:30.*back at 3 pm/);
+  await shop.tap("status", "All notices");
+  await shop.shows("notices", /back at 3 pm.*Sep 26, 2025.*resolved.*earlier outage/);
   await person.shows("status", "오후 3시");
   await acceptProvisionally(shop, note);
   await inspect(shop.page, "merchant-no-quorum");

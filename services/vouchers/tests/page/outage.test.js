@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 
 import { test } from "../../../../tests/browser/harness.js";
-import { DEADLINE_MS, expect, inspect, signedIn } from "./service.js";
+import { DEADLINE_MS, expect, inspect, readQrCode, signedIn } from "./service.js";
 
 const timeout = 3 * DEADLINE_MS;
 const DAY_MS = 86_400_000;
@@ -31,6 +31,7 @@ async function advanceClock({ page }, ms) {
 async function payInDoubt(fault) {
   const wallet = await newWallet();
   const phone = await signedIn("en-US", `person:${wallet}`);
+  await phone.page.locator("#working").waitFor();
   await advanceClock(phone, 0);
   await phone.page.context().route(PAYMENTS, fault);
   await phone.submit("pay", { merchant: "12", amount: "25000" });
@@ -119,5 +120,125 @@ test("the withdrawal of a payment that was booked says so, until it is dismissed
   await page.reload();
   await tap("payments", "Dismiss");
   await page.locator("#payments:empty").waitFor({ state: "attached" });
+  await end();
+});
+
+/** Lets a shop show the code of a new sale, and returns the code's address and the sale's id. */
+async function requestPayment({ page, submit }, amount) {
+  await submit("ask", { amount });
+  const url = await readQrCode(page);
+  return { url, id: new URL(url).searchParams.get("sale") };
+}
+
+/** Opens a shop's code on a customer's phone, and confirms the payment with the button that has this label. */
+async function payByCode({ page, submit, tap }, url, label) {
+  await page.goto(url);
+  await submit("pay", {});
+  await tap("dialog", label);
+}
+
+/** Pays from a new wallet under a sale's id, as a customer can without the page. Returns the wallet. */
+async function payDirectly(merchant, id, amount, method = "code") {
+  const wallet = await newWallet();
+  await expect(201, `person:${wallet}`, `PUT /v1/payments/${id}`, { wallet, merchant, amount, method });
+  return wallet;
+}
+
+test("only one payment of the full amount pays a sale, and any other can be cancelled", { timeout }, async () => {
+  const shop = await signedIn("en-US", "merchant:13");
+  const { id } = await requestPayment(shop, "8000");
+  await payDirectly("13", id, "7000");
+  await payDirectly("13", id, "1000");
+  await payDirectly("13", id, "8000", "card");
+  await shop.shows("sale", /Waiting for payment: ₩8,000.*₩8,000Card hold.*₩7,000Less than.*₩1,000Less than/);
+  for (const left of [2, 1, 0]) {
+    await shop.tap("sale", "Cancel").then(shop.confirm);
+    await shop.page.locator("#sale li").nth(left).waitFor({ state: "detached" });
+  }
+
+  const first = await payDirectly("13", id, "8000");
+  await shop.shows("sale .well", "Paid: ₩8,000");
+  await shop.tap("sale", "Dismiss");
+  const second = await payDirectly("13", id, "8000");
+  await shop.shows("sales", "Paid more than once: ₩8,000");
+  await inspect(shop.page, "merchant-paid-twice");
+  await shop.tap("sales", "Cancel").then(shop.confirm);
+  await shop.shows("outcome", "Cancelled: ₩8,000");
+  await shop.page.locator("#sales:empty").waitFor({ state: "attached" });
+  assert.deepEqual([await balanceOf(first), await balanceOf(second)], ["42000", "50000"]);
+  await shop.end();
+});
+
+test("a payment for a sale that was settled in cash is found behind newer lines", { timeout }, async () => {
+  const shop = await signedIn("en-US", "merchant:14");
+  const { id } = await requestPayment(shop, "6000");
+  await shop.tap("sale", "Settled in cash").then(shop.confirm);
+  await shop.page.locator("#sale:empty").waitFor({ state: "attached" });
+  await advanceClock(shop, DAY_MS);
+  await shop.page.goto("about:blank");
+
+  const wallet = await payDirectly("14", id, "6000");
+  for (let later = 1; later <= 20; later++) {
+    await expect(201, `person:${wallet}`, `PUT /v1/payments/${later}`, { wallet, merchant: "14", amount: "1000" });
+  }
+  await shop.page.goBack();
+  await shop.shows("sales", "Settled in cash, and paid too: ₩6,000");
+  await shop.tap("sales", "Cancel").then(shop.confirm);
+  await shop.shows("outcome", "Cancelled: ₩6,000");
+  assert.equal(await balanceOf(wallet), "30000");
+  await shop.end();
+});
+
+test("a shop's link pays nothing by itself, and its sale id pays only once", { timeout }, async () => {
+  const wallet = await newWallet();
+  const phone = await signedIn("en-US", `person:${wallet}`);
+  const link = (amount, sale) => new URL(`/?merchant=12&amount=${amount}&sale=${sale}`, phone.page.url()).href;
+  await phone.page.goto(link(2000, "../purchases/2"));
+  await phone.shows("history", "Purchase");
+  assert.equal(await phone.page.locator("#pay [name=amount]").inputValue(), "");
+  await phone.page.goto(link(2000, 76));
+  await phone.shows("history", "Purchase");
+
+  await payByCode(phone, link(3000, 77), "Pay ₩3,000");
+  await phone.shows("payments", "Paid: ₩3,000");
+  await payByCode(phone, link(9000, 77), "Pay ₩9,000");
+  await phone.shows("outcome", "This code was used before");
+  const otherPhone = await signedIn("en-US", `person:${wallet}`);
+  await payByCode(otherPhone, link(9000, 77), "Pay ₩9,000");
+  await otherPhone.shows("payments", /Not paid: ₩9,000.*This code was used before/);
+  assert.equal(await balanceOf(wallet), "47000");
+  await Promise.all([phone.end(), otherPhone.end()]);
+});
+
+test("a queue waits for its own person, and a refusal of it stays visible", { timeout }, async () => {
+  const [owner, stranger] = [await newWallet(), await newWallet()];
+  const phone = await signedIn("en-US", `person:${owner}`);
+  const { page, submit, tap, shows, comeBack, end } = phone;
+  await shows("balance", "50,000");
+  await page.context().route("**/v1/**", loseRequest);
+  await page.reload();
+  await shows("status", "can’t be reached");
+  for (const amount of ["30000", "40000"]) {
+    await submit("pay", { merchant: "12", amount });
+    if (amount === "40000") await shows("dialog", /Another payment to this shop.*balance may be too low/);
+    await tap("dialog", "Pay when the service is back");
+    await shows("payments", `Waiting to be sent: ₩${Number(amount).toLocaleString("en")}`);
+  }
+
+  const sent = [];
+  page.on("request", (request) => PAYMENTS.test(request.url()) && sent.push(request.url()));
+  await page.setExtraHTTPHeaders({ "voucher-actor": `person:${stranger}` });
+  await repairNetwork(phone);
+  await comeBack();
+  await shows("number", `Wallet ${stranger}`);
+  await shows("history", "Purchase");
+  assert.deepEqual([sent, await page.innerText("#payments")], [[], ""]);
+
+  await page.setExtraHTTPHeaders({ "voucher-actor": `person:${owner}` });
+  await page.reload();
+  const outcomes = /Not paid: ₩40,000.*too low.*Settle with the shop.*Paid: ₩30,000/;
+  await shows("payments", outcomes);
+  await page.reload();
+  await shows("payments", outcomes);
   await end();
 });

@@ -184,7 +184,7 @@ test("a purchase that is imported from a file of lots is refunded", { timeout: D
 
 test("a payment outlives its service and its quorum, and the balance is always there", { timeout: 5 * DEADLINE_MS }, async () => {
   const { page, submit, confirm, shows, openTab, end } = await signedIn("en-US", "person:9");
-  // However long the outages take, the page's time for resending doesn't run out.
+  // However long the outage takes, the page's time for resending doesn't run out.
   await page.clock.setFixedTime(Date.now());
   await submit("buy", { amount: "50000" });
   await confirm();
@@ -192,6 +192,10 @@ test("a payment outlives its service and its quorum, and the balance is always t
 
   const other = await openTab("/");
   await other.shows("balance", "50,000");
+  // The page hasn't noticed the outage yet, so it offers an ordinary payment.
+  const status = await expect(200, "person:9", "GET /v1/status");
+  await page.route("**/v1/status", (route) => route.fulfill({ json: { ...status, payment: "ok" } }));
+  await page.waitForResponse("**/v1/status");
   await withoutService(async () => {
     await submit("pay", { merchant: "12", amount: "1000" });
     await shows("dialog", "name can’t be looked up");
@@ -200,20 +204,21 @@ test("a payment outlives its service and its quorum, and the balance is always t
     await other.page.locator("#pay button:disabled").waitFor();
     await other.page.close();
   });
+  await page.unrouteAll();
   await shows("payments", "Paid");
   await shows("balance", "49,000");
 
   dev("kill", "leader");
   dev("kill", "leader");
-  await shows("age", "As of");
-  await shows("status", "Payments: down. Pay with paper vouchers");
+  await shows("age", /As of \d+ s ago/);
+  await shows("status", "Payments: down. Pay in cash");
   // The check of the secret needs no quorum either.
   (await serve("127.0.0.1:0")).child.kill();
   await page.reload();
   await shows("balance", "49,000");
   await submit("pay", { merchant: "12", amount: "2000" });
   await confirm();
-  await shows("payments", "Waiting for the outcome");
+  await shows("payments", "Waiting to be sent");
   const unanswered = await call("person:9", "POST /v1/purchases/1/refund");
   assert.deepEqual([unanswered.code, unanswered.detail.includes("127.0.0.1")], [503, false], "no error names a node");
   await inspect(page, "person-no-quorum");

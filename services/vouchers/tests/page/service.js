@@ -13,7 +13,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before } from "node:test";
 
-import { CLUSTER, axe, dev, launchBrowser } from "../../../../tests/browser/harness.js";
+import { CLUSTER, axe, decodeQr, dev, launchBrowser } from "../../../../tests/browser/harness.js";
 
 export { dev };
 
@@ -233,6 +233,19 @@ export async function telephone(locale, address, path, extraHTTPHeaders) {
 
 export const signedIn = (locale, actor, path = actor.startsWith("merchant") ? "/merchant" : "/") =>
   telephone(locale, service.address, path, { "voucher-actor": actor, authorization: bearer("gateway") });
+
+/** Returns the text of the QR code that the page displays. It is decoded from a screenshot, as a camera sees it. */
+export async function readQrCode(page) {
+  const png = await page.locator("#sale canvas").screenshot();
+  const picture = await page.evaluate(async (bytes) => {
+    const bitmap = await createImageBitmap(new Blob([new Uint8Array(bytes)]));
+    const { width, height } = bitmap;
+    const context = new OffscreenCanvas(width, height).getContext("2d");
+    context.drawImage(bitmap, 0, 0);
+    return { width, height, data: context.getImageData(0, 0, width, height).data };
+  }, [...png]);
+  return decodeQr(picture);
+}
 
 /** Checks accessibility and width in both colour schemes, and leaves pictures. */
 export async function inspect(page, name) {
