@@ -160,7 +160,7 @@ async function requestOutcome({ state, id, wallet, merchant, amount }) {
   if (state === 'undecided') {
     // A lookup books nothing. It finds a payment that was booked, and whose response was lost.
     const response = await call('GET', `${path}?wallet=${wallet}&merchant=${merchant}`)
-    return response.code === 200 && response.amount === amount && response
+    return response.code === 200 && response.amount === amount && { ...response, isFoundLate: true }
   }
   const response = await call('PUT', path, { wallet, merchant, amount })
   return isFinal(response) && response
@@ -247,18 +247,18 @@ function describe(payment) {
 
 function describeOutcome({ result, isWithdrawn, isQueued }) {
   const isBooked = result.status === 'paid' || result.status === 'held'
+  const advice = t(
+    '다른 방법으로도 냈다면 가맹점에 취소를 요청하세요.',
+    'If you also paid another way, ask the shop to cancel this payment.',
+  )
   if (isWithdrawn && isBooked) {
-    const text = t(
-      '철회하기 전에 처리된 결제입니다. 다른 방법으로도 냈다면 가맹점에 취소를 요청하세요.',
-      'It was booked before the withdrawal. If you also paid another way, ask the shop to cancel it.',
-    )
-    return { tone: 'bad', title: t('이미 결제되어 철회되지 않았습니다', 'Already paid, not withdrawn'), text }
+    return { tone: 'bad', title: t('이미 결제되어 철회되지 않았습니다', 'Already paid, not withdrawn'), text: advice }
   }
   if (isWithdrawn && result.status === 'cancelled') {
     const text = t('이 금액은 지갑에서 빠져나가지 않습니다.', 'Your wallet isn’t charged for it.')
     return { tone: '', title: t('철회했습니다', 'Withdrawn'), text }
   }
-  if (result.status === 'paid') return { tone: 'well', title: t('결제했습니다', 'Paid') }
+  if (isBooked) return { tone: 'well', title: t('결제했습니다', 'Paid'), text: result.isFoundLate && advice }
   // A repetition reports the present state, which may be `cancelled`.
   const reason = result.code === 409 ? 'sale_used' : (result.reason ?? result.status)
   const isOwed = isQueued && !isWithdrawn && result.status !== 'cancelled'

@@ -241,9 +241,11 @@ test("a hold and a payment behind twenty newer lines can be captured and cancell
   await expect(201, "person:902", "PUT /v1/purchases/1", { wallet: "902", amount: "70000" });
   await pay(1, "3300", "code");
   await pay(2, "40000", "card");
-  for (let id = 3; id < 23; id++) await pay(id, "1000", "card");
+  // A wallet can have 20 open holds.
+  for (let id = 3; id < 22; id++) await pay(id, "1000", "card");
+  await pay(22, "1000", "code");
   const { page, tap, confirm, shows, end } = await signedIn("en-US", "merchant:13");
-  await shows("figures", "Card holds to capture₩60,000");
+  await shows("figures", "Card holds to capture₩59,000");
   await tap("history", "Earlier");
   await shows("history", /newest.*Capture.*₩40,000/);
   await inspect(page, "merchant-earlier");

@@ -3,7 +3,10 @@
 import assert from "node:assert/strict";
 
 import { test } from "../../../../tests/browser/harness.js";
-import { DEADLINE_MS, expect, inspect, readQrCode, signedIn } from "./service.js";
+import {
+  DEADLINE_MS, bank, dev, expect, inspect, ledger, readQrCode, signedIn, startGateway, succeed, telephone,
+  withoutService,
+} from "./service.js";
 
 const timeout = 3 * DEADLINE_MS;
 const DAY_MS = 86_400_000;
@@ -72,7 +75,7 @@ test("a payment in doubt that was booked is shown as paid without a choice", { t
   const phone = await payInDoubt(loseResponse);
   await phone.shows("payments", "Outcome not known: ₩25,000");
   await repairNetwork(phone);
-  await phone.shows("payments", "Paid: ₩25,000");
+  await phone.shows("payments", /Paid: ₩25,000.*ask the shop to cancel/);
   await phone.end();
 });
 
@@ -241,4 +244,103 @@ test("a queue waits for its own person, and a refusal of it stays visible", { ti
   await page.reload();
   await shows("payments", outcomes);
   await end();
+});
+
+/** Checks a page, and leaves its pictures, in English and in Korean. */
+async function inspectBothLanguages({ page }, name) {
+  for (const language of ["en", "ko"]) {
+    await inspect(page, `${name}-${language}`);
+    await page.evaluate(() => document.getElementById("language").click());
+  }
+}
+
+test("temporary payments are booked once, and a withdrawn payment never", { timeout: 2 * timeout }, async () => {
+  const gateway = await startGateway();
+  const wallet = String(nextWallet++);
+  const signIn = async (actor) => {
+    const phone = await telephone("en-US", gateway, `/sign-in/${actor}`);
+    await phone.page.locator("#working").waitFor();
+    await phone.page.evaluate(() => navigator.serviceWorker.ready.then(() => {}));
+    return phone;
+  };
+  const customer = await signIn(`person:${wallet}`);
+  const grocer = await signIn("merchant:12");
+  const baker = await signIn("merchant:13");
+
+  // An ordinary day.
+  await customer.submit("buy", { amount: "100000" }).then(customer.confirm);
+  await customer.shows("balance", "100,000");
+  const ordinary = await requestPayment(grocer, "3000");
+  await inspectBothLanguages(grocer, "outage-1-code");
+  await payByCode(customer, ordinary.url, "Pay ₩3,000");
+  await grocer.shows("sale", "Paid: ₩3,000");
+  await customer.shows("vouchers", "97,000");
+  await inspectBothLanguages(customer, "outage-2-paid");
+
+  // The nodes and the service stop between the customer's two taps.
+  const doubtful = await requestPayment(grocer, "25000");
+  await customer.page.goto(doubtful.url);
+  await customer.submit("pay", {});
+  await customer.shows("dialog", "Pay ₩25,000");
+  const temporary = [];
+  await withoutService(async () => {
+    dev("stop");
+    await customer.confirm();
+    await customer.shows("payments", "Waiting for the outcome");
+    await advanceClock(customer, 31_000);
+    for (const { page } of [customer, grocer, baker]) await page.reload();
+    await customer.shows("balance", "97,000");
+    await customer.shows("age", /As of .*\d:\d\d/);
+    await customer.shows("vouchers", /97,000.*Valid until.*As of/);
+    await customer.shows("status", "can’t be reached");
+    assert.doesNotMatch(await customer.page.innerText("#status"), /paper/i);
+    await customer.shows("payments", /Outcome not known: ₩25,000.*Pay when the service is back.*Withdraw/);
+    await inspectBothLanguages(customer, "outage-3-undecided");
+    await customer.tap("payments", "Withdraw").then(customer.confirm);
+    await grocer.tap("sales", "Settled in cash").then(grocer.confirm);
+
+    for (const [shop, amount] of [[grocer, "12000"], [baker, "7000"]]) {
+      const sale = await requestPayment(shop, amount);
+      await shop.shows("sale", "the loss is yours");
+      await inspectBothLanguages(shop, "outage-4-offer");
+      await shop.tap("sale", "Accept provisionally");
+      await shop.shows("sale", "Not confirmed");
+      await advanceClock(customer, 60_000);
+      await customer.page.goto(sale.url);
+      await customer.shows("status", "can’t be reached");
+      await customer.submit("pay", {});
+      await customer.shows("dialog", /Last known balance₩97,000.*the shop bears the risk/);
+      await inspect(customer.page, "outage-5-consent");
+      await customer.tap("dialog", "Pay when the service is back");
+      await customer.shows("payments", "Waiting to be sent");
+      temporary.push(sale);
+    }
+    await customer.page.reload();
+    await customer.shows("payments", /to be sent: ₩7,000.*to be sent: ₩12,000.*not confirmed yet: ₩25,000/);
+    await inspectBothLanguages(customer, "outage-6-queue");
+
+    await requestPayment(grocer, "18001");
+    await grocer.shows("sale", "exceed the limit of ₩30,000");
+    assert.equal(await grocer.page.getByRole("button", { name: "Accept provisionally" }).count(), 0);
+    await grocer.tap("sale", "Discard").then(grocer.confirm);
+    await grocer.page.reload();
+    await grocer.shows("sales", /Not confirmed: ₩12,000.*₩12,000 of ₩30,000/);
+    await inspectBothLanguages(grocer, "outage-7-unconfirmed");
+    dev("start");
+  });
+
+  await customer.shows("payments", /Paid: ₩7,000.*Paid: ₩12,000.*Withdrawn: ₩25,000/);
+  await grocer.shows("sales", /Paid: ₩12,000.*Return the deposit/);
+  await baker.shows("sale", /Paid: ₩7,000.*Return the deposit/);
+  await customer.shows("balance", "78,000");
+  await inspectBothLanguages(customer, "outage-8-settled");
+
+  const { transactions } = await expect(200, "operator", `GET /v1/wallets/${wallet}/transactions`);
+  const booked = transactions.filter(({ kind }) => kind !== "purchase").map(({ id }) => id);
+  assert.deepEqual(booked.sort(), [ordinary, ...temporary].map(({ id }) => id).sort());
+  const body = { wallet, merchant: "12", amount: "25000" };
+  assert.equal((await expect(200, `person:${wallet}`, `PUT /v1/payments/${doubtful.id}`, body)).status, "cancelled");
+  succeed(["settle", ...ledger("writer")]);
+  assert.deepEqual(JSON.parse(succeed(["audit", ...ledger("reader"), "--bank", bank.address])).breaches, []);
+  await Promise.all([customer.end(), grocer.end(), baker.end()]);
 });

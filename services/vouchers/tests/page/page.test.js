@@ -168,7 +168,7 @@ test("every command refuses another secret", { timeout: 2 * DEADLINE_MS }, () =>
 test("a wallet that is imported under the printed ids can pay", { timeout: DEADLINE_MS }, async () => {
   const [wallet, account, trust, opening] = succeed(["ids", ...ledger("reader"), "--wallets", "-"], "40\n").split("\n")[1].split(",");
   writeFileSync(file("accounts.csv"), `id,user_data_128,ledger,code,flags\n${account},${wallet},410,1,debits_must_not_exceed_credits\n`);
-  writeFileSync(file("transfers.csv"), `id,debit_account_id,credit_account_id,amount,ledger,code\n${opening},${trust},${account},5000,410,6\n`);
+  writeFileSync(file("transfers.csv"), `id,debit_account_id,credit_account_id,amount,ledger,code,reference\n${opening},${trust},${account},5000,410,6,${account}\n`);
   jangbu("import", file("transfers.csv"), "--format", "csv", "--accounts", file("accounts.csv"), ...credential("writer"));
   await expect(201, "person:40", "PUT /v1/payments/1", { wallet, merchant: "12", amount: "3000" });
   assert.equal((await expect(200, "person:40", "GET /v1/wallets/40")).balance, "2000");

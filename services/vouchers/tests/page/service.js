@@ -6,9 +6,10 @@
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn, spawnSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { request } from "node:http";
+import { createServer, request } from "node:http";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before } from "node:test";
@@ -233,6 +234,33 @@ export async function telephone(locale, address, path, extraHTTPHeaders) {
 
 export const signedIn = (locale, actor, path = actor.startsWith("merchant") ? "/merchant" : "/") =>
   telephone(locale, service.address, path, { "voucher-actor": actor, authorization: bearer("gateway") });
+
+/**
+ * Starts a gateway, and returns its address. It takes the actor from the session that the path `/sign-in/ACTOR` opens,
+ * and responds with 502 while the service is down.
+ */
+export async function startGateway() {
+  const sessions = new Map();
+  const gateway = createServer((incoming, outgoing) => {
+    const [, newActor] = incoming.url.split("/sign-in/");
+    if (newActor) {
+      const cookie = `session=${randomUUID()}`;
+      sessions.set(cookie, newActor);
+      const location = newActor.startsWith("merchant") ? "/merchant" : "/";
+      return outgoing.writeHead(303, { location, "set-cookie": `${cookie}; Path=/; HttpOnly` }).end();
+    }
+    const actor = sessions.get(incoming.headers.cookie);
+    if (!actor) return outgoing.writeHead(401).end("Unauthorized");
+
+    const headers = { ...incoming.headers, "voucher-actor": actor, authorization: bearer("gateway") };
+    const forwarded = request(`http://${service.address}${incoming.url}`, { method: incoming.method, headers });
+    forwarded.on("response", (response) => response.pipe(outgoing.writeHead(response.statusCode, response.headers)));
+    forwarded.on("error", () => (outgoing.headersSent ? outgoing.destroy() : outgoing.writeHead(502).end()));
+    incoming.pipe(forwarded);
+  });
+  await once(gateway.listen(0, "127.0.0.1").unref(), "listening");
+  return `127.0.0.1:${gateway.address().port}`;
+}
 
 /** Returns the text of the QR code that the page displays. It is decoded from a screenshot, as a camera sees it. */
 export async function readQrCode(page) {
