@@ -234,11 +234,11 @@ impl Settle {
         }
 
         let mut merchants_count = 0;
-        let mut withheld_count = 0;
+        let mut withheld = Vec::new();
         let mut was_finished = true;
         let progress = |page: Progress| {
             merchants_count += page.merchants;
-            withheld_count += page.withheld;
+            withheld.extend(page.withheld);
             was_finished = false;
             if std::io::stderr().is_terminal() {
                 eprint!("{merchants_count} merchants\r");
@@ -256,8 +256,9 @@ impl Settle {
         if was_finished {
             eprintln!("{day} was settled before: this is the same file again, and later sales wait for a later day");
         }
-        if withheld_count > 0 {
-            eprintln!("This run has withheld the sales of {withheld_count} frozen or closed merchant(s)");
+        if !withheld.is_empty() {
+            let count = withheld.len();
+            eprintln!("This run has withheld the sales of {count} frozen, closed or busy merchant(s): {withheld:?}");
         }
         Ok(())
     }

@@ -162,7 +162,7 @@ pub(super) fn failure_of(result: &StepResult) -> Failure {
         // The caller can do nothing about a freeze of the service's own accounts, and must not give up because of it.
         (Status::DebitAccountFrozen, kind) if kind != Some(Kind::Own) => FROZEN.into(),
         (Status::DebitAccountAlreadyClosed | Status::CreditAccountAlreadyClosed, _) => CLOSED.into(),
-        (Status::AccountChanged, _) => Failure::Contended,
+        (Status::AccountChanged | Status::AboveMaxDebits, _) => Failure::Contended,
         (Status::Skipped, _) => REFUSED_BEFORE,
         (cause, _) => {
             let account = refusal.account_id.map_or(String::new(), |account| format!(" for account {account}"));

@@ -64,11 +64,12 @@ pub struct Booked {
 }
 
 /// What a run has done for one page of merchants.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Progress {
     pub merchants: usize,
-    /// The number of merchants that have unpaid sales, and are frozen or closed.
-    pub withheld: usize,
+    /// The numbers of the merchants whose unpaid sales wait for a later day, because they are frozen or closed, or
+    /// kept cancelling sales during the run.
+    pub withheld: Vec<u128>,
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
@@ -93,8 +94,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             loop {
                 let merchants = self.ledger.query_accounts(&filter, Freshness::Linearizable).await?;
                 let payouts = stream::iter(&merchants).map(|sales| self.pay_merchant(sales, day));
-                let are_withheld: Vec<bool> = payouts.buffered(AT_ONCE).try_collect().await?;
-                let withheld = are_withheld.into_iter().filter(|is_withheld| *is_withheld).count();
+                let withheld =
+                    payouts.buffered(AT_ONCE).try_filter_map(async |number| Ok(number)).try_collect().await?;
                 progress(Progress { merchants: merchants.len(), withheld });
                 let Some(last) = merchants.last() else { break };
                 filter.timestamp_min = last.timestamp + 1;
@@ -140,24 +141,31 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Err(Failure::Declined(reason))
     }
 
-    /// Books a merchant's payout of a day, or voids it if nothing can be paid. Returns whether sales are withheld.
-    async fn pay_merchant(&self, sales: &Account, day: Day) -> Result<bool, Failure> {
+    /// Books a merchant's payout of a day, or voids it if nothing can be paid. Returns the merchant's number if
+    /// its sales are withheld.
+    async fn pay_merchant(&self, sales: &Account, day: Day) -> Result<Option<u128>, Failure> {
         let number = sales.user_data_128;
         if sales.id != self.chart.merchant(number) {
             return Err(Failure::Unexpected(format!("account {} has a merchant's code, and not its id", sales.id)));
         }
         let id = self.payout_id(number, day);
-        let refusal = match self.insist(Actor::Operator, || self.plan_payout(&id, number, day)).await {
+        let failure = match self.insist(Actor::Operator, || self.plan_payout(&id, number, day)).await {
             // The merchant was paid, or an earlier run has voided the payout.
-            Ok(result) if result.state.is_some() => return Ok(false),
+            Ok(result) if result.state.is_some() => return Ok(None),
             Ok(result) => failure_of(&result),
             Err(failure) => failure,
         };
-        let Failure::Refused(refusal) = refusal else { return Err(refusal) };
+        let is_withheld = match failure {
+            Failure::Refused(NOTHING_DUE) => false,
+            // A merchant that cancels sales without pause must delay only its own payout.
+            Failure::Refused(_) | Failure::Contended => true,
+            failure => return Err(failure),
+        };
 
         let void = self.insist_on(Actor::Operator, vec![self.steps.void(&id)?]).await?;
         match void.state {
-            Some(state) => Ok(state == TransactionState::Voided && refusal != NOTHING_DUE),
+            Some(TransactionState::Voided) if is_withheld => Ok(Some(number)),
+            Some(_) => Ok(None),
             None => Err(failure_of(&void)),
         }
     }

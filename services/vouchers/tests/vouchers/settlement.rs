@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use jangbu_client::Text;
 use jangbu_vouchers::{
     actor::Actor,
@@ -243,5 +244,39 @@ async fn a_history_names_the_other_party_and_only_its_merchant_reads_it() {
         assert!(is_forbidden(service.merchant_balance(actor, 301).await), "{actor}");
     }
     assert!(matches!(service.merchant_balance(Actor::Operator, 302).await, Err(Failure::NotFound)));
+    world.clean_audit(&service);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merchant_that_keeps_cancelling_delays_only_its_own_payout() {
+    let world = World::new(0);
+    let service = world.service().await;
+    service.purchase(ANN, 1, 7, 500_000).await.expect("nothing disturbs it");
+    service.pay(ANN, &Payment { amount: 100_000, ..payment(1) }).await.expect("she has the money");
+    service.pay(ANN, &payment(2)).await.expect("she has the money");
+    let friends = 100..140;
+    let small = |wallet| (1..=100).map(move |id| Payment { id, wallet, merchant: 1, amount: 1, is_by_card: false });
+    for wallet in friends.clone() {
+        service.purchase(Actor::Person(wallet), 1, wallet, 10_000).await.expect("nothing disturbs it");
+        for payment in small(wallet) {
+            service.pay(Actor::Person(wallet), &payment).await.expect("the wallet has the money");
+        }
+    }
+
+    world.wait_for(PAYOUT_DAY);
+    world.set_faults(Faults { delay_ms: 5, ..Faults::default() });
+    let cancels = friends.map(async |wallet| {
+        for payment in small(wallet) {
+            service.cancel_payment(Actor::Merchant(1), payment.key()).await.expect("the sales aren't paid out");
+        }
+    });
+    let mut withheld = Vec::new();
+    let settle = async {
+        // By now the cancels are no longer in step with each other.
+        sleep(Duration::from_millis(200)).await;
+        service.settle(PAYOUT_DAY, |page| withheld.extend(page.withheld)).await
+    };
+    let (file, _) = tokio::join!(biased; settle, join_all(cancels));
+    assert_eq!((rows(&file.expect("the others are paid")), withheld), (vec![(2, 2_000)], vec![1]));
     world.clean_audit(&service);
 }
