@@ -8,7 +8,8 @@
 //
 // Invariants
 // * A payment is stored with its id before it is sent.
-// * After `RESEND_MS`, a payment is sent only if the person has queued it. By then they may have paid in cash.
+// * After `RESEND_MS` or a reload, a payment is sent only if the person has queued it. By then they may have paid in
+//   cash. No change of the phone's clock restarts the resending.
 // * A payment's record is never rewritten. Each later fact is stored under a key of its own, so that no tab can
 //   overwrite what another tab has stored. A withdrawal overrules the choice to pay, whichever is stored first.
 // * A request is sent only after the gateway has named the payment's person.
@@ -46,12 +47,14 @@ const RESEND_MS = 30_000
 /** How many payments are remembered after the person has seen their outcomes. */
 const REMEMBERED_MAX = 200
 /** The facts that can be added to a payment. `result` is the response that has told its outcome. */
-const FACTS = ['isQueued', 'isWithdrawn', 'result', 'isSeen']
+const FACTS = ['isOverdue', 'isQueued', 'isWithdrawn', 'result', 'isSeen']
 
 /** The key of the payment that was last confirmed in this tab. It stays on the screen after its outcome was seen. */
 let currentKey
 /** The requests that this tab is waiting for, each as a payment's state and key. */
 const inFlight = new Set()
+/** The keys of the payments that were confirmed in this tab. No other tab resends them. */
+const confirmedHere = new Set()
 let isSendingAll = false
 
 // Storage
@@ -63,13 +66,15 @@ function load(key) {
   return { ...payment, state: stateOf(payment) }
 }
 
-function stateOf({ result, isWithdrawn, isQueued, at }) {
+function stateOf({ key, result, isWithdrawn, isQueued, isOverdue, at }) {
   if (result) return 'finished'
   if (isWithdrawn) return 'withdrawing'
   if (isQueued) return 'queued'
   // The age is negative if the phone's clock was set back.
   const ageMs = Date.now() - at
-  return ageMs >= 0 && ageMs < RESEND_MS ? 'sending' : 'undecided'
+  if (!isOverdue && ageMs >= 0 && ageMs < RESEND_MS) return 'sending'
+  record(key, 'isOverdue')
+  return 'undecided'
 }
 
 /** Adds a fact to a payment, unless the payment has that fact already. */
@@ -103,6 +108,7 @@ function forgetOldPayments() {
  */
 export async function startPayment({ id, merchant, amount, name, isTemporary }) {
   const key = keyOf(merchant, id)
+  confirmedHere.add(key)
   write(key, { id, wallet: user.number, merchant, amount, name, at: Date.now() })
   if (isTemporary) queue({ key })
   forgetOldPayments()
@@ -150,17 +156,17 @@ async function send(key) {
 }
 
 /** Returns the service's response if it tells the payment's outcome. */
-async function requestOutcome({ state, id, wallet, merchant, amount }) {
+async function requestOutcome({ key, state, id, wallet, merchant, amount }) {
   const path = `/v1/payments/${id}`
   if (state === 'withdrawing') {
     const response = await call('POST', `${path}/withdraw`, { wallet, merchant })
     // A 400 means that the id or a number is malformed, so the payment can't be booked either.
     return [200, 400].includes(response.code) && response
   }
-  if (state === 'undecided') {
+  if (state === 'undecided' || (state === 'sending' && !confirmedHere.has(key))) {
     // A lookup books nothing. It finds a payment that was booked, and whose response was lost.
     const response = await call('GET', `${path}?wallet=${wallet}&merchant=${merchant}`)
-    return response.code === 200 && response.amount === amount && { ...response, isFoundLate: true }
+    return response.code === 200 && response.amount === amount && { ...response, isFoundLate: state === 'undecided' }
   }
   const response = await call('PUT', path, { wallet, merchant, amount })
   return isFinal(response) && response

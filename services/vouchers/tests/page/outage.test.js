@@ -71,6 +71,17 @@ for (const [when, offsetMs] of [["a day later", DAY_MS], ["after its clock was s
   });
 }
 
+test("setting the clock back to the time of a payment in doubt doesn't resend it", { timeout }, async () => {
+  const phone = await payInDoubt(loseRequest);
+  await phone.shows("payments", "Outcome not known: ₩25,000");
+  await advanceClock(phone, -20_000);
+  await repairNetwork(phone);
+
+  const response = await phone.page.waitForResponse(PAYMENTS);
+  assert.deepEqual([response.request().method(), await balanceOf(phone.wallet)], ["GET", "50000"]);
+  await phone.end();
+});
+
 test("a payment in doubt that was booked is shown as paid without a choice", { timeout }, async () => {
   const phone = await payInDoubt(loseResponse);
   await phone.shows("payments", "Outcome not known: ₩25,000");
