@@ -36,8 +36,8 @@ use crate::{
     transaction::{Memo, id_of, number_of, operation},
 };
 
-/// The most breaches in a report. Further ones would say nothing new.
-const BREACHES_MAX: usize = 100;
+/// The most transfers that a report lists for each rule. Further ones are only counted, so they can't hide other rules.
+const LISTED_PER_RULE: u64 = 20;
 /// How long before its transfers a decision may have been made, and so perhaps by the previous day's terms.
 const DECISION_MAX_NS: u64 = 60_000_000_000;
 
@@ -87,6 +87,8 @@ pub struct Audit<'a> {
     /// The recipient and the number of each compensation.
     gifts: BTreeSet<(AccountId, u128)>,
     budgets_paid_in: u128,
+    /// The number of transfers that break each rule.
+    breaches_counts: BTreeMap<&'static str, u64>,
     /// The transfer before the one that is checked, if its form is valid. No other comes between those of a chain.
     previous: Option<Transfer>,
     report: Report,
@@ -119,6 +121,7 @@ impl<'a> Audit<'a> {
             refunds: BTreeMap::new(),
             gifts: BTreeSet::new(),
             budgets_paid_in: 0,
+            breaches_counts: BTreeMap::new(),
             previous: None,
             report: Report::default(),
         }
@@ -148,7 +151,9 @@ impl<'a> Audit<'a> {
         if transfer.flags.intersects(TransferFlags::CONTROL) {
             let is_own = matches!(Kind::of(transfer.debit_account_id), Some(Kind::Own | Kind::MerchantDebt));
             rule(!is_own, "a control transfer acts on one of the service's own accounts")?;
-            return rule(!is_wallet(transfer.credit_account_id), "a control transfer credits a wallet");
+            rule(!is_wallet(transfer.credit_account_id), "a control transfer credits a wallet")?;
+            let referenced = transfer.text.reference().parse().map(AccountId);
+            return rule(!referenced.is_ok_and(is_wallet), "a control transfer has a wallet's reference");
         }
 
         let hold = self.holds.remove(&transfer.pending_id);
@@ -237,6 +242,11 @@ impl<'a> Audit<'a> {
     pub fn finish(mut self, bank: Option<Statement>) -> Report {
         // The last transfer may be one whose successor is missing.
         self.end_previous(&Transfer::default());
+        for (breach, count) in &self.breaches_counts {
+            if *count > LISTED_PER_RULE {
+                self.report.breaches.push(format!("{breach}: {} more transfers", count - LISTED_PER_RULE));
+            }
+        }
 
         let balance = |account: AccountId| self.balances.get(&account).copied().unwrap_or_default();
         let sum = |kind: Kind| -> i128 {
@@ -287,15 +297,16 @@ impl<'a> Audit<'a> {
     }
 
     fn record(&mut self, transfer: &Transfer, checked: Checked) {
-        if let Err(breach) = checked {
+        let Err(breach) = checked else { return };
+        let count = self.breaches_counts.entry(breach).or_default();
+        *count += 1;
+        if *count <= LISTED_PER_RULE {
             self.breach(format!("{breach}: transfer {} at {}", transfer.id, transfer.timestamp));
         }
     }
 
     fn breach(&mut self, text: String) {
-        if self.report.breaches.len() < BREACHES_MAX {
-            self.report.breaches.push(text);
-        }
+        self.report.breaches.push(text);
     }
 }
 

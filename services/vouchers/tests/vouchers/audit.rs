@@ -407,3 +407,24 @@ async fn the_audit_reports_a_merchants_cancel_that_only_the_operator_may_make() 
     history.edited(code::RETURN, 0, by_merchant, "has earned a refund");
     history.edited(code::RETURN, 1, by_merchant, "the holding cap is exceeded");
 }
+
+#[tokio::test(start_paused = true)]
+async fn many_breaches_of_one_rule_do_not_hide_the_breach_of_another() {
+    let History { service, mut transfers } = History::of_wallet().await;
+    let chart = &service.chart;
+    let payment = transfers.iter().find(|it| it.code == code::PAYMENT).unwrap().clone();
+    let freeze = Transfer {
+        flags: TransferFlags::FREEZING,
+        debit_account_id: chart.merchant(1),
+        credit_account_id: chart.trust,
+        amount: Amount::ZERO,
+        text: Text::new(&chart.wallet(7).to_string(), "").unwrap(),
+        ..payment.clone()
+    };
+    transfers.extend(std::iter::repeat_n(freeze, 200));
+    transfers.push(Transfer { text: Text::NONE, ..payment });
+
+    let breaches = audit(&service, &transfers, None).breaches;
+    assert!(breaches.iter().any(|it| it.contains(UNKNOWN)), "{breaches:#?}");
+    assert!(breaches.iter().any(|it| it.ends_with("a wallet's reference: 180 more transfers")), "{breaches:#?}");
+}
