@@ -17,7 +17,7 @@
 //!   deadlines.
 //! * Payments, purchases and inquiries have bounds of their own. So a bank that is slow holds up no payment, and
 //!   payments no inquiry.
-//! * A purchase, refund, cancel or card payment passes its wallet's limit (`api/wallet_limit.rs`) before it takes a
+//! * A purchase, refund, cancel, withdrawal or card payment passes its wallet's limit (`api/wallet_limit.rs`) before it takes a
 //!   shared permit.
 //! * Read replicas answer only what is displayed (`Api::inquirer`). No decision about money rests on them, and neither
 //!   does the check of a note, on which a merchant hands over goods.
@@ -400,9 +400,14 @@ async fn pay(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Pa
     Ok(execution_response(made, payment_json(id, state)))
 }
 
-async fn withdraw(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+async fn withdraw(
+    State(Listener { api, wallets, .. }): State<Listener>,
+    Path(id): Path<String>,
+    call: Call,
+) -> Handled {
     let id = operation_id(&id)?;
     let (actor, body) = call.with_body::<Parties>()?;
+    let _wallet_permit = wallets.admit(actor, body.wallet.0)?;
     let body = match api.run(Function::Payment, api.vouchers.withdraw_payment(actor, body.key(id))).await? {
         Some(receipt) => receipt_json(id, receipt),
         None => payment_json(id, PaymentState::Cancelled),

@@ -1,4 +1,4 @@
-//! Bounds the concurrent purchases, refunds, cancels and card payments of one actor for one wallet.
+//! Bounds the concurrent purchases, refunds, cancels, withdrawals and card payments of one actor for one wallet.
 //!
 //! These operations take several calls to the ledger. Without this bound, the calls for one wallet could hold all shared
 //! permits.

@@ -16,6 +16,7 @@ use std::cmp::Reverse;
 use futures_util::future::try_join_all;
 use jangbu_client::{
     AccountFilter, AccountFilterFlags, AccountId, Selection, StepStatus as Status, TransactionState, Transfer,
+    TransferFlags,
 };
 
 use super::{
@@ -79,7 +80,8 @@ pub struct Receipt {
 /// The payments that a merchant has received under one id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SalePayments {
-    /// The number of each wallet that has paid, and its payment. The largest payment is first.
+    /// The number of each wallet that has paid, and its payment. Payments by code come before payments by card, and
+    /// within each the largest is first.
     pub payments: Vec<(u128, Receipt)>,
     pub has_more: bool,
 }
@@ -182,8 +184,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         authorize_merchant(actor, merchant)?;
         let reference = self.sale_reference(self.chart.merchant(merchant), id);
         let mut legs = self.find_all(self.by_reference(&reference)).await?;
-        // The largest payments are kept, so that small ones can't hide the payment of the full amount.
-        legs.sort_by_key(|leg| Reverse(leg.amount));
+        // With this order, neither card holds nor small or earlier payments can hide the payment of the full amount.
+        legs.sort_by_key(|leg| (leg.flags.contains(TransferFlags::PENDING), Reverse((leg.amount, leg.timestamp))));
         let has_more = legs.len() > SALE_PAYMENTS_MAX;
         legs.truncate(SALE_PAYMENTS_MAX);
 

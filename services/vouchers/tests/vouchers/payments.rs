@@ -59,6 +59,14 @@ async fn small_payments_do_not_hide_the_full_payment_of_a_sale() {
     let (wallet, largest) = sale.payments[0];
     assert_eq!((wallet, largest.amount, sale.payments.len(), sale.has_more), (21, 30_000, 20, true));
 
+    for wallet in 31..=50 {
+        service.purchase(Actor::Person(wallet), 1, wallet, 50_000).await.expect("nothing disturbs it");
+        let hold = Payment { id: SALE, wallet, merchant: 1, amount: 40_000, is_by_card: true };
+        service.pay(Actor::Person(wallet), &hold).await.expect("the wallet has the money");
+    }
+    let sale = service.sale_payments(SHOP, 1, SALE).await.expect("it is the merchant's sale");
+    assert_eq!(sale.payments[0].0, 21, "larger card holds don't hide it either");
+
     let other = service.sale_payments(Actor::Merchant(2), 2, SALE).await.expect("the id is its own as well");
     assert_eq!(other.payments.iter().map(|(wallet, _)| *wallet).collect::<Vec<_>>(), [22]);
 }
