@@ -60,7 +60,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let mut expired = Expired::default();
         let mut conflicts_count = 0;
         while conflicts_count < CONFLICTS_MAX {
-            let wallet = self.read_wallet(number, Freshness::Linearizable).await?.value;
+            let wallet = match self.read_wallet(number, Freshness::Linearizable).await {
+                // A wallet that changes without pause must not stop the job for all others.
+                Err(Failure::Contended) => break,
+                read => read?.value,
+            };
             let Some(lot) = wallet.lots.iter().find(is_due) else { return Ok(expired) };
 
             let account = wallet.account.id;

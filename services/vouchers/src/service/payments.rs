@@ -16,7 +16,6 @@ use std::cmp::Reverse;
 use futures_util::future::try_join_all;
 use jangbu_client::{
     AccountFilter, AccountFilterFlags, AccountId, Selection, StepStatus as Status, TransactionState, Transfer,
-    TransferFlags,
 };
 
 use super::{
@@ -39,6 +38,8 @@ const CARD_TIMEOUT: u32 = 7 * 24 * 3_600;
 const CARD_HOLDS_MAX: u32 = 20;
 /// The most payments that the lookup of a sale returns. An honest sale has one.
 const SALE_PAYMENTS_MAX: usize = 20;
+/// The most payments of a sale whose state is read. It bounds the work of one call.
+const SALE_LOOKUPS_MAX: usize = 200;
 
 const PAYMENT_MINIMUM: Refusal = refusal("payment_minimum", "the amount is below the smallest payment");
 
@@ -60,10 +61,10 @@ pub struct PaymentKey {
     pub merchant: u128,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PaymentState {
-    Held,
     Paid,
+    Held,
     /// The payment was prevented, voided or returned, or its hold has expired. This state is final.
     Cancelled,
 }
@@ -80,8 +81,8 @@ pub struct Receipt {
 /// The payments that a merchant has received under one id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SalePayments {
-    /// The number of each wallet that has paid, and its payment. Payments by code come before payments by card, and
-    /// within each the largest is first.
+    /// The number of each wallet that has paid, and its payment. They are ordered by state, and then by amount,
+    /// largest first.
     pub payments: Vec<(u128, Receipt)>,
     pub has_more: bool,
 }
@@ -184,13 +185,16 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         authorize_merchant(actor, merchant)?;
         let reference = self.sale_reference(self.chart.merchant(merchant), id);
         let mut legs = self.find_all(self.by_reference(&reference)).await?;
-        // With this order, neither card holds nor small or earlier payments can hide the payment of the full amount.
-        legs.sort_by_key(|leg| (leg.flags.contains(TransferFlags::PENDING), Reverse((leg.amount, leg.timestamp))));
         let has_more = legs.len() > SALE_PAYMENTS_MAX;
-        legs.truncate(SALE_PAYMENTS_MAX);
+        legs.sort_by_key(|leg| Reverse(leg.amount));
+        legs.truncate(SALE_LOOKUPS_MAX);
 
-        let payments = try_join_all(legs.iter().map(|leg| self.sale_payment(leg, merchant, id))).await?;
-        Ok(SalePayments { payments: payments.into_iter().flatten().collect(), has_more })
+        let found = try_join_all(legs.iter().map(|leg| self.sale_payment(leg, merchant, id))).await?;
+        let mut payments: Vec<(u128, Receipt)> = found.into_iter().flatten().collect();
+        // With this order, neither small, held nor cancelled payments can hide the payment of the full amount.
+        payments.sort_by_key(|(_, receipt)| (receipt.state, Reverse(receipt.amount)));
+        payments.truncate(SALE_PAYMENTS_MAX);
+        Ok(SalePayments { payments, has_more })
     }
 
     /// Returns the number of the wallet that a leg debits, and that wallet's payment of a sale. Blocks on a quorum.

@@ -39,8 +39,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
         let result = self.insist(actor, || self.plan_refund(wallet, id)).await;
         let refusal = match result.and_then(|result| require_booked(&result)) {
-            Ok(_) => NOT_REFUNDABLE,
-            Err(Failure::Refused(refusal)) => refusal,
+            Ok(_) => None,
+            Err(Failure::Refused(refusal)) => Some(refusal),
             Err(failure) => return Err(failure),
         };
 
@@ -48,6 +48,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         if let Some(refunded) = self.finish_refund(wallet, id).await.map_err(Failure::partly_done)? {
             return Ok(refunded);
         }
+        let refusal = refusal.ok_or_else(|| Failure::Unexpected(format!("refund {id} has no hold of what is owed")))?;
         let account = self.chart.wallet(wallet);
         let purchase = self.find(&self.chart.id(operation::PURCHASE, id, &[account])).await?;
         if purchase.is_none() && !self.is_imported(account, id).await? {

@@ -66,9 +66,9 @@ class Payments(unittest.TestCase):
             pay(scheme, 5, 3_000, wallet=8)
             pay(scheme, 5, 2_000, wallet=9, method="card")
             scheme.succeed("merchant:1", "POST /v1/payments/5/cancel", **PARTIES)
-            self.assertEqual(payments(), [("8", "paid", "3000"), ("7", "cancelled", "1000"), ("9", "held", "2000")])
+            self.assertEqual(payments(), [("8", "paid", "3000"), ("9", "held", "2000"), ("7", "cancelled", "1000")])
             scheme.succeed("merchant:1", "POST /v1/payments/5/capture", wallet="9", merchant="1")
-            self.assertEqual(payments(), [("8", "paid", "3000"), ("7", "cancelled", "1000"), ("9", "paid", "2000")])
+            self.assertEqual(payments(), [("8", "paid", "3000"), ("9", "paid", "2000"), ("7", "cancelled", "1000")])
             for actor in ("merchant:2", "person:8"):
                 self.assertEqual(scheme.call(actor, "GET /v1/merchants/1/sales/5")["http"], 403)
 
