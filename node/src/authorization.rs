@@ -23,7 +23,7 @@ use std::{
 use jangbu_proto::{
     cluster::v1::Token,
     identity::{Grant, Ledgers, Role, Roles},
-    reason,
+    phrases, reason,
     request::RequestLedgers,
     token::Bearer,
 };
@@ -272,7 +272,7 @@ impl Authorization {
             return Ok(());
         }
         match ledger {
-            0 => Err(self.not_granted("this query is over all ledgers: set the filter's `ledger`")),
+            0 => Err(self.not_granted(&format!("{}: set the filter's `ledger`", phrases::QUERY_OVER_ALL_LEDGERS))),
             ledger => Err(self.not_granted(&format!("this query is over ledger {ledger}"))),
         }
     }

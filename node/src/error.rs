@@ -5,7 +5,12 @@
 use std::time::Duration;
 
 use jangbu_ledger::Cursor;
-use jangbu_proto::{Malformed, cluster_id::ClusterId, reason};
+use jangbu_proto::{
+    Malformed,
+    cluster_id::ClusterId,
+    phrases::{DAMAGED_STATE, OVERLOADED, RETRY_IN},
+    reason,
+};
 use jangbu_raft_store::{LogId, StoreError};
 
 /// Why a call failed, by what the caller should do next.
@@ -15,11 +20,11 @@ pub enum CallError {
     #[error("{0}")]
     Malformed(#[from] Malformed),
     /// The node has more load than capacity. Nothing was done; retry after `retry_after`.
-    #[error("overloaded: {what}; retry in {retry_after:?}")]
+    #[error("{OVERLOADED}{what}{RETRY_IN}{retry_after:?}")]
     Overloaded { what: &'static str, retry_after: Duration },
     /// The tenant has exceeded its rate of disk lookups. Unlike other overload, this depends on the request's ids, so
     /// other requests of the same caller may pass.
-    #[error("overloaded: lookups of stored ids for this ledger; retry in {retry_after:?}")]
+    #[error("{OVERLOADED}lookups of stored ids for this ledger{RETRY_IN}{retry_after:?}")]
     TenantLookups { retry_after: Duration },
     /// The cluster can't answer now. Nothing was done; retry, here or at another node.
     #[error("{message}")]
@@ -142,7 +147,7 @@ pub enum NodeError {
     #[error("the damaged state could not be closed in time; start this node again to continue its repair")]
     MustReopen,
     #[error(
-        "damaged state: {reason}. This node has repaired its state {repairs_count} times within {days} days, so its disk \
+        "{DAMAGED_STATE} {reason}. This node has repaired its state {repairs_count} times within {days} days, so its disk \
          is failing. Replace it by a node with a new node_id on another disk (jangbu node replace)"
     )]
     FailingDisk { reason: String, repairs_count: usize, days: u64 },

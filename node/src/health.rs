@@ -13,6 +13,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use jangbu_proto::phrases::DISK_WARNING;
 use openraft::{ServerState, async_runtime::WatchReceiver};
 use tokio::{runtime::Handle, time::Instant};
 
@@ -129,17 +130,18 @@ impl Health {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Some(unsynced) = self.disk_hangs_for() {
-            warnings.push(format!("its disk has stalled for {unsynced:.1?}"));
+            warnings.push(format!("{DISK_WARNING} has stalled for {unsynced:.1?}"));
         }
         let election_sync = self.group.condition.findings().election_sync_max;
         if election_sync > self.process.peers.common.timings.election_min / 2 && self.not_ready_because().is_some() {
-            warnings.push(format!("its disk took at least {election_sync:.0?} to sync, which slows the election"));
+            warnings
+                .push(format!("{DISK_WARNING} took at least {election_sync:.0?} to sync, which slows the election"));
         }
         if self.process.clock_skew.is_wrong() {
             warnings.push("its clock differs from those of a majority".to_owned());
         }
         if self.group.disk_space.is_low_here() {
-            warnings.push("its disk is almost full".to_owned());
+            warnings.push(format!("{DISK_WARNING} is almost full"));
         }
         if let Some(damage) = &*self.group.state.damage().borrow() {
             warnings.push(format!("its state is damaged, and it is attempting a repair: {damage}"));

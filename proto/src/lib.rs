@@ -33,6 +33,7 @@ pub mod entry;
 pub mod identity;
 pub mod json;
 mod malformed;
+pub mod phrases;
 mod quota;
 mod reader;
 pub mod reason;

@@ -43,7 +43,7 @@ use std::{
     time::Duration,
 };
 
-use jangbu_proto::{Malformed, reason};
+use jangbu_proto::{Malformed, phrases, reason};
 use jangbu_transport::HandshakeRefused;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, ConnectError, Response, Status};
@@ -607,7 +607,8 @@ fn classify(status: &Status) -> FailedAttempt {
         (_, reason::OVERLOADED) => {
             let retry_after = details.retry_after.unwrap_or(PAUSE_MAX);
             // The error says by itself that the node is overloaded, and for how long.
-            let cause = message.trim_start_matches("overloaded: ").split("; retry in ").next().unwrap_or_default();
+            let cause =
+                message.trim_start_matches(phrases::OVERLOADED).split(phrases::RETRY_IN).next().unwrap_or_default();
             let error = ClientError::Overloaded { retry_after, message: cause.to_owned() };
             FailedAttempt::nothing_done(Next::After(retry_after), error)
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use jangbu_client::{Client, ClientConfig, ClientError, ClusterId, reason};
+use jangbu_proto::phrases;
 
 use crate::{
     credentials::{self, Credentials, SharedTransport},
@@ -70,7 +71,7 @@ pub fn failure(error: ClientError) -> Failure {
         },
         ClientError::OutcomeUnknown { .. } => Failure::new(Kind::OutcomeUnknown, message)
             .advise("it may have been done: repeat it with the same ids, which is always safe"),
-        ClientError::NotAllowed { .. } if message.contains("query is over all ledgers") => {
+        ClientError::NotAllowed { .. } if message.contains(phrases::QUERY_OVER_ALL_LEDGERS) => {
             Failure::new(Kind::Denied, message).advise(
                 "add --ledger N with a granted ledger; a command without that option needs a grant of all ledgers",
             )

@@ -34,7 +34,7 @@ use jangbu_proto::{
     cluster::v1::{
         EntryId, ReadLogReply, ReadLogRequest, ReadSnapshotReply, ReadSnapshotRequest, StateMark as WireMark,
     },
-    reason,
+    phrases, reason,
 };
 use jangbu_raft_store::{LogId, SnapshotData, StateMark, StoreError, log_id};
 use openraft::async_runtime::WatchReceiver as _;
@@ -285,7 +285,8 @@ impl BackupApi {
             *after = match self.group.log.log_id_at(last) {
                 Some(id) if !entries.is_empty() => id,
                 _ => {
-                    let message = format!("entry {} was purged here; take another full backup", after.index + 1);
+                    let message =
+                        format!("entry {} was purged from this node's log; {}", after.index + 1, phrases::LOG_PURGED);
                     return Err(CallError::precondition(reason::GONE_BY, message));
                 }
             };

@@ -9,7 +9,7 @@ use jangbu_program::{
     failure::{Failure, Kind},
     output, text,
 };
-use jangbu_proto::cluster::v1::VerifyReply;
+use jangbu_proto::{cluster::v1::VerifyReply, phrases::DAMAGED_STATE};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
@@ -57,9 +57,6 @@ pub struct Ledger {
 }
 
 const ATTEMPTS_MAX: u32 = 8;
-
-/// The words by which a node's error reports damage.
-const DAMAGED_STATE: &str = "damaged state:";
 
 /// Asks all nodes to recount at one log index, and returns their results. If none of `ATTEMPTS_MAX` attempts finds an
 /// index that suits the nodes, returns the incomplete results of the last attempt.

@@ -18,6 +18,7 @@ use jangbu_cluster::{
     view::{Replicas, View},
 };
 use jangbu_program::{clock::now_ns, failure::Failure};
+use jangbu_proto::phrases;
 use serde::Serialize;
 
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
@@ -268,7 +269,7 @@ fn node_problems(view: &View, sample: &NodeSample, now_s: f64) -> Vec<Problem> {
         wrong.push(Problem::new("not_ready", id, &status.not_ready_because));
     }
     // All other warnings are about certificates, which `measured_problems` reports from the metrics.
-    let of_disk = status.warnings.iter().filter(|warning| warning.contains("disk"));
+    let of_disk = status.warnings.iter().filter(|warning| warning.starts_with(phrases::DISK_WARNING));
     wrong.extend(of_disk.map(|warning| Problem::new("disk_stalled", id, warning)));
     if status.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && status.role == "Leader" {
         wrong.push(Problem::new("log_time_ahead", id, status.log_time_ahead_ms / 1_000));

@@ -8,6 +8,7 @@
 
 use std::{io, path::PathBuf, sync::Arc};
 
+use jangbu_proto::phrases::DAMAGED_STATE;
 use tokio::sync::watch;
 
 /// An error after which a replica can't go on.
@@ -23,12 +24,12 @@ pub enum StoreError {
     Damaged { path: PathBuf, offset: u64, reason: String, advice: &'static str },
 
     /// A file of the state is missing or unreadable, or doesn't match its checksums. A node repairs such a state.
-    #[error("damaged state: {0}")]
+    #[error("{DAMAGED_STATE} {0}")]
     Corrupt(String),
 
     /// The state's values match their checksums, but can't be decoded or contradict each other. The cause may be a bug
     /// that all replicas share, so a node doesn't repair such a state.
-    #[error("damaged state: {0}. This replica must not serve with it. {REPLACE_ADVICE}")]
+    #[error("{DAMAGED_STATE} {0}. This replica must not serve with it. {REPLACE_ADVICE}")]
     DamagedState(String),
 
     /// The state's engine returned an error.

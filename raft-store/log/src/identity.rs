@@ -25,6 +25,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut};
+use jangbu_proto::phrases;
 
 use crate::{
     error::StoreError,
@@ -71,7 +72,7 @@ impl DataDirectory {
     pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, node_id: u64) -> Result<Self, StoreError> {
         create_dir_durable(&*vfs, dir).map_err(|error| StoreError::io("create the data directory", dir, error))?;
         let lock = vfs.lock(&dir.join("lock")).map_err(|error| match error.kind() {
-            std::io::ErrorKind::WouldBlock => refused(dir, "another process has this data directory open"),
+            std::io::ErrorKind::WouldBlock => refused(dir, phrases::DIRECTORY_IN_USE),
             _ => StoreError::io("lock the data directory", dir, error),
         })?;
 

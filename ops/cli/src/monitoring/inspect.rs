@@ -18,6 +18,7 @@ use jangbu_program::{
     output::{self, Output},
     text,
 };
+use jangbu_proto::phrases;
 use jangbu_raft_store::{
     Identity, LogId, StoreError, Vote,
     inspect::{EntryView, Inspector, LogView, PayloadView, SnapshotView, StateView},
@@ -93,7 +94,7 @@ impl Command {
 
 pub fn open(directory: &DataDir) -> Result<Inspector, Failure> {
     Inspector::open(&directory.dir).map_err(|error| match &error {
-        StoreError::Refused { reason, .. } if reason.contains("another process") => {
+        StoreError::Refused { reason, .. } if reason == phrases::DIRECTORY_IN_USE => {
             Failure::new(Kind::Conflict, error.to_string())
                 .advise("a node is using this directory: query it (jangbu cluster status), or stop it first")
         }

@@ -302,7 +302,7 @@ impl Repository {
                 "{}: {bytes} bytes were written, {stored} are stored",
                 self.named(name)
             ))
-            .advise(STORAGE_ADVICE));
+            .advise(format!("{STORAGE_ADVICE}{RESUMES}")));
         }
         Ok(())
     }
@@ -322,19 +322,22 @@ impl Repository {
     fn failed(&self, doing: &str, name: &str, error: &StorageError) -> Failure {
         let message = format!("{doing} {}: {error}", self.named(name));
         if error.is_denied() {
-            Failure::new(Kind::Denied, message).advise(DENIED_ADVICE)
+            Failure::new(Kind::Denied, message).advise(format!("{DENIED_ADVICE}{RESUMES}"))
         } else if error.is_unsupported() {
             Failure::usage(message).advise("correct the AWS_ variables: see \"S3\" in docs/operating/backup.md")
         } else {
-            Failure::new(Kind::General, message).advise(STORAGE_ADVICE)
+            Failure::new(Kind::General, message).advise(format!("{STORAGE_ADVICE}{RESUMES}"))
         }
     }
 }
 
-const STORAGE_ADVICE: &str =
-    "check that the storage is reachable, then repeat the command: it continues where it stopped";
+/// Ends the advice for an error after which the command can resume its work.
+pub const RESUMES: &str = "; it resumes where it stopped";
 
-const DENIED_ADVICE: &str = "check the permissions (for a bucket AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY), then repeat the command: it continues where it stopped";
+const STORAGE_ADVICE: &str = "check that the storage is reachable, then rerun the command";
+
+const DENIED_ADVICE: &str =
+    "check the permissions (for a bucket AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY), then rerun the command";
 
 const LOST_MARKER_ADVICE: &str = "check whether a lifecycle rule expires objects; `jangbu backup run` recreates this object: see \"Objects have vanished\" in docs/operating/backup.md";
 
@@ -472,7 +475,7 @@ mod tests {
         store.fail.store(u32::MAX, Ordering::SeqCst);
         let failure = repository.put("log/1", b"money").await.unwrap_err();
         assert!(failure.message.contains("memory://money/backups/log/1"), "{failure}");
-        assert!(failure.advice.unwrap().contains("continues where it stopped"));
+        assert!(failure.advice.unwrap().ends_with(RESUMES));
         store.fail.store(0, Ordering::SeqCst);
         store.halve.store(u32::MAX, Ordering::SeqCst);
         let failure = repository.put("log/1", b"money").await.unwrap_err();

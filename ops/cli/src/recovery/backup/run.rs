@@ -41,7 +41,7 @@ use jangbu_program::{
 };
 use jangbu_proto::{
     cluster::v1::{ReadLogReply, ReadSnapshotReply},
-    reason,
+    phrases, reason,
 };
 use jangbu_raft_store::manifest::FileInfo;
 use serde::Serialize;
@@ -381,11 +381,8 @@ fn is_temporary(failure: &Failure) -> bool {
     is_purged(failure) || matches!(failure.kind, Kind::Unavailable | Kind::General)
 }
 
-/// The words by which a node's error says that the node has purged the requested entries.
-const PURGED: &str = "take another full backup";
-
 fn is_purged(failure: &Failure) -> bool {
-    failure.kind == Kind::Conflict && failure.message.contains(PURGED)
+    failure.kind == Kind::Conflict && failure.message.contains(phrases::LOG_PURGED)
 }
 
 /// Checks that all pieces exist. From now on the record protects them from `prune`, which may have run meanwhile.

@@ -19,6 +19,7 @@ use jangbu_cluster::{
     private_directory,
     process::{self, Lifetime},
 };
+use jangbu_formats::backup::repository::RESUMES;
 use jangbu_program::{
     credentials::Credentials,
     failure::{Failure, IoContext as _, Kind},
@@ -209,7 +210,7 @@ impl WorkDirectory {
     fn correct_advice(&self, failure: Failure) -> Failure {
         let Some(advice) = failure.advice.clone() else { return failure };
         if !advice.contains(&self.path().display().to_string()) {
-            return failure.advise(advice.trim_end_matches(": it continues where it stopped"));
+            return failure.advise(advice.trim_end_matches(RESUMES));
         }
         match failure.kind {
             Kind::Unhealthy => {
@@ -349,6 +350,6 @@ mod tests {
         let corrected = |advice: &str| directory.correct_advice(Failure::general("").advise(advice)).advice.unwrap();
         let advice = corrected(&format!("remove {}/data.restoring to start again", directory.path().display()));
         assert!(advice.contains("--dir") && !advice.contains(DIRECTORY_PREFIX), "{advice}");
-        assert_eq!(corrected("repeat the command: it continues where it stopped"), "repeat the command");
+        assert_eq!(corrected(&format!("rerun the command{RESUMES}")), "rerun the command");
     }
 }

@@ -1,0 +1,25 @@
+//! The parts of messages that one crate writes and another recognizes.
+//!
+//! Code normally decides by an error's [reason](crate::reason). These messages have no reason of their own, so the
+//! writer and the reader share a constant, and the text can be reworded in one place.
+
+/// Ends the error for a backup that requests log entries which the node has already purged.
+pub const LOG_PURGED: &str = "take another full backup";
+
+/// Begins the error for a query without a ledger, from a caller that was granted only some ledgers.
+pub const QUERY_OVER_ALL_LEDGERS: &str = "this query covers all ledgers";
+
+/// Begins each error about a damaged state.
+pub const DAMAGED_STATE: &str = "damaged state:";
+
+/// Explains why a data directory can't be locked.
+pub const DIRECTORY_IN_USE: &str = "another process has this data directory open";
+
+/// Begins each of a node's warnings about its disk.
+pub const DISK_WARNING: &str = "its disk";
+
+/// Precedes the cause in the error of an overloaded node.
+pub const OVERLOADED: &str = "overloaded: ";
+
+/// Precedes the delay in the error of an overloaded node.
+pub const RETRY_IN: &str = "; retry in ";
