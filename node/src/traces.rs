@@ -44,8 +44,12 @@ use crate::config::Tracing;
 /// The most calls of one forwarded entry whose traces continue at the leader.
 pub const FORWARDED_MAX: usize = 64;
 
-/// The header of the W3C's trace context.
+/// The headers of the W3C's trace context.
 const TRACEPARENT: &str = "traceparent";
+const TRACESTATE: &str = "tracestate";
+
+/// The longest `tracestate` that is kept. The W3C's specification asks for at least this size.
+const TRACESTATE_BYTES_MAX: usize = 512;
 
 /// How long one export may take. Only the exporting thread waits.
 const EXPORT_MAX: Duration = Duration::from_secs(5);
@@ -62,13 +66,13 @@ pub struct Traces(Option<Arc<SdkTracer>>);
 pub struct Parent(Option<SpanContext>);
 
 impl Traces {
-    /// Returns the trace that a call's `traceparent` header names. The header is read only if tracing is on.
+    /// Returns the trace that a call's headers name. The headers are read only if tracing is on.
     pub fn parent(&self, headers: &HeaderMap) -> Parent {
         if self.0.is_none() {
             return Parent(None);
         }
-        let header = headers.get(TRACEPARENT).and_then(|value| value.to_str().ok());
-        Parent(header.and_then(read))
+        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        Parent(header(TRACEPARENT).and_then(|traceparent| read(traceparent, header(TRACESTATE))))
     }
 
     /// Begins the span of a call, or returns `None` if the call isn't traced. If the caller has decided whether to
@@ -81,13 +85,13 @@ impl Traces {
         Some(Box::new(CallSpan { traces: self.clone(), span }))
     }
 
-    /// Returns the traces of requests that another node forwards, given the `traceparent` header of each call.
+    /// Returns the traces of requests that another node forwards, given the [`encode`]d context of each call.
     pub fn forwarded(&self, traceparents: &[String]) -> TraceContext {
         if self.0.is_none() {
             return TraceContext::default();
         }
-        let headers = traceparents.iter().take(FORWARDED_MAX);
-        TraceContext { traces: self.clone(), calls: headers.filter_map(|header| read(header)).collect() }
+        let contexts = traceparents.iter().take(FORWARDED_MAX);
+        TraceContext { traces: self.clone(), calls: contexts.filter_map(|context| decode(context)).collect() }
     }
 
     /// Begins the span of a part of a call, at `began` or else now. Returns `None` if the call isn't sampled.
@@ -149,29 +153,45 @@ pub struct SpanError {
     pub description: &'static str,
 }
 
-/// The value of a `traceparent` header, in the form that OpenTelemetry's parser reads.
-struct Header<'a>(&'a str);
+/// The headers of a trace context, in the form that OpenTelemetry's parser reads.
+struct Headers<'a> {
+    traceparent: &'a str,
+    tracestate: Option<&'a str>,
+}
 
-impl Extractor for Header<'_> {
+impl Extractor for Headers<'_> {
     fn get(&self, key: &str) -> Option<&str> {
-        if key == TRACEPARENT { Some(self.0) } else { None }
+        match key {
+            TRACEPARENT => Some(self.traceparent),
+            TRACESTATE => self.tracestate,
+            _ => None,
+        }
     }
 
     fn keys(&self) -> Vec<&str> {
-        vec![TRACEPARENT]
+        vec![TRACEPARENT, TRACESTATE]
     }
 }
 
-/// Parses a `traceparent` header, or returns `None` if the header is invalid.
-fn read(traceparent: &str) -> Option<SpanContext> {
-    let context = TraceContextPropagator::new().extract_with_context(&Context::new(), &Header(traceparent));
+/// Parses a trace context, or returns `None` if `traceparent` is invalid. An invalid or oversized `tracestate` is left
+/// out.
+fn read(traceparent: &str, tracestate: Option<&str>) -> Option<SpanContext> {
+    let tracestate = tracestate.filter(|state| state.len() <= TRACESTATE_BYTES_MAX);
+    let headers = Headers { traceparent, tracestate };
+    let context = TraceContextPropagator::new().extract_with_context(&Context::new(), &headers);
     let span = context.span().span_context().clone();
     if span.is_valid() { Some(span) } else { None }
 }
 
-/// Returns the `traceparent` header that continues a trace at the leader.
-pub fn traceparent(span: &SpanContext) -> String {
-    format!("00-{}-{}-{:02x}", span.trace_id(), span.span_id(), span.trace_flags() & TraceFlags::SAMPLED)
+/// Returns the text that continues a trace at the leader: the `traceparent` header, a space, and the `tracestate`.
+pub fn encode(span: &SpanContext) -> String {
+    let flags = span.trace_flags() & TraceFlags::SAMPLED;
+    format!("00-{}-{}-{flags:02x} {}", span.trace_id(), span.span_id(), span.trace_state().header())
+}
+
+fn decode(context: &str) -> Option<SpanContext> {
+    let (traceparent, tracestate) = context.split_once(' ').unwrap_or((context, ""));
+    read(traceparent, Some(tracestate))
 }
 
 /// Exports spans to a collector until it is stopped.
@@ -220,11 +240,29 @@ mod tests {
     #[test]
     fn a_trace_context_round_trips_and_a_malformed_one_is_ignored() {
         let header = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-        assert_eq!(traceparent(&read(header).unwrap()), header);
+        assert_eq!(encode(&read(header, None).unwrap()), format!("{header} "));
         let zeros = format!("00-{}-b7ad6b7169203331-01", "0".repeat(32));
         for senseless in ["", "00", "00-xyz-b7ad6b7169203331-01", &zeros, &header.to_uppercase(), &"0".repeat(10_000)] {
-            assert!(read(senseless).is_none(), "{senseless}");
+            assert!(read(senseless, None).is_none(), "{senseless}");
         }
+    }
+
+    #[test]
+    fn a_callers_tracestate_reaches_the_spans_of_the_leader() {
+        let traces = Traces(Some(Arc::new(SdkTracerProvider::builder().build().tracer("test"))));
+        let state_at_leader = |tracestate: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(TRACEPARENT, "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".parse().unwrap());
+            headers.insert(TRACESTATE, tracestate.parse().unwrap());
+            let call = traces.call("create_transfers", &traces.parent(&headers)).unwrap();
+            let forwarded = traces.forwarded(&[encode(&call.context().calls[0])]);
+            let span = traces.child(&forwarded.calls[0], "apply", SpanKind::Internal, None).unwrap();
+            span.span_context().trace_state().header()
+        };
+        assert_eq!(state_at_leader("shop=a1,bank=b2"), "shop=a1,bank=b2");
+
+        let long_value = "x".repeat(200);
+        assert_eq!(state_at_leader(&format!("a={long_value},b={long_value},c={long_value}")), "");
     }
 
     #[test]

@@ -25,7 +25,7 @@ use super::ProposalOutcome;
 use crate::{
     environment::system_time,
     error::CallError,
-    traces::{FORWARDED_MAX, TraceContext, Traces, traceparent},
+    traces::{self, FORWARDED_MAX, TraceContext, Traces},
 };
 
 /// A part of a request's way into the log.
@@ -130,7 +130,7 @@ impl EntryObserver {
         let mut traceparents = Vec::new();
         for call in calls {
             call.enter(phase, None);
-            traceparents.extend(call.spans.iter().map(|(_, span)| traceparent(span.span_context())));
+            traceparents.extend(call.spans.iter().map(|(_, span)| traces::encode(span.span_context())));
         }
         traceparents.truncate(FORWARDED_MAX);
         let times = if traceparents.is_empty() { None } else { Some(Arc::default()) };
