@@ -279,7 +279,7 @@ async fn run_restart(args: &RestartArgs, output: Output, timeout: Duration) -> R
     if let Some(name) = &args.node {
         let node = cluster.node(name)?;
         let node_id = node.id;
-        stop_node(&cluster, node, timeout).await?;
+        stop_nodes(&cluster, std::slice::from_ref(node), timeout).await?;
         update_addresses(&mut cluster, &[node_id]).await?;
         restart(&cluster, cluster.node(name)?, timeout).await?;
     } else {
@@ -593,16 +593,7 @@ pub async fn restart(cluster: &LocalCluster, node: &Node, timeout: Duration) -> 
 }
 
 pub async fn stop(cluster: &LocalCluster, timeout: Duration) -> Result<(), Failure> {
-    for node in &cluster.nodes {
-        if let Some(handle) = cluster.process(node) {
-            handle.terminate()?;
-            interruption::completed(format!("node {} was told to stop", node.id));
-        }
-    }
-    for node in &cluster.nodes {
-        stop_node(cluster, node, timeout).await?;
-    }
-    Ok(())
+    stop_nodes(cluster, &cluster.nodes, timeout).await
 }
 
 /// Stops the cluster in a directory, if there is one.
@@ -647,13 +638,24 @@ pub async fn undone_if_interrupted<T>(
     Err(shutdown.failure())
 }
 
-async fn stop_node(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<(), Failure> {
-    let Some(handle) = cluster.process(node) else { return Ok(()) };
-    handle.terminate()?;
-    if !wait_ended(&handle, timeout).await {
-        output::note(format!("node {} didn't stop in {} s and is killed", node.id, timeout.as_secs()));
-        handle.kill()?;
-        wait_ended(&handle, timeout).await;
+/// Stops these nodes in parallel, and kills any that exceeds `timeout`.
+///
+/// Each node gets exactly one SIGTERM, because a second one makes it exit without draining.
+async fn stop_nodes(cluster: &LocalCluster, nodes: &[Node], timeout: Duration) -> Result<(), Failure> {
+    let mut stopping = Vec::new();
+    for node in nodes {
+        if let Some(handle) = cluster.process(node) {
+            handle.terminate()?;
+            interruption::completed(format!("node {} was told to stop", node.id));
+            stopping.push((node, handle));
+        }
+    }
+    for (node, handle) in stopping {
+        if !wait_ended(&handle, timeout).await {
+            output::note(format!("node {} didn't stop in {} s and is killed", node.id, timeout.as_secs()));
+            handle.kill()?;
+            wait_ended(&handle, timeout).await;
+        }
     }
     Ok(())
 }
@@ -757,7 +759,53 @@ fn status_text(status: &ClusterStatus) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, os::unix::fs::PermissionsExt as _};
+
     use super::*;
+
+    /// Stands in for a node, and logs each SIGTERM. Node N takes N seconds to exit.
+    const SLOW_NODE: &str = r#"#!/bin/sh
+trap 'echo terminated; stopping=yes' TERM
+echo started
+until [ "$stopping" ]; do sleep 0.05; done
+sleep "$(sed -n 's/^node_id = //p' "$2")"
+"#;
+
+    #[tokio::test]
+    async fn stop_sends_each_node_one_sigterm() {
+        let directory = tempfile::tempdir().unwrap();
+        let jangbud = directory.path().join("jangbud");
+        // A child of another test could inherit an open file, which would keep it from being executed.
+        let mut write = std::process::Command::new("sh");
+        assert!(write.args(["-c", r#"printf %s "$1" >"$0""#]).arg(&jangbud).arg(SLOW_NODE).status().unwrap().success());
+        fs::set_permissions(&jangbud, fs::Permissions::from_mode(0o755)).unwrap();
+        let spec = ClusterSpec {
+            nodes_count: 2,
+            data_centers: &["a".to_owned()],
+            hosts: &["127.0.0.1".to_owned()],
+            first_port: None,
+            jangbud,
+            network: "loopback",
+            settings: &[],
+            plaintext: true,
+        };
+        let cluster = LocalCluster::create(&directory.path().join("cluster"), &spec).unwrap();
+        let log_of = |node| fs::read_to_string(cluster.log_path(node)).unwrap();
+
+        let timeout = Duration::from_secs(30);
+        let deadline = Instant::now() + timeout;
+        for node in &cluster.nodes {
+            spawn(&cluster, node).unwrap();
+            while log_of(node).is_empty() && Instant::now() < deadline {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        stop(&cluster, timeout).await.unwrap();
+
+        for node in &cluster.nodes {
+            assert_eq!(log_of(node), "started\nterminated\n", "node {}", node.id);
+        }
+    }
 
     #[test]
     fn the_last_log_message_is_the_whole_error_of_the_last_start() {
@@ -769,9 +817,9 @@ mod tests {
             (format!("{error}\n{record}\n"), record),
             (String::new(), "its log is empty"),
         ] {
-            std::fs::write(&path, log).unwrap();
+            fs::write(&path, log).unwrap();
             assert_eq!(last_log_message(&path), expected);
         }
-        std::fs::remove_file(path).unwrap();
+        fs::remove_file(path).unwrap();
     }
 }
