@@ -253,7 +253,7 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     let used = again.node(4).data.display().to_string();
     fs::rename(&used, format!("{used}.restoring")).expect("nobody runs there");
     let (_, refused) = exits_standalone(CONFLICT, &restore(&location, &used, &[]));
-    assert!(refused.contains("a node has started with it"), "{refused}");
+    assert!(refused.contains("a node has already been started from it"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -443,7 +443,7 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
     let into = bank.location.with_file_name("into").display().to_string();
     let index = |full: &Value| full["log_index"].as_u64().expect("an index").to_string();
     let (_, said) = exits_standalone(CONFLICT, &restore(&location, &into, &["--index", &index(&fulls[0])]));
-    assert!(said.contains("the oldest full backup is of entry"), "{said}");
+    assert!(said.contains("the oldest full backup is at entry"), "{said}");
     let told = json_standalone(&restore(&location, &into, &["--index", &index(&fulls[1])]));
     assert_eq!(told["digest"], fulls[1]["digest"]);
 
@@ -516,7 +516,7 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
     ended.assert_gave_up_saying(&[
         "interrupted; 0 of ",
-        " objects are removed, and perhaps one more",
+        " objects were removed, and possibly one more",
         "run the command again",
     ]);
     storage.stop_hanging();
@@ -572,9 +572,9 @@ async fn backup_errors_give_the_cause_and_advice() {
     let mut bank = Bank::open(1).await;
     let location = bank.location();
     let (_, said) = exits_standalone(USAGE, &["backup", "list", "/no/such/directory"]);
-    assert!(said.contains("there is no such directory") && said.contains("->"), "{said}");
+    assert!(said.contains("no such directory") && said.contains("->"), "{said}");
     let (_, said) = exits_standalone(USAGE, &["backup", "restore", &location, "--peer-address", "node4"]);
-    assert!(said.contains("is not host:port"), "{said}");
+    assert!(said.contains("expected host:port"), "{said}");
     let (_, said) = exits_standalone(USAGE, &["backup", "run", "ftp://somewhere", "--endpoints", "127.0.0.1:1"]);
     assert!(said.contains("s3://BUCKET/PREFIX"), "{said}");
     let (_, said) = exits_standalone(
@@ -669,7 +669,10 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     fs::rename(last, &aside).expect("it is there");
     for command in ["verify", "test-restore"] {
         let refused = exits(UNHEALTHY, &bank.cluster, &["backup", command, &respelled]);
-        assert!(String::from_utf8_lossy(&refused.stderr).contains("but it was archived to entry"), "{refused:?}");
+        assert!(
+            String::from_utf8_lossy(&refused.stderr).contains("but the log was archived up to entry"),
+            "{refused:?}"
+        );
     }
     fs::rename(&aside, last).expect("it is there");
 
@@ -774,7 +777,7 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &old]);
     exits(UNHEALTHY, &bank.cluster, &["backup", "test-restore", &old]);
     exits(CONFLICT, &bank.cluster, &["backup", "run", &old]);
-    following.ended("the cluster was recovered").await.assert_gave_up_saying(&["needs a new backup location"]);
+    following.ended("the cluster was recovered").await.assert_gave_up_saying(&["use a new backup location"]);
     for step in ["run", "run", "verify"] {
         exits(SUCCESS, &bank.cluster, &["backup", step, &new]);
     }
@@ -787,7 +790,10 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     exits(UNHEALTHY, &bank.cluster, &["backup", "test-restore", &new]);
     // The node would notice it only while it has the entry that the archived log ends with.
     let refused = exits(CONFLICT, &bank.cluster, &["backup", "run", &new]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("has no intact full backup since"), "{refused:?}");
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("has no intact full backup from after the recovery"),
+        "{refused:?}"
+    );
     damage::files_under(&Path::new(&new).join("full")).iter().for_each(|record| damage::flip(record, 60));
     exits(CONFLICT, &bank.cluster, &["backup", "run", &new]);
 }
@@ -938,7 +944,7 @@ async fn a_link_or_a_mount_point_is_refused_as_a_target_before_any_work() {
     for target in [link.as_str(), &format!("{link}/"), "/proc"] {
         for command in [restore(&location, target, &[]), vec!["export", target, "--from", &location]] {
             let (_, refused) = exits_standalone(USAGE, &command);
-            assert!(refused.contains("name a subdirectory"), "{refused}");
+            assert!(refused.contains("specify a subdirectory"), "{refused}");
         }
     }
     assert!(!Path::new(&format!("{link}.restoring")).exists());
@@ -999,7 +1005,7 @@ async fn a_continued_restore_reports_only_what_it_compared_and_stays_within_the_
 
     fs::remove_dir_all(bank.location.join("log")).expect("it is there");
     let (_, refused) = exits_standalone(CONFLICT, &restore(&location, &into, &[]));
-    assert!(refused.contains(&format!("restored to entry {index} already")), "{refused}");
+    assert!(refused.contains(&format!("already been restored to entry {index}")), "{refused}");
 }
 
 /// Leaves what a restore leaves that is killed before its last step, and returns its report.
@@ -1098,7 +1104,7 @@ async fn a_node_without_a_quorum_does_not_confirm_the_end_of_a_backup() {
     ask(&bank.cluster.environment(&[1], &verify), SUCCESS, &[], &verify);
     [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());
     let (_, complained) = ask(&bank.cluster.environment(&[1], &verify), UNAVAILABLE, &[], &verify);
-    assert!(complained.contains("wasn't compared with the cluster"), "{complained}");
+    assert!(complained.contains("failed to compare the end of the backup"), "{complained}");
 }
 
 #[derive(Debug, Clone, Copy)]

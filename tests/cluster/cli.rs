@@ -24,7 +24,7 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     let alias = voter.replace("127.0.0.1", "localhost");
     for with in [&[&voter, "--dry-run"][..], &[&voter], &[&alias]] {
         let refused = exits(CONFLICT, &cluster, &[&["node", "replace", &dead.to_string()], with].concat());
-        assert!(String::from_utf8_lossy(&refused.stderr).contains("is a voter already"), "{with:?}: {refused:?}");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("is already a voter"), "{with:?}: {refused:?}");
     }
 
     cluster.node_mut(dead).kill();
@@ -179,7 +179,7 @@ async fn arguments_that_would_reach_more_than_they_name_are_refused_or_warned_of
     assert!(exits_standalone(USAGE, &["verify", "--endpoints", ""]).1.contains("is empty"));
     exits(USAGE, &one, &["account", "list", "--until", "1970-01-01T00:00:00Z"]);
     let drain = exits(SUCCESS, &one, &["node", "drain", "1", "--dry-run"]);
-    assert!(String::from_utf8_lossy(&drain.stderr).contains("no other node reports ready"), "{drain:?}");
+    assert!(String::from_utf8_lossy(&drain.stderr).contains("no other node is ready"), "{drain:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -242,7 +242,7 @@ async fn the_empty_state_of_a_fresh_node_is_neither_listed_nor_verified() {
         lists.into_iter().chain([(UNAVAILABLE, "quota", "show"), (UNHEALTHY, "audit", "verify")])
     {
         let (_, error) = exits_standalone(expected, &[noun, verb, "--endpoints", &fresh.node(1).addresses.client]);
-        assert!(error.contains("is in no cluster"), "{noun} {verb}: {error}");
+        assert!(error.contains("is not in a cluster"), "{noun} {verb}: {error}");
     }
 }
 

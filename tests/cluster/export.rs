@@ -51,7 +51,7 @@ async fn an_export_under_load_is_consistent_and_has_the_records_of_the_cluster()
             (Some(1), Some(1))
         );
         let refused = exits(CONFLICT, &bank, &["export", &out]);
-        assert!(String::from_utf8_lossy(&refused.stderr).contains(&format!("{out} exists already")), "{refused:?}");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains(&format!("{out} already exists")), "{refused:?}");
     }
     assert_all_kinds_are_exported(&bank, &directory.join("csv")).await;
 }

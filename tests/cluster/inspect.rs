@@ -123,7 +123,7 @@ async fn one_frame_of_top_shows_the_leader_the_throughput_and_each_node() {
         assert!(node["error"].is_null());
     }
     let text = String::from_utf8(exits(SUCCESS, &cluster, &["top", "--once"]).stdout).expect("text");
-    assert!(text.contains("leader: node") && text.contains("1 more may fail"), "{text}");
+    assert!(text.contains("leader: node") && text.contains("can tolerate 1 failure(s)"), "{text}");
     // Into a pipe there is nothing to draw on.
     let refused = run_command(&cluster, &["top"]);
     assert_eq!(refused.status.code(), Some(USAGE));

@@ -329,7 +329,7 @@ async fn an_interrupted_request_reports_an_unknown_outcome_and_how_to_resolve_it
     .await;
     ended.assert_gave_up_saying(&[
         format!("perhaps done: token {name}").as_str(),
-        format!("if `jangbu token list` has {name}, the token in").as_str(),
+        format!("if `jangbu token list` shows {name}, the token in").as_str(),
     ]);
     let token = [&create[..], &[out.as_str(), name.as_str()]].concat();
     // As it was told: it is there, or is made.
@@ -456,7 +456,7 @@ async fn drain_replace_and_decommission_survive_repeated_interruption() {
     until("it pays", async || (cluster.status(3).await.events_count > before + 2_000).then_some(())).await;
     let ended = interrupted(load, Signal::Interrupt).await;
     ended.assert_clean();
-    assert!(ended.output.contains("finishing requests in flight"), "{}", ended.output);
+    assert!(ended.output.contains("finishing in-flight requests"), "{}", ended.output);
 
     exits_at(SUCCESS, &cluster, &[3, 4], &["verify", "--audit", "--timeout", "60s"]);
 }
@@ -517,7 +517,7 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
         until("files are put", async || location.join("files").exists().then_some(())).await;
         let ended = interrupted(running, signal).await;
         assert_eq!(ended.status.code(), code, "{}", ended.output);
-        assert!(code.is_none() || ended.output.contains("stays, and isn't copied again"), "{}", ended.output);
+        assert!(code.is_none() || ended.output.contains("won't be copied again"), "{}", ended.output);
         assert!(!location.join("full").exists(), "no backup that isn't whole");
     }
     exits(SUCCESS, &cluster, &back_up);
@@ -611,7 +611,7 @@ async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
     }
     let done = run_command(&cluster, &recover);
     let said = String::from_utf8_lossy(&done.stderr).into_owned();
-    assert!(done.status.code() == Some(SUCCESS) || said.contains("the only voter already"), "{said}");
+    assert!(done.status.code() == Some(SUCCESS) || said.contains("already the only voter"), "{said}");
     for id in [2, 3] {
         let _lost = cluster.detach(id);
     }
@@ -636,7 +636,7 @@ async fn a_cluster_on_this_machine_is_started_and_stopped_by_commands_that_are_i
     stand_still(until("its node runs", async || nodes_in(&dir).first().copied()).await);
     let ended = interrupted(running, Signal::Interrupt).await;
     assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
-    ended.assert_gave_up_saying(&["done: node 1 runs", "jangbu dev start --dir", "jangbu dev stop --dir"]);
+    ended.assert_gave_up_saying(&["done: node 1 is running", "jangbu dev start --dir", "jangbu dev stop --dir"]);
     // The kernel may end a paused process when its parent ends. A start that finds it ending says so.
     nodes_in(&dir).into_iter().for_each(go_on);
     let started = async || typed(&start).ended("it serves, or doesn't").await.status.success().then_some(());

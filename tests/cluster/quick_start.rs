@@ -29,16 +29,16 @@ async fn a_cluster_is_made_of_fresh_nodes_by_hand_and_grows() {
     }
     let unmade = exits(UNAVAILABLE, &cluster, &["cluster", "health"]);
     assert!(complaint(&unmade).contains("jangbu cluster init"), "{}", complaint(&unmade));
-    assert!(said(&exits(SUCCESS, &cluster, &["cluster", "status"])).contains("in no cluster"));
+    assert!(said(&exits(SUCCESS, &cluster, &["cluster", "status"])).contains("not in a cluster"));
 
     let peers: Vec<&str> = cluster.ids().into_iter().map(|id| cluster.node(id).addresses.peer.as_str()).collect();
     let with_a_stranger = [&peers[..], &["127.0.0.1:1"]].concat().join(",");
     let peers = peers.join(",");
     let unreached = exits(UNAVAILABLE, &cluster, &["cluster", "init", &with_a_stranger]);
-    assert!(complaint(&unreached).contains("no node responds at 127.0.0.1:1"), "{}", complaint(&unreached));
+    assert!(complaint(&unreached).contains("no node is responding at 127.0.0.1:1"), "{}", complaint(&unreached));
     exits(SUCCESS, &cluster, &["cluster", "init", &peers]);
     let made = exits(CONFLICT, &cluster, &["cluster", "init", &peers]);
-    assert!(complaint(&made).contains("in a cluster already"), "{}", complaint(&made));
+    assert!(complaint(&made).contains("already in a cluster"), "{}", complaint(&made));
     cluster.until_serving().await;
     until_healthy(&cluster).await;
     pay(&cluster);
@@ -175,7 +175,7 @@ async fn an_interrupted_or_invalid_demo_leaves_nothing_behind() {
     fs::write(&plan, drill::plan()).expect("it is written");
     let drill = ["drill", plan.to_str().expect("a plain path"), "--dir", demo[2]];
     let demo = [&demo[..], &["--duration", "60s"]].concat();
-    for (binary, command, begun) in [(jangbu(), demo, "clients pay"), (jangbu_lab(), drill.to_vec(), "are ready")] {
+    for (binary, command, begun) in [(jangbu(), demo, "are sending"), (jangbu_lab(), drill.to_vec(), "are ready")] {
         let running = Process::start(&binary, &command, &log);
         until(begun, async || running.output().contains(begun).then_some(())).await;
         assert_eq!(nodes_in(&dir).len(), 3, "three nodes run");
@@ -244,7 +244,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
         let export = jangbu(&["--ca", ca, "export", "books"]);
         let told = complaint(&export);
         assert_eq!(export.status.code(), Some(DENIED), "{told}");
-        assert!(told.contains("a CA other than") && told.contains("the one that signed it (jangbu: --ca"), "{told}");
+        assert!(told.contains("a CA other than") && told.contains("the CA that signed it (jangbu: --ca"), "{told}");
     }
     well(&["backup", "run", "backup"]);
     let compared = said(&well(&["backup", "verify", "backup"]));
@@ -285,7 +285,7 @@ fn dev_start_prints_why_a_node_exited_and_refuses_options_that_the_cluster_lacks
         let refused = start(options);
         assert_eq!(refused.status.code(), Some(USAGE), "{options}: {}", complaint(&refused));
         let option = options.split(' ').next().expect("it has a name");
-        assert!(complaint(&refused).contains(&format!("{option} differs")), "{}", complaint(&refused));
+        assert!(complaint(&refused).contains(&format!("{option} doesn't match")), "{}", complaint(&refused));
     }
 }
 

@@ -115,7 +115,7 @@ async fn check_absence_is_a_warning(cluster: &Cluster) {
         until(format!("{command:?} warns"), async || {
             let output = exits(SUCCESS, cluster, command);
             let said = [output.stdout, output.stderr].concat();
-            String::from_utf8_lossy(&said).contains("warning: read replica 4 doesn't answer").then_some(())
+            String::from_utf8_lossy(&said).contains("warning: read replica 4 isn't responding").then_some(())
         })
         .await;
     }

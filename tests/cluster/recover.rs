@@ -27,7 +27,7 @@ async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_a
     cluster.node_mut(other).kill();
     let better = cluster.node(leader).data.display().to_string();
     let (_, refused) = exits_standalone(CONFLICT, &["recover", &dir, "--compare", &better]);
-    assert!(refused.contains("has more"), "{refused}");
+    assert!(refused.contains("has a more recent log"), "{refused}");
 
     // The better one has all that was acknowledged, so it survives.
     cluster.detach(survivor).wipe();
@@ -35,15 +35,15 @@ async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_a
     let (said, refused) = exits_standalone(CONFLICT, &["recover", &better, "-o", "json"]);
     let told: Value = serde_json::from_str(&said).expect("JSON");
     assert_eq!(told["recovered"], false, "{told}");
-    assert!(refused.contains("needs a confirmation"), "{refused}");
+    assert!(refused.contains("confirmation is required"), "{refused}");
     let last = told["survivor"]["last_index"].as_u64().expect("an index");
     let (_, refused) =
         exits_standalone(CONFLICT, &["recover", &better, "--accept-data-loss-after", &(last + 1).to_string()]);
-    assert!(refused.contains("run it without --accept-data-loss-after first"), "{refused}");
+    assert!(refused.contains("run the command without --accept-data-loss-after first"), "{refused}");
     let told = json_standalone(&["recover", &better, "--accept-data-loss-after", &last.to_string()]);
     assert_eq!(told["recovered"], true, "{told}");
     let (_, refused) = exits_standalone(CONFLICT, &["recover", &lost.data.display().to_string(), "--compare", &better]);
-    assert!(refused.contains("the only voter of the cluster already"), "{refused}");
+    assert!(refused.contains("already the only voter in the cluster"), "{refused}");
     exits_standalone(USAGE, &["recover", "/no/such/directory"]);
 
     cluster.node_mut(leader).start();

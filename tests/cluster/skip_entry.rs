@@ -92,11 +92,11 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
         codes.push(told["code"].as_str().expect("a code").to_owned());
     }
     let (_, refused) = exits_standalone(CONFLICT, &["skip-entry", &dirs[0], "--codes", &codes[..2].join(",")]);
-    assert!(refused.contains("the code of node 3 is missing"), "{refused}");
+    assert!(refused.contains("the code for node 3 is missing"), "{refused}");
     let running = std::net::TcpListener::bind(&cluster.node(3).addresses.peer).expect("its port is free");
     let (_, refused) =
         exits_standalone(CONFLICT, &["skip-entry", &dirs[0], "--codes", &codes[..2].join(","), "--without", "3"]);
-    assert!(refused.contains("node 3 accepts connections"), "{refused}");
+    assert!(refused.contains("node 3 is accepting connections"), "{refused}");
     drop(running);
     let wrong = format!("{},{},3:00000000", codes[0], codes[1]);
     let (_, refused) = exits_standalone(CONFLICT, &["skip-entry", &dirs[0], "--codes", &wrong]);

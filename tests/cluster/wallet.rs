@@ -84,7 +84,7 @@ async fn only_an_account_admin_sets_limits_and_a_frozen_account_names_its_freeze
     account_admin.run(DENIED, &payment(11, 1));
     account_admin.shows(SUCCESS, limit, &["set the limit of account 2 to 50"]);
     account_admin.shows(CONFLICT, "account set-limit 3 --limit 50 --against 1", &["account_has_no_limit"]);
-    freezer.shows(GENERAL, "account freeze 9 --against 1", &["there is no account 9"]);
+    freezer.shows(GENERAL, "account freeze 9 --against 1", &["account 9 not found"]);
     writer.run(SUCCESS, &payment(11, 120));
 
     for status in ["created", "exists"] {
@@ -109,7 +109,7 @@ async fn only_an_account_admin_sets_limits_and_a_frozen_account_names_its_freeze
     assert_eq!(freezer.json("account history 2 --open").as_array().map(Vec::len), Some(0));
 
     freezer.shows(SUCCESS, "account unfreeze 2 --against 1", &["unfroze account 2"]);
-    freezer.shows(SUCCESS, &format!("{freeze} --id 20 --memo stolen"), &["exists", "account 2 is not frozen now"]);
+    freezer.shows(SUCCESS, &format!("{freeze} --id 20 --memo stolen"), &["exists", "account 2 is not frozen because"]);
     freezer.shows(SUCCESS, &format!("{freeze} --id 20 --memo stolen -o json"), &[r#""superseded": true"#]);
     freezer.shows(CONFLICT, "account unfreeze 2 --against 1", &["debit_account_not_frozen"]);
     assert_eq!(freezer.json("account show 2")[0]["available"], "40");
@@ -144,13 +144,13 @@ async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
     }
     reader.shows(DENIED, "account list", &["add --ledger"]);
     reader.shows(USAGE, "account show wallet:2", &["account list --reference"]);
-    reader.shows(SUCCESS, "account list --ledger 7 --reference wallet:9", &["nothing matches"]);
+    reader.shows(SUCCESS, "account list --ledger 7 --reference wallet:9", &["no matching results"]);
     reader.shows(SUCCESS, "transfer show 11", &["hold 11: posted by", "HOLD", "apples", "80 of 80 refunded"]);
     assert_eq!(reader.run(SUCCESS, "transfer show 11 12").matches("80 of 80 refunded").count(), 1);
     assert_eq!(reader.json("transfer show 11")[0]["pending"]["by"], "12");
     reader.shows(SUCCESS, "account history 2", &["A-17", "apples"]);
-    reader.shows(GENERAL, "account history 999", &["there is no account 999"]);
-    reader.shows(GENERAL, "account history 999 --balances", &["there is no account 999"]);
+    reader.shows(GENERAL, "account history 999", &["account 999 not found"]);
+    reader.shows(GENERAL, "account history 999 --balances", &["account 999 not found"]);
     reader.shows(SUCCESS, "account history 2 --balances", &["BALANCE", "apples"]);
     assert_eq!(reader.json("account history 2 --balances")[2]["balance_after"], "20");
     reader.shows(SUCCESS, "events", &["80  by ", "  A-17  apples", "30  by ", "  refund  bruised"]);

@@ -76,8 +76,8 @@ fn main() {
         .and_then(|()| fs::write(Path::new(out).join("disagreements.csv"), disagreements_csv(&disagreements)));
     written.unwrap_or_else(|error| fail(&format!("{out}: {error}")));
     eprintln!(
-        "{} rows; {} don't agree with the balance before them, in the best order of each day ({first_fit} if each day is read \
-         first fit): {out}/disagreements.csv",
+        "{} rows; {} don't match the preceding balance when each day is ordered optimally ({first_fit} with first-fit \
+         ordering): {out}/disagreements.csv",
         rows.len(),
         disagreements.len()
     );
@@ -193,7 +193,9 @@ fn meaning(operation: &str, k_symbol: &str, is_credit: bool, bank: &str) -> Resu
         (_, "PREVOD NA UCET", false) => (5, other_bank()?),
         _ => {
             let kind = if is_credit { "credit" } else { "debit" };
-            return Err(format!("a {kind} with operation `{operation}` and k_symbol `{k_symbol}` has no meaning here"));
+            return Err(format!(
+                "unsupported combination: a {kind} with operation `{operation}` and k_symbol `{k_symbol}`"
+            ));
         }
     })
 }

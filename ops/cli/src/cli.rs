@@ -29,18 +29,18 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Import and migration", &["import", "migrate", "reconcile"]),
     ("Cluster", &["cluster", "member", "node", "leader", "upgrade", "quota"]),
     ("Security", &["cert", "token", "oidc", "audit"]),
-    ("Monitoring and diagnosis", &["top", "console", "verify", "inspect", "support-bundle"]),
+    ("Monitoring and diagnostics", &["top", "console", "verify", "inspect", "support-bundle"]),
     ("Backup and recovery", &["backup", "recover", "skip-entry"]),
     ("Other", &["completion", "version"]),
 ];
 
-/// Operates Jangbu, a high-availability ledger cluster.
+/// Manage and query Jangbu, a high-availability ledger cluster.
 #[derive(Debug, Parser)]
 #[command(name = "jangbu", version, propagate_version = true, arg_required_else_help = true, max_term_width = 110)]
-#[command(help_template = help_template(), after_help = format!("To begin:
-  # starts a cluster of three nodes on this machine
+#[command(help_template = help_template(), after_help = format!("To get started:
+  # start a three-node cluster on this machine
   jangbu dev start
-  # shows their status
+  # show the status of its nodes
   jangbu cluster status
 
 {EXIT_CODES}"))]
@@ -59,13 +59,13 @@ pub enum Command {
     /// Create a cluster, and show its status and health.
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Issue certificates: for CAs, nodes and clients.
+    /// Issue certificates for CAs, nodes and clients.
     #[command(subcommand)]
     Cert(cert::Command),
-    /// Manage bearer tokens, for clients without a certificate: create, list, revoke.
+    /// Manage bearer tokens for clients without a certificate: create, list, revoke.
     #[command(subcommand)]
     Token(token::Command),
-    /// Fetch what nodes need of an OpenID Connect provider: keys.
+    /// Fetch an OpenID Connect provider's public keys for the nodes: keys.
     #[command(subcommand)]
     Oidc(oidc::Command),
     /// Limit the number of accounts, pending transfers and ledgers: show, set.
@@ -86,9 +86,9 @@ pub enum Command {
     /// Back up and restore a cluster: run, list, verify, restore, test-restore, prune.
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Recover from a permanently lost majority, with one stopped survivor.
+    /// Recover a cluster from one stopped survivor after permanent loss of quorum.
     Recover(recover::Arguments),
-    /// Skip a log entry that crashes every node at each start.
+    /// Skip a log entry that crashes every node on startup.
     SkipEntry(skip_entry::Arguments),
     /// Show the leader, or transfer leadership: show, move, balance.
     #[command(subcommand)]
@@ -96,13 +96,13 @@ pub enum Command {
     /// Create, read and control accounts: create, show, history, list, freeze, unfreeze, set-limit.
     #[command(subcommand)]
     Account(account::Command),
-    /// Book and read whole payments: pay, hold, capture, void, refund, show.
+    /// Book and read transactions: pay, hold, capture, void, refund, show.
     #[command(subcommand)]
     Transaction(transaction::Command),
     /// Create and read transfers: create, show, post, void, refund, list.
     #[command(subcommand)]
     Transfer(transfer::Command),
-    /// Show all balances as of a time, or the trial balance.
+    /// Show all balances at a point in time, or the trial balance.
     Balances(balances::Arguments),
     /// Close a ledger's books up to a past time, so that nothing can be backdated into the period.
     ClosePeriod(close_period::Arguments),
@@ -110,29 +110,29 @@ pub enum Command {
     Events(events::Arguments),
     /// Import accounts and transfers from CSV.
     Import(import::Arguments),
-    /// Move a live ledger from PostgreSQL or CSV: assess, run, cutover, failback.
+    /// Migrate a live ledger from PostgreSQL or CSV: assess, run, cutover, failback.
     #[command(subcommand)]
     Migrate(migrate::Command),
-    /// Compare the ledger with a migration's source, or an account with a bank's statement.
+    /// Compare the ledger with a migration source, or an account with a bank statement.
     Reconcile(reconcile::Arguments),
-    /// Export accounts, transfers and postings as of one moment, as CSV or Parquet.
+    /// Export a consistent view of accounts, transfers and postings as CSV or Parquet.
     Export(export::Arguments),
     /// Generate load, and measure throughput and latency.
     Load(load::Arguments),
-    /// Watch a cluster live: leader, throughput, latency, errors.
+    /// Monitor a cluster in real time: leader, throughput, latency, errors.
     Top(top::Arguments),
     /// Serve the web console: cluster status, accounts and transfers.
     Console(jangbu_console::Arguments),
     /// Inspect the data directory of a stopped node.
     #[command(subcommand)]
     Inspect(inspect::Command),
-    /// Collect diagnostic data in one file, without secrets.
+    /// Collect diagnostic data into one file, with secrets redacted.
     SupportBundle(support_bundle::Arguments),
-    /// Check replica agreement, debits against credits, and acknowledged transfers.
+    /// Check that replicas agree, debits equal credits, and no acknowledged transfer is lost.
     Verify(verify::Arguments),
     /// Demonstrate a failover: start, pay, kill the leader, continue, verify.
     Demo(demo::Arguments),
-    /// Print completions for a shell.
+    /// Print a shell completion script.
     #[command(after_help = "Example:\n  jangbu completion bash > ~/.local/share/bash-completion/completions/jangbu")]
     Completion {
         /// bash, zsh, fish, elvish or powershell.

@@ -244,16 +244,19 @@ impl BalancesAsOf {
     fn no_account(&self, ledgers: LedgerChoice) -> Failure {
         let at = text::timestamp_text(self.at);
         match ledgers {
-            LedgerChoice::All => Failure::general(format!("there was no account at {at}")),
-            LedgerChoice::Only(ledger) => Failure::general(format!("there was no account of ledger {ledger} at {at}")),
+            LedgerChoice::All => Failure::general(format!("no accounts existed at {at}")),
+            LedgerChoice::Only(ledger) => Failure::general(format!("no accounts existed in ledger {ledger} at {at}")),
         }
     }
 
     fn not_past(&self) -> Failure {
         let at = text::timestamp_text(self.at);
         let log_time = text::timestamp_text(self.log_time);
-        Failure::new(Kind::Conflict, format!("{at} is not past yet: the cluster's last log entry was at {log_time}"))
-            .advise("repeat this after that time, or name an earlier one")
+        Failure::new(
+            Kind::Conflict,
+            format!("{at} is not in the past yet: the cluster's last log entry was at {log_time}"),
+        )
+        .advise("try again after that time, or specify an earlier time")
     }
 }
 

@@ -19,17 +19,17 @@ use crate::local_cluster::{self, LocalCluster};
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalOptions {
-    /// Client addresses of the nodes, host:port, separated by commas. Default: the cluster in ./jangbu-dev, with its
+    /// Comma-separated client addresses of the nodes (host:port). Default: the cluster in ./jangbu-dev, with its
     /// credentials.
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_GRPC_ENDPOINTS")]
     pub endpoints: Vec<String>,
-    /// Use only nodes of the cluster with this id, which `jangbu cluster status -o json` shows.
+    /// Connect only to nodes in the cluster with this id, as shown by `jangbu cluster status -o json`.
     #[arg(long, global = true, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
     pub cluster_id: Option<ClusterId>,
     /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub output: Output,
-    /// Deadline of a call, as 500ms, 5s or 1m.
+    /// Timeout for each call, such as 500ms, 5s or 1m.
     #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
     pub timeout: Duration,
     #[command(flatten)]
@@ -46,14 +46,15 @@ impl GlobalOptions {
         }
         if !self.endpoints.is_empty() {
             return Err(Failure::usage(
-                "--endpoints or JANGBU_GRPC_ENDPOINTS is empty, and this command needs a cluster",
+                "--endpoints or JANGBU_GRPC_ENDPOINTS is empty, but this command needs a cluster",
             )
-            .advise("name its nodes; for the cluster in ./jangbu-dev, set neither"));
+            .advise("specify the nodes, or leave both unset to use the cluster in ./jangbu-dev"));
         }
         match local_cluster()? {
             Some(cluster) => Ok(cluster.client_addresses()),
-            None => Err(Failure::usage("no cluster is named").advise(
-                "name its nodes with --endpoints or JANGBU_GRPC_ENDPOINTS, or start one here: jangbu dev start",
+            None => Err(Failure::usage("no cluster specified").advise(
+                "specify the nodes with --endpoints or JANGBU_GRPC_ENDPOINTS, or start a local cluster: jangbu \
+                 dev start",
             )),
         }
     }
@@ -103,7 +104,7 @@ impl GlobalOptions {
             Some(expected) if expected.to_string() != found => {
                 let message = format!("{subject} belongs to cluster {found}, not to {expected}");
                 Err(Failure::new(Kind::Conflict, message)
-                    .advise("check the name, and --cluster-id or JANGBU_CLUSTER_ID"))
+                    .advise("check that you specified the right one, and check --cluster-id or JANGBU_CLUSTER_ID"))
             }
             _ => Ok(()),
         }

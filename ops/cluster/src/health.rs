@@ -97,22 +97,22 @@ impl Health {
         if seconds == 0 {
             return None;
         }
-        Some(format!("log time is {seconds} s ahead of the clocks: pending transfers last up to a tenth longer"))
+        Some(format!("log time is {seconds} s ahead of the clocks: pending transfers take up to 10% longer to expire"))
     }
 
     /// Returns the failure that decides the exit code, unless the cluster is healthy.
     pub fn verdict(&self) -> Result<(), Failure> {
         if self.uninitialized {
-            return Err(Failure::new(Kind::Unavailable, "these nodes are in no cluster yet")
-                .advise("create one: jangbu cluster init PEER,PEER,PEER (their peer addresses, host:port)"));
+            return Err(Failure::new(Kind::Unavailable, "these nodes are not in a cluster yet")
+                .advise("create a cluster from their peer addresses (host:port): jangbu cluster init PEER,PEER,PEER"));
         }
         if self.leader_id.is_none() {
-            return Err(Failure::new(Kind::Unavailable, "no leader: writes fail, local reads continue")
+            return Err(Failure::new(Kind::Unavailable, "no leader: writes fail, but local reads continue")
                 .advise(no_leader_advice(self.quorum_margin)));
         }
         if self.healthy != Some(true) {
             return Err(Failure::new(Kind::Unhealthy, format!("{} problem(s)", self.problems.len()))
-                .advise("see each node: jangbu cluster status"));
+                .advise("check each node: jangbu cluster status"));
         }
         Ok(())
     }
@@ -122,11 +122,11 @@ impl Health {
 pub fn no_leader_advice(quorum_margin: Option<i64>) -> String {
     match quorum_margin {
         None => nodes::NO_QUORUM.into(),
-        Some(0..) => "a majority of the voters is running, so an election should complete within a minute; otherwise \
-                      check the network between them, their disks and their logs"
+        Some(0..) => "a majority of the voters is running, so an election should complete within a minute; if it \
+            doesn't, check their disks, their logs and the network between them"
             .into(),
         Some(margin) => format!(
-            "start or reconnect {} more voter(s), and writes resume without loss; if that is impossible, see \
+            "start or reconnect {} more voter(s) to resume writes without data loss; if that isn't possible, see \
              docs/operating/recovery.md",
             -margin
         ),
@@ -158,9 +158,10 @@ fn absence_problems(nodes: &[Node]) -> Vec<String> {
     let members_are_known = newest_status(nodes).is_some_and(|newest| !newest.voters.is_empty());
     let mut problems = Vec::new();
     for node in nodes.iter().filter(|node| node.status.is_none()) {
-        let what = if node.refusal.is_some() { "refuses this call" } else { "doesn't answer" };
+        let what = if node.refusal.is_some() { "refused the call" } else { "isn't responding" };
         let is_stray = members_are_known && node.member.is_none();
-        let hint = if is_stray { " (no member has this address: is it outdated in --endpoints?)" } else { "" };
+        let hint =
+            if is_stray { " (no member has this address: check whether --endpoints is out of date)" } else { "" };
         problems.push(format!("{} {what}: {}{hint}", node.endpoint, node.error.as_deref().unwrap_or("")));
     }
     problems
@@ -175,7 +176,7 @@ fn reported_problems(nodes: &[Node], newest: &NodeStatus) -> Vec<String> {
         problems.push(format!("node {} isn't ready: {why}", status.node_id));
     }
     for status in statuses(nodes).filter(|status| status.ready && !status.pays()) {
-        problems.push(format!("payments fail at node {}: {}", status.node_id, status.payments_fail_because));
+        problems.push(format!("payments are failing on node {}: {}", status.node_id, status.payments_fail_because));
     }
     for status in statuses(nodes) {
         problems.extend(status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node_id)));
@@ -195,8 +196,8 @@ fn digest_problems(nodes: &[Node]) -> Vec<String> {
 
 fn lost_entries_problem(node_id: u64) -> String {
     format!(
-        "node {node_id} has lost entries that it had acknowledged, as after a restore from a disk snapshot, and must not \
-         vote again: start a node with a new id, and run `jangbu node replace {node_id} PEER`"
+        "node {node_id} has lost entries that it had acknowledged, for example after a restore from a disk snapshot, \
+         and must not vote again: start a node with a new id, and run `jangbu node replace {node_id} PEER`"
     )
 }
 
@@ -205,8 +206,8 @@ pub fn health_text(health: &Health) -> String {
     let mut lines = vec![match (health.healthy, health.quorum_margin) {
         (Some(healthy), Some(margin)) => output::pairs([
             ("healthy", if healthy { "yes".into() } else { "no".into() }),
-            ("writes available at", format!("{} of {} nodes", health.nodes_writable, health.nodes_count)),
-            ("reads available at", format!("{} of {} nodes", health.nodes_readable, health.nodes_count)),
+            ("writes available on", format!("{} of {} nodes", health.nodes_writable, health.nodes_count)),
+            ("reads available on", format!("{} of {} nodes", health.nodes_readable, health.nodes_count)),
             ("leader", health.leader_id.map_or_else(|| "none".into(), |id| format!("node {id}"))),
             ("voters serving", format!("{} of {}", health.voters_serving, health.voters)),
             ("quorum margin", if health.uninitialized { "-".into() } else { margin_text(margin, health.leader_id) }),
@@ -226,7 +227,7 @@ fn margin_text(quorum_margin: i64, leader_id: Option<u64>) -> String {
     match quorum_margin {
         0.. if leader_id.is_none() => "a majority is running, but has no leader".into(),
         margin @ 0.. => margin.to_string(),
-        missing => format!("none: {} more must serve before writes continue", -missing),
+        missing => format!("none: {} more voter(s) needed before writes can resume", -missing),
     }
 }
 

@@ -121,7 +121,8 @@ impl ClusterSpec<'_> {
             nodes.push(listen.node(&self.data_centers[index % self.data_centers.len()]));
             addresses.push(listen);
         }
-        let advice = "choose other ports; --port gives each node its own, whereas --set gives all nodes the same";
+        let advice =
+            "choose other ports; --port gives each node its own ports, whereas --set gives all nodes the same port";
         listen::check_free(&addresses).map_err(|failure| failure.advise(advice))?;
         Ok(nodes)
     }
@@ -163,8 +164,8 @@ impl LocalCluster {
 
     pub fn existing(path: &Path) -> Result<LocalCluster, Failure> {
         LocalCluster::open(path)?.ok_or_else(|| {
-            Failure::new(Kind::Usage, format!("there is no cluster in {}", path.display()))
-                .advise("make one with `jangbu dev start`, or name its directory with --dir")
+            Failure::new(Kind::Usage, format!("no cluster found in {}", path.display()))
+                .advise("create a cluster with `jangbu dev start`, or specify its directory with --dir")
         })
     }
 
@@ -220,8 +221,11 @@ impl LocalCluster {
         if !is_taken(path)? || path.join(UNFINISHED_CERTS).exists() {
             return Ok(());
         }
-        Err(Failure::new(Kind::Conflict, format!("{} has no cluster, and isn't empty", path.display()))
-            .advise("name a new or empty directory with --dir: `jangbu dev stop --remove` deletes everything in it"))
+        Err(Failure::new(Kind::Conflict, format!("{} isn't empty and doesn't contain a cluster", path.display()))
+            .advise(
+                "specify a new or empty directory with --dir, because `jangbu dev stop --remove` deletes \
+                everything in it",
+            ))
     }
 
     /// Issues the cluster's certificates, unless it uses plain text. Those of an interrupted attempt are removed.
@@ -321,7 +325,7 @@ impl LocalCluster {
         found.ok_or_else(|| {
             let known: Vec<String> =
                 self.nodes.iter().map(|node| format!("{} ({})", node.id, node.data_center)).collect();
-            Failure::usage(format!("there is no node `{name}`")).advise(format!("the nodes are: {}", known.join(", ")))
+            Failure::usage(format!("node `{name}` not found")).advise(format!("the nodes are: {}", known.join(", ")))
         })
     }
 
@@ -445,7 +449,7 @@ pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
         }
     }
     if held.len() < count {
-        return Err(io::Error::other(format!("fewer than {count} free ports from {PORTS:?}")));
+        return Err(io::Error::other(format!("fewer than {count} free ports in the range {PORTS:?}")));
     }
     Ok(held.into_iter().map(|(port, _)| port).collect())
 }

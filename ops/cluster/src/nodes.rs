@@ -27,7 +27,7 @@ use tokio::{
 use crate::connection::GlobalOptions;
 
 /// The advice for an error that occurs because too few voters are ready.
-pub const NO_QUORUM: &str = "more than half of the voters must be running and connected: see jangbu cluster health";
+pub const NO_QUORUM: &str = "a majority of the voters must be running and connected: see jangbu cluster health";
 
 /// Fails if no node has returned its status: then nothing is known of the cluster.
 pub fn check_any_answer(nodes: &[Node]) -> Result<(), Failure> {
@@ -41,8 +41,9 @@ pub fn check_any_answer(nodes: &[Node]) -> Result<(), Failure> {
 
 pub fn no_answer<'a>(endpoints: impl Iterator<Item = &'a str>) -> Failure {
     let endpoints: Vec<&str> = endpoints.collect();
-    Failure::new(Kind::Unavailable, format!("no node answers at {}", endpoints.join(", ")))
-        .advise("check the addresses, and that the nodes run; if DNS or TLS is slow, use a longer --timeout")
+    Failure::new(Kind::Unavailable, format!("no node responded at {}", endpoints.join(", "))).advise(
+        "check that the addresses are correct and the nodes are running; if DNS or TLS is slow, use a longer --timeout",
+    )
 }
 
 /// Returns the first named node that has a quorum, or else a member that responds. Use it for calls that any member can
@@ -77,7 +78,10 @@ async fn choose(global: &GlobalOptions) -> Result<(Operator, Result<StatusReply,
     let Some((operator, status)) = first_stale else { return last_denying.ok_or(last_failure) };
     check_same_cluster(global, &operator.address, &status).await?;
     NOTED.call_once(|| {
-        output::note(format!("no named node has a quorum: asking {}, whose state may be stale", operator.address))
+        output::note(format!(
+            "none of the specified nodes has a quorum: querying {}, whose state may be stale",
+            operator.address
+        ))
     });
     Ok((operator, Ok(status)))
 }
@@ -151,8 +155,8 @@ fn needs_more_time(global: &GlobalOptions, answer: &Result<StatusReply, Failure>
 
 /// Returns the error for a node that is in no cluster, and whose empty state therefore says nothing about one.
 pub fn in_no_cluster(address: &str) -> Failure {
-    Failure::new(Kind::Unavailable, format!("the node at {address} is in no cluster"))
-        .advise("name a running member in --endpoints; if there is no cluster yet, create one: jangbu cluster init")
+    Failure::new(Kind::Unavailable, format!("the node at {address} is not in a cluster"))
+        .advise("specify a running member in --endpoints; if there is no cluster yet, create one: jangbu cluster init")
 }
 
 /// Fails if another named node belongs to a different cluster than the chosen node. Otherwise the order of the
@@ -223,7 +227,7 @@ pub async fn leader_of(
 }
 
 pub fn no_leader(asked: &str) -> Failure {
-    Failure::new(Kind::Unavailable, format!("{asked} knows no leader that a quorum confirms")).advise(NO_QUORUM)
+    Failure::new(Kind::Unavailable, format!("{asked} reports no leader confirmed by a quorum")).advise(NO_QUORUM)
 }
 
 /// A node and its status, if it answered.
@@ -339,10 +343,10 @@ impl ReadReplica {
     fn warning(&self) -> Option<String> {
         let id = self.node_id;
         if self.last_contact_age_ms.is_none_or(|age_ms| age_ms > Self::SILENCE_MS_MAX) {
-            return Some(format!("read replica {id} doesn't answer the leader"));
+            return Some(format!("read replica {id} isn't responding to the leader"));
         }
         if self.lag_entries.is_none_or(|lag| lag > Self::LAG_ENTRIES_MAX) {
-            return Some(format!("read replica {id} has yet to catch up"));
+            return Some(format!("read replica {id} hasn't caught up yet"));
         }
         None
     }
@@ -553,9 +557,9 @@ fn common_cluster_id(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -
         return Ok(Some(first_id.clone()));
     }
 
-    let each: Vec<String> = ids.iter().map(|(endpoint, id)| format!("{endpoint} of {id}")).collect();
-    Err(Failure::new(Kind::Conflict, format!("the endpoints are of different clusters: {}", each.join(", ")))
-        .advise("name the nodes of one cluster"))
+    let each: Vec<String> = ids.iter().map(|(endpoint, id)| format!("{endpoint} in {id}")).collect();
+    Err(Failure::new(Kind::Conflict, format!("the endpoints belong to different clusters: {}", each.join(", ")))
+        .advise("specify nodes from a single cluster"))
 }
 
 /// Returns the status, unless it comes from a node of another cluster than `cluster_id`. The member at that address
@@ -565,7 +569,7 @@ fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> R
     if its_id.is_empty() || cluster_id.is_none_or(|id| id == its_id) {
         return Ok(status);
     }
-    Err(Failure::new(Kind::Unavailable, format!("a node of another cluster, {its_id}, answers at {address}")))
+    Err(Failure::new(Kind::Unavailable, format!("the node at {address} belongs to another cluster, {its_id}")))
 }
 
 /// Replaces a node's status with an error if the node is in no cluster but has a member's id, as a wiped node has.
@@ -602,7 +606,7 @@ fn displaced_members(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -
         displaced.push(Node {
             endpoint: node.client_address.clone(),
             status: None,
-            error: Some(format!("node {other} answers at the client address of node {}", node.node_id)),
+            error: Some(format!("node {other} responded at the client address of node {}", node.node_id)),
             refusal: None,
             member: Some(Member::from(node)),
         });

@@ -19,7 +19,9 @@ pub fn create(path: &Path) -> Result<(), Failure> {
     // The umask isn't enough: a default ACL of the parent overrides it.
     match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => check(path),
-        created => created.map_err(|error| unusable(path, error).advise("its parent must exist and be writable")),
+        created => {
+            created.map_err(|error| unusable(path, error).advise("its parent directory must exist and be writable"))
+        }
     }
 }
 
@@ -52,12 +54,15 @@ pub fn work_path(target: &Path, extension: &str) -> Result<PathBuf, Failure> {
     // `components` drops a trailing slash, which would make the system follow a link.
     let target = target.components().as_path();
     if target.is_symlink() || is_mount_point(target) {
-        return Err(unusable(target, "it is a link or a mount point, which the finished directory can't replace")
-            .advise(format!("name a subdirectory of it, such as {}", target.join("data").display())));
+        return Err(unusable(
+            target,
+            "it is a symbolic link or a mount point, so it can't be replaced with the finished directory",
+        )
+        .advise(format!("specify a subdirectory, such as {}", target.join("data").display())));
     }
     if is_taken(target)? {
-        return Err(Failure::new(Kind::Conflict, format!("{} exists already, and isn't empty", target.display()))
-            .advise("name another directory: nothing is overwritten"));
+        return Err(Failure::new(Kind::Conflict, format!("{} already exists and isn't empty", target.display()))
+            .advise("specify another directory: existing files are never overwritten"));
     }
     if target.file_name().is_none() {
         return Err(unusable(target, "not a valid directory name"));

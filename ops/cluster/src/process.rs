@@ -55,7 +55,7 @@ pub fn start(mut command: Command, lifetime: Lifetime<'_>, log: &Path) -> io::Re
     let pid = child.id();
     // The state is read before the child is reaped, so that a child that exits at once is reported by its log, like one
     // that exits later.
-    let stat = Stat::read(pid).ok_or_else(|| io::Error::other("it ended immediately"))?;
+    let stat = Stat::read(pid).ok_or_else(|| io::Error::other("it exited immediately"))?;
     // Reaps the child if it ends first.
     std::thread::spawn(move || {
         let mut child = child;

@@ -193,7 +193,7 @@ impl Replicas {
         let digests: BTreeSet<&str> = self.replicas.iter().map(|replica| replica.digest.as_str()).collect();
         let indexes: BTreeSet<u64> = self.replicas.iter().map(|replica| replica.log_index).collect();
         if indexes.len() > 1 {
-            problems.push(format!("the replicas answered for different log indexes: {indexes:?}"));
+            problems.push(format!("the replicas responded at different log indexes: {indexes:?}"));
         } else if digests.len() > 1 {
             problems.push(format!("the replicas differ at log index {}", self.log_index));
         }
@@ -215,9 +215,9 @@ impl Replicas {
         problems.extend(self.damage.iter().map(|(node_id, damage)| format!("node {node_id}: {damage}")));
         let answered = self.replicas.iter().filter(|replica| replica.is_voter).count();
         if self.voters == 0 {
-            problems.push("the nodes belong to no cluster".into());
+            problems.push("the nodes are not in a cluster".into());
         } else if answered <= self.voters / 2 {
-            problems.push(format!("only {answered} of {} voters answered", self.voters));
+            problems.push(format!("only {answered} of {} voters responded", self.voters));
         } else if !allow_absent {
             problems.extend(self.absent.iter().map(|absent| format!("not compared: {absent}")));
         }
@@ -307,10 +307,10 @@ mod tests {
     #[test]
     fn each_kind_of_discrepancy_is_reported() {
         let problem = |change: fn(&mut Replicas)| three(change).problems(false).join("; ");
-        assert_eq!(problem(|r| r.voters = 0), "the nodes belong to no cluster");
+        assert_eq!(problem(|r| r.voters = 0), "the nodes are not in a cluster");
         assert_eq!(
             problem(|r| r.replicas[1..].iter_mut().for_each(|it| it.is_voter = false)),
-            "only 1 of 3 voters answered"
+            "only 1 of 3 voters responded"
         );
         assert_eq!(problem(|r| r.replicas[1] = replica(2, "bb")), "the replicas differ at log index 9");
         assert_eq!(
@@ -342,6 +342,6 @@ mod tests {
         assert_eq!(one_away.problems(false), ["not compared: 127.0.0.1:3: refused"]);
         assert!(one_away.problems(true).is_empty());
         let two_away = three(|r| r.replicas.truncate(1));
-        assert_eq!(two_away.problems(true), ["only 1 of 3 voters answered"]);
+        assert_eq!(two_away.problems(true), ["only 1 of 3 voters responded"]);
     }
 }

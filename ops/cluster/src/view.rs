@@ -127,7 +127,7 @@ impl Row {
     /// Returns the row of a node that didn't return its status.
     fn silent(node: &Node) -> Row {
         let member = node.member.as_ref();
-        let error = node.error.clone().unwrap_or_else(|| "no answer".into());
+        let error = node.error.clone().unwrap_or_else(|| "no response".into());
         Row {
             node_id: member.map(|member| member.node_id),
             data_center: member.map(|member| member.data_center.clone()).unwrap_or_default(),

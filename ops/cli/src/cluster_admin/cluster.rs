@@ -15,20 +15,20 @@ use crate::cluster_admin::member;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create a cluster of new nodes. Sent once, to one of them.
+    /// Create a cluster from new nodes. Run this once, against one of the nodes.
     #[command(after_help = "Example:
   jangbu cluster init 10.0.1.5:7401,10.0.2.5:7401,10.0.3.5:7401 --endpoints 10.0.1.5:7400")]
     Init {
-        /// Peer addresses of all nodes, host:port, separated by commas.
+        /// Comma-separated peer addresses of all nodes (host:port).
         #[arg(value_delimiter = ',', required = true)]
         peers: Vec<String>,
     },
     /// Show the status of each node.
     #[command(after_help = "Examples:\n  jangbu cluster status\n  jangbu cluster status -o json")]
     Status,
-    /// Check that every node is ready, that there is a leader, and that the replicas agree. Exit code 3 if not, 4
-    /// without a leader; 4 or 5 if no node could be queried.
-    #[command(after_help = "Example:\n  jangbu cluster health && echo all is well")]
+    /// Check that every node is ready, a leader is elected, and the replicas agree. Exits with code 3 if a check fails,
+    /// 4 if there is no leader, and 4 or 5 if no node could be queried.
+    #[command(after_help = "Example:\n  jangbu cluster health && echo healthy")]
     Health,
 }
 
@@ -37,8 +37,8 @@ impl Command {
         match self {
             Command::Init { peers } => {
                 if global.cluster_id.is_some() {
-                    return Err(Failure::usage("a new cluster draws its own id")
-                        .advise("leave out --cluster-id, and unset JANGBU_CLUSTER_ID"));
+                    return Err(Failure::usage("a new cluster generates its own id")
+                        .advise("omit --cluster-id and unset JANGBU_CLUSTER_ID"));
                 }
                 let reply = global.operator(&global.endpoints()?[0])?.initialize(peers).await?;
                 member::show(global.output, &reply)
@@ -63,7 +63,7 @@ impl Command {
 fn status_text(nodes: &[Node]) -> String {
     let newest = newest_status(nodes);
     let role = |status: &NodeStatus| match newest {
-        _ if status.cluster_id.is_empty() => "in no cluster".into(),
+        _ if status.cluster_id.is_empty() => "not in a cluster".into(),
         // The node was removed, and doesn't know it yet.
         Some(newest) if !newest.is_member(status.node_id) => "not a member".into(),
         _ => status.role.clone(),

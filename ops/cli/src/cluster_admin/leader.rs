@@ -22,18 +22,19 @@ pub enum Command {
     },
     /// Transfer leadership back to the preferred data centre.
     #[command(
-        after_help = "A cluster has one leader, so there is no load to balance: use this after a failover or an upgrade that left the leader far from its
-clients. Transfers leadership at most once, and refuses while a voter is missing or the new leader would lag.
+        after_help = "A cluster has a single leader, so this command doesn't balance load. Use it when a failover or \
+an upgrade has left the leader far from its clients. It transfers leadership at most once, and refuses to do so \
+while a voter is unavailable or the new leader is lagging.
 
 Examples:
   jangbu leader balance --prefer seoul,daejeon --dry-run
   jangbu leader balance --prefer seoul,daejeon"
     )]
     Balance {
-        /// Preferred data centres, best first. One whose voters are all drained is skipped.
+        /// Data centres in order of preference. A data centre is skipped if all its voters are drained.
         #[arg(long, required = true, value_name = "NAMES", value_delimiter = ',', env = "JANGBU_LEADER_PREFER")]
         prefer: Vec<String>,
-        /// Only show what would happen.
+        /// Show what would happen without making any changes.
         #[arg(long)]
         dry_run: bool,
     },

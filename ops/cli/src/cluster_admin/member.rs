@@ -15,58 +15,58 @@ use tokio::time::{sleep, timeout};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List all nodes of the cluster, with their lag and the time since they last answered the leader.
+    /// List all nodes in the cluster, with their lag and the time since they last responded to the leader.
     List,
-    /// Add new nodes as learners: they receive the log, and don't vote until they are promoted.
+    /// Add new nodes as learners. Learners replicate the log, but don't vote until they are promoted.
     #[command(
-        after_help = "Four voters tolerate the loss of one, as three do, and five the loss of two: add and promote two at once.
+        after_help = "Add and promote two nodes at a time: three or four voters tolerate one node failure, and five \
+tolerate two.
 
 Examples:
-  # adds learners; then: jangbu member promote 4 5
+  # add learners; then run: jangbu member promote 4 5
   jangbu member add 10.0.4.5:7401 10.0.5.5:7401
-  # waits until they have caught up, then promotes them
+  # wait until they have caught up, then promote them
   jangbu member add 10.0.4.5:7401 10.0.5.5:7401 --promote"
     )]
     Add {
-        /// The new nodes' peer addresses, host:port.
+        /// Peer addresses of the new nodes (host:port).
         #[arg(value_name = "PEER", required = true)]
         peers: Vec<String>,
-        /// Wait until they have caught up, at most --timeout, then promote them.
+        /// Wait up to --timeout for the nodes to catch up, then promote them.
         #[arg(long)]
         promote: bool,
     },
     /// Change the addresses of members.
-    #[command(
-        after_help = "Stop the node, configure its new addresses (listen or advertise), start it with its old data_dir, then run this with its new peer
-address. One node at a time keeps the cluster serving.
+    #[command(after_help = "Stop the node, configure its new addresses (listen or advertise), and start it with its \
+existing data_dir. Then run this command with the new peer address.
+Update one node at a time to keep the cluster available.
 
-If all nodes have new addresses, they find no leader. Start them all, and name them all:
+If all nodes have new addresses, they can't elect a leader. Start all of them and specify every address:
   jangbu member update 10.0.9.1:7401 10.0.9.2:7401 10.0.9.3:7401 \\
     --endpoints 10.0.9.1:7400,10.0.9.2:7400,10.0.9.3:7400
 
 Example:
-  jangbu member update 10.0.9.5:7401"
-    )]
+  jangbu member update 10.0.9.5:7401")]
     Update {
-        /// The members' new peer addresses, host:port.
+        /// New peer addresses of the members (host:port).
         #[arg(value_name = "PEER", required = true)]
         peers: Vec<String>,
     },
-    /// Promote learners to voters, in one change. They must have caught up, and answer now.
+    /// Promote learners to voters in a single membership change. The learners must be caught up and reachable.
     Promote {
-        /// The nodes' ids.
+        /// The node ids.
         #[arg(value_name = "NODE", required = true)]
         nodes: Vec<u64>,
     },
     /// Remove a node permanently; its id is never reused.
     #[command(after_help = "Examples:
   jangbu member remove 3
-  # even if only one reachable voter would be left
+  # even if only one reachable voter would remain
   jangbu member remove 3 --force")]
     Remove {
-        /// The node's id.
+        /// The node id.
         node: u64,
-        /// Even if only one reachable voter would be left.
+        /// Remove the node even if only one reachable voter would remain.
         #[arg(long)]
         force: bool,
     },
@@ -88,7 +88,7 @@ impl Command {
                 // The cluster accepts a repeated removal as a retry, but the user may have mistyped the id.
                 let mut members = status.members.iter().filter_map(|member| member.node.as_ref());
                 if !members.any(|member| member.node_id == node) {
-                    output::note(format!("warning: node {node} wasn't a member, so nothing has changed"));
+                    output::note(format!("warning: node {node} wasn't a member, so nothing was changed"));
                 }
                 reply
             }
@@ -155,10 +155,10 @@ async fn elect_at_new_addresses(global: &GlobalOptions, peers: &[String]) -> Res
             }
         }
         if Instant::now() >= deadline {
-            let message = "the nodes know the new addresses, and have elected no leader yet";
+            let message = "the nodes have the new addresses, but haven't elected a leader yet";
             return Err(Failure::new(Kind::Unavailable, message).advise(
-                "start more than half of the voters, name all their peer addresses here and their client addresses with --endpoints, and \
-                 run it again",
+                "start a majority of the voters, then run the command again with all their peer addresses as arguments \
+                 and their client addresses in --endpoints",
             ));
         }
         sleep(POLL_INTERVAL).await;
@@ -191,7 +191,7 @@ pub async fn wait_caught_up(
             let ids: Vec<String> = nodes.iter().map(u64::to_string).collect();
             return Err(Failure::new(Kind::Unavailable, format!("node {behind} has not caught up yet")).advise(
                 format!(
-                    "wait until `jangbu member list` shows a small lag, then: jangbu member promote {}",
+                    "wait until `jangbu member list` shows a small lag, then run: jangbu member promote {}",
                     ids.join(" ")
                 ),
             ));
@@ -263,7 +263,7 @@ pub fn show(output: Output, reply: &MembershipReply) -> Result<(), Failure> {
                 member.lag_entries.map_or_else(|| "-".into(), |lag| lag.to_string()),
                 match member.last_contact_age_ms {
                     Some(age_ms) => format!("{:.1} s ago", age_ms as f64 / 1_000.0),
-                    None if is_from_leader => "not to this leader".into(),
+                    None if is_from_leader => "none with this leader".into(),
                     None => "-".into(),
                 },
             ]

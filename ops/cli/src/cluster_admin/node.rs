@@ -26,56 +26,62 @@ use crate::cluster_admin::member;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Drain a node: it transfers leadership away and reports that it isn't ready, so that it can be stopped without
-    /// disturbance.
-    #[command(after_help = "It continues to vote, to replicate and to serve requests. A restart ends the drain.
+    /// Drain a node so that it can be stopped without disruption. The node hands over leadership and reports that it
+    /// isn't ready.
+    #[command(
+        after_help = "A drained node continues to vote, replicate and serve requests. Restarting the node clears the \
+drain.
 
 Examples:
   jangbu node drain 2 --dry-run
   # before `systemctl restart jangbud` on that machine
-  jangbu node drain 2")]
+  jangbu node drain 2"
+    )]
     Drain {
-        /// The node's id.
+        /// The node id.
         node: u64,
-        /// Only show what would happen.
+        /// Show what would happen without making any changes.
         #[arg(long)]
         dry_run: bool,
     },
-    /// End the drain of a node.
+    /// Return a drained node to service.
     Undrain {
-        /// The node's id.
+        /// The node id.
         node: u64,
     },
     /// Drain a node and remove it permanently, without a replacement.
     #[command(after_help = "Examples:
   jangbu node decommission 5 --dry-run
-  # even if no voter may fail afterwards
+  # even if the cluster could no longer tolerate a voter failure
   jangbu node decommission 3 --force")]
     Decommission {
-        /// The node's id, which is never reused.
+        /// The node id. Ids are never reused.
         node: u64,
-        /// Even if no further voter may fail afterwards.
+        /// Proceed even if the cluster could no longer tolerate a voter failure.
         #[arg(long)]
         force: bool,
-        /// Only show what would happen.
+        /// Show what would happen without making any changes.
         #[arg(long)]
         dry_run: bool,
     },
     /// Replace a node: add a new one, wait until it has caught up, promote it, then drain and remove the old one.
-    #[command(after_help = "The new node must run, with a new node_id and an empty data_dir. The old one may be down.
+    #[command(
+        after_help = "The new node must be running, with a new node_id and an empty data_dir. The old node can be \
+down.
 
 Examples:
   jangbu node replace 2 10.0.9.5:7401 --dry-run
-  jangbu node replace 2 10.0.9.5:7401")]
+  jangbu node replace 2 10.0.9.5:7401"
+    )]
     Replace {
-        /// The id of the old node, which is never reused.
+        /// The id of the old node. Ids are never reused.
         node: u64,
-        /// The new node's peer address, host:port.
+        /// The peer address of the new node (host:port).
         with: String,
-        /// How long the new node may take to catch up, as 30s, 10m or 2h.
+        /// How long to wait for the new node to catch up, such as 30s, 10m or 2h.
         #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = text::duration)]
         wait: Duration,
-        /// Only show what would happen.
+        /// Show what would happen without making any changes.
         #[arg(long)]
         dry_run: bool,
     },
@@ -102,7 +108,7 @@ impl Command {
                 }
                 if !nodes::statuses(&nodes).any(|other| other.ready && other.node_id != node) {
                     output::note(
-                        "warning: no other node reports ready, so a load balancer will have none to send calls to",
+                        "warning: no other node is ready, so a load balancer will have nowhere to send requests",
                     );
                 }
                 if !dry_run {
@@ -143,7 +149,7 @@ fn refuse_read_replica(nodes: &[Node], id: u64) -> Result<(), Failure> {
     let mut read_replicas = nodes::statuses(nodes).flat_map(|status| &status.read_replicas);
     if read_replicas.any(|replica| replica.node_id == id) {
         return Err(Failure::new(Kind::Conflict, format!("node {id} is a read replica"))
-            .advise(format!("stop it at any time; to remove it: jangbu member remove {id}")));
+            .advise(format!("you can stop it at any time; to remove it, run: jangbu member remove {id}")));
     }
     Ok(())
 }
@@ -197,7 +203,7 @@ impl Plan {
         let voters = &newest.voters;
         if !newest.is_member(id) {
             return Err(Failure::new(Kind::Conflict, format!("node {id} is not a member"))
-                .advise("see the members: jangbu member list"));
+                .advise("to list the members, run: jangbu member list"));
         }
 
         let found = answers().find(|(_, status)| status.node_id == id);
@@ -217,7 +223,7 @@ impl Plan {
         let afterwards = Quorum::of(voters_afterwards, serving_afterwards);
 
         let endpoint = found.map(|(node, _)| node.endpoint.clone());
-        let role = found.map_or_else(|| "does not answer".into(), |(_, status)| status.role.clone());
+        let role = found.map_or_else(|| "not responding".into(), |(_, status)| status.role.clone());
         Ok(Plan { node: id, role, endpoint, with, steps, now, afterwards })
     }
 
@@ -233,8 +239,8 @@ impl Plan {
     fn text(&self) -> String {
         let quorum = |quorum: Quorum| {
             let spare = match quorum.may_be_lost {
-                spare @ 0.. => format!("{spare} may fail"),
-                missing => format!("{} too few for a quorum", -missing),
+                spare @ 0.. => format!("can tolerate {spare} failure(s)"),
+                missing => format!("{} short of a quorum", -missing),
             };
             format!("{} voters, {} ready, {spare}", quorum.voters, quorum.serving)
         };
@@ -253,11 +259,11 @@ impl Plan {
         match step {
             Step::Add => format!("add {with}"),
             Step::CatchUp => "wait until it has caught up".into(),
-            Step::Promote => "make it a voter".into(),
-            Step::Drain if self.endpoint.is_none() => format!("(node {node} doesn't answer: no drain)"),
+            Step::Promote => "promote it to voter".into(),
+            Step::Drain if self.endpoint.is_none() => format!("(skip the drain: node {node} isn't responding)"),
             Step::Drain if self.role == "Leader" => format!("drain node {node}, which transfers leadership"),
             Step::Drain => format!("drain node {node}"),
-            Step::Undrain => format!("end the drain of node {node}"),
+            Step::Undrain => format!("undrain node {node}"),
             Step::Remove => format!("remove node {node} permanently"),
         }
     }
@@ -272,15 +278,15 @@ impl Plan {
         let refuse = |message: &str, advice: &str| Err(Failure::new(Kind::Conflict, message).advise(advice));
         match self.afterwards.may_be_lost {
             _ if self.now.may_be_lost < 0 => {
-                refuse("too few voters are ready: without a quorum no member can be added or removed", nodes::NO_QUORUM)
+                refuse("too few voters are ready: members can't be added or removed without a quorum", nodes::NO_QUORUM)
             }
             ..0 => refuse(
-                "afterwards too few voters would be ready: writes would stop",
-                "start a voter first, or replace this one: jangbu node replace",
+                "this would leave too few voters ready, and writes would stop",
+                "start another voter first, or replace this node: jangbu node replace",
             ),
             0 if !force => refuse(
-                "afterwards no further voter may fail, or writes stop",
-                "replace it instead (jangbu node replace), or confirm with --force",
+                "this would leave the cluster unable to tolerate a voter failure",
+                "replace the node instead (jangbu node replace), or confirm with --force",
             ),
             _ => Ok(()),
         }
@@ -289,8 +295,8 @@ impl Plan {
     /// Drains the node, or ends its drain if `drain` is false, and prints the result.
     async fn drain(&self, global: &GlobalOptions, drain: bool) -> Result<(), Failure> {
         let Some(endpoint) = &self.endpoint else {
-            return Err(Failure::new(Kind::Unavailable, format!("node {} doesn't answer", self.node))
-                .advise("a node that is down needs no drain; see its state: jangbu cluster status"));
+            return Err(Failure::new(Kind::Unavailable, format!("node {} isn't responding", self.node))
+                .advise("a node that is down doesn't need to be drained; check its state: jangbu cluster status"));
         };
         let reply = global.operator(endpoint)?.drain(!drain).await?;
         let text = match (drain, reply.led) {
@@ -317,7 +323,13 @@ fn check_resumed(voters: &[u64], id: u64, replaced: u64) -> Result<(), Failure> 
     if voters.iter().max() == Some(&id) && id != replaced && left >= 3 && left % 2 == 1 {
         return Ok(());
     }
-    Err(Failure::new(Kind::Conflict, format!("node {id} is a voter already: nothing would replace node {replaced}")).advise(
+    Err(Failure::new(
+        Kind::Conflict,
+        format!(
+            "node {id} is already a voter, so it can't replace node {replaced}"
+        ),
+    )
+    .advise(
         "specify the new node's peer address; if it is already a voter, remove the old node: jangbu node decommission",
     ))
 }
@@ -352,10 +364,13 @@ async fn add_voter(global: &GlobalOptions, peer: &str, replaced: u64, wait: Dura
     let (leader, _) = nodes::leader(global).await?;
     // If the node is a member already, this succeeds and changes nothing.
     let reply = leader.add_members(vec![peer.to_owned()]).await?;
-    let id = *reply.node_ids.first().ok_or_else(|| Failure::general("the leader's reply names no added node"))?;
+    let id = *reply
+        .node_ids
+        .first()
+        .ok_or_else(|| Failure::general("the leader's response doesn't include the added node"))?;
     if id == replaced {
         return Err(Failure::usage(format!("the node at {peer} is node {id} itself"))
-            .advise("name the peer address of the new node, which has a new id and an empty data_dir"));
+            .advise("specify the peer address of the new node, which must have a new id and an empty data_dir"));
     }
     let voters = reply.members.iter().filter(|member| member.voter);
     let voters: Vec<u64> = voters.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
@@ -363,17 +378,17 @@ async fn add_voter(global: &GlobalOptions, peer: &str, replaced: u64, wait: Dura
         // The plan misses this case if `peer` is spelled differently from the address that the voter advertises.
         check_resumed(&voters, id, replaced)?;
     } else {
-        output::note(format!("node {id} at {peer} is a learner until it has caught up"));
-        let waiting = progress::spinner(format!("node {id} catches up"));
+        output::note(format!("node {id} at {peer} will be a learner until it has caught up"));
+        let waiting = progress::spinner(format!("waiting for node {id} to catch up"));
         member::wait_caught_up(global, &[id], Instant::now() + wait, |lag| {
-            waiting.set_message(format!("node {id} has yet to receive {lag} entries"));
+            waiting.set_message(format!("node {id} is {lag} entries behind"));
         })
         .await?;
         waiting.finish_and_clear();
         let (leader, _) = nodes::leader(global).await?;
         leader.promote_members(vec![id]).await?;
     }
-    output::note(format!("node {id} at {peer} is a voter"));
+    output::note(format!("node {id} at {peer} is now a voter"));
     Ok(())
 }
 
@@ -411,7 +426,7 @@ mod tests {
     fn removing_a_dead_voter_keeps_the_quorum_margin() {
         let plan = removal(3, &[3], 3);
         assert_eq!((plan.now.may_be_lost, plan.afterwards.may_be_lost), (0, 0));
-        assert!(plan.text().contains("does not answer"), "{}", plan.text());
+        assert!(plan.text().contains("not responding"), "{}", plan.text());
     }
 
     #[test]

@@ -12,22 +12,24 @@ use serde::Serialize;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show the quotas and their usage: of the cluster, then of the ledgers, the fullest first.
+    /// Show quotas and their usage, first for the cluster and then for each ledger, highest usage first.
     #[command(after_help = "Examples:\n  jangbu quota show\n  jangbu quota show --ledger 700 -o json")]
     Show {
-        /// Of the ledgers, only this one.
+        /// Show this ledger instead of all ledgers.
         #[arg(long, value_name = "LEDGER", value_parser = clap::value_parser!(u32).range(1..))]
         ledger: Option<u32>,
     },
-    /// Set a quota, for all nodes and at once. Without --ledger or --each-ledger, that of the whole cluster.
+    /// Set a quota. It takes effect immediately on all nodes, and applies to the whole cluster unless you specify
+    /// --ledger or --each-ledger.
     #[command(after_help = "Examples:
   jangbu quota set accounts 20000000
   jangbu quota set accounts 15000000 --ledger 700
   jangbu quota set pendings 100000 --each-ledger
   jangbu quota set accounts default --ledger 700
 
-Before you raise a quota of the cluster, give every node the memory: 330 bytes for each account, 70 for each pending transfer, and
-1 GiB. A quota below the usage deletes nothing. Needs the role operator or admin for all ledgers.")]
+Before you raise a cluster quota, make sure that every node has enough memory: 1 GiB, plus 330 bytes per account and \
+70 bytes per pending transfer. Setting a quota below the current usage doesn't delete anything. Requires the \
+operator or admin role for all ledgers.")]
     Set(Set),
 }
 
@@ -39,10 +41,10 @@ pub struct Set {
     /// A number, or `default`.
     #[arg(value_parser = max)]
     max: Max,
-    /// The quota of this ledger.
+    /// Set the quota for this ledger.
     #[arg(long, value_name = "LEDGER", value_parser = clap::value_parser!(u32).range(1..))]
     ledger: Option<u32>,
-    /// The quota of each ledger that has none of its own.
+    /// Set the quota for every ledger that doesn't have its own.
     #[arg(long, conflicts_with = "ledger")]
     each_ledger: bool,
 }
@@ -53,13 +55,13 @@ struct Max(Option<u64>);
 
 fn resource(text: &str) -> Result<Resource, String> {
     let known = Resource::ALL.into_iter().find(|resource| resource.name() == text);
-    known.ok_or_else(|| "write accounts, pendings or ledgers".into())
+    known.ok_or_else(|| "expected accounts, pendings or ledgers".into())
 }
 
 fn max(text: &str) -> Result<Max, String> {
     match text {
         "default" => Ok(Max(None)),
-        number => number.parse().map(|max| Max(Some(max))).map_err(|_| "write a number, or `default`".into()),
+        number => number.parse().map(|max| Max(Some(max))).map_err(|_| "expected a number or `default`".into()),
     }
 }
 
@@ -160,5 +162,5 @@ pub fn describe(quota: &Quota) -> String {
         Some(EACH_LEDGER) => "each ledger".into(),
         Some(ledger) => format!("ledger {ledger}"),
     };
-    format!("{} of {scope} to {}", quota.resource().name(), quota.max.map_or("the default".into(), text::grouped))
+    format!("{} for {scope} = {}", quota.resource().name(), quota.max.map_or("the default".into(), text::grouped))
 }

@@ -11,13 +11,13 @@ use serde::Serialize;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show the cluster's version, and the newest that each node supports.
+    /// Show the cluster version and the newest version that each node supports.
     Status,
-    /// Raise the cluster's version to the newest that all nodes support. Afterwards older binaries can't be used any
-    /// more.
+    /// Raise the cluster version to the newest version that all nodes support. After this, older binaries can no longer
+    /// be used.
     #[command(after_help = "Examples:\n  jangbu upgrade finalize --dry-run\n  jangbu upgrade finalize")]
     Finalize {
-        /// Only show what would happen.
+        /// Show what would happen without making any changes.
         #[arg(long)]
         dry_run: bool,
     },
@@ -62,9 +62,10 @@ impl Upgrade {
             .map(|node| [node.node_id.to_string(), node.binary_version.clone(), node.cluster_version_max.to_string()]);
         let table = output::table(&["node", "binary", "supports up to"], rows);
         let verdict = match (self.raised, self.version > self.version_before) {
-            (true, _) => format!("the cluster is at version {} now (it was {})", self.version, self.version_before),
+            (true, _) => format!("the cluster is now at version {} (previously {})", self.version, self.version_before),
             (false, true) => format!(
-                "the cluster is at version {}; all nodes support {}: jangbu upgrade finalize",
+                "the cluster is at version {}, and all nodes support version {}; to upgrade, run: jangbu upgrade \
+                 finalize",
                 self.version_before, self.version
             ),
             (false, false) => format!("the cluster is at version {}, the newest that all nodes support", self.version),

@@ -21,8 +21,8 @@ use serde::Serialize;
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct ReadConsistency {
-    /// linearizable (sees every acknowledged write), local (the node's own state, also without a quorum), or a maximum
-    /// staleness such as 500ms.
+    /// Read consistency: linearizable (sees every acknowledged write), local (reads the node's own state, even without
+    /// a quorum), or a maximum staleness such as 500ms.
     #[arg(long, value_name = "CONSISTENCY", default_value = "linearizable", value_parser = consistency)]
     pub read: Consistency,
 }
@@ -32,10 +32,11 @@ fn consistency(text: &str) -> Result<Consistency, String> {
         "linearizable" => Ok(Consistency::Linearizable),
         "local" => Ok(Consistency::Local),
         bound => {
-            let max = text::duration(bound)
-                .map_err(|_| format!("`{bound}`: write linearizable, local, or a maximum staleness such as 500ms"))?;
+            let max = text::duration(bound).map_err(|_| {
+                format!("`{bound}`: expected linearizable, local, or a maximum staleness such as 500ms")
+            })?;
             if max < Duration::from_millis(1) || max > Duration::from_secs(3_600) {
-                return Err("the maximum staleness is between 1ms and 1h".into());
+                return Err("the maximum staleness must be between 1ms and 1h".into());
             }
             Ok(Consistency::BoundedStaleness(max))
         }
@@ -51,7 +52,8 @@ impl ReadConsistency {
 /// Application data of a record: set when it is created, and filtered by in lists.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct UserData {
-    /// 128 bits of application data. 0: none. A search by it scans; only the reference has an index.
+    /// 128 bits of application data; 0 means none. Filtering by this field requires a scan, because only the reference
+    /// is indexed.
     #[arg(long, value_parser = text::id, default_value = "0", hide_default_value = true)]
     pub user_data_128: u128,
     /// 64 bits of application data.
@@ -65,10 +67,10 @@ pub struct UserData {
 /// The text of a new record.
 #[derive(Clone, Debug, Args)]
 pub struct TextArgs {
-    /// Your name for it, such as an order number, by which lists find it. At most 64 bytes.
+    /// Your own identifier, such as an order number, which you can use to filter lists. At most 64 bytes.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reference: String,
-    /// A description for people. At most 255 bytes. Text can never be erased: write no personal data.
+    /// A human-readable description of at most 255 bytes. Text can never be erased, so don't include personal data.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     memo: String,
 }
@@ -84,16 +86,16 @@ impl TextArgs {
 /// A time range and a maximum number of results.
 #[derive(Clone, Debug, Args)]
 pub struct Window {
-    /// Not before this time (RFC 3339, or nanoseconds since 1970).
+    /// Start of the time range, inclusive (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]
     pub since: u64,
-    /// Not after this time.
+    /// End of the time range, inclusive.
     #[arg(long, value_name = "TIME", value_parser = upper_bound)]
     pub until: Option<u64>,
     /// Maximum number of results.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     pub limit: u64,
-    /// Newest first.
+    /// List the newest results first.
     #[arg(long)]
     pub reversed: bool,
 }
@@ -101,7 +103,7 @@ pub struct Window {
 /// Parses `--until`. It refuses 0, which a filter would take for no bound.
 fn upper_bound(text: &str) -> Result<u64, String> {
     match text::timestamp(text)? {
-        0 => Err("must be after the beginning of 1970".into()),
+        0 => Err("must be later than the Unix epoch".into()),
         until => Ok(until),
     }
 }
@@ -123,10 +125,10 @@ impl<T> Found<T> {
         let views: Vec<V> = self.items.iter().map(V::from).collect();
         output::show(output, &views, |views| table(views))?;
         if views.is_empty() && output == Output::Table {
-            output::note("nothing matches");
+            output::note("no matching results");
         }
         if let Some(next) = &self.next {
-            output::note_more(output, &format!("the list ends at --limit {}", views.len()), next);
+            output::note_more(output, &format!("the list was truncated at --limit {}", views.len()), next);
         }
         Ok(())
     }
@@ -301,13 +303,13 @@ fn sparse_table<const N: usize>(always: &[&str], optional: &[&str], rows: Vec<[S
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only this ledger.
+    /// Filter by ledger.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     ledger: u32,
-    /// Only this reference, exactly; found by an index.
+    /// Filter by reference (exact match, indexed).
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     reference: Option<String>,
-    /// Only this code.
+    /// Filter by code.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     code: u16,
     #[command(flatten)]

@@ -40,27 +40,27 @@ const DURATION_MIN: Duration = Duration::from_secs(3);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu demo
-  # with accounts and transfers of your own
+  # with your own accounts and transfers
   jangbu demo --data DIR
   # leave the cluster running
   jangbu demo --keep")]
 pub struct Arguments {
-    /// The cluster's directory; an earlier demo in it is removed.
+    /// The cluster directory. Any previous demo in it is removed.
     #[arg(long, value_name = "DIR", default_value = "jangbu-demo")]
     dir: PathBuf,
-    /// First import accounts.csv and transfers.csv from this directory.
+    /// Import accounts.csv and transfers.csv from this directory first.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// How long clients send payments.
     #[arg(long, value_name = "DURATION", default_value = "12s", value_parser = text::duration)]
     duration: Duration,
-    /// Number of clients, over all nodes.
+    /// Total number of clients across all nodes.
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(3..=10_000))]
     clients: u32,
     /// Leave the cluster running.
     #[arg(long)]
     keep: bool,
-    /// Path of the node binary. Default: `jangbud` beside this binary.
+    /// Path to the node binary. Default: `jangbud` in the same directory as this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     jangbud: Option<PathBuf>,
 }
@@ -90,7 +90,7 @@ impl Arguments {
     /// Validates the options, before anything is started.
     fn check(&self) -> Result<(), Failure> {
         if self.duration < DURATION_MIN {
-            return Err(Failure::usage("that is too short to kill and restart a node")
+            return Err(Failure::usage("the duration is too short to kill and restart a node")
                 .advise(format!("use at least --duration {}s", DURATION_MIN.as_secs())));
         }
         match &self.data {
@@ -104,7 +104,7 @@ impl Arguments {
     /// Starts the cluster, imports, pays and verifies. If a check fails, prints all checks and returns an error.
     async fn run_scenario(&self, global: &GlobalOptions) -> Result<Verdict, Failure> {
         let started = dev::start(&self.cluster(), global.timeout).await?;
-        output::note(format!("three nodes are ready, {} ms after they were started:", started.ready_after_ms));
+        output::note(format!("three nodes are ready after {} ms:", started.ready_after_ms));
         for node in &started.nodes {
             output::note(format!("  node {} in {:<8} {}", node.id, node.data_center, node.client));
         }
@@ -124,7 +124,7 @@ impl Arguments {
         let verdict = Verdict::of(checks);
         if !verdict.passed {
             output::show(global.output, &verdict, Verdict::text)?;
-            return Err(Failure::new(Kind::Unhealthy, "a check has failed"));
+            return Err(Failure::new(Kind::Unhealthy, "a check failed"));
         }
         Ok(verdict)
     }
@@ -138,14 +138,14 @@ impl Arguments {
     ) -> Result<(), Failure> {
         let load = self.load_arguments();
         let (run, workers) = load.begin(&global.endpoints, global.timeout, &cluster.transport()?).await?;
-        output::note(format!("{} clients pay through all three nodes", self.clients));
+        output::note(format!("{} clients are sending payments through all three nodes", self.clients));
 
         let failover = self.kill_and_restart_leader(cluster, &run, global.timeout).await?;
 
         let report = load::finish(&run, workers).await?;
         let caught_up_after = caught_up(cluster, failover.killed_node, global.timeout).await?;
         output::note(format!(
-            "node {} has caught up, {} ms after the last payment",
+            "node {} caught up {} ms after the last payment",
             failover.killed_node.id,
             caught_up_after.as_millis()
         ));
@@ -189,7 +189,7 @@ impl Arguments {
         dev::kill(cluster, leader, timeout).await?;
         let killed_at = Instant::now();
         output::note(format!(
-            "{} payments acknowledged; now the leader, node {} ({}), is killed with SIGKILL",
+            "{} payments acknowledged; killing the leader, node {} ({}), with SIGKILL",
             text::grouped(payments_before),
             leader.id,
             leader.data_center
@@ -199,13 +199,13 @@ impl Arguments {
         let payments_while_down = run.steps_acknowledged() - payments_before;
         let new_leader = dev::leader(cluster, timeout).await?;
         output::note(format!(
-            "{} more payments without it; the leader is node {} ({}) now",
+            "{} more payments acknowledged while it was down; the leader is now node {} ({})",
             text::grouped(payments_while_down),
             new_leader.id,
             new_leader.data_center
         ));
         dev::restart(cluster, leader, timeout).await?;
-        output::note(format!("node {} is restarted, and ready", leader.id));
+        output::note(format!("node {} has restarted and is ready", leader.id));
 
         Ok(Failover { killed_node: leader, killed_at, payments_before, payments_while_down })
     }
@@ -217,7 +217,7 @@ impl Arguments {
         global: &GlobalOptions,
         checks: &mut Vec<Check>,
     ) -> Result<(), Failure> {
-        output::note("verifying: every replica recomputes its digest, and every event is checked");
+        output::note("verifying: recomputing the digest on every replica and checking every event");
         let arguments =
             verify::Arguments { acknowledged: Some(self.ack_log()), audit: true, deep: false, allow_absent: false };
         let report = arguments.report_of(global).await?;
@@ -241,7 +241,7 @@ impl Arguments {
                 passed: all_answer && replicas.digests_are_equal(),
             },
             Check {
-                what: "debits equal credits, in each ledger",
+                what: "debits equal credits in each ledger",
                 found: if replicas.debits_equal_credits() { "yes".into() } else { "NO".into() },
                 passed: all_answer && replicas.debits_equal_credits(),
             },
@@ -272,7 +272,7 @@ impl Arguments {
         let dir = output::shell_word(cluster.path.display());
         Ok(format!(
             "
-the cluster is still running; what to try next:
+the cluster is still running; try these commands next:
   alias jangbu={binary}
   export JANGBU_GRPC_ENDPOINTS={endpoints}{exports}
   jangbu cluster status
@@ -303,16 +303,16 @@ fn payment_checks(run: &Arc<Run>, report: &load::report::Report, failover: &Fail
     [
         Check {
             what: "payments acknowledged",
-            found: format!("{} ({:.0} a second)", text::grouped(steps.acknowledged), steps.per_second),
+            found: format!("{} ({:.0} per second)", text::grouped(steps.acknowledged), steps.per_second),
             passed: failover.payments_before > 0 && steps.acknowledged > 0,
         },
         Check {
-            what: "of these without the killed node",
+            what: "acknowledged while the node was down",
             found: text::grouped(failover.payments_while_down),
             passed: failover.payments_while_down > 0,
         },
         Check {
-            what: "longest pause without a payment",
+            what: "longest pause between payments",
             found: format!("{:.0} ms{}", report.longest_pause.ms, at_the_kill(run, report, failover.killed_at)),
             passed: report.longest_pause.ms < PAUSE_MAX.as_millis() as f64,
         },
@@ -343,13 +343,13 @@ async fn import(directory: &Path, global: &GlobalOptions) -> Result<Check, Failu
     let loaded = report.loaded.as_ref().ok_or_else(|| Failure::general("nothing was imported"))?;
     let totals = &report.control_totals;
     output::note(format!(
-        "{} transfers of {} accounts imported in {:.2} s",
+        "imported {} transfers between {} accounts in {:.2} s",
         text::grouped(totals.transfers),
         text::grouped(totals.accounts),
         loaded.seconds
     ));
     Ok(Check {
-        what: "imported transfers; balances as the file sums",
+        what: "transfers imported, balances match the file",
         found: format!("{} of {}", text::grouped(loaded.transfers_created), text::grouped(totals.rows)),
         // A balance in the file may be wrong. The import may differ from the file only as the dry run predicted.
         passed: loaded.transfers_created == totals.rows && report.differing() == predicted.differing(),
@@ -372,7 +372,7 @@ async fn caught_up(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Re
     let operator = cluster.operator(node, timeout)?;
     while operator.status().await?.applied_index < goal {
         if began.elapsed() > timeout {
-            return Err(Failure::new(Kind::Unhealthy, format!("node {} doesn't catch up", node.id)));
+            return Err(Failure::new(Kind::Unhealthy, format!("node {} failed to catch up", node.id)));
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

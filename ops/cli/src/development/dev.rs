@@ -29,56 +29,56 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start the cluster of a directory; create it if there is none.
+    /// Start the cluster in a directory, creating the cluster if it doesn't exist.
     #[command(after_help = "Examples:
   # three nodes in ./jangbu-dev
   jangbu dev start
-  # five nodes elsewhere
+  # five nodes in another directory
   jangbu dev start --dir /tmp/a --nodes 5
-  # the endpoints, for scripts
+  # print the endpoints for use in scripts
   jangbu dev start -o json
   # gRPC on port 7400, and the HTTP API on 7403
   jangbu dev start --nodes 1 --port 7400
 
 Ports are assigned when the cluster is created; `jangbu dev env` prints the addresses.
-A listener on all interfaces (--set listen.api=0.0.0.0:7403) is printed with the loopback address.
+For a listener on all interfaces (--set listen.api=0.0.0.0:7403), the loopback address is printed.
 A new cluster needs a directory that is empty or doesn't exist.
-A cluster keeps the options that it was created with; other ones are refused.")]
+A cluster keeps the options that it was created with, and refuses to start with different options.")]
     Start(StartArgs),
     /// Stop all nodes gracefully.
     #[command(after_help = "Examples:
   jangbu dev stop
-  # also deletes the directory with all its data
+  # also delete the directory and all its data
   jangbu dev stop --remove")]
     Stop(StopArgs),
-    /// Show which nodes run, and their state.
+    /// Show which nodes are running, and their state.
     Status(DirArg),
-    /// Print the shell variables with the cluster's addresses and credentials.
+    /// Print shell variables containing the cluster's addresses and credentials.
     #[command(after_help = "Examples:
-  # for `jangbu` in any directory, and for the examples of the libraries
+  # use `jangbu` from any directory, or run the client library examples
   eval \"$(jangbu dev env)\"
   python3 clients/python/examples/pay.py
 
-JANGBU_GRPC_ENDPOINTS and JANGBU_HTTP_ENDPOINTS have the addresses of the two APIs, separated by commas.
+JANGBU_GRPC_ENDPOINTS and JANGBU_HTTP_ENDPOINTS contain the comma-separated addresses of the two APIs.
 The certificate has all roles.")]
     Env(DirArg),
-    /// Kill a node with SIGKILL, like a crash.
+    /// Kill a node with SIGKILL to simulate a crash.
     #[command(after_help = "Examples:
   jangbu dev kill 2
   jangbu dev kill busan
   jangbu dev kill leader")]
     Kill(NodeArgs),
-    /// Restart a node, or start those that don't run.
+    /// Restart a node, or start all stopped nodes.
     #[command(after_help = "Examples:
   jangbu dev restart 2
-  # all that don't run
+  # start all stopped nodes
   jangbu dev restart")]
     Restart(RestartArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct DirArg {
-    /// The cluster's directory.
+    /// The cluster directory.
     #[arg(long, value_name = "DIR", default_value = local_cluster::DEFAULT)]
     pub dir: PathBuf,
 }
@@ -87,28 +87,30 @@ pub struct DirArg {
 pub struct StartArgs {
     #[command(flatten)]
     pub dir: DirArg,
-    /// Number of nodes; an odd number tolerates the loss of the smaller half. Default: 3.
+    /// Number of nodes. The cluster tolerates the failure of fewer than half of them. Default: 3.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     pub nodes: Option<u8>,
-    /// Names of data centres, assigned to the nodes in turn. Default: seoul,daejeon,busan.
+    /// Data centre names, assigned to the nodes round-robin. Default: seoul,daejeon,busan.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub data_centers: Option<Vec<String>>,
-    /// The first port. Each node takes four in a row: gRPC, peers, metrics, HTTP API. Default: free ports.
+    /// The first port. Each node uses four consecutive ports: gRPC, peer, metrics and HTTP API. Default: any free
+    /// ports.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
-    /// Path of the node binary. Default: `jangbud` beside this binary.
+    /// Path to the node binary. Default: `jangbud` in the same directory as this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     pub jangbud: Option<PathBuf>,
-    /// Preset of timeouts between nodes: loopback, metro or continent. Default: loopback.
+    /// Preset for the timeouts between nodes: loopback, metro or continent. Default: loopback.
     #[arg(long, value_name = "NAME")]
     pub network: Option<String>,
     /// An additional setting for every node, such as limits.reads_max=100. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub set: Vec<(String, String)>,
-    /// A file with `[[oidc]]` sections for every node. A relative `keys_file` begins at the current directory.
+    /// A file with `[[oidc]]` sections for every node. A relative `keys_file` is resolved against the current
+    /// directory.
     #[arg(long, value_name = "FILE", value_parser = oidc_setting, conflicts_with = "plaintext")]
     pub oidc: Option<(String, String)>,
-    /// Plain text, without authentication. Default: TLS, with certificates in the directory.
+    /// Use plaintext connections without authentication. Default: TLS, with certificates in the cluster directory.
     #[arg(long)]
     pub plaintext: bool,
     /// Don't initialize the cluster; use `jangbu cluster init` or `jangbu member add` later.
@@ -120,14 +122,14 @@ pub struct StartArgs {
 pub struct StopArgs {
     #[command(flatten)]
     pub dir: DirArg,
-    /// Delete the directory with all data.
+    /// Also delete the directory and all its data.
     #[arg(long)]
     pub remove: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct NodeArgs {
-    /// A node's id, its data centre, or `leader`.
+    /// A node id, a data centre, or `leader`.
     pub node: String,
     #[command(flatten)]
     pub dir: DirArg,
@@ -135,7 +137,7 @@ pub struct NodeArgs {
 
 #[derive(Debug, Args)]
 pub struct RestartArgs {
-    /// A node's id or data centre. Default: all that don't run.
+    /// A node id or a data centre. Default: all stopped nodes.
     pub node: Option<String>,
     #[command(flatten)]
     pub dir: DirArg,
@@ -178,17 +180,16 @@ impl StartArgs {
         ];
         let Some((option, _)) = agreements.iter().find(|(_, agrees)| !agrees) else { return Ok(()) };
         let dir = output::shell_word(self.dir.dir.display());
-        Err(Failure::usage(format!("{option} differs from the existing cluster in {dir}; nothing was changed")).advise(
-            format!(
-                "leave it out, or first delete the cluster with its data: jangbu dev stop --remove --dir {dir}; to change \
-                 a setting, stop the cluster and edit {dir}/node-*/config.toml"
-            ),
-        ))
+        Err(Failure::usage(format!("{option} doesn't match the existing cluster in {dir}; nothing was changed"))
+            .advise(format!(
+                "omit the option, or first delete the cluster and its data: jangbu dev stop --remove --dir {dir}; to \
+                 change a setting, stop the cluster and edit {dir}/node-*/config.toml"
+            )))
     }
 }
 
 fn key_value(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or_else(|| format!("`{text}`: write KEY=VALUE"))?;
+    let (key, value) = text.split_once('=').ok_or_else(|| format!("`{text}`: expected KEY=VALUE"))?;
     Ok((key.to_string(), value.to_string()))
 }
 
@@ -226,7 +227,7 @@ impl Command {
 async fn run_start(args: &StartArgs, output: Output, timeout: Duration) -> Result<(), Failure> {
     let dir = output::shell_word(args.dir.dir.display());
     interruption::advise(format!(
-        "jangbu dev start --dir {dir} continues; jangbu dev stop --dir {dir} stops the nodes that run"
+        "to continue, run jangbu dev start --dir {dir}; to stop the running nodes, run jangbu dev stop --dir {dir}"
     ));
     let started = start(args, timeout).await?;
     output::show(output, &started, started_text)
@@ -322,8 +323,8 @@ fn started_text(started: &Started) -> String {
         [node.id.to_string(), node.data_center.clone(), node.client.clone(), api, metrics]
     });
     format!(
-        "{}\n\nready after {} ms; `jangbu` finds the cluster in this directory; elsewhere, and for the libraries' \
-         examples:\n  eval \"$(jangbu dev env --dir {})\"",
+        "{}\n\nready after {} ms; `jangbu` finds the cluster automatically in this directory; to use it from elsewhere \
+         or with the client library examples, run:\n  eval \"$(jangbu dev env --dir {})\"",
         output::table(&["node", "data centre", "endpoint (gRPC)", "HTTP API", "metrics"], rows),
         started.ready_after_ms,
         output::shell_word(started.directory.display()),
@@ -421,7 +422,7 @@ pub fn jangbud(named: Option<&Path>) -> Result<PathBuf, Failure> {
     };
     std::fs::canonicalize(&path).map_err(|error| {
         Failure::usage(format!("{}: {error}", path.display()))
-            .advise("build it with `cargo build --release -p jangbu-node`, or name it with --jangbud")
+            .advise("build it with `cargo build --release -p jangbu-node`, or specify its path with --jangbud")
     })
 }
 
@@ -462,7 +463,7 @@ pub fn spawn(cluster: &LocalCluster, node: &Node) -> Result<(), Failure> {
     command.arg("--config").arg(config).current_dir(cluster.node_path(node));
     process::start(command, Lifetime::Detached(&pid), &cluster.log_path(node))
         .during(|| format!("starting {}", cluster.jangbud.display()))?;
-    interruption::completed(format!("node {} runs", node.id));
+    interruption::completed(format!("node {} is running", node.id));
     Ok(())
 }
 
@@ -504,7 +505,7 @@ async fn wait_for(
             .advise(format!("read {}", log.display())),
         NotServing::TimedOut(why) => {
             Failure::new(Kind::Unavailable, format!("node {} is not ready yet: {why}", node.id))
-                .advise(format!("read {}, or use a longer --timeout", log.display()))
+                .advise(format!("check {}, or use a longer --timeout", log.display()))
         }
     })
 }
@@ -567,9 +568,8 @@ pub async fn leader(cluster: &LocalCluster, timeout: Duration) -> Result<&Node, 
             }
         }
         if Instant::now() >= deadline {
-            return Err(
-                Failure::new(Kind::Unavailable, "there is no leader").advise("see which nodes run: jangbu dev status")
-            );
+            return Err(Failure::new(Kind::Unavailable, "there is no leader")
+                .advise("check which nodes are running: jangbu dev status"));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -577,11 +577,11 @@ pub async fn leader(cluster: &LocalCluster, timeout: Duration) -> Result<&Node, 
 
 pub async fn kill(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<(), Failure> {
     let Some(handle) = cluster.process(node) else {
-        return Err(Failure::new(Kind::Conflict, format!("node {} does not run", node.id)));
+        return Err(Failure::new(Kind::Conflict, format!("node {} is not running", node.id)));
     };
     handle.kill()?;
     if !wait_ended(&handle, timeout).await {
-        return Err(Failure::general(format!("process {} didn't end", handle.pid)));
+        return Err(Failure::general(format!("process {} didn't exit", handle.pid)));
     }
     Ok(())
 }
@@ -610,8 +610,8 @@ pub async fn clear(dir: &Path, timeout: Duration) -> Result<(), Failure> {
         return Ok(());
     }
     let Some(cluster) = LocalCluster::open(dir)? else {
-        return Err(Failure::usage(format!("{} exists and has no cluster", dir.display()))
-            .advise("name another directory with --dir"));
+        return Err(Failure::usage(format!("{} exists but doesn't contain a cluster", dir.display()))
+            .advise("specify another directory with --dir"));
     };
     stop(&cluster, timeout).await?;
     cluster.remove()
@@ -625,7 +625,7 @@ pub async fn undone_if_interrupted<T>(
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Result<T, Failure>, Failure> {
     interruption::advise(format!("jangbu dev stop --remove --dir {}", output::shell_word(dir.display())));
-    let mut shutdown = interruption::graceful_shutdown("stopping the nodes, and removing their data");
+    let mut shutdown = interruption::graceful_shutdown("stopping the nodes and removing their data");
     let finished = tokio::select! {
         outcome = work => Some(outcome),
         () = shutdown.requested() => None,
@@ -646,13 +646,13 @@ async fn stop_nodes(cluster: &LocalCluster, nodes: &[Node], timeout: Duration) -
     for node in nodes {
         if let Some(handle) = cluster.process(node) {
             handle.terminate()?;
-            interruption::completed(format!("node {} was told to stop", node.id));
+            interruption::completed(format!("node {} was signalled to stop", node.id));
             stopping.push((node, handle));
         }
     }
     for (node, handle) in stopping {
         if !wait_ended(&handle, timeout).await {
-            output::note(format!("node {} didn't stop in {} s and is killed", node.id, timeout.as_secs()));
+            output::note(format!("node {} didn't stop within {} s; killing it", node.id, timeout.as_secs()));
             handle.kill()?;
             wait_ended(&handle, timeout).await;
         }
@@ -697,7 +697,7 @@ impl ClusterStatus {
         match self.nodes.iter().filter(|node| !node.ready).count() {
             0 => Ok(()),
             count => Err(Failure::new(Kind::Unhealthy, format!("{count} of {} nodes are not ready", self.nodes.len()))
-                .advise("start nodes that don't run: jangbu dev restart")),
+                .advise("start the stopped nodes: jangbu dev restart")),
         }
     }
 }
@@ -709,7 +709,7 @@ async fn status(cluster: &LocalCluster, timeout: Duration) -> ClusterStatus {
         let process = cluster.process(node);
         let answer = match process {
             Some(_) => ask(cluster, node, timeout).await.map_err(|failure| failure.message),
-            None => Err("it does not run".into()),
+            None => Err("not running".into()),
         };
         let mut status = NodeStatus {
             node: node.clone(),

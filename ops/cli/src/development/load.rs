@@ -65,47 +65,49 @@ use self::{
 #[command(after_help = "Examples:
   jangbu load                                          16 clients, one transfer per request, 10 seconds
   jangbu load --clients 4 --batch 8189                 full batches
-  jangbu load --rate 2000 --duration 1m                open loop: 2,000 requests per second, however slow the responses
+  jangbu load --rate 2000 --duration 1m                open loop: 2,000 requests per second, regardless of latency
   jangbu load --batch 8000 --ids random                random ids, which cost more as the ledger grows
   jangbu load --hot 10% --two-phase 20% --read 90%     a hot account, two-phase transfers, and mostly reads
   jangbu load --transactions                           payments with one source and two splits
   jangbu load --transactions --two-phase 100%          holds, and their captures with two splits
   jangbu load --ack-log acks && jangbu verify --acknowledged acks")]
 pub struct Arguments {
-    /// Send steps of transactions instead of transfers: payments with two splits, and with --two-phase also holds and
-    /// their captures. The other options then apply to steps, and --batch is at most 127.
+    /// Send transaction steps instead of transfers: payments with two splits, plus holds and captures if --two-phase is
+    /// set. The other options then apply to steps, and --batch is limited to 127.
     #[arg(long)]
     pub transactions: bool,
     /// How long to send new requests.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
     pub duration: Duration,
-    /// Stop after this many transfers, if that is earlier.
+    /// Stop after this many transfers, even if --duration hasn't elapsed.
     #[arg(long, value_name = "TRANSFERS")]
     pub count: Option<u64>,
-    /// Number of accounts; missing ones are created.
+    /// Number of accounts. Missing accounts are created.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(2..=10_000_000))]
     pub accounts: u64,
     /// Transfers per request.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=8_189))]
     pub batch: u32,
-    /// Number of clients. In a closed loop each has one request in flight, in an open loop each has its own connection.
+    /// Number of clients. In a closed loop, each client has one request in flight. In an open loop, each client has its
+    /// own connection.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub clients: u32,
     #[command(flatten)]
     pub rate: Option<OpenLoop>,
-    /// The share of transfers that debit one hot account, as 10% or 0.1.
+    /// The fraction of transfers that debit a single hot account, such as 10% or 0.1.
     #[arg(long, value_name = "SHARE", default_value = "0", value_parser = text::share)]
     pub hot: u32,
-    /// The share of transfers that are pending first, and posted or voided later.
+    /// The fraction of transfers that are created as pending and later posted or voided.
     #[arg(long, value_name = "SHARE", default_value = "0", value_parser = text::share)]
     pub two_phase: u32,
-    /// The share of requests that read balances (linearizable).
+    /// The fraction of requests that read balances (linearizable).
     #[arg(long, value_name = "SHARE", default_value = "0", value_parser = text::share)]
     pub read: u32,
     /// The kind of transfer ids or transaction ids.
     #[arg(long, value_name = "KIND", value_enum, default_value_t)]
     pub ids: Ids,
-    /// Use only this node, by its position in the list of endpoints, from 1. May be repeated. Default: all, in turn.
+    /// Use only this node, identified by its 1-based position in the endpoint list. May be repeated. Default: all
+    /// nodes, round-robin.
     #[arg(long, value_name = "N")]
     pub node: Vec<usize>,
     /// Write every acknowledged transfer or step to this file.
@@ -114,10 +116,11 @@ pub struct Arguments {
     /// The ledger of the accounts.
     #[arg(long, default_value_t = 700, value_parser = clap::value_parser!(u32).range(1..))]
     pub ledger: u32,
-    /// Determines accounts and amounts, but not ids.
+    /// Random seed for accounts and amounts. It doesn't affect ids.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// How long a request is retried, in an open loop from when it is due. Default: 30s, with --rate 1s.
+    /// How long to retry a request. In an open loop, this is measured from the scheduled send time. Default: 30s, or 1s
+    /// with --rate.
     #[arg(long, value_name = "DURATION", default_value = "30s", hide_default_value = true, value_parser = text::duration,
           default_value_if("per_second", ArgPredicate::IsPresent, "1s"))]
     pub retry_timeout: Duration,
@@ -129,10 +132,10 @@ pub struct Arguments {
 /// The kind of transfer ids. Neither depends on the seed, so ids are unique across runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Ids {
-    /// Time-ordered, as the client libraries make them.
+    /// Time-ordered, like the ids that the client libraries generate.
     #[default]
     Time,
-    /// In no order, like UUIDs of version 4 and derived ids.
+    /// Unordered, like version 4 UUIDs and derived ids.
     Random,
 }
 
@@ -369,7 +372,7 @@ impl Arguments {
     /// Refuses options that contradict each other.
     fn check(&self) -> Result<(), Failure> {
         if self.transactions && self.batch as usize > STEPS_MAX {
-            let message = format!("--batch {}: a request has at most {STEPS_MAX} steps", self.batch);
+            let message = format!("--batch {}: a request can contain at most {STEPS_MAX} steps", self.batch);
             return Err(Failure::usage(message).advise("use a smaller --batch with --transactions"));
         }
         Ok(())
@@ -381,7 +384,7 @@ impl Arguments {
         }
         let chosen = self.node.iter().map(|place| {
             let endpoint = place.checked_sub(1).and_then(|index| endpoints.get(index));
-            let missing = || Failure::usage(format!("--node {place}: there are {} endpoints", endpoints.len()));
+            let missing = || Failure::usage(format!("--node {place}: there are only {} endpoints", endpoints.len()));
             endpoint.cloned().ok_or_else(missing)
         });
         chosen.collect()
@@ -419,9 +422,9 @@ impl Arguments {
 
 /// Awaits `result` and shows the run's progress. A signal stops new requests, and the result is still returned.
 async fn watched<T>(run: &Arc<Run>, result: impl Future<Output = T>) -> T {
-    let bar = progress::spinner("paying");
+    let bar = progress::spinner("sending payments");
     let run = run.clone();
-    let mut shutdown = interruption::graceful_shutdown("finishing requests in flight");
+    let mut shutdown = interruption::graceful_shutdown("finishing in-flight requests");
     let beside = tokio::spawn(async move {
         loop {
             if shutdown.requested_within(PROGRESS_INTERVAL).await {
@@ -482,7 +485,7 @@ async fn create_accounts(arguments: &Arguments, client: &Client, timeout: Durati
         let is_there =
             |status: &CreateAccountStatus| matches!(status, CreateAccountStatus::Created | CreateAccountStatus::Exists);
         if let Some(status) = created.results.iter().map(|result| result.status).find(|status| !is_there(status)) {
-            return Err(Failure::new(Kind::Conflict, format!("the accounts can't be created: {}", status.name()))
+            return Err(Failure::new(Kind::Conflict, format!("failed to create the accounts: {}", status.name()))
                 .advise("use another --ledger, or ask an operator to check its quota (jangbu quota show)"));
         }
     }

@@ -24,13 +24,13 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create an account. Repeated with the same attributes, it succeeds and changes nothing.
+    /// Create an account. Repeating the command with the same attributes succeeds and changes nothing.
     #[command(after_help = "Examples:
   jangbu account create --ledger 700 --code 1
   jangbu account create --id 1001 --ledger 700 --code 1 --debits-must-not-exceed-credits --history
   jangbu account create --ledger 700 --code 1 --reference wallet:1042 --memo 'Main wallet'")]
     Create(CreateArgs),
-    /// Show accounts by id: balances, limit, the amount available within it, and the transfer that froze them.
+    /// Show accounts by id, with their balances, limit, available amount, and the transfer that froze them, if any.
     #[command(after_help = "Examples:
   jangbu account show 1001 1002
   jangbu account show 1001 --read local
@@ -39,20 +39,20 @@ pub enum Command {
         /// Account ids.
         #[arg(required = true, value_parser = account_id)]
         ids: Vec<AccountId>,
-        /// Only the posted balances, as of this past time (RFC 3339, or nanoseconds since 1970), inclusive.
+        /// Show only the posted balances as of this past time, inclusive (RFC 3339, or nanoseconds since 1970).
         #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
         at: Option<u64>,
         #[command(flatten)]
         consistency: ReadConsistency,
     },
-    /// List an account's transfers, with --balances also the balance after each of them.
+    /// List an account's transfers. With --balances, also show the balance after each transfer.
     #[command(after_help = "Examples:
   jangbu account history 1001 --reversed --limit 10
   # a statement, with the running balance and without holds
   jangbu account history 1001 --balances --posted-only
-  # the holds that reserve its money
+  # open holds on the account's funds
   jangbu account history 1001 --debits --open
-  # its freezes and limits
+  # freezes and limit changes
   jangbu account history 1001 --debits --control")]
     History(HistoryArgs),
     /// List accounts by their attributes, in order of creation.
@@ -60,22 +60,23 @@ pub enum Command {
   jangbu account list --ledger 700 --limit 20
   jangbu account list --ledger 700 --reference wallet:1042")]
     List(ListArgs),
-    /// Freeze an account: new transfers can't debit it. Credits, and posts and voids of earlier holds, go on.
+    /// Freeze an account so that new transfers can't debit it. Credits are still accepted, and existing holds can still
+    /// be posted or voided.
     #[command(after_help = "Example:
   jangbu account freeze 1001 --against 1 --reference case-88 --memo 'Reported as stolen'
-Needs the role freezer or account-admin.")]
+Requires the freezer or account-admin role.")]
     Freeze(ControlArgs),
     /// Unfreeze an account.
     #[command(after_help = "Example:
   jangbu account unfreeze 1001 --against 1 --reference case-88
-Needs the role freezer or account-admin.")]
+Requires the freezer or account-admin role.")]
     Unfreeze(ControlArgs),
-    /// Set an account's overdraft limit: how far its limited side may exceed the other.
+    /// Set an account's overdraft limit, which is the amount by which its limited side may exceed the other side.
     #[command(after_help = "Example:
   jangbu account set-limit 1001 --limit 50000 --against 1
-Needs the role account-admin. The limit can't be set below what is drawn.")]
+Requires the account-admin role. The limit can't be set below the amount that is currently overdrawn.")]
     SetLimit {
-        /// The new limit, in the ledger's smallest unit. 0: no overdraft.
+        /// The new limit, in the ledger's smallest unit. 0 means no overdraft.
         #[arg(long, value_name = "AMOUNT", value_parser = text::number)]
         limit: u128,
         #[command(flatten)]
@@ -85,25 +86,25 @@ Needs the role account-admin. The limit can't be set below what is drawn.")]
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// The account's id. Default: a new, time-ordered one.
+    /// The account id. Default: a new time-ordered id.
     #[arg(long, value_parser = account_id)]
     id: Option<AccountId>,
-    /// The ledger, which stands for a currency, asset or unit. Transfers stay within a ledger.
+    /// The ledger, which represents a currency, asset or unit. Transfers can't cross ledgers.
     #[arg(long)]
     ledger: u32,
-    /// The kind of account, as your application numbers them.
+    /// An application-defined code for the type of account.
     #[arg(long)]
     code: u16,
-    /// Debits, pending ones included, must not exceed posted credits; `account set-limit` allows an overdraft.
+    /// Debits, including pending debits, must not exceed posted credits. Use `account set-limit` to allow an overdraft.
     #[arg(long, conflicts_with = "credits_must_not_exceed_debits")]
     debits_must_not_exceed_credits: bool,
-    /// Credits, pending ones included, must not exceed posted debits.
+    /// Credits, including pending credits, must not exceed posted debits.
     #[arg(long)]
     credits_must_not_exceed_debits: bool,
-    /// Set the flag `history`, which the API's `get_account_balances` needs. `account history` doesn't.
+    /// Set the `history` flag. The `get_account_balances` API call requires this flag, but `account history` doesn't.
     #[arg(long)]
     history: bool,
-    /// Create it closed: it accepts no transfers.
+    /// Create the account as closed, so that it accepts no transfers.
     #[arg(long)]
     closed: bool,
     #[command(flatten)]
@@ -126,19 +127,19 @@ impl CreateArgs {
 /// A control transfer: it has the amount 0, and acts on its debit account.
 #[derive(Debug, Args)]
 pub struct ControlArgs {
-    /// The account's id.
+    /// The account id.
     #[arg(value_parser = account_id)]
     account: AccountId,
-    /// Any other account of its ledger. The change is recorded as a transfer of 0 to that one.
+    /// Any other account in the same ledger. The change is recorded as a zero-amount transfer to that account.
     #[arg(long, value_name = "ACCOUNT", value_parser = account_id)]
     against: AccountId,
-    /// The transfer's id, which makes repetition safe. Default: a new, time-ordered one.
+    /// The transfer id, which makes retries safe. Default: a new time-ordered id.
     #[arg(long, value_parser = transfer_id)]
     id: Option<TransferId>,
-    /// The ledger of both accounts. Default: the account's.
+    /// The ledger of both accounts. Default: the ledger of the account.
     #[arg(long)]
     ledger: Option<u32>,
-    /// The kind of transfer, as your application numbers them.
+    /// An application-defined code for the type of transfer.
     // The default is the code that an application is least likely to use for payments.
     #[arg(long, default_value_t = u16::MAX)]
     code: u16,
@@ -148,25 +149,25 @@ pub struct ControlArgs {
 
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
-    /// The account's id.
+    /// The account id.
     #[arg(value_parser = account_id)]
     id: AccountId,
-    /// Also the balance after each transfer: posted credits less posted debits.
+    /// Also show the balance after each transfer (posted credits minus posted debits).
     #[arg(long)]
     balances: bool,
-    /// Only transfers that debit the account.
+    /// List only transfers that debit the account.
     #[arg(long, conflicts_with = "credits")]
     debits: bool,
-    /// Only transfers that credit the account.
+    /// List only transfers that credit the account.
     #[arg(long)]
     credits: bool,
-    /// Only control transfers: freezes, unfreezes, limits, and closings of periods.
+    /// List only control transfers: freezes, unfreezes, limit changes and period closings.
     #[arg(long)]
     control: bool,
-    /// Only open holds, newest first.
+    /// List only open holds, newest first.
     #[arg(long, conflicts_with = "control")]
     open: bool,
-    /// Only transfers that changed the posted balance: no holds, voids or transfers of 0.
+    /// List only transfers that changed the posted balance. This excludes holds, voids and zero-amount transfers.
     #[arg(long, conflicts_with_all = ["control", "open"])]
     posted_only: bool,
     #[command(flatten)]
@@ -304,15 +305,15 @@ async fn show_at(
     })?;
     if log_time < at {
         let last = text::timestamp_text(log_time);
-        output::note(format!("this may not be final: the node has recorded nothing after {last}"));
+        output::note(format!("this result may not be final: the node hasn't recorded anything after {last}"));
     }
-    missing.map_or(Ok(()), |id| Err(Failure::general(format!("there was no account {id} at {time}"))))
+    missing.map_or(Ok(()), |id| Err(Failure::general(format!("account {id} didn't exist at {time}"))))
 }
 
 /// Fails with the first of `ids` that is not among `accounts`.
 fn check_all_found(ids: &[AccountId], accounts: &[Account]) -> Result<(), Failure> {
     match ids.iter().find(|id| !accounts.iter().any(|account| account.id == **id)) {
-        Some(id) => Err(Failure::general(format!("there is no account {id}"))),
+        Some(id) => Err(Failure::general(format!("account {id} not found"))),
         None => Ok(()),
     }
 }
@@ -330,10 +331,10 @@ async fn create(args: CreateArgs, global: &GlobalOptions) -> Result<(), Failure>
         text: args.text.checked()?,
         ..Account::default()
     };
-    interruption::advise(format!("repeat the command with --id {}: the account is created only once", account.id));
+    interruption::advise(format!("run the command again with --id {}: the account is created only once", account.id));
     let call = async { client.create_accounts(std::slice::from_ref(&account)).await.map_err(connection::failure) };
     let created = interruption::track(format!("account {}", account.id), call).await?;
-    let result = created.results.first().ok_or_else(|| Failure::general("the reply holds no result"))?;
+    let result = created.results.first().ok_or_else(|| Failure::general("the response contains no result"))?;
     let view = CreateView {
         id: account.id.to_string(),
         status: result.status.name(),

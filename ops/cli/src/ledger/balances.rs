@@ -35,27 +35,29 @@ const COLUMNS_MAX: usize = 7;
   jangbu balances
   # the trial balance at the end of November in Seoul
   jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --by code
-  # the same, with the transactions that were booked later but are effective in November
+  # the same, including transactions that were booked later but are effective in November
   jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --by code --effective
   # one ledger's accounts, for a spreadsheet
   jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --ledger 700 --csv > november.csv
 
-A balance is posted credits less posted debits; pending amounts don't count. The result is exact while writes go on.
-Needs the role reader. Exits with 3 if a ledger's debits differ from its credits.")]
+A balance is posted credits minus posted debits, and excludes pending amounts.
+The result is exact even while writes continue.
+Requires the reader role. Exits with code 3 if the debits and credits of a ledger differ.")]
 pub struct Arguments {
-    /// As of this past time, inclusive (RFC 3339, or nanoseconds since 1970). Default: that of the last log entry.
+    /// Show balances as of this past time, inclusive (RFC 3339, or nanoseconds since 1970). Default: the time of the
+    /// last log entry.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
     at: Option<u64>,
-    /// Count each step of a transaction from its effective time, instead of the time at which it was booked.
+    /// Count each transaction step at its effective time instead of its booking time.
     #[arg(long, requires = "at")]
     effective: bool,
-    /// Only this ledger. Required with a credential that is limited to some ledgers.
+    /// Show only this ledger. Required if your credential is restricted to specific ledgers.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     ledger: Option<u32>,
-    /// Show the trial balance: sums per ledger and account code, and each ledger's total.
+    /// Show the trial balance: sums by ledger and account code, and a total for each ledger.
     #[arg(long, value_name = "FIELD", value_enum)]
     by: Option<Grouping>,
-    /// Write CSV for spreadsheets: a number of more than 15 digits is written as ="...", which they don't round.
+    /// Write CSV for spreadsheets. Numbers with more than 15 digits are written as ="..." to prevent rounding.
     #[arg(long)]
     csv: bool,
 }
@@ -68,7 +70,7 @@ enum Grouping {
 impl Arguments {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         if self.csv && global.output == Output::Json {
-            return Err(Failure::usage("--csv and --output json exclude each other"));
+            return Err(Failure::usage("--csv can't be used with --output json"));
         }
         let balances = self.read(global).await?;
         let trial = TrialBalance::of(&balances.accounts);
@@ -81,18 +83,20 @@ impl Arguments {
         if self.at.is_some() && !balances.is_closed {
             output::note(match self.basis() {
                 TimeBasis::Booking => {
-                    "these figures are exact; only an import with earlier timestamps could still change them (docs/guides/month-end.md)"
+                    "these figures are exact; only an import with earlier timestamps could still change them \
+                     (docs/guides/month-end.md)"
                 }
                 TimeBasis::Effective if self.ledger.is_none() => {
-                    "a report of all ledgers is never final; for the final figures of a closed period, add --ledger N"
+                    "a report across all ledgers is never final; to get the final figures for a closed period, add \
+                     --ledger N"
                 }
                 TimeBasis::Effective => {
-                    "a late entry can still change these figures; to make them final: jangbu close-period"
+                    "a late entry can still change these figures; to make them final, run: jangbu close-period"
                 }
             });
         }
         let Some(ledger) = trial.unbalanced_ledger() else { return Ok(()) };
-        Err(Failure::new(Kind::Unhealthy, format!("the debits of ledger {ledger} differ from its credits"))
+        Err(Failure::new(Kind::Unhealthy, format!("debits don't equal credits in ledger {ledger}"))
             .advise("don't use this report; check the replicas: jangbu verify --deep"))
     }
 
@@ -107,8 +111,9 @@ impl Arguments {
         let read = BalancesAsOf::read(&client, self.at, ledgers, self.basis(), |line| spinner.set_message(line)).await;
         spinner.finish_and_clear();
         read.map_err(|failure| match failure.kind {
-            Kind::Denied if ledgers == LedgerChoice::All => failure
-                .advise("use a credential with the role reader; if it is limited to some ledgers, add --ledger N"),
+            Kind::Denied if ledgers == LedgerChoice::All => failure.advise(
+                "use a credential with the reader role; if it is restricted to specific ledgers, add --ledger N",
+            ),
             _ => failure,
         })
     }

@@ -14,25 +14,25 @@ use crate::{
 #[command(after_help = "Example:
   jangbu close-period --ledger 700 --until 2026-11-30T23:59:59.999999999+09:00 --account 1 --against 2
 
-Afterwards the ledger refuses every step of a transaction that is effective at or before that time.
-A closed period can't be opened again. Needs the role account-admin.")]
+Once the period is closed, the ledger refuses any transaction step that is effective at or before that time.
+A closed period can't be reopened. Requires the account-admin role.")]
 pub struct Arguments {
-    /// The ledger whose books are closed.
+    /// The ledger whose books to close.
     #[arg(long)]
     ledger: u32,
-    /// The past time at which the period ends, inclusive (RFC 3339, or nanoseconds since 1970).
+    /// The end of the period, inclusive (RFC 3339, or nanoseconds since 1970). Must be in the past.
     #[arg(long, value_name = "TIME", value_parser = end_of_period)]
     until: u64,
-    /// Any account of the ledger. The closing is recorded as a transfer of 0 from this account.
+    /// Any account in the ledger. The closing is recorded as a zero-amount transfer from this account.
     #[arg(long, value_parser = account_id)]
     account: AccountId,
-    /// Any other account of the ledger, which gets that transfer.
+    /// Any other account in the ledger, to receive the zero-amount transfer.
     #[arg(long, value_name = "ACCOUNT", value_parser = account_id)]
     against: AccountId,
-    /// The transfer's id, which makes repetition safe. Default: a new, time-ordered one.
+    /// The transfer id, which makes retries safe. Default: a new time-ordered id.
     #[arg(long, value_parser = transfer_id)]
     id: Option<TransferId>,
-    /// The kind of transfer, as your application numbers them.
+    /// An application-defined code for the type of transfer.
     #[arg(long, default_value_t = u16::MAX)]
     code: u16,
     #[command(flatten)]
@@ -53,7 +53,7 @@ impl Arguments {
 fn end_of_period(time: &str) -> Result<u64, String> {
     let until = text::timestamp(time)?;
     if until < EFFECTIVE_TIME_MIN {
-        return Err("is before March 1973; a number counts nanoseconds since 1970".into());
+        return Err("the time is before March 1973; a number is interpreted as nanoseconds since 1970".into());
     }
     Ok(until)
 }

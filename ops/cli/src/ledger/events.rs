@@ -20,27 +20,27 @@ use crate::common::query::{ReadConsistency, transfer_id};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu events --limit 20
-  # who booked transfer 17?
+  # find out who booked transfer 17
   jangbu events --from-transfer 17 --limit 1
-  # until Ctrl-C
+  # follow new events until Ctrl-C
   jangbu events --follow
-  # one JSON value per line, after the event with this cursor
+  # one JSON value per line, starting after this cursor
   jangbu events --follow -o json --ledger 410 --cursor 70006-1763838000000000001
 
-Exit code 7 if the cluster doesn't have the cursor's event, as after a restore that lost it.")]
+Exits with code 7 if the cluster doesn't have the event at the cursor, for example because it was lost in a restore.")]
 pub struct Arguments {
-    /// Continue after this cursor: that of an event in JSON, or the one printed at the end. Default: from the first
-    /// event.
+    /// Resume after this cursor, taken from an event in the JSON output or from the end of a previous listing. Default:
+    /// start at the first event.
     #[arg(long, value_name = "CURSOR", default_value = "0-0", hide_default_value = true)]
     cursor: Cursor,
-    /// Begin with the event of this transfer or leg, which names its author.
+    /// Start at the event for this transfer or leg. The event identifies its author.
     #[arg(long, value_name = "ID", value_parser = transfer_id)]
     #[arg(conflicts_with_all = ["cursor", "since", "ledger", "latest_cursor"])]
     from_transfer: Option<TransferId>,
-    /// Skip the events, linked chains and steps that begin before this time (RFC 3339, or nanoseconds since 1970).
+    /// Skip events, linked chains and steps that begin before this time (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]
     since: u64,
-    /// Only the events of this ledger. Default: of all that are granted.
+    /// Show only events in this ledger. Default: all ledgers that you have access to.
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     ledger: u32,
     /// Maximum number of events. Default: all.
@@ -49,7 +49,7 @@ pub struct Arguments {
     /// Wait for new events.
     #[arg(long)]
     follow: bool,
-    /// Print only the cursor of the latest event, for a consumer that begins now.
+    /// Print only the cursor of the latest event, so that a new consumer can start from there.
     #[arg(long, conflicts_with_all = ["cursor", "since", "ledger", "limit", "follow"])]
     latest_cursor: bool,
     #[command(flatten)]

@@ -55,29 +55,29 @@ use crate::recovery::backup::{
 #[command(after_help = "Examples:
   # the cluster's current state
   jangbu export books-2026-11 --format parquet
-  # a backup, as of then
+  # the state at a given time, from a backup
   jangbu export books --from /mnt/backup/bank --time 2026-11-23T09:00:00Z
 
-Writes accounts, transfers, expiries, postings and manifest.json. For totals, add up postings: transfers also has holds
-and voids. Needs the role operator for all ledgers, and disk space beside OUT for a copy of the state. An interrupted
-export leaves nothing.")]
+Writes accounts, transfers, expiries, postings and manifest.json. To compute totals, sum the postings, because \
+transfers also include holds and voids. Requires the operator role for all ledgers, and enough disk space next to \
+OUT for a copy of the state. An interrupted export leaves no files behind.")]
 pub struct Arguments {
-    /// The directory to write. It must not exist, or be empty; it can't be a link or a mount point.
+    /// The output directory. It must be empty or not yet exist, and can't be a symbolic link or a mount point.
     #[arg(value_name = "OUT")]
     pub out: PathBuf,
     /// The format of the tables: csv or parquet.
     #[arg(long, value_name = "FORMAT", value_parser = format, default_value = "csv")]
     pub format: Format,
-    /// Export from a backup instead of the running cluster: a directory, or s3://BUCKET/PREFIX.
+    /// Export from a backup instead of the running cluster. Specify a directory or s3://BUCKET/PREFIX.
     #[arg(long, value_name = "LOCATION")]
     pub from: Option<String>,
-    /// With --from: a file with the encryption key of the backup.
+    /// With --from, a file containing the backup encryption key.
     #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
     pub key_file: Option<PathBuf>,
-    /// With --from: as of this log entry. Default: everything in the backup.
+    /// With --from, export the state as of this log entry. Default: everything in the backup.
     #[arg(long, value_name = "INDEX", conflicts_with = "time", requires = "from")]
     pub index: Option<u64>,
-    /// With --from: as of this log time (RFC 3339, or nanoseconds since 1970).
+    /// With --from, export the state as of this log time (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, requires = "from")]
     pub time: Option<u64>,
     /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers.
@@ -141,7 +141,7 @@ impl Arguments {
 }
 
 fn interrupted() -> Failure {
-    Failure::general("interrupted: nothing was exported").advise("repeat the command")
+    Failure::general("interrupted: nothing was exported").advise("run the command again")
 }
 
 fn text_of(report: &Report) -> String {
@@ -152,20 +152,20 @@ fn text_of(report: &Report) -> String {
         ("directory", directory.display().to_string()),
         ("cluster", manifest.cluster_id.clone()),
         ("as of", format!("entry {}, log time {}", text::grouped(manifest.log_index), manifest.time)),
-        ("digest of the state", format!("{}, equal to the replicas'", manifest.state_digest)),
-        ("digest of balances", manifest.sums.balances_digest.clone()),
+        ("state digest", format!("{}, matches the replicas", manifest.state_digest)),
+        ("balances digest", manifest.sums.balances_digest.clone()),
         ("accounts", text::grouped(manifest.sums.accounts_count)),
         ("transfers", text::grouped(manifest.sums.transfers_count)),
         ("expiries", text::grouped(manifest.sums.expiries_count)),
     ];
     for ledger in &manifest.sums.ledgers {
         let sums = format!(
-            "posted {}, pending {} as debits and as credits; sum of transfers {}",
+            "debits and credits are each {} posted, {} pending; transfers total {}",
             ledger.debits_posted, ledger.debits_pending, ledger.transfers_amount
         );
         pairs.push(("ledger", format!("{}: {sums}", ledger.ledger)));
     }
-    pairs.push(("took", format!("{seconds:.1} s, {}; {of_transfers:.0} transfers a second", megabytes(bytes))));
+    pairs.push(("took", format!("{seconds:.1} s, {}; {of_transfers:.0} transfers per second", megabytes(bytes))));
     output::pairs(pairs)
 }
 
@@ -186,7 +186,7 @@ impl Work {
         let lock = fs::File::open(&path).during(|| path.display().to_string())?;
         if lock.try_lock().is_err() {
             return Err(Failure::new(Kind::Conflict, format!("another export is running in {}", path.display()))
-                .advise("wait for it, or name another directory"));
+                .advise("wait for it to finish, or specify another directory"));
         }
         clear(&path)?;
         Ok(Work { directory: TemporaryDirectory::new(path), _lock: lock })
@@ -205,7 +205,7 @@ fn clear(directory: &Path) -> Result<(), Failure> {
     let is_ours = |name: &str| [COPY, manifest::FILE_NAME].contains(&name) || is_table(name);
     if let Some(other) = left.iter().find(|entry| !entry.file_name().to_str().is_some_and(is_ours)) {
         return Err(Failure::new(Kind::Conflict, format!("{} is not part of an export", other.path().display()))
-            .advise("move it, or name another directory"));
+            .advise("move it, or specify another directory"));
     }
     for entry in left {
         let path = entry.path();
@@ -338,8 +338,8 @@ impl Copying<'_> {
         let kept = text::hex(&kept.to_bytes());
         Err(Failure::new(
             Kind::Unhealthy,
-            format!("the exported state has digest {counted}, but the replicas kept {kept}"),
+            format!("the exported state has digest {counted}, but the replicas have {kept}"),
         )
-        .advise("nothing was exported. Check the node that was read: jangbu verify --deep"))
+        .advise("nothing was exported; check the source node: jangbu verify --deep"))
     }
 }

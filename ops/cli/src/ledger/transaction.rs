@@ -21,52 +21,53 @@ use jangbu_proto::json::{StepResultView, TransactionView, TransferView};
 
 use crate::common::query::{ReadConsistency, transfers_text};
 
-const RETRY_ADVICE: &str = "repeat the same command: it takes effect only once";
+const RETRY_ADVICE: &str = "run the same command again: it takes effect only once";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Book a payment, with all its sources and splits or not at all.
+    /// Book a payment atomically, with all its sources and splits.
     #[command(after_help = r#"Examples:
-  # account 7 pays what it has, and account 1001 the rest
+  # account 7 pays as much as it can, and account 1001 pays the rest
   jangbu transaction pay order-17 --ledger 700 --amount 5000 --from-balance 7 --from 1001 --to 1002 --code 1
-  # a payout of all that account 1002 has
+  # pay out the entire balance of account 1002
   jangbu transaction pay payout-3 --ledger 700 --amount all --from-balance 1002 --to 1 --code 2
-  # with a fee of 3 %
+  # with a 3% fee
   jangbu transaction pay order-18 --ledger 700 --file - <<'END'
   {"items": [{"name": "apples", "amount": "5000", "code": 1, "sources": [{"account_id": "1001"}],
     "to": "1002", "splits": [{"account_id": "9", "share": "3/100", "code": 5}]}]}
 END
 
-Repeated, it pays only once. Exits with 7 if the payment is refused, and also if the transaction is booked
-already with other items. With -o json, money has moved only if `state` is `posted`. `transaction show`
-shows how much."#)]
+The command is safe to retry: it pays only once. It exits with code 7 if the payment is refused, or if the
+transaction has already been booked with different items.
+With -o json, money has moved only if `state` is `posted`. Use `transaction show` to see the amount."#)]
     Pay(PayArgs),
-    /// Reserve a payment's money until it is captured, voided or expires.
+    /// Reserve funds for a payment until the hold is captured, is voided or expires.
     #[command(after_help = "Example:
   jangbu transaction hold ride-17 --ledger 700 --item fare --amount 2000 --from 1001 --to 1002 --code 1 \\
     --expires-after 3600
-Repeated, it reserves only once. Exits with 7 if the hold has been voided or has expired since.")]
+The command is safe to retry: it reserves the funds only once.
+It exits with code 7 if the hold has since been voided or has expired.")]
     Hold(HoldArgs),
-    /// Post a hold, and release what isn't used.
+    /// Post a hold and release any unused amount.
     #[command(after_help = "Examples:
   jangbu transaction capture ride-17 --ledger 700 --all
   jangbu transaction capture ride-17 --ledger 700 --item fare --amount 1800
-  # with splits, with new items, or above the held amount
+  # with splits, with new items, or for more than the held amount
   jangbu transaction capture ride-17 --ledger 700 --file capture.json")]
     Capture(CaptureArgs),
-    /// Release a hold. If nothing is booked under the id yet, nothing ever will be.
+    /// Release a hold. If nothing has been booked under the id yet, this prevents any future booking under it.
     #[command(after_help = "Example:\n  jangbu transaction void ride-17 --ledger 700")]
     Void(StepArgs),
-    /// Return all or part of a payment or capture. Its splits give back in proportion.
+    /// Refund all or part of a payment or capture. Splits are refunded proportionally.
     #[command(after_help = "Examples:
   jangbu transaction refund ride-17 case-4 --ledger 700 --item fare --amount 700
   jangbu transaction refund ride-17 case-5 --ledger 700 --all
-Repeated with the same refund id, it refunds only once.")]
+The command is safe to retry with the same refund id: it refunds only once.")]
     Refund(RefundArgs),
-    /// Show a transaction: its state, its items with their refunded sums, and all its legs.
+    /// Show a transaction: its state, its items and their refunded amounts, and all its legs.
     #[command(after_help = "Example:
   jangbu transaction show ride-17 --ledger 700
-Exits with 1 if there is no such transaction, and then names the latest refusal of its payment or hold.")]
+If the transaction doesn't exist, exits with code 1 and reports the latest refusal of its payment or hold.")]
     Show {
         #[command(flatten)]
         transaction: TransactionArgs,
@@ -96,7 +97,7 @@ impl Command {
 
 /// Books a step and prints its result. Then fails unless the step stands as it was asked for.
 async fn book(client: &Client, step: &Step, global: &GlobalOptions) -> Result<(), Failure> {
-    let subject = format!("the step `{}` of transaction {}", step.kind().name(), step.transaction_id);
+    let subject = format!("the `{}` step of transaction {}", step.kind().name(), step.transaction_id);
     interruption::advise(RETRY_ADVICE);
     let call = async { client.create_steps(std::slice::from_ref(step)).await.map_err(connection::failure) };
     let result = match interruption::track(&subject, call).await {
@@ -107,7 +108,7 @@ async fn book(client: &Client, step: &Step, global: &GlobalOptions) -> Result<()
 
     let view = StepResultView::new(step, &result);
     if let Err(failure) = output::show(global.output, &view, |_| result_text(step, &result)) {
-        let message = format!("the result of {subject}, {}, can't be written: {failure}", result.status);
+        let message = format!("failed to write the result of {subject} ({}): {failure}", result.status);
         return Err(Failure::new(Kind::OutcomeUnknown, message).advise(RETRY_ADVICE));
     }
     match StepError::of(step.kind(), &result) {
@@ -121,14 +122,18 @@ fn failure_of(step: &Step, error: StepError) -> Failure {
     let show_command = format!("jangbu transaction show {} --ledger {}", step.transaction_id, step.ledger);
     let advice = match error {
         StepError::Client(error) => return connection::failure(error),
-        StepError::AlreadyBooked(_) => format!("don't book it again under another id; see its legs: {show_command}"),
-        StepError::HoldEnded(_) => "to pay or hold after all, use a new transaction id".to_owned(),
+        StepError::AlreadyBooked(_) => {
+            format!("don't book it again under another id; to see its legs, run: {show_command}")
+        }
+        StepError::HoldEnded(_) => "to make a new payment or hold, use a new transaction id".to_owned(),
         StepError::Refused { cause, next_attempt: Some(next), .. } if !cause.is_final_state() => format!(
-            "the refusal is stored for attempt {}; to have the step decided again, use --attempt {next}; \
-             see the status in docs/reference/transactions.md",
+            "the refusal is stored for attempt {}; to have the step evaluated again, use --attempt {next}; the \
+             status is described in docs/reference/transactions.md",
             next - 1
         ),
-        StepError::Refused { .. } => format!("no further attempt can succeed; see the transaction: {show_command}"),
+        StepError::Refused { .. } => {
+            format!("no further attempt can succeed; to see the transaction, run: {show_command}")
+        }
     };
     Failure::new(Kind::Conflict, message).advise(advice)
 }
@@ -139,7 +144,7 @@ async fn show(client: &Client, ledger: u32, id: &Name, global: &GlobalOptions) -
         let view = TransactionView::new(ledger, id, &transaction);
         return output::show(global.output, &view, |_| transaction_text(id, &transaction));
     }
-    let mut message = format!("there is no transaction {id} in ledger {ledger}");
+    let mut message = format!("transaction {id} not found in ledger {ledger}");
     if let TransactionLookup::Refused(refusal) = client.get_transaction(ledger, id, None).await?.value {
         message += &format!("; attempt {} was refused with {}", refusal.attempt, refusal.cause);
     }

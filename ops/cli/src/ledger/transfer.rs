@@ -17,9 +17,9 @@ use serde::Serialize;
 
 use crate::common::query::{ListArgs, ReadConsistency, TextArgs, UserData, account_id, transfer_id, transfers_text};
 
-pub(crate) const SEE_REFERENCE: &str = "see the status in docs/reference/ledger.md";
+pub(crate) const SEE_REFERENCE: &str = "the status is described in docs/reference/ledger.md";
 pub(crate) const DIFFERENT_TEXT: &str =
-    "the id was used with another --reference or --memo: repeat them exactly, or use a new --id";
+    "the id was already used with a different --reference or --memo: pass the original values, or use a new --id";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -30,9 +30,10 @@ pub enum Command {
     --reference A-17 --memo '3 kg of apples'
   jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 \\
     --pending --expires-after 60
-Repeated with the same --id, it transfers the amount only once.")]
+The command is safe to retry with the same --id: it transfers the amount only once.")]
     Create(CreateArgs),
-    /// Show transfers by id, with their refunds, and whether a pending one is open, posted, voided or expired.
+    /// Show transfers by id, with their refunds. For a pending transfer, also show whether it is open, posted, voided
+    /// or expired.
     Show {
         /// Transfer ids.
         #[arg(required = true, value_parser = transfer_id)]
@@ -40,16 +41,16 @@ Repeated with the same --id, it transfers the amount only once.")]
         #[command(flatten)]
         consistency: ReadConsistency,
     },
-    /// Post a pending transfer, fully or in part; the rest is released.
+    /// Post a pending transfer in full or in part, and release the rest.
     #[command(after_help = "Examples:\n  jangbu transfer post 77\n  jangbu transfer post 77 --amount 2000")]
     Post(PostArgs),
-    /// Void a pending transfer, which releases its amount.
+    /// Void a pending transfer and release its amount.
     Void(ResolveArgs),
-    /// Return all or part of a transfer. Its refunds together never exceed its amount.
+    /// Refund all or part of a transfer. The total refunded can never exceed the original amount.
     #[command(after_help = "Examples:
   jangbu transfer refund 77 --amount 2000 --reference A-17 --memo 'One box was damaged'
   jangbu transfer refund 77 --all --id 78
-Repeated with the same --id, it refunds the amount only once.")]
+The command is safe to retry with the same --id: it refunds the amount only once.")]
     Refund(RefundArgs),
     /// List transfers by their attributes, in order of creation.
     #[command(after_help = "Examples:
@@ -60,13 +61,13 @@ Repeated with the same --id, it refunds the amount only once.")]
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// The transfer's id, which makes repetition safe. Default: a new, time-ordered one.
+    /// The transfer id, which makes retries safe. Default: a new time-ordered id.
     #[arg(long, value_parser = transfer_id)]
     id: Option<TransferId>,
-    /// The account that is debited.
+    /// The account to debit.
     #[arg(long, visible_alias = "debit", value_name = "ACCOUNT", value_parser = account_id)]
     from: AccountId,
-    /// The account that is credited.
+    /// The account to credit.
     #[arg(long, visible_alias = "credit", value_name = "ACCOUNT", value_parser = account_id)]
     to: AccountId,
     /// The amount, in the ledger's smallest unit.
@@ -75,28 +76,29 @@ pub struct CreateArgs {
     /// The ledger of both accounts.
     #[arg(long)]
     ledger: u32,
-    /// The kind of transfer, as your application numbers them.
+    /// An application-defined code for the type of transfer.
     #[arg(long)]
     code: u16,
-    /// Reserve the amount until the transfer is posted, voided or expires.
+    /// Reserve the amount until the transfer is posted, is voided or expires.
     #[arg(long)]
     pending: bool,
-    /// Seconds until a pending transfer expires; 0: never.
+    /// Seconds until a pending transfer expires. 0 means never.
     #[arg(long, value_name = "SECONDS", default_value_t = 0, requires = "pending")]
     expires_after: u32,
-    /// Transfer at most what keeps the debited account's debits within its credits.
+    /// Reduce the amount if necessary, so that the debit account's debits don't exceed its credits.
     #[arg(long)]
     balancing_debit: bool,
-    /// Transfer at most what keeps the credited account's credits within its debits.
+    /// Reduce the amount if necessary, so that the credit account's credits don't exceed its debits.
     #[arg(long)]
     balancing_credit: bool,
-    /// Close the debited account; undone by voiding the transfer.
+    /// Close the debit account. Voiding the transfer reopens it.
     #[arg(long, requires = "pending")]
     closing_debit: bool,
-    /// Close the credited account; undone by voiding the transfer.
+    /// Close the credit account. Voiding the transfer reopens it.
     #[arg(long, requires = "pending")]
     closing_credit: bool,
-    /// The past time at which the transfer counts in reports (RFC 3339, or nanoseconds since 1970). Default: now.
+    /// The effective time of the transfer for reports (RFC 3339, or nanoseconds since 1970). Must be in the past.
+    /// Default: now.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, conflicts_with_all = ["pending", "user_data_64"])]
     effective_at: Option<u64>,
     #[command(flatten)]
@@ -121,20 +123,21 @@ impl CreateArgs {
 pub struct PostArgs {
     #[command(flatten)]
     ids: ResolveArgs,
-    /// The amount to post; the rest is released. Default: all.
+    /// The amount to post. The rest is released. Default: the full amount.
     #[arg(long, value_parser = text::number)]
     amount: Option<u128>,
-    /// The past time at which the post counts in reports (RFC 3339, or nanoseconds since 1970). Default: now.
+    /// The effective time of the post for reports (RFC 3339, or nanoseconds since 1970). Must be in the past. Default:
+    /// now.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
     effective_at: Option<u64>,
 }
 
 #[derive(Debug, Args)]
 pub struct ResolveArgs {
-    /// The pending transfer's id.
+    /// The id of the pending transfer.
     #[arg(value_parser = transfer_id)]
     pending: TransferId,
-    /// The id of this transfer. Default: a new one.
+    /// The id of this transfer. Default: a new id.
     #[arg(long, value_parser = transfer_id)]
     id: Option<TransferId>,
     #[command(flatten)]
@@ -143,22 +146,23 @@ pub struct ResolveArgs {
 
 #[derive(Debug, Args)]
 pub struct RefundArgs {
-    /// The transfer to refund. Of a pending transfer, name its post.
+    /// The transfer to refund. For a pending transfer, specify the transfer that posted it.
     #[arg(value_parser = transfer_id)]
     original: TransferId,
-    /// The amount to return.
+    /// The amount to refund.
     #[arg(long, value_parser = text::number, required_unless_present = "all")]
     amount: Option<u128>,
-    /// Return all that isn't refunded yet.
+    /// Refund the full remaining amount.
     #[arg(long, conflicts_with = "amount")]
     all: bool,
-    /// The refund's id, which makes repetition safe. Default: a new, time-ordered one.
+    /// The refund id, which makes retries safe. Default: a new time-ordered id.
     #[arg(long, value_parser = transfer_id)]
     id: Option<TransferId>,
-    /// The kind of transfer, as your application numbers them. Default: the original's.
+    /// An application-defined code for the type of transfer. Default: the code of the original transfer.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     code: u16,
-    /// The past time at which the refund counts in reports (RFC 3339, or nanoseconds since 1970). Default: now.
+    /// The effective time of the refund for reports (RFC 3339, or nanoseconds since 1970). Must be in the past.
+    /// Default: now.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
     effective_at: Option<u64>,
     #[command(flatten)]
@@ -245,7 +249,8 @@ impl Command {
                 let has_hold = transfers.items.iter().any(|transfer| transfer.flags.contains(TransferFlags::PENDING));
                 if has_hold && global.output == output::Output::Table {
                     output::note(
-                        "a hold keeps the flag pending; to see whether it is still open: jangbu transfer show ID",
+                        "a hold always keeps its pending flag; to check whether it is still open, run: jangbu transfer \
+                         show ID",
                     );
                 }
                 Ok(())
@@ -315,7 +320,7 @@ fn details_text(transfers: &[TransferView], found: &[TransferDetails], payments:
 /// Fails with the first of `ids` that is not among `found`.
 fn check_all_found(ids: &[TransferId], found: &[TransferDetails]) -> Result<(), Failure> {
     match ids.iter().find(|id| !found.iter().any(|details| details.transfer.id == **id)) {
-        Some(id) => Err(Failure::general(format!("there is no transfer {id}"))),
+        Some(id) => Err(Failure::general(format!("transfer {id} not found"))),
         None => Ok(()),
     }
 }
@@ -342,14 +347,15 @@ fn outcome_text(details: &TransferDetails) -> Option<String> {
 fn refunds_text(details: &TransferDetails) -> String {
     let TransferDetails { transfer, refunded, refunds, .. } = details;
     let listed: u128 = refunds.iter().map(|refund| refund.amount.0).sum();
-    let which = if listed < refunded.0 { format!("; the newest {} refunds", refunds.len()) } else { String::new() };
+    let which =
+        if listed < refunded.0 { format!("; showing the latest {} refunds", refunds.len()) } else { String::new() };
     let table = transfers_text(&refunds.iter().map(TransferView::from).collect::<Vec<_>>());
     format!("transfer {}: {refunded} of {} refunded{which}\n{table}", transfer.id, transfer.amount)
 }
 
 /// Creates a transfer and prints its result. Fails if the ledger's rules refuse the transfer.
 pub(crate) async fn create(client: &Client, transfer: Transfer, global: &GlobalOptions) -> Result<(), Failure> {
-    let retry_advice = format!("repeat the command with --id {}: it takes effect only once", transfer.id);
+    let retry_advice = format!("run the command again with --id {}: it takes effect only once", transfer.id);
     let result = send(client, &transfer, &retry_advice).await?;
     let is_recorded = matches!(result.status, CreateTransferStatus::Created | CreateTransferStatus::Exists);
     let recorded = if is_recorded { as_recorded(client, &transfer).await } else { Vec::new() };
@@ -377,7 +383,7 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &GlobalO
     };
     let line = |view: &CreateView| format!("{}  {}{}", view.id, view.status, effect(&recorded));
     if let Err(failure) = output::show(global.output, &view, line) {
-        let message = format!("the result of transfer {}, {}, can't be written: {failure}", view.id, view.status);
+        let message = format!("failed to write the result of transfer {} ({}): {failure}", view.id, view.status);
         return Err(Failure::new(Kind::OutcomeUnknown, message).advise(retry_advice));
     }
 
@@ -401,7 +407,9 @@ async fn send(
         client.create_transfers(&[sent]).await.map_err(connection::failure)
     };
     match interruption::track(format!("transfer {}", transfer.id), call).await {
-        Ok(created) => created.results.into_iter().next().ok_or_else(|| Failure::general("the reply holds no result")),
+        Ok(created) => {
+            created.results.into_iter().next().ok_or_else(|| Failure::general("the response contains no result"))
+        }
         Err(failure) if failure.kind == Kind::OutcomeUnknown => Err(failure.advise(retry_advice)),
         Err(failure) => Err(failure),
     }
@@ -413,19 +421,21 @@ async fn warn_if_superseded(client: &Client, control: &Transfer) -> bool {
     let found = match client.lookup_accounts(&[id]).await {
         Ok(found) => found.value,
         Err(error) => {
-            output::note(format!("the account can't be read ({error}); see jangbu account show {id}"));
+            output::note(format!("failed to read the account ({error}); see jangbu account show {id}"));
             return false;
         }
     };
     let Some(account) = found.first() else { return false };
     let is_frozen = account.flags.contains(AccountFlags::FROZEN);
     let state = match control.limit() {
-        Some(limit) if limit != account.limit => format!("has the limit {}", account.limit),
+        Some(limit) if limit != account.limit => format!("has a limit of {}", account.limit),
         None if is_frozen && control.flags.contains(TransferFlags::UNFREEZING) => "is frozen".to_owned(),
         None if !is_frozen && control.flags.contains(TransferFlags::FREEZING) => "is not frozen".to_owned(),
         _ => return false,
     };
-    output::note(format!("warning: account {id} {state} now, by a later transfer; to change it again, use a new --id"));
+    output::note(format!(
+        "warning: account {id} {state} because of a later transfer; to change it again, use a new --id"
+    ));
     true
 }
 
@@ -435,7 +445,7 @@ async fn warn_if_refundable(client: &Client, refund: &Transfer) -> Option<Amount
     let original = match client.get_transfer(id).await {
         Ok(found) => found.value?,
         Err(error) => {
-            output::note(format!("the original can't be read ({error}); see jangbu transfer show {id}"));
+            output::note(format!("failed to read the original transfer ({error}); see jangbu transfer show {id}"));
             return None;
         }
     };
@@ -461,34 +471,44 @@ fn advice(status: CreateTransferStatus) -> &'static str {
     use CreateTransferStatus as Status;
     match status {
         Status::ExistsWithDifferentText => DIFFERENT_TEXT,
-        Status::AmountMustBeZero => "a control transfer moves no money: send the amount in a transfer of its own",
+        Status::AmountMustBeZero => "a control transfer can't move money: send the amount in a separate transfer",
         Status::AccountNotFreezable => {
-            "a freeze stops debits, and an account with --credits-must-not-exceed-debits spends by credits: close it instead"
+            "a freeze blocks only debits, but an account with --credits-must-not-exceed-debits spends through credits: \
+             close the account instead"
         }
         Status::AccountHasNoLimit => {
             "only an account with --debits-must-not-exceed-credits or --credits-must-not-exceed-debits has a limit"
         }
-        Status::OriginalNotFound => "find the original with jangbu transfer list --reference; then use a new --id",
-        Status::OriginalDiffers => "a refund has its original's ledger, and its accounts swapped",
+        Status::OriginalNotFound => {
+            "find the original transfer with jangbu transfer list --reference, then retry with a new --id"
+        }
+        Status::OriginalDiffers => {
+            "a refund must use the same ledger as the original transfer, with the accounts swapped"
+        }
         Status::OriginalNotRefundable => {
-            "name a single-phase transfer or a post; release an open pending transfer with jangbu transfer void"
+            "specify a single-phase transfer or a post; to release an open pending transfer, use jangbu transfer void"
         }
-        Status::ExceedsRefundableAmount => "see what is refunded already: jangbu transfer show ORIGINAL",
+        Status::ExceedsRefundableAmount => "check how much has already been refunded: jangbu transfer show ORIGINAL",
         Status::DebitAccountFrozen => {
-            "see which transfer froze it: jangbu account show ACCOUNT; after jangbu account unfreeze, use a new --id"
+            "check which transfer froze the account: jangbu account show ACCOUNT; after jangbu account unfreeze, retry \
+             with a new --id"
         }
-        Status::DebitAccountNotFrozen => "see its freezes: jangbu account history ACCOUNT --debits --control",
+        Status::DebitAccountNotFrozen => {
+            "check the account's freeze history: jangbu account history ACCOUNT --debits --control"
+        }
         Status::ExceedsCredits | Status::ExceedsDebits => {
-            "see the limit and what is available: jangbu account show ACCOUNT; to try again, use a new --id"
+            "check the limit and the available amount: jangbu account show ACCOUNT; to try again, use a new --id"
         }
         Status::BelongsToTransaction => {
-            "see its transaction with jangbu transfer show ID; then use jangbu transaction capture, void or refund"
+            "find its transaction with jangbu transfer show ID, then use jangbu transaction capture, void or refund"
         }
-        Status::ClosedUntilMustBePast => "repeat this after that time, with a new --id",
-        Status::ClosedUntilMustAdvance => "the ledger is closed up to that time already",
-        Status::EffectiveAtInFuture => "give a past --effective-at, and use a new --id",
-        Status::PeriodClosed => "give an --effective-at after the closed period, or leave the option out",
-        Status::EffectiveAtBeforePayment => "give an --effective-at that isn't before the original's effective time",
+        Status::ClosedUntilMustBePast => "wait until that time has passed, then retry with a new --id",
+        Status::ClosedUntilMustAdvance => "the ledger is already closed up to that time",
+        Status::EffectiveAtInFuture => "specify an --effective-at in the past, and use a new --id",
+        Status::PeriodClosed => "specify an --effective-at after the closed period, or omit the option",
+        Status::EffectiveAtBeforePayment => {
+            "specify an --effective-at no earlier than the effective time of the original transfer"
+        }
         _ => SEE_REFERENCE,
     }
 }
@@ -501,7 +521,7 @@ async fn as_recorded(client: &Client, transfer: &Transfer) -> Vec<Transfer> {
     match client.lookup_transfers(&[transfer.id, transfer.named_id()]).await {
         Ok(found) => found.value,
         Err(error) => {
-            output::note(format!("the amount can't be read ({error}); see jangbu transfer show {}", transfer.id));
+            output::note(format!("failed to read the amount ({error}); see jangbu transfer show {}", transfer.id));
             Vec::new()
         }
     }

@@ -36,9 +36,9 @@ pub enum Command {
     Log(LogArguments),
     /// Show the last vote, and the last entry known to be committed.
     Vote(DataDir),
-    /// Show the manifests of snapshots, and of one that was being received.
+    /// Show snapshot manifests, including the manifest of a partially received snapshot.
     Snapshot(DataDir),
-    /// Show the state on disk. Later log entries are applied again at the next start.
+    /// Show the on-disk state. Later log entries are reapplied at the next startup.
     State(DataDir),
 }
 
@@ -72,7 +72,7 @@ impl Command {
                 let log = Log::read(&arguments)?;
                 output::show(output, &log, log_text)?;
                 if let Some(next) = log.next(&arguments) {
-                    output::note_more(output, &format!("the list ends at --limit {}", arguments.limit), &next);
+                    output::note_more(output, &format!("the list was truncated at --limit {}", arguments.limit), &next);
                 }
                 Ok(())
             }
@@ -96,10 +96,10 @@ pub fn open(directory: &DataDir) -> Result<Inspector, Failure> {
     Inspector::open(&directory.dir).map_err(|error| match &error {
         StoreError::Refused { reason, .. } if reason == phrases::DIRECTORY_IN_USE => {
             Failure::new(Kind::Conflict, error.to_string())
-                .advise("a node is using this directory: query it (jangbu cluster status), or stop it first")
+                .advise("a node is using this directory: query the node (jangbu cluster status), or stop it first")
         }
         StoreError::Refused { .. } => {
-            Failure::usage(error.to_string()).advise("name the data_dir of a node's configuration")
+            Failure::usage(error.to_string()).advise("specify the data_dir from the node's configuration")
         }
         _ => failure(error),
     })
@@ -112,8 +112,11 @@ pub fn check_owner(dir: &Path) -> Result<(), Failure> {
     match fs::metadata(dir) {
         Ok(directory) if directory.uid() != user => {
             let owner = directory.uid();
-            Err(Failure::usage(format!("{} belongs to user {owner}, and this runs as user {user}", dir.display()))
-                .advise(format!("run it as the node's user: sudo -u '#{owner}' jangbu …")))
+            Err(Failure::usage(format!(
+                "{} belongs to user {owner}, but this command is running as user {user}",
+                dir.display()
+            ))
+            .advise(format!("run it as the node's user: sudo -u '#{owner}' jangbu …")))
         }
         // A missing directory is reported when it is opened.
         _ => Ok(()),
@@ -376,7 +379,7 @@ fn vote_text(voted: &VoteRecord) -> String {
     let vote = voted.vote.as_ref().map_or_else(
         || "never".into(),
         |vote| {
-            let how = if vote.won { "which won" } else { "result unknown" };
+            let how = if vote.won { "election won" } else { "result unknown" };
             format!("for node {} in term {}, {how}", vote.for_node_id, vote.term)
         },
     );
@@ -432,7 +435,7 @@ impl From<SnapshotView> for Snapshot {
 
 fn snapshots_text(snapshots: &[Snapshot]) -> String {
     if snapshots.is_empty() {
-        return "there is no snapshot".into();
+        return "no snapshots found".into();
     }
     let rows = snapshots.iter().map(|snapshot| match &snapshot.damage {
         Some(damage) => vec![snapshot.name.clone(), format!("damaged: {damage}")],

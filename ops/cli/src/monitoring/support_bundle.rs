@@ -41,7 +41,8 @@ use crate::monitoring::inspect;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "On the machine of a node, name its files. The files of the cluster in ./jangbu-dev are found automatically.
+    after_help = "On a node's machine, specify the node's files. The files of the cluster in ./jangbu-dev are found \
+automatically.
 
 Examples:
   jangbu support-bundle
@@ -49,16 +50,16 @@ Examples:
   journalctl -u jangbud -n 5000 > node.log; jangbu support-bundle --log node.log --file /tmp/bundle.tar"
 )]
 pub struct Arguments {
-    /// The file to write; it must not exist.
+    /// The output file, which must not already exist.
     #[arg(long, value_name = "FILE", default_value = "jangbu-support.tar")]
     pub file: PathBuf,
-    /// A node's configuration. If the node is stopped, its data_dir is inspected. May be repeated.
+    /// A node's configuration file. If the node is stopped, its data_dir is also inspected. May be repeated.
     #[arg(long, value_name = "FILE")]
     pub config: Vec<PathBuf>,
-    /// A node's log. May be repeated.
+    /// A node's log file. May be repeated.
     #[arg(long, value_name = "FILE")]
     pub log: Vec<PathBuf>,
-    /// How much of the end of each log to include, in KiB.
+    /// How much to include from the end of each log, in KiB.
     #[arg(long, value_name = "KIB", default_value_t = 1_024, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub log_kib: u32,
 }
@@ -100,7 +101,7 @@ impl Arguments {
     async fn ask_cluster(&self, global: &GlobalOptions, bundle: &mut Bundle) {
         let nodes = match nodes::ask_all(global).await {
             Ok(nodes) => nodes,
-            Err(failure) => return bundle.missing("the status of the nodes", &failure.message),
+            Err(failure) => return bundle.missing("node status", &failure.message),
         };
         bundle.add_json("cluster/status.json", &nodes);
         bundle.add_json("cluster/health.json", &Health::of(&nodes));
@@ -214,7 +215,7 @@ impl Bundle {
     /// Writes the bundle and its README to a new tar file, which only its owner can read.
     fn write(mut self, path: &Path) -> Result<Made, Failure> {
         let mut readme = format!(
-            "A support bundle of jangbu {}. Secrets are redacted; it contains no accounts and no transfers.\n",
+            "Support bundle created by jangbu {}. Secrets are redacted, and no accounts or transfers are included.\n",
             env!("CARGO_PKG_VERSION")
         );
         readme.extend(self.missing.iter().map(|what| format!("\nmissing: {what}")));
@@ -231,7 +232,8 @@ impl Bundle {
         }
         let archive = archive.into_inner().during(|| path.display().to_string())?;
         atomic_file::create(path, &archive, 0o600).map_err(|error| {
-            Failure::usage(format!("{}: {error}", path.display())).advise("name another file with --file, or remove it")
+            Failure::usage(format!("{}: {error}", path.display()))
+                .advise("specify another file with --file, or remove the existing file")
         })?;
         let files = self.files.into_iter().map(|(name, _)| name).collect();
         Ok(Made { file: path.to_path_buf(), files, not_collected: self.missing })

@@ -35,14 +35,14 @@ const HISTORY: usize = 120;
 Examples:
   jangbu top
   jangbu top --interval 5s
-  # one sample, as text; exit code 3 if there is a problem, 4 without a leader
+  # one sample as text; exits with code 3 if there is a problem, or 4 if there is no leader
   jangbu top --once
   # the same as JSON
   jangbu top --once -o json
-  # a line of JSON per sample
+  # one line of JSON per sample
   jangbu top -o json")]
 pub struct Arguments {
-    /// Time between samples, for which rates are computed.
+    /// The interval between samples. Rates are computed over this interval.
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = text::duration)]
     pub interval: Duration,
     /// Show one sample and exit.

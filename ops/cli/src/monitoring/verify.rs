@@ -38,27 +38,29 @@ use crate::{development::load::ack_log, ledger::events};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu verify
-  # the file of `jangbu load --ack-log acks`
+  # check the file written by `jangbu load --ack-log acks`
   jangbu verify --acknowledged acks
-  # checks that the balances in each change event follow from the events before it
+  # check that the balances in each change event follow from the preceding events
   jangbu verify --audit
-  # checks everything on every node's disk against its checksums
+  # verify the checksums of all data on every node's disk
   jangbu verify --deep --timeout 60s
 
-Exit code 3 if there is a problem.")]
+Exits with code 3 if there is a problem.")]
 pub struct Arguments {
-    /// A log of acknowledged transfers or steps (jangbu load --ack-log): each must exist once, as acknowledged.
+    /// A log of acknowledged transfers or steps (jangbu load --ack-log). Each must exist exactly once and match its
+    /// acknowledgement.
     #[arg(long, value_name = "FILE")]
     pub acknowledged: Option<PathBuf>,
-    /// Read all change events, and recompute the balances in them. Implied by --acknowledged. Needs up to 0.5 GiB of
-    /// memory, besides accounts and that log. Beyond 7 million transfers, it also needs disk space in TMPDIR.
+    /// Read all change events and recompute their balances. Implied by --acknowledged. Uses up to 0.5 GiB of memory in
+    /// addition to the accounts and the acknowledgement log. Above 7 million transfers, it also needs disk space in
+    /// TMPDIR.
     #[arg(long)]
     pub audit: bool,
-    /// Make each node read everything that it has stored, one after the other. A node that finds damage reports it and
-    /// repairs itself. Needs a credential for all ledgers.
+    /// Have each node read all its stored data, one node at a time. A node that finds damage reports it and repairs
+    /// itself. Requires a credential for all ledgers.
     #[arg(long)]
     pub deep: bool,
-    /// Succeed if a majority of the voters responds. A damaged state is still a problem.
+    /// Succeed if a majority of the voters respond. Damaged state is still reported as a problem.
     #[arg(long)]
     pub allow_absent: bool,
 }
@@ -107,9 +109,9 @@ impl Arguments {
         match report.problems.len() {
             0 => Ok(()),
             count => Err(Failure::new(Kind::Unhealthy, format!("{count} problem(s) found")).advise(
-                "if nodes only didn't answer, repeat this, perhaps with a longer --timeout; if a node is repairing \
-                 itself, repeat this afterwards; after any other problem, stop \
-                 writing, keep all data directories, and inspect the nodes listed above",
+                "if the only problem is that nodes didn't respond, try again, possibly with a longer --timeout; if a \
+                 node is repairing itself, try again when it has finished; for any other problem, stop writing, keep \
+                 all data directories, and inspect the nodes listed above",
             )),
         }
     }
@@ -178,7 +180,7 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>) -> Result<AuditRe
 
 fn temporary_file_failure(error: io::Error) -> Failure {
     Failure::general(format!(
-        "failed to keep transfer ids in a temporary file in {}: {error}",
+        "failed to store transfer ids in a temporary file in {}: {error}",
         env::temp_dir().display()
     ))
     .advise("set TMPDIR to a writable directory with enough free space: see docs/operating/capacity.md")
@@ -194,16 +196,16 @@ impl AuditReport {
             (self.altered, "transfer(s) differ from what was acknowledged"),
             (self.balance_mismatches, "balance(s) don't follow from their events"),
             (self.over_limit, "event(s) left an account over its limit"),
-            (self.freeze_violations, "event(s) broke a freeze"),
-            (self.over_refunded, "refund(s) exceed their original"),
-            (self.step_violations, "leg(s) are of an incomplete step"),
+            (self.freeze_violations, "event(s) violated a freeze"),
+            (self.over_refunded, "refund(s) exceed the original amount"),
+            (self.step_violations, "leg(s) belong to an incomplete step"),
             (self.period_violations, "transfer(s) changed a closed period"),
             (self.out_of_order, "event(s) out of order"),
         ];
         let mut problems: Vec<String> =
             found.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
         if !problems.is_empty() {
-            problems.push(format!("among them: {}", self.examples.join(", ")));
+            problems.push(format!("examples: {}", self.examples.join(", ")));
         }
         problems
     }

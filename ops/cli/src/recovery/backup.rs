@@ -38,38 +38,40 @@ use self::catalog::Catalog;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make a full backup and archive the log; with --follow continuously.
+    /// Take a full backup and archive the log. With --follow, keep archiving the log continuously.
     #[command(after_help = "Examples:
-  # a full backup; known files aren't copied again
+  # take a full backup; files that are already stored aren't copied again
   jangbu backup run /mnt/backup/bank
-  # creates a key; keep a copy elsewhere
+  # create a key; keep a copy elsewhere
   openssl rand -hex 32 > k; chmod 600 k
-  # a full backup, and every change from then on, within seconds
+  # take a full backup, then archive every later change within seconds
   jangbu backup run s3://bank-backup/main --key-file k --follow
 
-Reads from a follower, if possible. Needs the role operator for all ledgers.
-Exit code 3 if objects of earlier full backups have vanished, even though the new backup is stored.
-A backup location belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT.")]
+Reads from a follower if possible. Requires the operator role for all ledgers.
+Exits with code 3 if objects from earlier full backups are missing, even though the new backup is stored.
+Each cluster needs its own backup location.
+For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT.")]
     Run(run::Arguments),
-    /// List full backups, and how far the archived log continues each of them.
+    /// List full backups, and how far the archived log extends past each one.
     List(LocationArguments),
-    /// Read a whole backup, and report what is missing or damaged.
-    #[command(
-        after_help = "Exit code 3: something is missing or damaged. `jangbu backup test-restore` proves more: it restores the newest backup and starts a \
-node with it. Both also compare the end of the backup with what the cluster has recorded of this location, and fail \
-if there is no record. Without a cluster (--endpoints ''), a backup whose newest objects were deleted looks complete."
-    )]
+    /// Read an entire backup and report anything that is missing or damaged.
+    #[command(after_help = "Exits with code 3 if anything is missing or damaged. `jangbu backup test-restore` is a \
+stronger check: it restores the newest backup and starts a node from it. Both commands also compare the end of the \
+backup with the cluster's record for this location, and fail if there is no record. Without a cluster (--endpoints \
+''), a backup whose newest objects were deleted appears complete.")]
     Verify(LocationArguments),
-    /// Remove old full backups, and everything that only they need.
+    /// Remove old full backups and any objects that only they use.
     #[command(after_help = "Examples:
-  # what would be removed, and how much space that frees
+  # show what would be removed, and how much space that would free
   jangbu backup prune /mnt/backup/bank --keep 7 --dry-run
   jangbu backup prune s3://bank-backup/main --key-file k --keep-days 90 --keep 3
 
-Keeps everything from one full backup on: it, newer ones, and the log after it. With both flags, the older of the two. Run \
-`test-restore` first. Needs permission to delete objects, which `run` doesn't.")]
+Keeps everything from one full backup onwards: that backup, newer full backups and the log. If you specify both \
+options, the one that retains more applies. Run `test-restore` first. Unlike `run`, this command needs permission to \
+delete objects.")]
     Prune(prune::Arguments),
-    /// Create the data directory of a new cluster's first node, as of the end, an index or a time.
+    /// Restore a backup into the data directory of a new cluster's first node, either in full or up to an index or a
+    /// time.
     #[command(after_help = "Examples:
   jangbu backup restore /mnt/backup/bank --into /var/lib/jangbu --node-id 4 \\
     --peer-address 10.0.1.5:7401 --client-address 10.0.1.5:7400
@@ -78,10 +80,11 @@ Keeps everything from one full backup on: it, newer ones, and the log after it. 
   # as of that log time
   … --time 2026-11-23T09:00:00Z
 
-Needs no running cluster. The node is the only member of a new cluster: start it, check it, then add others (jangbu member add).
-An interrupted restore can be repeated, and continues.")]
+Doesn't need a running cluster. The restored node is the only member of a new cluster.
+Start it, check it, and then add other nodes (jangbu member add).
+If a restore is interrupted, run the command again to resume it.")]
     Restore(restore::Arguments),
-    /// Test the newest backup: restore it into a temporary directory, start a node with it, and compare.
+    /// Test the newest backup: restore it into a temporary directory, start a node from it, and verify the state.
     #[command(after_help = "Examples:
   jangbu backup test-restore /mnt/backup/bank
   jangbu backup test-restore s3://bank-backup/main --key-file k --dir /var/tmp")]
@@ -93,7 +96,7 @@ pub struct LocationArguments {
     /// A directory, or s3://BUCKET/PREFIX.
     #[arg(value_name = "LOCATION")]
     pub location: String,
-    /// A file with the encryption key of the backups: 64 hexadecimal digits.
+    /// A file containing the backup encryption key (64 hexadecimal digits).
     #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
     pub key_file: Option<PathBuf>,
 }
@@ -106,8 +109,8 @@ impl LocationArguments {
     /// Opens the repository. Fails if it doesn't exist, or is of another cluster than `--cluster-id` names.
     pub async fn existing(&self, global: &GlobalOptions) -> Result<Repository, Failure> {
         if !self.location.contains("://") && !std::path::Path::new(&self.location).is_dir() {
-            return Err(Failure::usage(format!("{}: there is no such directory", self.location))
-                .advise("name the same location as for `jangbu backup run`"));
+            return Err(Failure::usage(format!("{}: no such directory", self.location))
+                .advise("specify the same location that you used for `jangbu backup run`"));
         }
         let repository = self.location()?.existing().await?;
         global.check_cluster_id(&self.location, repository.cluster_id())?;
@@ -186,7 +189,7 @@ fn list_text(listed: &Listed) -> String {
             backup.digest.clone(),
         ]
     });
-    let table = output::table(&["entry", "log to", "log time", "size", "of node", "digest"], rows);
+    let table = output::table(&["entry", "log to", "log time", "size", "from node", "digest"], rows);
     let faults: String = listed.faults.iter().map(|fault| format!("\n- {fault}")).collect();
     format!("{}: backups of cluster {}\n\n{table}{faults}", listed.location, listed.cluster_id)
 }

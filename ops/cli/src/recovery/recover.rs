@@ -39,15 +39,15 @@ pub const ACTION: &str = "recover";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  # shows what would be kept, and what may be lost
+  # show what would be kept and what may be lost
   jangbu recover /var/lib/jangbu
-  # is there a better survivor?
+  # check whether another survivor has more data
   jangbu recover /var/lib/jangbu --compare /mnt/node-2
-  # recovers; 120345 is the last entry, as the first call showed
+  # recover; 120345 is the last entry, as shown by the first command
   jangbu recover /var/lib/jangbu --accept-data-loss-after 120345
 
-If a majority can be started again with its disks, do that instead: then nothing is lost. If a backup reaches further than the
-survivor, restore that instead (jangbu backup list).")]
+If a majority of the voters can be restarted with their disks intact, do that instead, because nothing is lost. If a \
+backup is more recent than the survivor, restore the backup instead (jangbu backup list).")]
 pub struct Arguments {
     /// The survivor's data_dir. The node must be stopped.
     #[arg(value_name = "DIR")]
@@ -55,10 +55,11 @@ pub struct Arguments {
     /// Another survivor's data_dir, or a copy of it. May be repeated.
     #[arg(long, value_name = "DIR")]
     pub compare: Vec<PathBuf>,
-    /// The last entry, as shown by the first call: confirms that later transfers on the lost nodes are given up.
+    /// The last entry, as shown when you run the command without this option. Confirms that you accept losing any later
+    /// transfers on the lost nodes.
     #[arg(long, value_name = "INDEX")]
     pub accept_data_loss_after: Option<u64>,
-    /// Accept a log that has lost its end or its anchor file, and report the loss. Also applies to --compare.
+    /// Accept a log whose tail or anchor file is missing, and report the loss. Also applies to --compare.
     #[arg(long)]
     pub accept_short_log: bool,
 }
@@ -105,7 +106,7 @@ impl Arguments {
             None => false,
             Some(confirmed) if confirmed != last => {
                 return Err(Failure::new(Kind::Conflict, format!("the last entry is {last}, not {confirmed}"))
-                    .advise("run it without --accept-data-loss-after first"));
+                    .advise("run the command without --accept-data-loss-after first"));
             }
             Some(_) => {
                 self.make_only_member(&survivor).await?;
@@ -116,7 +117,7 @@ impl Arguments {
         if recovered {
             return Ok(());
         }
-        Err(Failure::new(Kind::Conflict, "nothing was changed: this needs a confirmation")
+        Err(Failure::new(Kind::Conflict, "nothing was changed: confirmation is required")
             .advise(format!("to recover: {} --accept-data-loss-after {last}", self.preview_command())))
     }
 
@@ -133,12 +134,15 @@ impl Arguments {
         let node_id = survivor.node_id;
         // A sole voter does need a recovery if its log is short, because it refuses to start.
         if survivor.voters == [node_id] && survivor.log_loss.is_none() {
-            return refuse(format!("node {node_id} is the only voter already"), "start it: it needs no other node");
+            return refuse(
+                format!("node {node_id} is already the only voter"),
+                "start the node: it doesn't need any other nodes",
+            );
         }
         if !survivor.voters.contains(&node_id) {
             return refuse(
                 format!("node {node_id} was not a voter: it may be missing committed entries"),
-                "name the directory of a voter, or restore a backup (jangbu backup restore)",
+                "specify the directory of a voter, or restore a backup (jangbu backup restore)",
             );
         }
         for dir in &self.compare {
@@ -146,31 +150,31 @@ impl Arguments {
             if other.cluster_id != survivor.cluster_id {
                 return refuse(
                     format!(
-                        "{} is of cluster {}, and {} of cluster {}",
+                        "{} belongs to cluster {}, but {} belongs to cluster {}",
                         dir.display(),
                         other.cluster_id,
                         self.dir.display(),
                         survivor.cluster_id
                     ),
-                    "compare directories of one cluster",
+                    "compare directories from the same cluster",
                 );
             }
             if other.voters == [other.node_id] {
                 return refuse(
-                    format!("{} is the only voter of the cluster already", dir.display()),
-                    "if it was recovered, start that one: two sole voters would be two ledgers",
+                    format!("{} is already the only voter in the cluster", dir.display()),
+                    "if that node was recovered, start it instead: two sole voters would create two separate ledgers",
                 );
             }
             if (other.last.leader_id, other.last.index) > (survivor.last.leader_id, survivor.last.index) {
                 return refuse(
                     format!(
-                        "{} has more: entry {}, against entry {}",
+                        "{} has a more recent log: entry {}, compared with entry {}",
                         dir.display(),
                         other.last_entry(),
                         survivor.last_entry()
                     ),
                     match other.voters.contains(&other.node_id) {
-                        true => "recover that one instead",
+                        true => "recover that node instead",
                         false => {
                             "that node was not a voter and can't be recovered: restore a backup that \
                              includes its entries, or omit it from --compare to discard them"
@@ -182,8 +186,9 @@ impl Arguments {
         for (id, address) in &survivor.others {
             if is_running(address).await {
                 return refuse(
-                    format!("node {id} accepts connections at {address}: it isn't lost"),
-                    "if a majority can be started, do that; otherwise stop that node, and compare its directory with --compare",
+                    format!("node {id} is accepting connections at {address}, so it isn't lost"),
+                    "if a majority can be started, do that; otherwise stop that node, and compare its directory with \
+                     --compare",
                 );
             }
         }
@@ -202,7 +207,7 @@ impl Arguments {
             detail = format!("{detail}; {loss}");
         }
         let record = AuditNote { actor: super::operator_name(), action: ACTION.into(), detail, time: clock::now_ns() };
-        interruption::advise(format!("check whether it is done: {}", self.preview_command()));
+        interruption::advise(format!("check whether the recovery completed: {}", self.preview_command()));
         let recovery = async {
             let recovered = recover::make_only_member(&self.dir, &record, self.accept_short_log).await;
             recovered.map(drop).map_err(|error| match error {
@@ -243,8 +248,8 @@ impl Survivor {
         })?;
         if state.is_damaged {
             output::note(format!(
-                "warning: {} has a damaged state. After a recovery, only its own snapshot can repair it: \
-                 start the node once first, and keep the directories of all other survivors",
+                "warning: {} has damaged state. After a recovery, the node can be repaired only from its own snapshot. \
+                 Start the node once before you recover it, and keep the directories of all other survivors",
                 directory.display()
             ));
         }
@@ -318,20 +323,21 @@ fn text_of(report: &Report) -> String {
         ("survivor", format!("node {} of cluster {}", survivor.node_id, survivor.cluster_id)),
         ("voters", voters.join(", ")),
         ("last entry", survivor.last_entry()),
-        ("its time", survivor.last_time.clone().unwrap_or_else(|| "-".into())),
+        ("last entry time", survivor.last_time.clone().unwrap_or_else(|| "-".into())),
         ("known committed", survivor.committed_index.to_string()),
     ]);
     let what = if report.recovered {
-        "Node {id} is the only member now. Issue its certificates from a new peer CA.
-Start it; then jangbu verify --deep, jangbu audit list, and
-  jangbu member add PEER PEER --promote   two further nodes, each with a new id and an empty directory
+        "Node {id} is now the only member. Issue its certificates from a new peer CA.
+Start the node, then run jangbu verify --deep, jangbu audit list, and:
+  jangbu member add PEER PEER --promote   two more nodes, each with a new id and an empty directory
   jangbu token list                       tokens that were revoked after that entry are valid again: revoke them
 
-Before you let clients in, book again what was lost after that entry. Otherwise money can be paid out twice.
-Destroy the directories of the lost nodes: two of them, started again, would be the old cluster.
-docs/operating/recovery.md has these steps."
+Before clients reconnect, rebook everything that was lost after that entry. Otherwise money can be paid out twice.
+Destroy the directories of the lost nodes: if two of them were restarted, they would revive the old cluster.
+See docs/operating/recovery.md for these steps."
     } else {
-        "May be lost: payments that the other nodes acknowledged after that entry. Their number is unknown.\nKept: all entries up to it, also those that this node didn't know to be committed."
+        "May be lost: an unknown number of payments that the other nodes acknowledged after that entry.\n\
+         Kept: all entries up to that entry, including any that this node hadn't seen committed."
     };
     let warning = match &survivor.log_loss {
         Some(loss) => format!("Warning: {loss}.\nPayments that this node acknowledged may be lost.\n\n"),

@@ -37,19 +37,21 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  # on each member's machine: shows the entry and a code
+  # on each member's machine, show the entry and a code
   jangbu skip-entry /var/lib/jangbu
-  # then on each: marks it
+  # then mark the entry on each machine
   jangbu skip-entry /var/lib/jangbu --codes 1:8f3a12cd,2:0b77e1f0,3:5cc2a94e
 
-If a version can apply the entry, install that instead: then nothing is skipped. After an upgrade, try the previous one first.")]
+If another version can apply the entry, install that version instead, so that nothing is skipped.
+After an upgrade, try the previous version first.")]
 pub struct Arguments {
     #[command(flatten)]
     pub directory: DataDir,
-    /// What the first call has printed on every member: confirms that none of the entry's requests will be executed.
+    /// The codes that the first run printed on each member. Confirms that none of the entry's requests will be
+    /// executed.
     #[arg(long, value_name = "NODE:CODE", value_delimiter = ',')]
     pub codes: Vec<MemberCode>,
-    /// A member whose directory is lost. It must never start again. May be repeated.
+    /// A member whose directory is lost. That member must never be started again. May be repeated.
     #[arg(long, value_name = "NODE")]
     pub without: Vec<u64>,
 }
@@ -66,7 +68,7 @@ impl FromStr for MemberCode {
 
     fn from_str(text: &str) -> Result<MemberCode, String> {
         let parsed = text.trim().split_once(':').and_then(|(node, code)| Some((node.parse().ok()?, code)));
-        let (node_id, code) = parsed.ok_or("takes a node's id, a colon and its code: 1:8f3a12cd")?;
+        let (node_id, code) = parsed.ok_or("expected a node id, a colon and the node's code, such as 1:8f3a12cd")?;
         Ok(MemberCode { node_id, code: code.to_ascii_lowercase() })
     }
 }
@@ -149,7 +151,7 @@ impl Arguments {
                 "start the node with this binary. If another member has a faulty entry after this node's \
                  last entry, use the code on that member"
             }
-            (_, None) => "the entry is marked on this node; mark it on all members before you start one",
+            (_, None) => "the entry is marked on this node; mark it on all members before you start any of them",
             _ => "run this command on every member, then rerun it on each with --codes set to all the printed codes",
         };
         Err(Failure::new(Kind::Conflict, "nothing was changed").advise(advice))
@@ -162,20 +164,23 @@ impl Arguments {
         let mut codes = BTreeMap::new();
         for MemberCode { node_id, code } in &self.codes {
             if membership.membership().get_node(node_id).is_none() {
-                return refuse(format!("--codes: node {node_id} isn't a member"), "name the members of this cluster");
+                return refuse(
+                    format!("--codes: node {node_id} isn't a member"),
+                    "specify only members of this cluster",
+                );
             }
             if codes.insert(*node_id, code).is_some_and(|other| other != code) {
-                return refuse(format!("--codes: node {node_id} has two codes"), "name each member once");
+                return refuse(format!("--codes: node {node_id} has two codes"), "specify each member only once");
             }
         }
         if let Some(unknown) = self.without.iter().find(|id| membership.membership().get_node(id).is_none()) {
-            return refuse(format!("--without: node {unknown} isn't a member"), "name the members of this cluster");
+            return refuse(format!("--without: node {unknown} isn't a member"), "specify only members of this cluster");
         }
         let own_id = examined.identity.node_id;
         if codes.get(&own_id).is_none_or(|code| **code != code_of(examined, own_id)) {
             return refuse(
-                format!("--codes: the code of this node is {own_id}:{}", code_of(examined, own_id)),
-                "type the same codes on every machine, as each has printed its own",
+                format!("--codes: the code for this node is {own_id}:{}", code_of(examined, own_id)),
+                "enter the same codes on every machine, exactly as each member printed them",
             );
         }
         let mut holders = Vec::new();
@@ -184,8 +189,9 @@ impl Arguments {
                 _ if self.without.contains(id) => {}
                 None => {
                     return refuse(
-                        format!("--codes: the code of node {id} is missing"),
-                        "type `jangbu skip-entry` on its machine first; if its directory is lost for good: --without",
+                        format!("--codes: the code for node {id} is missing"),
+                        "run `jangbu skip-entry` on that node's machine first; if its directory is permanently lost, \
+                         use --without",
                     );
                 }
                 // If this node has no faulty entry, it has nothing to compare a code with, and accepts any.
@@ -194,16 +200,18 @@ impl Arguments {
                 Some(code) => {
                     return refuse(
                         format!(
-                            "--codes: node {id} has {code}: it holds another entry, or another state before it, than this node"
+                            "--codes: node {id} has {code}: its entry, or its state before the entry, differs from \
+                             this node's"
                         ),
-                        "compare the codes with what was printed. If they are right, change nothing, and keep all directories",
+                        "compare the codes with the printed output; if they are correct, change nothing and keep all \
+                         directories",
                     );
                 }
             }
             if *id != own_id && is_running(&node.peer_address).await {
                 return refuse(
-                    format!("node {id} accepts connections at {}", node.peer_address),
-                    "stop all members, and start them when the entry is marked on each",
+                    format!("node {id} is accepting connections at {}", node.peer_address),
+                    "stop all members, and start them only after the entry is marked on all of them",
                 );
             }
         }
@@ -222,7 +230,8 @@ impl Arguments {
                         "{holding} of {} voters hold the entry, and {lost} are lost: it may have been committed",
                         voters.len()
                     ),
-                    "start the nodes, and repeat this if they stop again; if a majority is lost, see docs/operating/recovery.md",
+                    "start the nodes, and run this command again if they stop again; if a majority is lost, see \
+                     docs/operating/recovery.md",
                 );
             }
             return refuse(
@@ -298,13 +307,14 @@ fn text_of(report: &Report) -> String {
         pairs.push(("faulty entry", "none: this binary applies the whole log".into()));
         pairs.push(("code", report.code.clone()));
         let pairs = output::pairs(pairs);
-        let note = "This node lacks the entry that the others have marked, and will receive it marked.";
+        let note =
+            "This node doesn't have the entry that the other members marked. It will receive the entry already marked.";
         return if report.marked { format!("{pairs}\n\n{note}") } else { pairs };
     };
     let failure = report.failure.clone().unwrap_or_else(|| "marked as skipped".into());
     pairs.extend([
         ("faulty entry", format!("{index} (term {})", report.term.unwrap_or(0))),
-        ("because", failure),
+        ("reason", failure),
         (
             "requests",
             format!(
@@ -326,17 +336,21 @@ fn text_of(report: &Report) -> String {
     let pairs = output::pairs(pairs);
     if report.marked {
         return format!(
-            "{pairs}\n\nThe entry is marked on this node. When it is marked on every member, start them all; then jangbu verify --deep.\n\
-             With -o json, `transfers` lists what isn't executed and needs new ids. `transfers_existing` stand: don't make them again.\n\
-             `steps` keep their ids: a retry that gets `skipped` needs its next attempt."
+            "{pairs}\n\nThe entry is marked on this node. Once it is marked on every member, start them all and run \
+             jangbu verify --deep.\n\
+             With -o json, `transfers` lists the transfers that weren't executed and need new ids.\n\
+             The transfers in `transfers_existing` remain valid: don't create them again.\n\
+             `steps` keep their ids: if a retry returns `skipped`, use the next attempt number."
         );
     }
     let mut text = format!("{pairs}\n\nNot executed if the entry is skipped:\n{}", transfers_text(&report.transfers));
     if !report.transfers_existing.is_empty() {
-        text += &format!("\n\nMade before, and not affected:\n{}", transfers_text(&report.transfers_existing));
+        text += &format!("\n\nCreated earlier and not affected:\n{}", transfers_text(&report.transfers_existing));
     }
     if !report.steps.is_empty() {
-        text += &format!("\n\nRefused as `skipped`, unless answered before:\n{}", steps_text(&report.steps));
+        text +=
+            &format!("\n\nRefused as `skipped`, unless a result was already recorded:\n{}", steps_text(&report.steps));
     }
-    text + "\n\nWere the nodes upgraded? Then start the previous version first: it may have applied and acknowledged this entry."
+    text + "\n\nIf the nodes were upgraded, start the previous version first: it may have applied and acknowledged \
+        this entry."
 }

@@ -29,15 +29,15 @@ pub enum Command {
     /// List records, oldest first.
     #[command(after_help = "Examples:\n  jangbu audit list --last 20\n  jangbu audit list --from 1 -o json")]
     List {
-        /// Number of the first record. Default: the last 50.
+        /// The number of the first record to list. Default: list the last 50 records.
         #[arg(long, conflicts_with = "last")]
         from: Option<u64>,
-        /// How many records from the end.
+        /// List this many of the most recent records.
         #[arg(long, default_value_t = 50)]
         last: u64,
     },
     /// Recompute the hash chain on every node, and compare the trails.
-    #[command(after_help = "Exit code 3 if a trail is damaged, trails differ, or a node doesn't respond.")]
+    #[command(after_help = "Exits with code 3 if a trail is damaged, the trails differ, or a node doesn't respond.")]
     Verify,
 }
 
@@ -95,7 +95,7 @@ fn describe(command: &AdminCommand) -> (String, String, String) {
             let token = create.token.clone().unwrap_or_default();
             let mut detail = format!("{} as {}", token.token_id, role_name(token.role()));
             if !token.ledgers.is_empty() {
-                let _ = write!(detail, " of ledgers {:?}", token.ledgers); // writing to a String never fails
+                let _ = write!(detail, " for ledgers {:?}", token.ledgers); // writing to a String never fails
             }
             ("token create".into(), detail, "done".into())
         }
@@ -173,7 +173,7 @@ fn show(output: Output, records: &[Record]) -> Result<(), Failure> {
                 record.outcome.clone(),
             ]
         });
-        output::table(&["number", "time", "actor", "from", "node", "action", "on", "outcome"], rows)
+        output::table(&["number", "time", "actor", "from", "node", "action", "detail", "outcome"], rows)
     })
 }
 
@@ -206,13 +206,13 @@ async fn verify(global: &GlobalOptions) -> Result<(), Failure> {
     })?;
     if verified.nodes.iter().any(|node| node.fault.is_some()) {
         return Err(Failure::new(Kind::Unhealthy, "an audit trail was changed or damaged").advise(
-            "keep the directory of the node whose trail is damaged or differs from the majority's, and replace the node: \
-             jangbu node replace",
+            "keep the directory of the node whose trail is damaged or differs from the majority, and replace that \
+             node: jangbu node replace",
         ));
     }
     if !verified.absent.is_empty() {
         return Err(Failure::new(Kind::Unhealthy, format!("not verified: {}", verified.absent.join("; ")))
-            .advise("repeat this when all nodes respond: jangbu cluster health"));
+            .advise("try again when all nodes are responding: jangbu cluster health"));
     }
     Ok(())
 }
@@ -224,7 +224,7 @@ fn compare(nodes: &mut [VerifiedNode]) {
         let differing = nodes.iter().filter(|other| other.hashes.iter().zip(&nodes[at].hashes).any(|(a, b)| a != b));
         let differing: Vec<String> = differing.map(|other| other.endpoint.clone()).collect();
         if !differing.is_empty() && nodes[at].fault.is_none() {
-            nodes[at].fault = Some(format!("differs from that of {}", differing.join(", ")));
+            nodes[at].fault = Some(format!("differs from the trail on {}", differing.join(", ")));
         }
     }
 }
@@ -262,7 +262,7 @@ async fn verify_node(operator: &Operator) -> Result<VerifiedNode, Failure> {
     let fault = if verified_count != records {
         Some(format!("only {verified_count} of {records} records exist"))
     } else if verified_hash[..] != last_hash[..] {
-        Some("its last hash isn't the one in the state".into())
+        Some("its last hash doesn't match the hash in the state".into())
     } else {
         None
     };

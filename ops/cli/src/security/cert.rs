@@ -35,47 +35,47 @@ use crate::security::token;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create the two certificate authorities of a new cluster: one for clients, one for nodes.
+    /// Create the two certificate authorities for a new cluster: one for clients and one for nodes.
     #[command(after_help = "Example:
   jangbu cert ca --cluster payments
 
-Keep the two .key files away from the nodes: they can issue any identity.")]
+Don't store the two .key files on the nodes: they can be used to issue a certificate for any identity.")]
     Ca(CaArgs),
-    /// Issue a node's certificates: one for other nodes, one for clients.
+    /// Issue a node's certificates: one for peer connections and one for client connections.
     #[command(after_help = "Examples:
   jangbu cert node 1 --host node1.example.org --host 10.0.0.1
-  # replaces the old ones; the node reloads them
+  # replace the existing certificates; the node reloads them
   jangbu cert node 1 --host node1.example.org --renew")]
     Node(NodeArgs),
-    /// Issue a client's certificate, with its roles and ledgers.
+    /// Issue a client certificate with the given roles and ledgers.
     #[command(after_help = "Examples:
   jangbu cert client shop --roles writer --ledgers 700,710
   jangbu cert client anna --roles operator,auditor --ledgers all
 
 Roles:
-  reader         reads accounts, transfers and balances of its ledgers
+  reader         reads accounts, transfers and balances in its ledgers
   writer         creates accounts and transfers in its ledgers, and reads them
-  freezer        freezes and unfreezes accounts of its ledgers, and reads them; moves no money
-  account-admin  sets overdraft limits, and everything a freezer does
+  freezer        freezes, unfreezes and reads accounts in its ledgers; can't move money
+  account-admin  sets overdraft limits, and can do everything that a freezer can
   operator       operates the cluster: members, leader, snapshots, verification
-  auditor        reads everything, administration included; changes nothing
-  admin          manages tokens, and everything an operator does; creates no transfers")]
+  auditor        reads everything, including administrative data; can't change anything
+  admin          manages tokens, and can do everything that an operator can; can't create transfers")]
     Client(ClientArgs),
-    /// Show identity, CA and expiry of certificates.
+    /// Show the identity, CA and expiry date of certificates.
     #[command(after_help = "Example:\n  jangbu cert show certs/*.crt")]
     Show(ShowArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct DirArg {
-    /// The directory of CAs and certificates.
+    /// The directory that contains the CAs and certificates.
     #[arg(long, value_name = "DIR", default_value = "certs")]
     pub dir: PathBuf,
 }
 
 #[derive(Debug, Args)]
 pub struct DaysArg {
-    /// Days until it expires.
+    /// Days until the certificate expires.
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3_650))]
     pub days: u32,
     /// Replace an existing key and certificate.
@@ -85,25 +85,25 @@ pub struct DaysArg {
 
 #[derive(Debug, Args)]
 pub struct CaArgs {
-    /// The cluster's name: letters, digits, dots, hyphens and underscores. Goes into tls.cluster of each node.
+    /// The cluster name: letters, digits, dots, hyphens and underscores. Set tls.cluster to this name on each node.
     #[arg(long, value_name = "NAME")]
     pub cluster: String,
     #[command(flatten)]
     pub dir: DirArg,
-    /// Days until they expire.
+    /// Days until the CA certificates expire.
     #[arg(long, value_name = "N", default_value_t = 3_650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub days: u32,
 }
 
 #[derive(Debug, Args)]
 pub struct NodeArgs {
-    /// The node's id.
+    /// The node id.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub id: u64,
-    /// A host name or address under which clients reach it. May be repeated.
+    /// A host name or address at which clients reach the node. May be repeated.
     #[arg(long = "host", value_name = "HOST", required = true)]
     pub hosts: Vec<String>,
-    /// Make it a read replica, which serves only reads and never votes.
+    /// Issue the certificates for a read replica, which serves only reads and never votes.
     #[arg(long)]
     pub read_replica: bool,
     #[command(flatten)]
@@ -114,12 +114,12 @@ pub struct NodeArgs {
 
 #[derive(Debug, Args)]
 pub struct ClientArgs {
-    /// The client's name: letters, digits, dots, hyphens and underscores.
+    /// The client name: letters, digits, dots, hyphens and underscores.
     pub name: String,
-    /// Separated by commas: reader, writer, freezer, account-admin, operator, auditor, admin.
+    /// Comma-separated roles: reader, writer, freezer, account-admin, operator, auditor, admin.
     #[arg(long, value_name = "ROLES", value_parser = roles)]
     pub roles: Roles,
-    /// The ledgers that they apply to, separated by commas; or `all`.
+    /// Comma-separated ledgers that the roles apply to, or `all`.
     #[arg(long, value_name = "LEDGERS", value_parser = token::ledgers)]
     pub ledgers: Ledgers,
     #[command(flatten)]
@@ -137,7 +137,7 @@ pub struct ShowArgs {
 
 fn roles(text: &str) -> Result<Roles, String> {
     match text.parse() {
-        Ok(Roles::NONE) => Err("name at least one role".into()),
+        Ok(Roles::NONE) => Err("specify at least one role".into()),
         Ok(roles) => Ok(roles),
         Err(malformed) => Err(malformed.to_string()),
     }
@@ -177,8 +177,8 @@ fn hosts(named: &[String]) -> Result<Vec<String>, Failure> {
     let is_name =
         |host: &str| !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte));
     match named.iter().find(|host| host.parse::<IpAddr>().is_err() && !is_name(host)) {
-        Some(host) => Err(Failure::usage(format!("--host `{host}` is neither a name nor an address"))
-            .advise("write it without a port, as node1.example.org or 10.0.0.1")),
+        Some(host) => Err(Failure::usage(format!("--host `{host}` is not a valid host name or IP address"))
+            .advise("specify it without a port, such as node1.example.org or 10.0.0.1")),
         None => Ok(named.to_vec()),
     }
 }

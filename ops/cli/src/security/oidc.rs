@@ -35,38 +35,38 @@ const FILE_MODE: u32 = 0o644;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Copy a provider's public keys to the file from which a node reads them.
+    /// Copy a provider's public keys to the file that a node reads them from.
     #[command(after_help = "Examples:
   jangbu oidc keys https://login.example.com --file corp.json
-  # as a service beside each node
+  # run as a service alongside each node
   jangbu oidc keys https://login.example.com --file /var/lib/jangbu-oidc/corp.json --follow
 
-If the provider fails, the file stays as it is. A key set without a usable key is written,
-so that withdrawn keys stop working, and is reported as a failure. See docs/operating/oidc.md.")]
+If the fetch fails, the file is left unchanged. A key set with no usable key is reported as a failure, but is still \
+written so that withdrawn keys stop working. See docs/operating/oidc.md.")]
     Keys(KeysArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct KeysArgs {
-    /// The provider's URL, exactly as in the claim `iss` of its tokens.
+    /// The provider's URL, exactly as it appears in the `iss` claim of its tokens.
     pub issuer: Url,
     /// The file to write, which is `keys_file` in the node's configuration.
     #[arg(long, value_name = "FILE")]
     pub file: PathBuf,
-    /// Keep the file current until a signal arrives. Failures are reported and retried.
+    /// Keep the file up to date until interrupted. Failures are reported and retried.
     #[arg(long)]
     pub follow: bool,
-    /// The pause between two fetches.
+    /// The interval between fetches.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration, requires = "follow")]
     pub interval: Duration,
-    /// The URL of the keys. Default: the URL that the provider's discovery document names.
+    /// The URL of the key set. Default: the URL in the provider's discovery document.
     #[arg(long, value_name = "URL")]
     pub jwks_url: Option<Url>,
-    /// The certificate authority that signed the provider's certificate (PEM). Default: those of the system.
+    /// The certificate authority that signed the provider's certificate (PEM). Default: the system trust store.
     #[arg(long, value_name = "FILE")]
     pub provider_ca: Option<PathBuf>,
-    /// A file with a bearer token for the provider, which Kubernetes' API server requires. The token is sent only
-    /// to the issuer's origin and to `--jwks-url`.
+    /// A file containing a bearer token for the provider, as required by the Kubernetes API server. The token is sent
+    /// only to the issuer's origin and to `--jwks-url`.
     #[arg(long, value_name = "FILE")]
     pub provider_token_file: Option<PathBuf>,
 }
@@ -84,7 +84,10 @@ impl Refreshed {
             return Ok(self);
         }
         let fault = KeySetError::NoUsableKey;
-        Err(Failure::general(format!("{}, but {fault}, so nodes accept none of the provider's tokens", self.text())))
+        Err(Failure::general(format!(
+            "{}, but {fault}, so nodes will refuse all of the provider's tokens",
+            self.text()
+        )))
     }
 
     fn text(&self) -> String {
@@ -97,7 +100,7 @@ impl Command {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let Command::Keys(args) = self;
         if args.interval.is_zero() {
-            return Err(Failure::usage("--interval must be more than 0"));
+            return Err(Failure::usage("--interval must be greater than 0"));
         }
         let provider = Provider::new(args.issuer.clone(), args.provider_ca.as_deref(), global.timeout)?
             .with_token_file(args.provider_token_file.clone());
@@ -116,7 +119,7 @@ impl KeysArgs {
         loop {
             let result = match self.refresh(provider).await {
                 Ok(refreshed) => refreshed.require_usable_key(),
-                Err(failure) => Err(Failure::general(format!("{failure}; {} stays as it is", self.file.display()))),
+                Err(failure) => Err(Failure::general(format!("{failure}; {} was left unchanged", self.file.display()))),
             };
             match &result {
                 Ok(refreshed) if was_current && !refreshed.changed => {}
@@ -155,7 +158,8 @@ impl KeysArgs {
         let url = provider.discover().await?.jwks_uri;
         if self.provider_token_file.is_some() && !url.has_origin_of(&self.issuer) {
             return Err(Failure::usage(format!(
-                "{url} is outside the issuer's origin, so it gets --provider-token-file only if --jwks-url names it"
+                "{url} is outside the issuer's origin; to send the --provider-token-file token to it, specify it with \
+                 --jwks-url"
             )));
         }
         Ok(url)

@@ -27,21 +27,21 @@ use serde::Serialize;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create a token, and show its secret once: the cluster stores only a hash.
+    /// Create a token. Its secret is shown only once, because the cluster stores only a hash.
     #[command(after_help = "Examples:
   jangbu token create shop --role writer --ledgers 700,710 --out shop.token
   jangbu token create nightly --role auditor --ledgers all --expires 365d -o json
   jangbu --token-file shop.token --ca certs/client-authority.crt account list --ledger 700
 
 Roles: reader, writer, freezer, account-admin, operator, auditor, admin; see `jangbu cert client --help`.
-A token has one.")]
+A token has exactly one role.")]
     Create(Create),
-    /// List all tokens, expired and revoked ones included.
+    /// List all tokens, including expired and revoked tokens.
     List,
     /// Revoke tokens permanently. Their names can't be reused.
     #[command(after_help = "Example:\n  jangbu token revoke shop")]
     Revoke {
-        /// The tokens, in order; the first failure ends the command.
+        /// The tokens to revoke, in order. The command stops at the first failure.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
@@ -49,16 +49,16 @@ A token has one.")]
 
 #[derive(Debug, Args)]
 pub struct Create {
-    /// Its name: letters, digits, '-' and '_'; can't be reused.
+    /// The token name: letters, digits, '-' and '_'. Names can't be reused.
     #[arg(value_parser = name)]
     name: String,
     /// reader, writer, freezer, account-admin, operator, auditor or admin.
     #[arg(long, value_name = "ROLE", value_parser = role)]
     role: Role,
-    /// The ledgers that it grants, separated by commas; or `all`.
+    /// Comma-separated ledgers that the token grants access to, or `all`.
     #[arg(long, value_name = "LEDGERS", value_parser = ledgers)]
     ledgers: Ledgers,
-    /// When it expires: after a duration (90d, 12h), at a time (2027-01-01T00:00:00Z), or `never`.
+    /// When the token expires: a duration (90d, 12h), a time (2027-01-01T00:00:00Z), or `never`.
     #[arg(long, value_name = "WHEN", default_value = "90d", value_parser = expiry)]
     expires: Expiry,
     /// Write the secret to this new file, readable only by you, instead of showing it.
@@ -85,14 +85,14 @@ fn role(text: &str) -> Result<Role, String> {
 /// Parses the ledgers that a token or a certificate grants.
 pub fn ledgers(text: &str) -> Result<Ledgers, String> {
     match text.parse() {
-        Ok(Ledgers::Only(ledgers)) if ledgers.is_empty() => Err("name at least one ledger, or `all`".into()),
+        Ok(Ledgers::Only(ledgers)) if ledgers.is_empty() => Err("specify at least one ledger, or `all`".into()),
         Ok(ledgers) => Ok(ledgers),
         Err(malformed) => Err(malformed.reason),
     }
 }
 
 fn expiry(text: &str) -> Result<Expiry, String> {
-    let invalid = |_| format!("`{text}`: write 90d, 12h, 2027-01-01T00:00:00Z or never");
+    let invalid = |_| format!("`{text}`: expected a value such as 90d, 12h, 2027-01-01T00:00:00Z or never");
     if text == "never" {
         return Ok(Expiry::Never);
     }
@@ -100,7 +100,7 @@ fn expiry(text: &str) -> Result<Expiry, String> {
         return text::timestamp(text).map(Expiry::At).map_err(invalid);
     }
     match text::duration(text) {
-        Ok(duration) if duration.is_zero() => Err("a token must be valid for some time".into()),
+        Ok(duration) if duration.is_zero() => Err("the duration must be greater than 0".into()),
         duration => duration.map(Expiry::After).map_err(invalid),
     }
 }
@@ -110,7 +110,7 @@ impl Expiry {
     fn at(self, now: u64) -> Result<u64, Failure> {
         match self {
             Expiry::Never => Ok(0),
-            Expiry::At(at) if at <= now => Err(Failure::usage("--expires: that time has passed")),
+            Expiry::At(at) if at <= now => Err(Failure::usage("--expires: the time is in the past")),
             Expiry::At(at) => Ok(at),
             Expiry::After(time) => Ok(now.saturating_add(time.as_nanos() as u64)),
         }
@@ -252,7 +252,7 @@ async fn create(global: &GlobalOptions, options: Create) -> Result<(), Failure> 
         });
     }
     if options.out.is_none() {
-        output::note("save the token now: it isn't shown again");
+        output::note("save the token now: it won't be shown again");
     }
     let made = CreatedToken {
         name: options.name,
@@ -269,8 +269,8 @@ async fn create(global: &GlobalOptions, options: Create) -> Result<(), Failure> 
 fn advice_if_unknown(options: &Create) -> String {
     let name = &options.name;
     match &options.out {
-        Some(path) => format!("if `jangbu token list` has {name}, the token in {} is valid", path.display()),
-        None => format!("if `jangbu token list` has {name}, revoke it, as its secret is lost, and create another"),
+        Some(path) => format!("if `jangbu token list` shows {name}, the token in {} is valid", path.display()),
+        None => format!("if `jangbu token list` shows {name}, its secret is lost: revoke it and create another token"),
     }
 }
 

@@ -47,7 +47,7 @@ pub(super) async fn run(global: &GlobalOptions, prefer: &[String], dry_run: bool
     }
     output::show(global.output, &done, |done| match done.moved {
         true => format!("the leader is node {} in term {}", done.leader_id, done.term),
-        false => format!("node {} is the leader already", done.leader_id),
+        false => format!("node {} is already the leader", done.leader_id),
     })
 }
 
@@ -110,20 +110,20 @@ impl Plan {
             let mut names: Vec<&str> = voters.iter().map(|voter| voter.data_center.as_str()).collect();
             names.sort_unstable();
             names.dedup();
-            return Err(Failure::usage(format!("--prefer: data centre `{unknown}` has no voter"))
+            return Err(Failure::usage(format!("--prefer: data centre `{unknown}` has no voters"))
                 .advise(format!("data centres with voters: {}", names.join(", "))));
         }
         let leader = voters
             .iter()
             .find(|voter| voter.id == leader_id)
-            .ok_or_else(|| Failure::new(Kind::Unavailable, "the leader has changed").advise("repeat the command"))?;
+            .ok_or_else(|| Failure::new(Kind::Unavailable, "the leader has changed").advise("run the command again"))?;
         // Drained voters shouldn't lead.
         let candidates_in = |name: &String| -> Vec<&Voter> {
             voters.iter().filter(|voter| voter.data_center == *name && voter.state != VoterState::Drained).collect()
         };
         let Some(candidates) = prefer.iter().map(candidates_in).find(|candidates| !candidates.is_empty()) else {
             return Err(Failure::new(Kind::Conflict, format!("every voter in {} is drained", prefer.join(", ")))
-                .advise("end a drain (jangbu node undrain), or name more data centres"));
+                .advise("undrain a node (jangbu node undrain), or specify more data centres"));
         };
         // Among several, the current leader stays; otherwise the voter with the smallest lag.
         let rank = |voter: &&&Voter| (voter.state, voter.lag_entries.unwrap_or(u64::MAX), voter.id);
@@ -146,18 +146,18 @@ impl Plan {
         if self.blockers.is_empty() {
             return Ok(());
         }
-        Err(Failure::new(Kind::Conflict, format!("not now: {}", self.blockers.join("; ")))
-            .advise("fix that first (jangbu cluster health), then repeat the command"))
+        Err(Failure::new(Kind::Conflict, format!("can't transfer leadership now: {}", self.blockers.join("; ")))
+            .advise("resolve the problem (see jangbu cluster health), then run the command again"))
     }
 
     fn text(&self) -> String {
         let step = match self.moves() {
             true => format!("transfer leadership to node {}, {}", self.target_id, self.target_data_center),
-            false => "none: it is in the preferred data centre".into(),
+            false => "none: the leader is already in the preferred data centre".into(),
         };
         let mut rows =
             vec![("leader", format!("node {}, {}", self.leader_id, self.leader_data_center)), ("step", step)];
-        rows.extend(self.blockers.iter().map(|what| ("prevented by", what.clone())));
+        rows.extend(self.blockers.iter().map(|what| ("blocked by", what.clone())));
         output::pairs(rows)
     }
 }
@@ -167,8 +167,8 @@ fn blockers(voters: &[Voter], target: &Voter) -> Vec<String> {
     let mut found: Vec<String> = missing.map(|voter| format!("node {} isn't ready", voter.id)).collect();
     match target.lag_entries {
         Some(..=LAG_ENTRIES_MAX) => {}
-        Some(lag) => found.push(format!("node {} lacks {lag} entries", target.id)),
-        None => found.push(format!("node {} hasn't answered the leader", target.id)),
+        Some(lag) => found.push(format!("node {} is {lag} entries behind", target.id)),
+        None => found.push(format!("node {} hasn't responded to the leader", target.id)),
     }
     found
 }
@@ -217,7 +217,7 @@ mod tests {
         let failure = plan(&voters, &["daejeon"]).unwrap().check().unwrap_err();
         assert_eq!(failure.kind, Kind::Conflict);
         assert!(failure.message.contains("node 5 isn't ready"), "{failure}");
-        assert!(failure.message.contains("node 2 lacks 5000 entries"), "{failure}");
+        assert!(failure.message.contains("node 2 is 5000 entries behind"), "{failure}");
     }
 
     #[test]

@@ -28,11 +28,12 @@ use super::{
 
 #[derive(Clone, Copy, Debug, Args)]
 pub struct OpenLoop {
-    /// Open loop: send so many requests per second, over all clients, each when it is due. Default: closed loop.
+    /// Run an open loop: send this many requests per second across all clients, on a fixed schedule. Default: closed
+    /// loop.
     #[arg(long = "rate", value_name = "REQUESTS", required = false, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub per_second: u32,
-    /// With --rate: the most requests in flight. Those that are due beyond it aren't sent, and count as failed. Each
-    /// takes some 10 KB.
+    /// With --rate, the maximum number of in-flight requests. Requests over this limit aren't sent, and count as
+    /// failed. Each in-flight request uses about 10 KB of memory.
     #[arg(long, value_name = "REQUESTS", default_value_t = 50_000, requires = "per_second",
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub in_flight_max: u32,

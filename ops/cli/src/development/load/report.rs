@@ -114,8 +114,8 @@ impl Report {
             return Err(Failure::new(Kind::OutcomeUnknown, message).advise("use a longer --retry-timeout"));
         }
         if self.total.all(|class| class.answered) == 0 {
-            return Err(Failure::new(Kind::Unavailable, "no request was answered")
-                .advise("see which nodes answer: jangbu cluster health"));
+            return Err(Failure::new(Kind::Unavailable, "no request received a response")
+                .advise("check which nodes are responding: jangbu cluster health"));
         }
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Report {
             pairs.insert(0, ("steps acknowledged", rate(steps.acknowledged)));
             pairs.extend(listed("refused by the ledger", &steps.refused));
         }
-        pairs.extend(listed("answered through", &self.by_endpoint));
+        pairs.extend(listed("responses by endpoint", &self.by_endpoint));
         pairs.extend(listed("refused by the ledger", &self.transfers_refused));
         pairs.extend(listed("failed attempts", &self.errors));
         pairs.extend(listed("failed requests", &self.failures));

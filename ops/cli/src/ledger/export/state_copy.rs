@@ -37,7 +37,7 @@ pub struct StateCopy {
 /// Copies the state of a running cluster.
 pub async fn of_cluster(global: &GlobalOptions, work: &Path, rate: u32) -> Result<StateCopy, Failure> {
     let source = SnapshotSource::choose(global, None).await?;
-    let line = progress::spinner(format!("waiting for a snapshot of node {}", source.status.node_id));
+    let line = progress::spinner(format!("waiting for a snapshot from node {}", source.status.node_id));
     source.snapshot().await?;
     line.finish_and_clear();
     let mut reading = SnapshotReader::open(&source.operator).await?;
@@ -87,8 +87,8 @@ fn failed(error: RestoreError) -> Failure {
         RestoreError::Malformed(_) | RestoreError::Snapshot(_) => Kind::Unhealthy,
         RestoreError::Store(_) | RestoreError::Io(_) => Kind::General,
     };
-    Failure::new(kind, format!("copying the state: {error}"))
-        .advise("check the free disk space beside the output directory, then repeat the export")
+    Failure::new(kind, format!("failed to copy the state: {error}"))
+        .advise("check the free disk space on the output directory's file system, then run the export again")
 }
 
 fn bytes_of(manifest: &[u8]) -> Result<u64, Failure> {

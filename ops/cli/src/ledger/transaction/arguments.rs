@@ -18,9 +18,9 @@ use crate::common::query::{TextArgs, account_id};
 /// The options that name a transaction.
 #[derive(Debug, Args)]
 pub struct TransactionArgs {
-    /// Your id for the transaction, such as an order's number: up to 64 characters of A-Za-z0-9._:-
+    /// Your id for the transaction, such as an order number: up to 64 characters from A-Za-z0-9._:-
     pub(super) transaction_id: Name,
-    /// The ledger of the transaction and of all its accounts.
+    /// The ledger of the transaction and all its accounts.
     #[arg(long)]
     pub(super) ledger: u32,
 }
@@ -30,7 +30,7 @@ pub struct TransactionArgs {
 pub struct StepArgs {
     #[command(flatten)]
     transaction: TransactionArgs,
-    /// The attempt. Raise it only to have a refused step decided again. Default: 1.
+    /// The attempt number. Increase it only to have a refused step evaluated again. Default: 1.
     #[arg(long, value_name = "N")]
     attempt: Option<u16>,
     #[command(flatten)]
@@ -41,13 +41,13 @@ pub struct StepArgs {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("items").required(true)))]
 struct ItemsArgs {
-    /// A file with the JSON body of the HTTP API's request, or - for standard input. Options replace its fields.
+    /// A file containing the JSON body of the HTTP API request, or - for standard input. Options override its fields.
     #[arg(long, group = "items")]
     file: Option<PathBuf>,
-    /// The amount of the only item, in the ledger's smallest unit, or `all`.
+    /// The amount of a single-item step, in the ledger's smallest unit, or `all`.
     #[arg(long, group = "items", value_parser = item_amount)]
     amount: Option<ItemAmount>,
-    /// The name of the only item. Default: the empty name.
+    /// The item name for a single-item step. Default: empty.
     #[arg(long, value_name = "NAME", conflicts_with = "file")]
     item: Option<Name>,
 }
@@ -55,25 +55,27 @@ struct ItemsArgs {
 /// The accounts of the only item of a payment or hold.
 #[derive(Debug, Args)]
 struct PartiesArgs {
-    /// An account that pays as much as it has available, before --from. May be repeated; the order counts.
+    /// An account that pays as much as it has available before --from is used. May be repeated; accounts are used in
+    /// the order given.
     #[arg(long, value_name = "ACCOUNT", value_parser = account_id, conflicts_with = "file")]
     from_balance: Vec<AccountId>,
     /// The account that pays the rest.
     #[arg(long, value_name = "ACCOUNT", value_parser = account_id, conflicts_with = "file")]
     #[arg(required_unless_present_any = ["file", "from_balance"])]
     from: Option<AccountId>,
-    /// The account that is paid.
+    /// The account that receives the payment.
     #[arg(long, value_name = "ACCOUNT", value_parser = account_id)]
     #[arg(conflicts_with = "file", required_unless_present = "file")]
     to: Option<AccountId>,
-    /// The kind of transfer, as your application numbers them.
+    /// An application-defined code for the type of transfer.
     #[arg(long, conflicts_with = "file", required_unless_present = "file")]
     code: Option<u16>,
 }
 
 #[derive(Debug, Args)]
 struct EffectiveArgs {
-    /// The past time at which the step counts in reports (RFC 3339, or nanoseconds since 1970). Default: now.
+    /// The effective time of the step for reports (RFC 3339, or nanoseconds since 1970). Must be in the past. Default:
+    /// now.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
     effective_at: Option<u64>,
 }
@@ -109,7 +111,7 @@ pub struct CaptureArgs {
     common: StepArgs,
     #[command(flatten)]
     items: ItemsArgs,
-    /// Post all that is held, for all items.
+    /// Post the full held amount of every item.
     #[arg(long, group = "items", conflicts_with = "item")]
     all: bool,
     #[command(flatten)]
@@ -120,11 +122,11 @@ pub struct CaptureArgs {
 pub struct RefundArgs {
     #[command(flatten)]
     common: StepArgs,
-    /// Your id for this refund, such as a case's number. It is unique within the transaction.
+    /// Your id for this refund, such as a case number. It must be unique within the transaction.
     refund_id: Name,
     #[command(flatten)]
     items: ItemsArgs,
-    /// Return all that isn't refunded yet, for all items.
+    /// Refund the full remaining amount of every item.
     #[arg(long, group = "items", conflicts_with = "item")]
     all: bool,
     #[command(flatten)]
@@ -138,7 +140,7 @@ impl PayArgs {
             None => self.common.step(Action::Pay { items: vec![self.parties.complete(self.items.only_item())] }),
         };
         if matches!(step.action, Action::Hold { .. }) {
-            return Err(Failure::usage("the file has the field `hold`, which a payment can't have")
+            return Err(Failure::usage("the file contains a `hold` field, which isn't allowed in a payment")
                 .advise("remove the field, or use jangbu transaction hold"));
         }
         self.common.apply_to(self.effective.apply_to(step))
@@ -263,9 +265,9 @@ fn item_amount(amount: &str) -> Result<ItemAmount, String> {
 async fn read_standard_input() -> Result<String, Failure> {
     let read = || std::io::read_to_string(std::io::stdin().take(small_file::BYTES_MAX + 1));
     let body = tokio::task::spawn_blocking(read).await.expect("reading doesn't panic");
-    let body = body.map_err(|error| Failure::usage(format!("standard input can't be read: {error}")))?;
+    let body = body.map_err(|error| Failure::usage(format!("failed to read standard input: {error}")))?;
     if body.len() as u64 > small_file::BYTES_MAX {
-        return Err(Failure::usage(format!("standard input has more than {} bytes", small_file::BYTES_MAX)));
+        return Err(Failure::usage(format!("standard input exceeds {} bytes", small_file::BYTES_MAX)));
     }
     Ok(body.trim_start_matches(small_file::BYTE_ORDER_MARK).to_owned())
 }

@@ -95,9 +95,9 @@ fn cluster_summary(view: &View) -> Line<'_> {
     let serving = format!("{} of {} voters serving", view.voters_serving, view.voters);
     let margin = match view.quorum_margin.unwrap_or_default() {
         0.. if view.leader_id.is_none() => Span::styled("a majority is running", WORRYING),
-        margin @ 1.. => Span::styled(format!("{margin} more may fail"), WELL),
-        0 => Span::styled("none may fail", WORRYING),
-        missing => Span::styled(format!("{} more must serve", -missing), BAD),
+        margin @ 1.. => Span::styled(format!("can tolerate {margin} failure(s)"), WELL),
+        0 => Span::styled("can't tolerate a failure", WORRYING),
+        missing => Span::styled(format!("{} more needed for a quorum", -missing), BAD),
     };
     let replicas = match view.replicas {
         Replicas::Agree => Span::styled("replicas agree", WELL),
@@ -143,7 +143,7 @@ fn cells(row: &Row) -> [(String, Style); 16] {
         cells[0] = (row.node_id.map_or("?".into(), |id| id.to_string()), BAD);
         cells[1] = plain(row.data_center.clone());
         cells[2] = plain(row.endpoint.clone());
-        cells[3] = ("no answer".into(), BAD);
+        cells[3] = ("no response".into(), BAD);
         cells[15] = (error.clone(), BAD);
         return cells;
     }
@@ -219,15 +219,15 @@ mod tests {
         let screen = drawn(200, 20, &view());
         for part in [
             "leader: node 1 in term 2",
-            "none may fail",
+            "can't tolerate a failure",
             "1,000 events/s",
             "p99 1.5 ms",
             "rejected 1/s",
             "up to 1,000",
             "512 MiB",
             "25 %",
-            "no answer",
-            "- 10.0.0.3:7400 doesn't answer: refused",
+            "no response",
+            "- 10.0.0.3:7400 isn't responding: refused",
             "q: quit",
         ] {
             assert!(screen.contains(part), "`{part}` is missing in\n{screen}");
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn as_text_it_says_the_same() {
         let text = text(&view());
-        for part in ["leader: node 1 in term 2", "p99 1.5 ms", "10.0.0.3:7400", "no answer", "DISK FREE"] {
+        for part in ["leader: node 1 in term 2", "p99 1.5 ms", "10.0.0.3:7400", "no response", "DISK FREE"] {
             assert!(text.contains(part), "`{part}` is missing in\n{text}");
         }
     }

@@ -32,7 +32,7 @@ pub async fn read_all(global: &GlobalOptions, replicas: &Replicas) -> Result<Vec
                 StoredData { node_id, endpoint, values, bytes, problem: None }
             }
             Err(failure) => {
-                let problem = Some(format!("node {node_id} hasn't read everything: {}", failure.message));
+                let problem = Some(format!("node {node_id} failed to read all its data: {}", failure.message));
                 StoredData { node_id, endpoint, values: 0, bytes: 0, problem }
             }
         });

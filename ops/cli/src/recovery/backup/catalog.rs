@@ -111,7 +111,8 @@ impl FullBackup {
 
 pub fn parse(manifest: &[u8]) -> Result<Manifest, Failure> {
     Manifest::parse(manifest).map_err(|malformed| {
-        Failure::general(malformed.to_string()).advise("is this binary older than the node's? Compare `jangbu version`")
+        Failure::general(malformed.to_string())
+            .advise("this binary may be older than the node's binary; check with `jangbu version`")
     })
 }
 
@@ -194,7 +195,7 @@ impl Catalog {
             missing.retain(|(name, bytes)| stored_pieces.get(name) != Some(bytes));
             if let Some((name, _)) = missing.first() {
                 messages.push(format!(
-                    "the full backup of entry {} is missing {} piece(s), such as {}",
+                    "the full backup at entry {} is missing {} piece(s), such as {}",
                     full.last.index,
                     missing.len(),
                     repository.named(name)

@@ -38,10 +38,10 @@ pub struct Arguments {
     /// Keep the newest N full backups, and the log after the oldest of them.
     #[arg(long, value_name = "N", required_unless_present = "keep_days", value_parser = clap::value_parser!(u32).range(1..))]
     pub keep: Option<u32>,
-    /// Keep what is needed to restore any moment of the last DAYS days.
+    /// Keep everything needed to restore to any point in the last DAYS days.
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub keep_days: Option<u32>,
-    /// Only show what would be removed.
+    /// Show what would be removed without removing anything.
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -78,8 +78,8 @@ impl Arguments {
         catalog.warn_of_damage();
         let since = self.keep_days.map(|days| now_ns().saturating_sub(u64::from(days) * DAY_NS));
         let Some(first) = first_kept(&catalog.fulls, self.keep, since) else {
-            return Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.location()))
-                .advise("nothing is removed; make one: jangbu backup run LOCATION"));
+            return Err(Failure::new(Kind::Unhealthy, format!("{}: no full backup found", repository.location()))
+                .advise("nothing was removed; take a full backup: jangbu backup run LOCATION"));
         };
         let pieces = repository.list("files").await?;
         let segments = repository.list("log").await?;
@@ -135,12 +135,12 @@ fn check_pieces(
         for (name, bytes) in full.pieces()? {
             if stored_pieces.get(&name) != Some(&bytes) {
                 let message = format!(
-                    "{} is missing, and the full backup of entry {} needs it",
+                    "{} is missing, but the full backup at entry {} needs it",
                     repository.named(&name),
                     full.last.index
                 );
                 return Err(Failure::new(Kind::Unhealthy, message)
-                    .advise("make another full backup now (jangbu backup run), then run jangbu backup verify"));
+                    .advise("take a new full backup now (jangbu backup run), then run jangbu backup verify"));
             }
             needed.insert(name);
         }
@@ -151,7 +151,7 @@ fn check_pieces(
 /// Fails if a file of these backups is damaged: an older backup may then be the only intact one.
 async fn read_files(repository: &Repository, fulls: &[FullBackup]) -> Result<(), Failure> {
     let files = verify::files_of(fulls)?;
-    let bar = progress::bar("verifying what is kept", files.len() as u64);
+    let bar = progress::bar("verifying the retained backups", files.len() as u64);
     for (xxh3_128, bytes) in files {
         verify::read_file(repository, &xxh3_128, bytes).await?;
         bar.inc(1);
@@ -177,11 +177,14 @@ impl Plan {
         let count = names().count();
         let bar = progress::bar("removing", count as u64);
         for name in names() {
-            interruption::progress(format!("{} of {count} objects are removed, and perhaps one more", bar.position()));
+            interruption::progress(format!(
+                "{} of {count} objects were removed, and possibly one more",
+                bar.position()
+            ));
             repository.remove(name).await?;
             bar.inc(1);
         }
-        interruption::progress(format!("{count} of {count} objects are removed"));
+        interruption::progress(format!("{count} of {count} objects were removed"));
         bar.finish_and_clear();
         let left = Catalog::read(repository).await?;
         check_pieces(repository, &left.fulls, &repository.list("files").await?).map(drop)
@@ -204,13 +207,13 @@ impl Plan {
 
 fn text_of(report: &Report) -> String {
     let kept = format!(
-        "{} full backup(s), restorable from entry {} on, log time {}",
+        "{} full backup(s), restorable from entry {} onwards, log time {}",
         report.full_backups_kept,
         text::grouped(report.kept_from),
         report.kept_from_time
     );
     let removed = format!(
-        "{} full backup(s), {} segment(s) of the log, {} piece(s) of files: {}",
+        "{} full backup(s), {} log segment(s), {} file piece(s): {}",
         report.full_backups_removed,
         report.segments_removed,
         report.pieces_removed,

@@ -38,9 +38,9 @@ impl RecordedEnd {
             return Ok(RecordedEnd(None));
         }
         recorded_index(global, repository).await.map(|index| RecordedEnd(Some(index))).map_err(|failure| {
-            let message = format!("the end of the backup wasn't compared with the cluster: {failure}");
+            let message = format!("failed to compare the end of the backup with the cluster: {failure}");
             Failure { message, ..failure }
-                .advise("to check the backup by itself, repeat the command with --endpoints ''")
+                .advise("to check the backup on its own, run the command again with --endpoints ''")
         })
     }
 
@@ -49,9 +49,9 @@ impl RecordedEnd {
         match self.0 {
             Some(recorded) if recorded > restorable_to => Err(Failure::new(
                 Kind::Unhealthy,
-                format!("the backup ends at entry {restorable_to}, but it was archived to entry {recorded}"),
+                format!("the backup ends at entry {restorable_to}, but the log was archived up to entry {recorded}"),
             )
-            .advise("make another full backup now, and find out what has deleted the newest objects")),
+            .advise("take a new full backup now, and find out what deleted the newest objects")),
             _ => Ok(()),
         }
     }
@@ -60,7 +60,7 @@ impl RecordedEnd {
 impl fmt::Display for RecordedEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Some(index) => write!(f, "to entry {}", text::grouped(index)),
+            Some(index) => write!(f, "up to entry {}", text::grouped(index)),
             None => write!(f, "not compared: needs a cluster (--endpoints) with a record of this location"),
         }
     }
@@ -124,13 +124,14 @@ async fn search_audit_trail<T>(
 }
 
 pub fn recovered_after_full(location: &str) -> String {
-    format!("the cluster was recovered, and {location} has no intact full backup since: it needs a new backup location")
+    format!(
+        "the cluster was recovered, and {location} has no intact full backup from after the recovery: use a new backup \
+         location"
+    )
 }
 
 pub fn recovered_since(location: &str) -> String {
-    format!(
-        "the cluster was recovered, and has no later record of a backup in {location}: it needs a new backup location"
-    )
+    format!("the cluster was recovered, and has recorded no backup in {location} since then: use a new backup location")
 }
 
 /// The newest record in the audit trail that concerns a backup location.

@@ -60,25 +60,25 @@ const SOURCE_FILE: &str = "restored-from";
 pub struct Arguments {
     #[command(flatten)]
     pub location: LocationArguments,
-    /// The node's data_dir. It must not exist, or be empty; it can't be a link or a mount point.
+    /// The node's data_dir. It must be empty or not yet exist, and can't be a symbolic link or a mount point.
     #[arg(long, value_name = "DIR")]
     pub into: PathBuf,
-    /// The new node's id: higher than any that the old cluster has used, as ids are never reused.
+    /// The id of the new node. Ids are never reused, so it must be higher than any id that the old cluster used.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub node_id: u64,
-    /// Its peer address, host:port, as other nodes will reach it.
+    /// The peer address at which other nodes will reach the node (host:port).
     #[arg(long, value_name = "ADDRESS", value_parser = address)]
     pub peer_address: String,
-    /// Its client address, host:port, as clients will reach it.
+    /// The client address at which clients will reach the node (host:port).
     #[arg(long, value_name = "ADDRESS", value_parser = address)]
     pub client_address: String,
-    /// The name of its data centre.
+    /// The name of the node's data centre.
     #[arg(long, value_name = "NAME", default_value = "")]
     pub data_center: String,
-    /// As of this log entry. Default: everything in the backup.
+    /// Restore up to this log entry. Default: everything in the backup.
     #[arg(long, value_name = "INDEX", conflicts_with = "time")]
     pub index: Option<u64>,
-    /// As of this log time (RFC 3339, or nanoseconds since 1970); without anything later.
+    /// Restore up to this log time (RFC 3339, or nanoseconds since 1970), and omit everything after it.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
     pub time: Option<u64>,
 }
@@ -127,12 +127,14 @@ impl Restored {
     /// Returns a sentence that says at which entries the restored digest was verified.
     pub fn proof(&self) -> String {
         let Some(last) = self.verified_at.last() else {
-            return "no digest was compared: none is recorded from where this attempt continued".to_owned();
+            return "no digest was compared: none is recorded after the point where this attempt resumed".to_owned();
         };
         let proven: Vec<String> = self.verified_at.iter().map(|index| text::grouped(*index)).collect();
-        let mut proof = format!("equal to the recorded digest at entry {}", proven.join(" and at entry "));
+        let mut proof = format!("matches the recorded digest at entry {}", proven.join(" and at entry "));
         if *last < self.log_index {
-            proof.push_str("; there is none after that: later entries are verified by their checksums and order only");
+            proof.push_str(
+                "; no later digest is recorded, so later entries were verified only by their checksums and order",
+            );
         }
         proof
     }
@@ -140,7 +142,7 @@ impl Restored {
 
 fn address(text: &str) -> Result<String, &'static str> {
     let is_valid = |(host, port): (&str, &str)| !host.is_empty() && port.parse().is_ok_and(|port: u16| port > 0);
-    if text.rsplit_once(':').is_some_and(is_valid) { Ok(text.to_owned()) } else { Err("it is not host:port") }
+    if text.rsplit_once(':').is_some_and(is_valid) { Ok(text.to_owned()) } else { Err("expected host:port") }
 }
 
 impl Arguments {
@@ -176,16 +178,16 @@ fn text_of(restored: &Restored, client_address: &str) -> String {
     format!(
         r#"{pairs}
 
-Next: node_id = {node_id} and data_dir = "{directory}" in its configuration
-(and tls.client_certificates = "optional" if clients use tokens). Give the directory to the node's user:
+Next, set node_id = {node_id} and data_dir = "{directory}" in the node's configuration
+(and tls.client_certificates = "optional" if clients use tokens). Make the node's user the owner of the directory:
   chown -R jangbu:jangbu {directory_argument}
-Issue its certificates from a new peer CA. Start jangbud, then
+Issue the node's certificates from a new peer CA. Start jangbud, then run:
   jangbu verify --deep --endpoints {client_address}
   jangbu token list                       tokens that were revoked after that entry are valid again: revoke them
-  jangbu member add PEER PEER --promote   two further nodes, each with a new id above {node_id} and an empty directory
+  jangbu member add PEER PEER --promote   two more nodes, each with a new id above {node_id} and an empty directory
 
-Before you let clients in, book again what was lost after that entry. Otherwise money can be paid out twice.
-docs/operating/recovery.md has these steps, and those for a new backup, publishers and the transparency log."#
+Before clients reconnect, rebook everything that was lost after that entry. Otherwise money can be paid out twice.
+See docs/operating/recovery.md for these steps, and for those covering backups, publishers and the transparency log."#
     )
 }
 
@@ -302,27 +304,29 @@ impl Plan {
 
 fn too_early(repository: &Repository, oldest: Option<&FullBackup>) -> Failure {
     match oldest {
-        None => Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.location()))
-            .advise("make one: jangbu backup run LOCATION"),
+        None => Failure::new(Kind::Unhealthy, format!("{}: no full backup found", repository.location()))
+            .advise("take a full backup: jangbu backup run LOCATION"),
         Some(full) => Failure::new(
             Kind::Conflict,
             format!(
-                "the oldest full backup is of entry {}, log time {}: nothing earlier can be restored",
+                "the oldest full backup is at entry {}, log time {}: nothing earlier can be restored",
                 full.last.index,
                 text::timestamp_text(full.timestamp)
             ),
         )
-        .advise("see what can be restored: jangbu backup list LOCATION"),
+        .advise("check what can be restored: jangbu backup list LOCATION"),
     }
 }
 
 fn gap(end: u64, last_archived: u64) -> Failure {
     let why = format!(
-        "the backup has entries up to {last_archived}, but entry {} is missing: nothing after entry {end} can be restored",
+        "the backup has entries up to {last_archived}, but entry {} is missing: nothing after entry {end} can be \
+         restored",
         end + 1
     );
     Failure::new(Kind::Unhealthy, why).advise(format!(
-        "look for the missing object in another copy (jangbu backup list LOCATION); to give up all later transfers: --index {end}"
+        "look for the missing object in another copy (jangbu backup list LOCATION); to discard all later transfers, \
+         use --index {end}"
     ))
 }
 
@@ -332,7 +336,7 @@ fn ends_before_time(end: u64, timestamp: u64) -> Failure {
 
 fn too_late(why: String) -> Failure {
     Failure::new(Kind::Conflict, why).advise(
-        "leave out --index and --time to restore everything; see what can be restored: jangbu backup list LOCATION",
+        "omit --index and --time to restore everything, or check what can be restored: jangbu backup list LOCATION",
     )
 }
 
@@ -340,8 +344,8 @@ fn check_node_id(node_id: u64, used: u64) -> Result<(), Failure> {
     if node_id > used {
         return Ok(());
     }
-    Err(Failure::usage(format!("node id {node_id} was used in the old cluster, or may have been"))
-        .advise(format!("use an id above {used}, here and in the node's configuration")))
+    Err(Failure::usage(format!("node id {node_id} may have been used in the old cluster"))
+        .advise(format!("use an id above {used}, both here and in the node's configuration")))
 }
 
 fn work_directory(into: &Path) -> Result<PathBuf, Failure> {
@@ -367,7 +371,7 @@ fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup)
     if recorded == source {
         return Ok(());
     }
-    Err(Failure::new(Kind::Conflict, format!("{} is restored from {recorded}, not from {source}", work.display()))
+    Err(Failure::new(Kind::Conflict, format!("{} was restored from {recorded}, not from {source}", work.display()))
         .advise("rename it if you need it; otherwise remove it to start again"))
 }
 
@@ -412,8 +416,10 @@ impl Restorer<'_> {
             // the cluster is created again.
             RestoreProgress::Complete => restoring.reopen().await.map_err(|error| failed(work, error))?,
             RestoreProgress::Started => {
-                let why =
-                    format!("{} was restored by an earlier attempt, and a node has started with it", work.display());
+                let why = format!(
+                    "{} was restored by an earlier attempt, and a node has already been started from it",
+                    work.display()
+                );
                 return Err(Failure::new(Kind::Conflict, why)
                     .advise("rename it if you need it; otherwise remove it to start again"));
             }
@@ -491,7 +497,7 @@ impl Restorer<'_> {
         let restored_further = || {
             Failure::new(
                 Kind::Conflict,
-                format!("{} has been restored to entry {resumed_index} already", self.work.display()),
+                format!("{} has already been restored to entry {resumed_index}", self.work.display()),
             )
             .advise("remove it to start again")
         };
@@ -535,7 +541,8 @@ impl Restorer<'_> {
             return Err(Failure::new(
                 Kind::Unhealthy,
                 format!(
-                    "at entry {} the digest is {} (audit trail {}), but {} (audit trail {}) was recorded: this isn't the state that was backed up",
+                    "at entry {} the digest is {} (audit trail {}), but {} (audit trail {}) was recorded: the restored \
+                     state doesn't match the state that was backed up",
                     recorded.log_index, restored.digest, restored.audit_hash, recorded.digest, recorded.audit_hash
                 ),
             )
@@ -600,9 +607,13 @@ fn failed(work: &Path, error: RestoreError) -> Failure {
     match &error {
         RestoreError::Malformed(_) | RestoreError::Snapshot(_) => Failure::new(Kind::Unhealthy, error.to_string())
             .advise("nothing was restored. See \"A damaged backup\" in docs/operating/recovery.md"),
-        RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string())
-            .advise(format!("is another restore running in {}? Otherwise remove it to start again", work.display())),
+        RestoreError::Store(StoreError::Refused { .. }) => {
+            Failure::new(Kind::Conflict, error.to_string()).advise(format!(
+                "check whether another restore is running in {}; if not, remove the directory to start again",
+                work.display()
+            ))
+        }
         _ => Failure::general(error.to_string())
-            .advise(format!("repeat the command to continue; or remove {} to start again", work.display())),
+            .advise(format!("run the command again to resume, or remove {} to start again", work.display())),
     }
 }

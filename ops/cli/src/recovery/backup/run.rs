@@ -79,10 +79,10 @@ const TOKEN_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub struct Arguments {
     #[command(flatten)]
     pub location: LocationArguments,
-    /// Continue with the log until interrupted (Ctrl-C, SIGTERM).
+    /// Keep archiving the log until interrupted (Ctrl-C or SIGTERM).
     #[arg(long)]
     pub follow: bool,
-    /// With --follow: how long entries are collected before they are stored, as 2s.
+    /// With --follow, how long to collect entries before storing them, such as 2s.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = text::duration)]
     pub interval: Duration,
     /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers. With --follow,
@@ -159,7 +159,10 @@ impl Arguments {
         let mut source = SnapshotSource::choose(global, previous_source_node(&location).await?).await?;
         let lost_marker = location.lost_marker().await?;
         let repository = location.claim(&source.status.cluster_id).await?;
-        interruption::progress(format!("what is stored in {} stays, and isn't copied again", repository.location()));
+        interruption::progress(format!(
+            "data already stored in {} is kept and won't be copied again",
+            repository.location()
+        ));
         let mut archiver = LogArchiver {
             repository: &repository,
             location: repository.canonical_location()?,
@@ -168,7 +171,7 @@ impl Arguments {
             is_log_paced: !self.follow,
             last_archived: LogId { term: 0, node_id: 0, index: 0 },
             output: global.output,
-            spinner: progress::spinner(format!("reading what is in {}", repository.location())),
+            spinner: progress::spinner(format!("reading the contents of {}", repository.location())),
             follow: false,
             newest_full: LogId { term: 0, node_id: 0, index: 0 },
             recorded_at: tokio::time::Instant::now(),
@@ -192,7 +195,7 @@ impl Arguments {
         archiver.resume(catalog, &source, &mut shutdown).await?;
         let mut report = match continued {
             Some(report) => {
-                let note = "warning: every ready node has a damaged state; continuing without a new full backup";
+                let note = "warning: every ready node has damaged state; continuing without a new full backup";
                 archiver.spinner.suspend(|| output::note(note));
                 report
             }
@@ -228,7 +231,7 @@ impl Arguments {
                     match shutdown.or(SnapshotSource::choose(global, Some(source.status.node_id))).await {
                         Ok(chosen) => source = chosen,
                         Err(failure) => {
-                            archiver.spinner.suspend(|| output::note(format!("no node to change to: {failure}")))
+                            archiver.spinner.suspend(|| output::note(format!("no other node is available: {failure}")))
                         }
                     }
                     if is_purged(&failure) {
@@ -243,7 +246,10 @@ impl Arguments {
         if is_current {
             archiver.record_in_cluster(&source).await?;
         } else {
-            output::note("warning: the backup was waiting when it ended, so it may lack the cluster's newest changes");
+            output::note(
+                "warning: the backup was waiting to retry when it stopped, so it may be missing the most recent \
+                 changes",
+            );
         }
         // Only a signal ends `--follow`: that is success.
         if !self.follow {
@@ -264,7 +270,7 @@ impl Arguments {
         for _ in 0..RESTARTS_MAX {
             match self.copy_snapshot(repository, source, archiver).await {
                 Err(failure) if is_snapshot_replaced(&failure) => {
-                    archiver.spinner.suspend(|| output::note(format!("beginning again: {}", failure.message)));
+                    archiver.spinner.suspend(|| output::note(format!("starting again: {}", failure.message)));
                 }
                 done => return done,
             }
@@ -280,7 +286,7 @@ impl Arguments {
         archiver: &mut LogArchiver<'_>,
     ) -> Result<Report, Failure> {
         let began = Instant::now();
-        archiver.spinner.set_message(format!("waiting for a snapshot of node {}", source.status.node_id));
+        archiver.spinner.set_message(format!("waiting for a snapshot from node {}", source.status.node_id));
         source.snapshot().await?;
         // The pieces are listed before the snapshot is opened: a long listing would leave that call idle.
         let stored_pieces = repository.list("files").await?;
@@ -347,7 +353,7 @@ fn text_of(report: &Report) -> String {
         (
             "full backup",
             format!(
-                "as of entry {}, digest {}; {}, {} of it new, in {:.1} s",
+                "as of entry {}, digest {}; {} ({} new) in {:.1} s",
                 text::grouped(report.log_index),
                 report.digest,
                 bytes(&report.bytes),
@@ -355,13 +361,13 @@ fn text_of(report: &Report) -> String {
                 report.full_seconds
             ),
         ),
-        ("log", format!("to entry {}", text::grouped(report.restorable_to))),
+        ("log", format!("up to entry {}", text::grouped(report.restorable_to))),
     ])
 }
 
 fn objects_vanished(repository: &Repository) -> Failure {
     let location = repository.location();
-    let message = format!("the new backup is complete, but objects of earlier backups had vanished from {location}");
+    let message = format!("the new backup is complete, but objects from earlier backups have vanished from {location}");
     Failure::new(Kind::Unhealthy, message).advise(
         "check whether a lifecycle rule expires objects: see \"Objects have vanished\" in docs/operating/backup.md",
     )
@@ -390,10 +396,13 @@ async fn check_pieces(repository: &Repository, full: &FullBackup) -> Result<(), 
     let stored_pieces = repository.list("files").await?;
     match full.pieces()?.into_iter().find(|(name, bytes)| stored_pieces.get(name) != Some(bytes)) {
         None => Ok(()),
-        Some((name, _)) => {
-            Err(Failure::new(Kind::Unhealthy, format!("{} was removed during the backup", repository.named(&name)))
-                .advise("did `backup prune` run at the same time? Repeat the command: what is missing is copied again"))
-        }
+        Some((name, _)) => Err(Failure::new(
+            Kind::Unhealthy,
+            format!("{} was removed during the backup", repository.named(&name)),
+        )
+        .advise(
+            "check whether `backup prune` ran at the same time, then run the command again to copy the missing objects",
+        )),
     }
 }
 
@@ -466,7 +475,8 @@ impl FileCopier<'_> {
             format!("{}: {} doesn't match its checksum in the snapshot", self.reader.address, file.name),
         )
         .advise(
-            "the node's disk has damaged it: back up from another node (--endpoints), and run jangbu verify --deep",
+            "the file is damaged on the node's disk: back up from another node (--endpoints), and run jangbu \
+             verify --deep",
         ))
     }
 
@@ -513,7 +523,7 @@ fn name(file: &FileInfo, piece: u64) -> String {
     piece_name(&file.xxh3_128, file.bytes, piece)
 }
 
-const KEEP_ABANDONED: &str = "keep this one: it may have transfers that the recovery has lost";
+const KEEP_ABANDONED: &str = "keep this backup: it may contain transfers that were lost in the recovery";
 
 /// Copies log entries into the repository, in segments.
 struct LogArchiver<'a> {
@@ -581,7 +591,8 @@ impl LogArchiver<'_> {
     fn skip_purged_entries(&mut self) {
         self.spinner.suspend(|| {
             output::note(format!(
-                "the node has purged the log from entry {} on: no moment between that and entry {} can be restored",
+                "the node has purged the log from entry {} onwards: you can't restore to any point between that entry \
+                 and entry {}",
                 self.last_archived.index + 1,
                 self.newest_full.index
             ));
@@ -710,7 +721,7 @@ impl LogArchiver<'_> {
         match outcome {
             Ok(_) => self.recorded_index = self.archived_to(),
             Err(failure) => {
-                self.spinner.suspend(|| output::note(format!("the backup isn't recorded in the cluster: {failure}")));
+                self.spinner.suspend(|| output::note(format!("failed to record the backup in the cluster: {failure}")));
             }
         }
         Ok(())
@@ -719,7 +730,7 @@ impl LogArchiver<'_> {
     /// Shows how far the log is archived. `timestamp` is the log time of the last archived event.
     fn show_progress(&self, timestamp: u64) -> Result<(), Failure> {
         let archived_to = self.archived_to();
-        self.spinner.set_message(format!("archived to entry {}", text::grouped(archived_to)));
+        self.spinner.set_message(format!("archived up to entry {}", text::grouped(archived_to)));
         if self.follow && self.output == Output::Json {
             let behind_ms = now_ns().saturating_sub(timestamp) / 1_000_000;
             output::json_line(&Archived { archived_to, behind_ms })?;
@@ -736,7 +747,7 @@ fn log_failure(address: &str, status: &tonic::Status) -> Failure {
     let failure = operator::failure(address, status);
     match reason::details(status).reason.as_str() {
         reason::HISTORY_DIFFERS => {
-            failure.advise("the cluster was recovered or restored since: start a new backup in another location")
+            failure.advise("the cluster has since been recovered or restored: start a new backup in another location")
         }
         _ => failure,
     }

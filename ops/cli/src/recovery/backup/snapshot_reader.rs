@@ -65,8 +65,8 @@ impl SnapshotSource {
             }
         }
         let why = unreachable.map(|why| format!(" ({why})")).unwrap_or_default();
-        let message = format!("no node is ready to be read{why}");
-        Err(credentials::unavailable(message, "see which nodes are reachable: jangbu cluster health"))
+        let message = format!("no node is ready to be read from{why}");
+        Err(credentials::unavailable(message, "check which nodes are reachable: jangbu cluster health"))
     }
 
     /// Makes the node take a snapshot of everything applied so far, and waits for it.
@@ -84,8 +84,11 @@ impl SnapshotSource {
             }
         };
         timeout(SNAPSHOT_TIMEOUT, taken).await.map_err(|_| {
-            Failure::new(Kind::Unavailable, format!("{}: no snapshot was made in 10 minutes", self.operator.address))
-                .advise("look at its log, and at how busy its disk is")
+            Failure::new(
+                Kind::Unavailable,
+                format!("{}: no snapshot was created within 10 minutes", self.operator.address),
+            )
+            .advise("check the node's log and disk utilization")
         })
     }
 }
@@ -157,7 +160,7 @@ impl SnapshotReader {
                 Ok(Ok(None)) => return Err(self.broken("the stream ended early")),
                 Ok(Err(status)) if status.code() == Code::Unauthenticated => Box::pin(self.reopen()).await?,
                 Ok(Err(status)) => return Err(operator::failure(&self.address, &status)),
-                Err(_) => return Err(self.broken("no data for a minute")),
+                Err(_) => return Err(self.broken("no data received for a minute")),
             }
         }
     }
@@ -177,7 +180,7 @@ impl SnapshotReader {
 
     fn broken(&self, why: &str) -> Failure {
         Failure::new(Kind::Unavailable, format!("{}: {why}", self.address))
-            .advise("repeat the command: what is stored already isn't copied again")
+            .advise("run the command again: data that is already stored won't be copied again")
     }
 }
 

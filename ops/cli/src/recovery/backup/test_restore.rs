@@ -58,7 +58,7 @@ pub struct Arguments {
     /// A directory with enough disk space for the restored state. Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Path of the node binary. Default: `jangbud` beside this binary.
+    /// Path to the node binary. Default: `jangbud` in the same directory as this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     pub jangbud: Option<PathBuf>,
 }
@@ -107,7 +107,8 @@ impl Arguments {
 
         let (tls, credentials) = make_certificates(&directory.path().join("certs"), node_id)?;
         let config = format!(
-            "node_id = {node_id}\ndata_dir = {data:?}\nnetwork = \"loopback\"\n[listen]\nclient = {client_address:?}\npeer = {peer_address:?}\n{tls}"
+            "node_id = {node_id}\ndata_dir = {data:?}\nnetwork = \"loopback\"\n[listen]\nclient = {client_address:?}\n\
+             peer = {peer_address:?}\n{tls}"
         );
         let transport = credentials.transport()?.expect("they name a CA");
         let started = Instant::now();
@@ -149,15 +150,15 @@ fn compare(restored: &Restored, verified: &VerifyReply) -> Result<(), Failure> {
         .iter()
         .all(|sums| sums.debits_posted == sums.credits_posted && sums.debits_pending == sums.credits_pending);
     let why = if recomputed != kept {
-        format!("the node recomputed digest {recomputed}, but keeps {kept}")
+        format!("the node recomputed digest {recomputed}, but its stored digest is {kept}")
     } else if !has_new_events && kept != restored.digest {
-        format!("the node has digest {kept}, but {} was restored", restored.digest)
+        format!("the node has digest {kept}, but the restored digest was {}", restored.digest)
     } else if !balanced || verified.accounts_over_limit > 0 {
         "debits don't equal credits, or an account is over its limit".to_owned()
     } else {
         return Ok(());
     };
-    Err(Failure::new(Kind::Unhealthy, why).advise("this backup can't be trusted: make another full backup now"))
+    Err(Failure::new(Kind::Unhealthy, why).advise("this backup can't be trusted: take a new full backup now"))
 }
 
 fn text_of(report: &Report) -> String {
@@ -167,7 +168,7 @@ fn text_of(report: &Report) -> String {
         ("verified", report.restored.proof()),
         ("recorded in the cluster", report.recorded_to.to_string()),
         ("restore", format!("{:.1} s", report.restored.seconds)),
-        ("start", format!("{:.1} s, until the node was ready", report.started_after_seconds)),
+        ("start", format!("{:.1} s until the node was ready", report.started_after_seconds)),
         (
             "recount",
             format!(
@@ -179,7 +180,7 @@ fn text_of(report: &Report) -> String {
                 report.digest
             ),
         ),
-        ("in all", format!("{:.1} s; the restored files are removed", report.seconds)),
+        ("total", format!("{:.1} s; the restored files were removed", report.seconds)),
     ])
 }
 
@@ -194,7 +195,7 @@ impl WorkDirectory {
     fn create(parent: &Path) -> Result<WorkDirectory, Failure> {
         remove_abandoned_directories(parent);
         let path = parent.join(format!("{DIRECTORY_PREFIX}{:016x}", rand::random::<u64>()));
-        private_directory::create(&path).map_err(|failure| failure.advise("name another directory with --dir"))?;
+        private_directory::create(&path).map_err(|failure| failure.advise("specify another directory with --dir"))?;
         let directory = TemporaryDirectory::new(path);
         let locking = || format!("locking {}", directory.path().display());
         let lock = File::open(directory.path()).during(locking)?;
@@ -214,10 +215,10 @@ impl WorkDirectory {
         }
         match failure.kind {
             Kind::Unhealthy => {
-                failure.advise("make another full backup now; to analyse this one, use jangbu backup restore")
+                failure.advise("take a new full backup now; to analyse this backup, use jangbu backup restore")
             }
             _ => failure
-                .advise("check the free disk space, or choose another directory with --dir; then repeat the command"),
+                .advise("check the free disk space or choose another directory with --dir, then run the command again"),
         }
     }
 }
@@ -301,8 +302,8 @@ impl TestNode {
                 NotServing::Exited => dev::last_log_message(&self.log),
                 NotServing::TimedOut(why) => why,
             };
-            Failure::new(Kind::Unhealthy, format!("no node starts with what was restored: {why}"))
-                .advise("restore it into a directory to look at it: jangbu backup restore")
+            Failure::new(Kind::Unhealthy, format!("failed to start a node from the restored data: {why}"))
+                .advise("restore the backup into a directory to inspect it: jangbu backup restore")
         })
     }
 

@@ -67,12 +67,14 @@ pub async fn run(arguments: &LocationArguments, global: &GlobalOptions) -> Resul
     output::show(global.output, &report, text_of)?;
     match report.faults.len() {
         0 if report.full_backups_count == 0 => {
-            Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", report.location))
-                .advise("make one: jangbu backup run LOCATION"))
+            Err(Failure::new(Kind::Unhealthy, format!("{}: no full backup found", report.location))
+                .advise("take a full backup: jangbu backup run LOCATION"))
         }
         0 => recorded?.check(report.restorable_to),
-        count => Err(Failure::new(Kind::Unhealthy, format!("{count} object(s) are missing or damaged"))
-            .advise("make another full backup now, in another location; if the cluster is lost, see \"A damaged backup\" in docs/operating/recovery.md")),
+        count => Err(Failure::new(Kind::Unhealthy, format!("{count} object(s) are missing or damaged")).advise(
+            "take a new full backup now, in another location; if the cluster is lost, see \"A damaged backup\" \
+                in docs/operating/recovery.md",
+        )),
     }
 }
 
@@ -108,7 +110,7 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
                 bytes_read += segment.entries.iter().map(|(_, entry)| entry.len() as u64).sum::<u64>();
                 let mut ends_within = ends.range(segment.after.index..=span.last);
                 if let Some((index, _)) = ends_within.find(|(_, end)| !segment.continues(**end)) {
-                    let why = format!("its history diverges from that of the object that ends at entry {index}");
+                    let why = format!("its history diverges from the object that ends at entry {index}");
                     report.faults.push(repository.damaged(&span.name(), &why).message);
                 }
                 ends.entry(span.last).or_insert(segment.last);
@@ -147,12 +149,12 @@ fn text_of(report: &Report) -> String {
     let mut not_archived: Vec<String> = report.gaps.iter().map(|(first, last)| format!("{first} to {last}")).collect();
     // The cluster confirms only how far it was archived. It may have committed any number of entries since.
     not_archived.push(format!("any after {}", report.restorable_to));
-    let unless = if report.faults.is_empty() { "" } else { ", unless that needs an object below" };
+    let unless = if report.faults.is_empty() { "" } else { ", unless an object listed below is needed" };
     let mut text = output::pairs([
         ("location", report.location.clone()),
         ("backup of cluster", report.cluster_id.clone()),
         ("full backups", report.full_backups_count.to_string()),
-        ("segments of the log", report.segments_count.to_string()),
+        ("log segments", report.segments_count.to_string()),
         ("read", megabytes(report.bytes_read.parse().unwrap_or(0))),
         ("restorable to entry", format!("{}{unless}", text::grouped(report.restorable_to))),
         ("recorded in the cluster", report.recorded_to.to_string()),
