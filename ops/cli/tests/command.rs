@@ -156,7 +156,7 @@ fn a_dry_run_without_a_cluster_applies_the_rules_as_in_an_empty_one() {
     let file = Sample::new("alone.csv", "id,debit_account_id,credit_account_id,amount,ledger,code\n1,2,3,5,1,1\n");
     let output = jangbu(&["import", file.path(), "--format", "csv", "--dry-run", "--endpoints", ""]);
     assert_eq!(exit_code(&output), 7, "{}", stderr(&output));
-    for words in ["no cluster is named", "line 2, transfer 1: debit_account_not_found (account 2)"] {
+    for words in ["no cluster specified", "line 2, transfer 1: debit_account_not_found (account 2)"] {
         assert!(stdout(&output).contains(words), "{}", stdout(&output));
     }
 }
@@ -206,8 +206,8 @@ fn importing_an_export_is_refused_with_the_advice_to_restore() {
 fn the_bank_statement_of_the_help_text_is_loaded_by_its_command() {
     let help = stdout(&jangbu(&["import", "--help"]));
     let (_, example) = help.split_once("account 9000:\n").expect("the help text has a statement");
-    let (statement, rest) = example.split_once("is loaded by\n").expect("and a command");
-    let (command, _) = rest.split_once("Where one column").expect("and another command");
+    let (statement, rest) = example.split_once("Import it with:\n").expect("and a command");
+    let (command, _) = rest.split_once("If one column").expect("and another command");
     let statement: String = statement.lines().map(|line| format!("{}\n", line.trim())).collect();
     let file = Sample::new("statement.csv", &statement);
     let accounts = Sample::new("statement-accounts.csv", "id,ledger,code\n41,700,1\n9000,700,1\n");
