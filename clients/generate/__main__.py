@@ -1,7 +1,7 @@
 """Generates the libraries' records, flags, statuses and error reasons from the OpenAPI document.
 
-`model.py` reads the document. Each language has a back end, whose function `files` returns the text of its files.
-`portability.py` first checks that the document also suits general OpenAPI generators.
+`model.py` reads the document. Each language has a back end, whose `files` function returns the generated source.
+`portability.py` first checks that the document is also compatible with general-purpose OpenAPI generators.
 """
 
 import argparse
@@ -26,14 +26,14 @@ def without_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
     fields = {}
     for key, value in pairs:
         if key in fields:
-            raise SystemExit(f"the OpenAPI document has the key {key} twice in one object")
+            raise SystemExit(f"the OpenAPI document has a duplicate key: {key}")
         fields[key] = value
     return fields
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python3 clients/generate", description=__doc__)
-    parser.add_argument("--check", action="store_true", help="write nothing, and fail if a generated file is stale")
+    parser.add_argument("--check", action="store_true", help="only check that the generated files are up to date")
     arguments = parser.parse_args()
 
     document = json.loads(DOCUMENT.read_bytes(), object_pairs_hook=without_duplicates)

@@ -39,7 +39,7 @@ def files(api: Api) -> dict[str, str]:
     records = []
     for record in api.records:
         if record.request_fields:
-            description = f"New{record.name} has the fields that a request may set in a new [{record.name}]."
+            description = f"New{record.name} contains the fields that a request can set in a new [{record.name}]."
             records += struct(f"New{record.name}", description, record, record.request_fields)
         description = f"{record.name} is {lower_first(record.description)}"
         records += struct(record.name, description, record, record.fields)
@@ -105,7 +105,7 @@ def choice_types(api: Api) -> list[str]:
         for field in record.fields:
             if field.type.choices:
                 name, prefix = CHOICES[f"{record.name}.{field.name}"]
-                description = f"{name} is a value of the field {exported(field.name)}, as in [{record.name}]."
+                description = f"{name} is a value of the {exported(field.name)} field, as used in [{record.name}]."
                 declarations.setdefault(name, enumeration(name, prefix, description, field.type.choices))
     return [line for declaration in declarations.values() for line in declaration]
 

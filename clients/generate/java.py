@@ -42,8 +42,8 @@ TYPES = {
 #: The method that every record has.
 TO_JSON = """\
 /**
- * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
- * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+ * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+ * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
  */
 public Map<String, Object> toJson() {
     return Records.toJson(this);
@@ -78,7 +78,7 @@ def schema_class(api: Api) -> list[str]:
             read_only.append(record_entry(record, names))
             flags.append(record_entry(record, list(record.flags)))
 
-    lines = [*javadoc("The fields and flags of records, and the groups of statuses."), "final class Schema {"]
+    lines = [*javadoc("Record fields and flags, and status groups."), "final class Schema {"]
     by_record = "Map<Class<?>, List<String>>"
     lines += constant(
         "The fields that a request must not set.", f"{by_record} SET_BY_LEDGER = Map.ofEntries", read_only
@@ -88,7 +88,7 @@ def schema_class(api: Api) -> list[str]:
         entries = [f'Map.entry("{name}", {value})' for name, value in limits.values.items()]
         lines += constant(limits.description, f"Map<String, Integer> {limits.name} = Map.ofEntries", entries)
     times = quoted(api.field_names(Kind.TIMESTAMP))
-    lines += constant("The fields that are nanoseconds since 1970.", "List<String> TIMESTAMP_FIELDS = List.of", times)
+    lines += constant("The fields that hold nanoseconds since 1970.", "List<String> TIMESTAMP_FIELDS = List.of", times)
     for group in api.status_groups:
         lines += constant(group.description, f"List<String> {group.name} = List.of", quoted(group.values))
     return [*lines, f"{INDENT}private Schema() {{}}", "}"]
@@ -133,7 +133,7 @@ def record_comment(record: Record) -> list[str]:
     width = WIDTH - len(INDENT)  # A nested record is indented afterwards.
     description = record.description
     if any(field.is_nullable for field in record.fields):
-        description += " An absent field is `null`, 0 or an empty list."
+        description += " Absent fields are `null`, 0 or empty lists."
     lines = ["/**", *wrapped(markup(description), " * ", " * ", width), " *"]
     for field in record.fields:
         lines += wrapped(markup(field.description), f" * @param {camel_case(field.name)} ", " *     ", width)

@@ -193,7 +193,7 @@ def read_api(document: Json) -> Api:
     statuses = sorted({status for name in STATUS_SCHEMAS for status in schemas[name]["enum"]})
     enumerations = [
         read_names("Reason", schemas["Reason"]),
-        Names("Status", "The statuses in the results of accounts, transfers and steps.", statuses),
+        Names("Status", "The result statuses for accounts, transfers and steps.", statuses),
     ]
     return Api(records, request_limits(records), groups, enumerations)
 
@@ -260,7 +260,7 @@ def read_type(schemas: Json, schema: Json) -> Type:
     if json_type == "string":
         choices = schema.get("enum") or schema.get("x-extensible-enum", ())
         return Type(Kind.STRING, bytes_max=schema.get("maxLength"), choices=tuple(choices))
-    sys.exit(f"the generator has no type for the schema {schema}: add it to clients/generate/model.py")
+    sys.exit(f"unsupported schema {schema}: add a type for it to clients/generate/model.py")
 
 
 def referenced_name(schema: Json) -> str | None:
@@ -291,8 +291,8 @@ def ever_required(schema: Json) -> set[str]:
 
 def request_limits(records: list[Record]) -> list[Limits]:
     """Returns the limits by which the libraries check each field of a request, apart from its flags."""
-    bits = Limits("BITS", "The width of each integer in a request. Those above 32 bits are strings in JSON.", {})
-    texts = Limits("TEXT_BYTES_MAX", "The most bytes of UTF-8 in each text of a request.", {})
+    bits = Limits("BITS", "The bit width of each integer in a request. Above 32 bits, JSON uses strings.", {})
+    texts = Limits("TEXT_BYTES_MAX", "The maximum length of each text field in a request, in UTF-8 bytes.", {})
     for record in records:
         for field in record.request_fields:
             if field.type.bits and not field.type.is_list:
@@ -300,7 +300,7 @@ def request_limits(records: list[Record]) -> list[Limits]:
             elif field.type.bytes_max and not field.type.is_list:
                 texts.values[field.name] = field.type.bytes_max
             elif field.name != "flags":
-                sys.exit(f"the libraries can't send {record.name}.{field.name}: use an integer or a bounded text")
+                sys.exit(f"the libraries can't send {record.name}.{field.name}: use an integer or a bounded string")
     return [bits, texts]
 
 
@@ -311,4 +311,4 @@ def check_types_agree(records: list[Record]) -> None:
         for field in record.fields:
             own_type = replace(field.type, choices=(), record="")
             if first_types.setdefault(field.name, own_type) != own_type:
-                sys.exit(f"{record.name}.{field.name} has another type in an earlier record: rename the field")
+                sys.exit(f"{record.name}.{field.name} has a different type in an earlier record: rename the field")

@@ -48,7 +48,7 @@ def check(document: Json) -> None:
 
     for name, scheme in document["components"]["securitySchemes"].items():
         if scheme["type"] != "http":
-            faults.add(f"#/components/securitySchemes/{name}: describe `{scheme['type']}` in words")
+            faults.add(f"#/components/securitySchemes/{name}: describe `{scheme['type']}` in a description instead")
 
     if faults:
         sys.exit("\n".join(["the OpenAPI document would break generated clients:", *sorted(faults)]))
@@ -59,26 +59,26 @@ def schema_faults(schema: Json) -> Iterator[str]:
     for keyword in schema.keys() - KEYWORDS:
         yield f"replace `{keyword}` with a description"
     if "$ref" in schema and schema.keys() - {"$ref", "description"}:
-        yield "a constraint beside `$ref` may be ignored; write the schema out"
+        yield "a constraint next to `$ref` may be ignored; inline the schema"
     if "type" in schema and schema["type"] not in TYPES:
         yield f"the type must be one of {', '.join(TYPES)}"
     if "enum" in schema and schema.get("type") != "string":
         yield "only a string can have an `enum`"
     if found := DIALECT.search(schema.get("pattern", "")):
-        yield f"`{found[0]}` in a pattern differs between languages"
+        yield f"`{found[0]}` in a pattern isn't portable across languages"
 
     if schema.get("type") == "integer":
         fits_int32 = "maximum" in schema and schema["maximum"] <= INT32_MAX
         if not fits_int32 and schema.get("format") != "int64":
             yield "an integer that can exceed 2^31 - 1 needs the format `int64`"
     elif "format" in schema:
-        yield "a `format` selects a type of the language, which can lose digits; use a pattern"
+        yield "a `format` selects a language-specific type, which can lose precision; use a pattern"
 
 
 def response_faults(schema: Json) -> Iterator[str]:
     """Yields the constraints with which a client would refuse the response of a newer node."""
     if "enum" in schema:
-        yield "a response may get new values; replace `enum` with `x-extensible-enum`"
+        yield "a response may gain new values; replace `enum` with `x-extensible-enum`"
     for keyword in schema.keys() & {"additionalProperties", "maxItems"}:
         yield f"a response may grow; remove `{keyword}`"
 

@@ -22,7 +22,7 @@ TYPES = {
 }
 ZEROS = {"int": "0", "bool": "False", "str": '""'}
 
-RECORDS_HEAD = '''"""The records of the ledger."""
+RECORDS_HEAD = '''"""The ledger's record types."""
 
 from __future__ import annotations
 
@@ -45,12 +45,12 @@ def files(api: Api) -> dict[str, str]:
 
 def schema_module(api: Api) -> list[str]:
     """Returns the module with the constants."""
-    lines = [f"# {NOTICE}", '"""The limits of fields, the statuses of results, and the reasons of errors."""']
+    lines = [f"# {NOTICE}", '"""Field limits, result statuses and error reasons."""']
     for limits in api.limits:
         entries = [f'"{name}": {value}' for name, value in limits.values.items()]
         lines += ["", *comment(limits.description), *collection(f"{limits.name} = {{", entries, "}")]
     decimal_fields = quoted(api.field_names(Kind.WIDE_INTEGER, Kind.TIMESTAMP))
-    lines += ["", *comment("The fields that are decimal strings in JSON, and `int` here.")]
+    lines += ["", *comment("The fields that are decimal strings in JSON and `int` in Python.")]
     lines += collection("DECIMAL_FIELDS = {", decimal_fields, "}")
     for group in api.status_groups:
         lines += ["", *comment(group.description), *collection(f"{group.name} = (", quoted(group.values), ")")]

@@ -18,7 +18,7 @@ TYPES = {
     Kind.CURSOR: "string",
 }
 
-#: The declarations that are more exact than the document: an account lacks its limit only in a change event.
+#: The declarations that are more exact than the document: an account's limit is absent only in a change event.
 EXACT_DECLARATIONS = {
     "Account.limit": "limit: bigint",
     "ChangeEvent.debit_account": 'debitAccount: Omit<Account, "limit">',
@@ -29,7 +29,7 @@ EXACT_DECLARATIONS = {
 def files(api: Api) -> dict[str, str]:
     types = [
         f"// {NOTICE}",
-        "// The records of the ledger. Integers of 64 and 128 bits are bigint: a number would round.",
+        "// The ledger's record types. 64-bit and 128-bit integers use bigint, because a number would lose precision.",
     ]
     for record in api.records:
         if record.request_flags:
@@ -45,11 +45,11 @@ def files(api: Api) -> dict[str, str]:
 
 def schema_module(api: Api) -> list[str]:
     """Returns the module with the constants."""
-    lines = [f"// {NOTICE}", "// The fields and flags of records, the statuses of results, and the reasons of errors."]
+    lines = [f"// {NOTICE}", "// Record fields and flags, result statuses and error reasons."]
     for record in api.records:
         if record.request_fields:
             names = quoted(field.name for field in record.request_fields)
-            lines += ["", *doc_comment(f"The fields and the flags that a new `{record.name}` is checked against.")]
+            lines += ["", *doc_comment(f"The fields and flags used to validate a new `{record.name}`.")]
             lines.append(f"export const {record.name.upper()} = {{")
             lines += collection("fields: [", names, "],", INDENT)
             lines += collection("flags: [", quoted(record.flags), "],", INDENT)
@@ -57,8 +57,8 @@ def schema_module(api: Api) -> list[str]:
 
     wide = api.field_names(Kind.WIDE_INTEGER, Kind.TIMESTAMP)
     times = api.field_names(Kind.TIMESTAMP)
-    lines += array("BIGINT_FIELDS", "The fields that are decimal strings in JSON, and bigint here.", wide)
-    lines += array("TIMESTAMP_FIELDS", "The fields that are nanoseconds since 1970.", times)
+    lines += array("BIGINT_FIELDS", "The fields that are decimal strings in JSON and bigint in TypeScript.", wide)
+    lines += array("TIMESTAMP_FIELDS", "The fields that hold nanoseconds since 1970.", times)
 
     for limits in api.limits:
         entries = [f'["{name}", {value}]' for name, value in limits.values.items()]
@@ -74,7 +74,7 @@ def schema_module(api: Api) -> list[str]:
 
 
 def flag_type(record: Record) -> list[str]:
-    lines = doc_comment(f"The flags that a request may set in a new `{record.name}`.")
+    lines = doc_comment(f"The flags that a request can set in a new `{record.name}`.")
     lines.append(f"export type {record.name}Flag =")
     lines += [f'{INDENT}| "{flag}"' for flag in record.request_flags]
     lines[-1] += ";"
@@ -82,7 +82,7 @@ def flag_type(record: Record) -> list[str]:
 
 
 def request_interface(record: Record) -> list[str]:
-    lines = doc_comment(f"The fields that a request may set in a new `{record.name}`.")
+    lines = doc_comment(f"The fields that a request can set in a new `{record.name}`.")
     lines.append(f"export interface New{record.name} {{")
     for field in record.request_fields:
         mark = "" if field.is_required else "?"

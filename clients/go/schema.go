@@ -2,7 +2,7 @@
 
 package jangbu
 
-// AccountFlag is a value of the field Flags, as in [Account].
+// AccountFlag is a value of the Flags field, as used in [Account].
 type AccountFlag string
 
 const (
@@ -15,7 +15,7 @@ const (
 	AccountFrozen                     AccountFlag = "frozen"
 )
 
-// HoldState is a value of the field State, as in [Hold].
+// HoldState is a value of the State field, as used in [Hold].
 type HoldState string
 
 const (
@@ -25,7 +25,7 @@ const (
 	HoldExpired HoldState = "expired"
 )
 
-// Step is a value of the field Step, as in [Leg].
+// Step is a value of the Step field, as used in [Leg].
 type Step string
 
 const (
@@ -36,7 +36,7 @@ const (
 	StepRefund  Step = "refund"
 )
 
-// LegRole is a value of the field Role, as in [Leg].
+// LegRole is a value of the Role field, as used in [Leg].
 type LegRole string
 
 const (
@@ -44,7 +44,7 @@ const (
 	LegSplit  LegRole = "split"
 )
 
-// TransferFlag is a value of the field Flags, as in [Transfer].
+// TransferFlag is a value of the Flags field, as used in [Transfer].
 type TransferFlag string
 
 const (
@@ -65,7 +65,7 @@ const (
 	FlagBackdated           TransferFlag = "backdated"
 )
 
-// TransactionState is a value of the field State, as in [StepResult].
+// TransactionState is a value of the State field, as used in [StepResult].
 type TransactionState string
 
 const (
@@ -75,7 +75,7 @@ const (
 	TransactionExpired TransactionState = "expired"
 )
 
-// EventType is a value of the field Type, as in [ChangeEvent].
+// EventType is a value of the Type field, as used in [ChangeEvent].
 type EventType string
 
 const (
@@ -86,7 +86,7 @@ const (
 	EventTwoPhaseExpired EventType = "two_phase_expired"
 )
 
-// Reason is one of the reasons of errors, apart from refusals by the ledger. A later version may add reasons.
+// Reason is one of the error reasons, excluding refusals by the ledger. Future versions may add reasons.
 type Reason string
 
 const (
@@ -115,7 +115,7 @@ const (
 	ReasonInternal         Reason = "INTERNAL"
 )
 
-// Status is one of the statuses in the results of accounts, transfers and steps.
+// Status is one of the result statuses for accounts, transfers and steps.
 type Status string
 
 const (
@@ -240,13 +240,13 @@ const (
 	StatusTransferMustHaveTheSameLedgerAsAccounts         Status = "transfer_must_have_the_same_ledger_as_accounts"
 )
 
-// These statuses mean that a node didn't admit the event at a limit of the cluster. The id remains usable.
+// These statuses mean that the event wasn't admitted because the cluster has reached a limit. The id remains usable.
 var atLimit = []Status{
 	StatusQuotaExceeded,
 	StatusLowDiskSpace,
 }
 
-// These statuses burn a transfer's id: a later attempt with that id gets `id_already_failed`.
+// These statuses burn the transfer id: any later attempt with that id gets `id_already_failed`.
 var burning = []Status{
 	StatusDebitAccountNotFound,
 	StatusCreditAccountNotFound,
@@ -262,7 +262,7 @@ var burning = []Status{
 	StatusExceedsDebits,
 }
 
-// These statuses mean that the id belongs to a record with other fields.
+// These statuses mean that the id belongs to a record with different field values.
 var conflicting = []Status{
 	StatusExistsWithDifferentLedger,
 	StatusExistsWithDifferentFlags,
@@ -282,7 +282,7 @@ var conflicting = []Status{
 	StatusExistsWithDifferentText,
 }
 
-// These statuses mean that the event breaks a rule for importing history.
+// These statuses mean that the event violates a rule for importing historical data.
 var importRefusals = []Status{
 	StatusImportedEventExpected,
 	StatusImportedEventNotExpected,

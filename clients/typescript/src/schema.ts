@@ -1,7 +1,7 @@
 // Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
-// The fields and flags of records, the statuses of results, and the reasons of errors.
+// Record fields and flags, result statuses and error reasons.
 
-/** The fields and the flags that a new `Account` is checked against. */
+/** The fields and flags used to validate a new `Account`. */
 export const ACCOUNT = {
   fields: [
     "id",
@@ -26,7 +26,7 @@ export const ACCOUNT = {
   ],
 };
 
-/** The fields and the flags that a new `Transfer` is checked against. */
+/** The fields and flags used to validate a new `Transfer`. */
 export const TRANSFER = {
   fields: [
     "id",
@@ -68,7 +68,7 @@ export const TRANSFER = {
   ],
 };
 
-/** The fields that are decimal strings in JSON, and bigint here. */
+/** The fields that are decimal strings in JSON and bigint in TypeScript. */
 export const BIGINT_FIELDS = [
   "account_id",
   "amount",
@@ -95,7 +95,7 @@ export const BIGINT_FIELDS = [
   "user_data_64",
 ];
 
-/** The fields that are nanoseconds since 1970. */
+/** The fields that hold nanoseconds since 1970. */
 export const TIMESTAMP_FIELDS = [
   "at",
   "closed_until",
@@ -104,7 +104,7 @@ export const TIMESTAMP_FIELDS = [
   "timestamp",
 ];
 
-/** The width of each integer in a request. Those above 32 bits are strings in JSON. */
+/** The bit width of each integer in a request. Above 32 bits, JSON uses strings. */
 export const BITS = new Map([
   ["id", 128],
   ["ledger", 32],
@@ -124,19 +124,21 @@ export const BITS = new Map([
   ["effective_at", 64],
 ]);
 
-/** The most bytes of UTF-8 in each text of a request. */
+/** The maximum length of each text field in a request, in UTF-8 bytes. */
 export const TEXT_BYTES_MAX = new Map([
   ["reference", 64],
   ["memo", 255],
 ]);
 
-/** These statuses mean that a node didn't admit the event at a limit of the cluster. The id remains usable. */
+/**
+ * These statuses mean that the event wasn't admitted because the cluster has reached a limit. The id remains usable.
+ */
 export const AT_LIMIT = [
   "quota_exceeded",
   "low_disk_space",
 ];
 
-/** These statuses burn a transfer's id: a later attempt with that id gets `id_already_failed`. */
+/** These statuses burn the transfer id: any later attempt with that id gets `id_already_failed`. */
 export const BURNING = [
   "debit_account_not_found",
   "credit_account_not_found",
@@ -152,7 +154,7 @@ export const BURNING = [
   "exceeds_debits",
 ];
 
-/** These statuses mean that the id belongs to a record with other fields. */
+/** These statuses mean that the id belongs to a record with different field values. */
 export const CONFLICTING = [
   "exists_with_different_ledger",
   "exists_with_different_flags",
@@ -172,7 +174,7 @@ export const CONFLICTING = [
   "exists_with_different_text",
 ];
 
-/** These statuses mean that the event breaks a rule for importing history. */
+/** These statuses mean that the event violates a rule for importing historical data. */
 export const IMPORT_REFUSALS = [
   "imported_event_expected",
   "imported_event_not_expected",
@@ -184,7 +186,7 @@ export const IMPORT_REFUSALS = [
   "imported_event_timeout_must_be_zero",
 ];
 
-/** The reasons of errors, apart from refusals by the ledger. A later version may add reasons. */
+/** The error reasons, excluding refusals by the ledger. Future versions may add reasons. */
 export const Reason = {
   MALFORMED: "MALFORMED",
   NOT_FOUND: "NOT_FOUND",
@@ -211,7 +213,7 @@ export const Reason = {
   INTERNAL: "INTERNAL",
 };
 
-/** The statuses in the results of accounts, transfers and steps. */
+/** The result statuses for accounts, transfers and steps. */
 export const Status = {
   ABOVE_MAX_BALANCE: "above_max_balance",
   ABOVE_MAX_CREDITS: "above_max_credits",

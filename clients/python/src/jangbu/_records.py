@@ -1,5 +1,5 @@
 # Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
-"""The records of the ledger."""
+"""The ledger's record types."""
 
 from __future__ import annotations
 
@@ -12,43 +12,43 @@ from . import _codec
 
 @dataclass(frozen=True)
 class Account(_codec.Record):
-    """An account, with the sums of its transfers."""
+    """An account with its debit and credit totals."""
 
-    #: The client chooses the id, which is unique for ever. It is neither 0 nor 2^128 - 1.
+    #: The account id, chosen by the client. It can never be reused, and must not be 0 or 2^128 - 1.
     id: int
-    #: The currency, asset or unit, as a number above 0. Money never moves between ledgers.
+    #: The currency, asset or unit, as a positive number. Money never moves between ledgers.
     ledger: int
-    #: The kind of account, as a number above 0 that the client chooses.
+    #: An application-defined account type, as a positive number.
     code: int
-    #: The rules of the account, such as `debits_must_not_exceed_credits`. Without flags, its balance has no limit. Only
-    #: the ledger sets `frozen`.
+    #: The account's flags, such as `debits_must_not_exceed_credits`. Without flags, the balance has no limit. Only the
+    #: ledger can set `frozen`.
     flags: Sequence[str] = ()
-    #: The client may use these 128 bits freely. 0 means none.
+    #: 128 bits of application-defined data. 0 means unset.
     user_data_128: int = 0
-    #: The client may use these 64 bits freely. 0 means none.
+    #: 64 bits of application-defined data. 0 means unset.
     user_data_64: int = 0
-    #: The client may use these 32 bits freely. 0 means none.
+    #: 32 bits of application-defined data. 0 means unset.
     user_data_32: int = 0
-    #: The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
-    #: needn't be unique.
+    #: An application-defined identifier, such as an order number, of up to 64 bytes of UTF-8. It is indexed, and
+    #: doesn't have to be unique.
     reference: str = ""
-    #: A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out.
+    #: A human-readable description of up to 255 bytes of UTF-8. It can't be erased, so don't store personal data in it.
     memo: str = ""
-    #: The sum of the debits that pending transfers reserve.
+    #: The total debits reserved by pending transfers.
     debits_pending: int = 0
-    #: The sum of the posted debits.
+    #: The total posted debits.
     debits_posted: int = 0
-    #: The sum of the credits that pending transfers reserve.
+    #: The total credits reserved by pending transfers.
     credits_pending: int = 0
-    #: The sum of the posted credits.
+    #: The total posted credits.
     credits_posted: int = 0
-    #: The posted credits less the posted debits, which may be negative.
+    #: Posted credits minus posted debits. The balance may be negative.
     balance: int = 0
-    #: The overdraft limit, which a transfer with the flag `setting_limit` sets. It is absent in change events.
+    #: The overdraft limit, set by a transfer with the `setting_limit` flag. It is absent in change events.
     limit: int | None = None
-    #: The authenticated name that created the account, such as `token:shop`. It is absent in change events.
+    #: The authenticated identity that created the account, such as `token:shop`. It is absent in change events.
     author: str | None = None
-    #: When the account was created, in nanoseconds since 1970. A request sets it only with the flag `imported`.
+    #: When the account was created, in nanoseconds since 1970. A request can set it only with the `imported` flag.
     timestamp: int = 0
 
     _SET_BY_LEDGER = (
@@ -92,17 +92,17 @@ class Account(_codec.Record):
 
 @dataclass(frozen=True)
 class BalanceAt(_codec.Record):
-    """An account's posted sums as of a time."""
+    """An account's posted totals as of a given time."""
 
     #: The id of the account.
     id: int
-    #: The time of the sums, in nanoseconds since 1970.
+    #: The time that the totals refer to, in nanoseconds since 1970.
     at: int
-    #: The sum of the posted debits.
+    #: The total posted debits.
     debits_posted: int
-    #: The sum of the posted credits.
+    #: The total posted credits.
     credits_posted: int
-    #: The posted credits less the posted debits, which may be negative.
+    #: Posted credits minus posted debits. The balance may be negative.
     balance: int
 
     _DECODERS: ClassVar[_codec.Decoders] = {
@@ -116,11 +116,12 @@ class BalanceAt(_codec.Record):
 
 @dataclass(frozen=True)
 class Hold(_codec.Record):
-    """What became of a pending transfer."""
+    """The outcome of a pending transfer."""
 
-    #: The state is `open`, `posted`, `voided` or `expired`.
+    #: The state: `open`, `posted`, `voided` or `expired`.
     state: str
-    #: The id of the post or the void. It is absent if more than 4,096 transfers of the account lie in between.
+    #: The id of the post or void. It may be absent if the debit account has more than 4,096 debits between the pending
+    #: transfer and its post or void.
     by: int | None = None
     #: The amount that was posted or released.
     amount: int | None = None
@@ -137,25 +138,25 @@ class Hold(_codec.Record):
 
 @dataclass(frozen=True)
 class Leg(_codec.Record):
-    """The place of a transfer in its transaction."""
+    """The position of a transfer in its transaction."""
 
     #: The application's id for the transaction, which is unique within the ledger.
     transaction_id: str
-    #: The step is `pay`, `hold`, `capture`, `void` or `refund`.
+    #: The kind of step: `pay`, `hold`, `capture`, `void` or `refund`.
     step: str
     #: The name of the item that the leg belongs to.
     item: str
-    #: The role is `source` or `split`. A leg that posts, voids or refunds another leg has that leg's role.
+    #: The role: `source` or `split`. A leg that posts, voids or refunds another leg has the same role as that leg.
     role: str
-    #: The leg's position among the legs of its step, from 0.
+    #: The zero-based position of the leg within its step.
     index: int
-    #: The number of legs of the step.
+    #: The number of legs in the step.
     count: int
-    #: The time at which the step counts in reports, in nanoseconds since 1970.
+    #: The effective time of the step for reporting, in nanoseconds since 1970.
     effective_at: int
-    #: The application's id for the refund, which is unique within the transaction. Only a refund has it.
+    #: The application's id for the refund, which is unique within the transaction. It is used only in a refund.
     refund_id: str | None = None
-    #: Only the first leg has the step's fingerprint.
+    #: The step's fingerprint. It is present only on the first leg.
     fingerprint: str | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
@@ -177,59 +178,60 @@ class Transfer(_codec.TransferBase):
 
     #: The idempotency key. The client chooses and stores it before the first attempt.
     id: int
-    #: The account that is debited, or that a control transfer acts on.
+    #: The account to debit, or the account that a control transfer applies to.
     debit_account_id: int = 0
-    #: The account that is credited.
+    #: The account to credit.
     credit_account_id: int = 0
     #: The amount in the ledger's smallest unit. It is required, except in a void or a control transfer. In a post or a
-    #: refund, 2^128 - 1 (`ALL` in the libraries) means all that is left.
+    #: refund, 2^128 - 1 (`ALL` in the client libraries) means the entire remaining amount.
     amount: int | None = None
-    #: The ledger of both accounts. A client that may access all ledgers can leave it out in a post, void or refund.
+    #: The ledger of both accounts. A client with access to all ledgers can omit it in a post, void or refund.
     ledger: int = 0
-    #: The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave it out.
+    #: An application-defined transfer type, as a positive number. It can be omitted in a post, void or refund.
     code: int = 0
-    #: What the transfer does, such as `pending`, `post_pending_transfer`, `void_pending_transfer` or `refund`. A
-    #: control transfer has `freezing`, `unfreezing`, `setting_limit` or `closing_period`.
-    flags: Sequence[str] = ()
-    #: The pending transfer that a post or a void resolves. It must be 0 in other transfers.
-    pending_id: int = 0
-    #: The seconds until a pending transfer expires. 0 means never.
-    timeout: int = 0
-    #: The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`.
-    user_data_128: int = 0
-    #: The client may use these 64 bits freely. 0 means none. It must be 0 with `effective_at`, and with the flag
+    #: The flags that determine what the transfer does, such as `pending`, `post_pending_transfer`,
+    #: `void_pending_transfer` or `refund`. A control transfer has `freezing`, `unfreezing`, `setting_limit` or
     #: `closing_period`.
+    flags: Sequence[str] = ()
+    #: The pending transfer that a post or a void resolves. It must be 0 in all other transfers.
+    pending_id: int = 0
+    #: The number of seconds until a pending transfer expires. 0 means no expiry.
+    timeout: int = 0
+    #: 128 bits of application-defined data. 0 means unset. It must be 0 with the `setting_limit` flag.
+    user_data_128: int = 0
+    #: 64 bits of application-defined data. 0 means unset. It must be 0 if `effective_at` or the `closing_period` flag
+    #: is set.
     user_data_64: int = 0
-    #: The client may use these 32 bits freely. 0 means none.
+    #: 32 bits of application-defined data. 0 means unset.
     user_data_32: int = 0
-    #: The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
-    #: needn't be unique. A post, void or refund doesn't inherit it.
+    #: An application-defined identifier, such as an order number, of up to 64 bytes of UTF-8. It is indexed, and
+    #: doesn't have to be unique. A post, void or refund doesn't inherit it.
     reference: str = ""
-    #: A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out.
+    #: A human-readable description of up to 255 bytes of UTF-8. It can't be erased, so don't store personal data in it.
     memo: str = ""
-    #: When the transfer was created, in nanoseconds since 1970. A request sets it only with the flag `imported`.
+    #: When the transfer was created, in nanoseconds since 1970. A request can set it only with the `imported` flag.
     timestamp: int = 0
-    #: The single-phase transfer or the post that a refund pays back. It must be 0 without the flag `refund`.
+    #: The single-phase transfer or post to refund. It must be 0 unless the `refund` flag is set.
     original_id: int = 0
-    #: The debit account's new overdraft limit, which may be 0. It is required with the flag `setting_limit`, and must
-    #: be absent without that flag.
+    #: The debit account's new overdraft limit, which may be 0. It is required with the `setting_limit` flag, and must
+    #: be omitted otherwise.
     limit: int | None = None
-    #: The past time up to which the ledger's books are closed, inclusive. It is required with the flag
-    #: `closing_period`, and must be absent without that flag.
+    #: The time up to which the ledger's books are closed, inclusive. It must be in the past. It is required with the
+    #: `closing_period` flag, and must be omitted otherwise.
     closed_until: int | None = None
-    #: The past time at which the transfer counts in reports. The default is its timestamp. Setting it adds the flag
-    #: `backdated`. It must be absent in a pending transfer, a void and a control transfer. A time before March 1973 is
-    #: refused.
+    #: The effective time of the transfer for reporting. It must be in the past, and defaults to the transfer's
+    #: timestamp. Setting it adds the `backdated` flag. It must be omitted in a pending transfer, a void or a control
+    #: transfer. A time before March 1973 is refused.
     effective_at: int | None = None
-    #: The transfer's place in its transaction. It is present only if a step booked the transfer.
+    #: The transfer's position in its transaction. It is present only if the transfer was booked by a step.
     leg: Leg | None = None
-    #: What became of a pending transfer. It is present only if the transfer is looked up alone.
+    #: The outcome of a pending transfer. It is present only when a single transfer is looked up.
     pending: Hold | None = None
-    #: The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up alone.
+    #: The total amount refunded, for a refundable transfer. It is present only when a single transfer is looked up.
     refunded: int | None = None
-    #: The newest 100 refunds, newest first. They come together with `refunded`.
+    #: The 100 most recent refunds, newest first. They are returned together with `refunded`.
     refunds: Sequence[Transfer] = ()
-    #: The account's balance right after the transfer. It is present only in an account's statement.
+    #: The account's balance immediately after the transfer. It is present only in an account statement.
     balance_after: int | None = None
 
     _SET_BY_LEDGER = (
@@ -286,15 +288,15 @@ class Transfer(_codec.TransferBase):
 
 @dataclass(frozen=True)
 class Created(_codec.CreatedBase):
-    """The result of one account or transfer."""
+    """The result for one account or transfer."""
 
-    #: The id that the request named.
+    #: The id specified in the request.
     id: int
-    #: `created` and `exists` mean that the record is in the ledger. Any other status says why it was refused.
+    #: `created` and `exists` mean that the record is in the ledger. Any other status is the reason why it was refused.
     status: str
     #: When the record was created or refused, in nanoseconds since 1970.
     timestamp: int = 0
-    #: The amount that was moved, reserved, released or refunded. Only the result of a single transfer has it.
+    #: The amount that was moved, reserved, released or refunded. It is present only when a single transfer is created.
     amount: int | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
@@ -307,7 +309,7 @@ class Created(_codec.CreatedBase):
 
 @dataclass(frozen=True)
 class ItemAmount(_codec.Record):
-    """What a step paid, held, captured, released or refunded for one item."""
+    """The amount that a step paid, held, captured, released or refunded for one item."""
 
     #: The name of the item.
     name: str
@@ -322,19 +324,20 @@ class ItemAmount(_codec.Record):
 
 @dataclass(frozen=True)
 class StepRefusal(_codec.Record):
-    """The stored refusal of an attempt. No attempt up to this one will ever be booked."""
+    """The stored refusal of an attempt. Neither this attempt nor any lower one will ever be booked."""
 
     #: The status with which the attempt was refused.
     cause: str
-    #: The attempt that was refused. It is absent if the refusal is final, because the transaction was voided first.
+    #: The attempt number that was refused. It is absent if the refusal is final because the transaction was voided
+    #: first.
     attempt: int | None = None
-    #: The attempt to send to have the step decided again. It is absent if no attempt is left.
+    #: The attempt number to send to have the step re-evaluated. It is absent if no attempts remain.
     next_attempt: int | None = None
-    #: The name of the item, if the cause lies in one item.
+    #: The name of the item that caused the refusal, if applicable.
     item: str | None = None
-    #: The account, if the cause lies in one account.
+    #: The account that caused the refusal, if applicable.
     account_id: int | None = None
-    #: The step because of which a group of linked steps was refused: its position in the group, from 0.
+    #: For a group of linked steps, the zero-based position of the step that caused the refusal.
     step_index: int | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
@@ -349,28 +352,29 @@ class StepRefusal(_codec.Record):
 
 @dataclass(frozen=True)
 class StepResult(_codec.StepResultBase):
-    """The result of one step of a transaction."""
+    """The result of one transaction step."""
 
     #: The ledger of the transaction and of all its accounts.
     ledger: int
     #: The application's id for the transaction, which is unique within the ledger.
     transaction_id: str
-    #: The step is `pay`, `hold`, `capture`, `void` or `refund`.
+    #: The kind of step: `pay`, `hold`, `capture`, `void` or `refund`.
     step: str
-    #: `created` and `exists` mean that the step took effect as it was sent. `StepStatus` lists the other statuses.
+    #: `created` and `exists` mean that the step took effect as requested. See `StepStatus` for the other statuses.
     status: str
-    #: Whether the step's key has legs. They may be a hold's: money has moved only if `state` is posted.
+    #: Whether any legs are booked under the step's key. They may belong to a hold: money has moved only if `state` is
+    #: posted.
     booked: bool
-    #: What the legs paid, held, captured, released or refunded for each item.
+    #: The amount paid, held, captured, released or refunded for each item.
     items: Sequence[ItemAmount]
-    #: The application's id for the refund, which is unique within the transaction. Only a refund has it.
+    #: The application's id for the refund, which is unique within the transaction. It is used only in a refund.
     refund_id: str | None = None
-    #: The transaction's present state. It is absent if the transaction is neither paid, held nor voided.
+    #: The transaction's current state. It is absent if the transaction hasn't been paid, held or voided.
     state: str | None = None
-    #: The transfers that are booked under the step's key, by this request or by an earlier one. Present only if the
-    #: step had `include_legs`.
+    #: The transfers booked under the step's key, by this request or an earlier one. They are present only if
+    #: `include_legs` was set.
     legs: Sequence[Transfer] = ()
-    #: The stored refusal. With `attempt_already_refused` it is the earlier refusal.
+    #: The stored refusal. With `attempt_already_refused`, this is the earlier refusal.
     refusal: StepRefusal | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
@@ -389,13 +393,13 @@ class StepResult(_codec.StepResultBase):
 
 @dataclass(frozen=True)
 class ItemTotal(_codec.Record):
-    """An item's amount, and the sum of all its refunds."""
+    """An item's amount and the total refunded."""
 
     #: The name of the item.
     name: str
     #: The amount that was paid, captured or held.
     amount: int
-    #: The sum of all refunds of the item.
+    #: The total amount refunded for the item.
     refunded: int
 
     _DECODERS: ClassVar[_codec.Decoders] = {
@@ -409,11 +413,11 @@ class ItemTotal(_codec.Record):
 class BookedStep(_codec.Record):
     """A step that was booked."""
 
-    #: The step is `pay`, `hold`, `capture`, `void` or `refund`.
+    #: The kind of step: `pay`, `hold`, `capture`, `void` or `refund`.
     step: str
     #: The transfers that the step booked, in order.
     legs: Sequence[Transfer]
-    #: The application's id for the refund, which is unique within the transaction. Only a refund has it.
+    #: The application's id for the refund, which is unique within the transaction. It is used only in a refund.
     refund_id: str | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
@@ -425,17 +429,17 @@ class BookedStep(_codec.Record):
 
 @dataclass(frozen=True)
 class Transaction(_codec.Record):
-    """A transaction's state and sums, with its steps."""
+    """A transaction's state, totals and steps."""
 
     #: The ledger of the transaction and of all its accounts.
     ledger: int
     #: The application's id for the transaction, which is unique within the ledger.
     transaction_id: str
-    #: The state is `held`, `posted`, `voided` or `expired`.
+    #: The state: `held`, `posted`, `voided` or `expired`.
     state: str
-    #: The items of the payment or capture, or else those of the hold.
+    #: The items of the payment or capture. If there is neither, the items of the hold.
     items: Sequence[ItemTotal]
-    #: The steps in the order of booking.
+    #: The steps, in booking order.
     steps: Sequence[BookedStep]
 
     _DECODERS: ClassVar[_codec.Decoders] = {
@@ -449,13 +453,14 @@ class Transaction(_codec.Record):
 
 @dataclass(frozen=True)
 class ChangeEvent(_codec.Record):
-    """A change of balances, with both accounts as it left them."""
+    """A balance change, with the state of both accounts after the change."""
 
     #: The position after this event.
     cursor: str
     #: When the change happened, in nanoseconds since 1970.
     timestamp: int
-    #: The type is `single_phase`, `two_phase_pending`, `two_phase_posted`, `two_phase_voided` or `two_phase_expired`.
+    #: The event type: `single_phase`, `two_phase_pending`, `two_phase_posted`, `two_phase_voided` or
+    #: `two_phase_expired`.
     type: str
     #: The transfer that was created, or that expired.
     transfer: Transfer
@@ -463,10 +468,10 @@ class ChangeEvent(_codec.Record):
     debit_account: Account
     #: The credit account after the change.
     credit_account: Account
-    #: Whether the next event that the caller may see belongs to the same linked chain, step, or expiry of a held
-    #: transaction.
+    #: Whether the next event visible to the caller belongs to the same linked chain, the same step, or the same expiry
+    #: of a held transaction.
     continues: bool
-    #: The authenticated name that created the transfer, such as `token:shop`. It is absent for an expiry.
+    #: The authenticated identity that created the transfer, such as `token:shop`. It is absent for an expiry.
     author: str | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
@@ -485,11 +490,11 @@ class ChangeEvent(_codec.Record):
 class Events(_codec.Record):
     """A page of change events."""
 
-    #: The events in their order, perhaps none.
+    #: The events, in order. The list may be empty.
     events: Sequence[ChangeEvent]
-    #: The position after this page. Store it in one transaction with the effects of the events.
+    #: The position after this page. Store it in the same database transaction as the effects of the events.
     cursor: str
-    #: Whether the node has more events to examine. If not, the consumer has caught up.
+    #: Whether the node has more events to scan. If false, the consumer has caught up.
     has_more: bool
 
     _DECODERS: ClassVar[_codec.Decoders] = {

@@ -1,7 +1,7 @@
 # Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
-"""The limits of fields, the statuses of results, and the reasons of errors."""
+"""Field limits, result statuses and error reasons."""
 
-#: The width of each integer in a request. Those above 32 bits are strings in JSON.
+#: The bit width of each integer in a request. Above 32 bits, JSON uses strings.
 BITS = {
     "id": 128,
     "ledger": 32,
@@ -21,13 +21,13 @@ BITS = {
     "effective_at": 64,
 }
 
-#: The most bytes of UTF-8 in each text of a request.
+#: The maximum length of each text field in a request, in UTF-8 bytes.
 TEXT_BYTES_MAX = {
     "reference": 64,
     "memo": 255,
 }
 
-#: The fields that are decimal strings in JSON, and `int` here.
+#: The fields that are decimal strings in JSON and `int` in Python.
 DECIMAL_FIELDS = {
     "account_id",
     "amount",
@@ -54,13 +54,13 @@ DECIMAL_FIELDS = {
     "user_data_64",
 }
 
-#: These statuses mean that a node didn't admit the event at a limit of the cluster. The id remains usable.
+#: These statuses mean that the event wasn't admitted because the cluster has reached a limit. The id remains usable.
 AT_LIMIT = (
     "quota_exceeded",
     "low_disk_space",
 )
 
-#: These statuses burn a transfer's id: a later attempt with that id gets `id_already_failed`.
+#: These statuses burn the transfer id: any later attempt with that id gets `id_already_failed`.
 BURNING = (
     "debit_account_not_found",
     "credit_account_not_found",
@@ -76,7 +76,7 @@ BURNING = (
     "exceeds_debits",
 )
 
-#: These statuses mean that the id belongs to a record with other fields.
+#: These statuses mean that the id belongs to a record with different field values.
 CONFLICTING = (
     "exists_with_different_ledger",
     "exists_with_different_flags",
@@ -96,7 +96,7 @@ CONFLICTING = (
     "exists_with_different_text",
 )
 
-#: These statuses mean that the event breaks a rule for importing history.
+#: These statuses mean that the event violates a rule for importing historical data.
 IMPORT_REFUSALS = (
     "imported_event_expected",
     "imported_event_not_expected",
@@ -110,7 +110,7 @@ IMPORT_REFUSALS = (
 
 
 class Reason:
-    """The reasons of errors, apart from refusals by the ledger. A later version may add reasons."""
+    """The error reasons, excluding refusals by the ledger. Future versions may add reasons."""
 
     MALFORMED = "MALFORMED"
     NOT_FOUND = "NOT_FOUND"
@@ -138,7 +138,7 @@ class Reason:
 
 
 class Status:
-    """The statuses in the results of accounts, transfers and steps."""
+    """The result statuses for accounts, transfers and steps."""
 
     ABOVE_MAX_BALANCE = "above_max_balance"
     ABOVE_MAX_CREDITS = "above_max_credits"

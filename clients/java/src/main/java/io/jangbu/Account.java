@@ -7,30 +7,31 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * An account, with the sums of its transfers. An absent field is {@code null}, 0 or an empty list.
+ * An account with its debit and credit totals. Absent fields are {@code null}, 0 or empty lists.
  *
- * @param id The client chooses the id, which is unique for ever. It is neither 0 nor 2^128 - 1.
- * @param ledger The currency, asset or unit, as a number above 0. Money never moves between ledgers.
- * @param code The kind of account, as a number above 0 that the client chooses.
- * @param flags The rules of the account, such as {@code debits_must_not_exceed_credits}. Without flags, its balance
- *     has no limit. Only the ledger sets {@code frozen}.
- * @param userData128 The client may use these 128 bits freely. 0 means none.
- * @param userData64 The client may use these 64 bits freely. 0 means none.
- * @param userData32 The client may use these 32 bits freely. 0 means none.
- * @param reference The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is
- *     indexed, and needn't be unique.
- * @param memo A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out.
- * @param debitsPending The sum of the debits that pending transfers reserve.
- * @param debitsPosted The sum of the posted debits.
- * @param creditsPending The sum of the credits that pending transfers reserve.
- * @param creditsPosted The sum of the posted credits.
- * @param balance The posted credits less the posted debits, which may be negative.
- * @param limit The overdraft limit, which a transfer with the flag {@code setting_limit} sets. It is absent in
- *     change events.
- * @param author The authenticated name that created the account, such as {@code token:shop}. It is absent in change
+ * @param id The account id, chosen by the client. It can never be reused, and must not be 0 or 2^128 - 1.
+ * @param ledger The currency, asset or unit, as a positive number. Money never moves between ledgers.
+ * @param code An application-defined account type, as a positive number.
+ * @param flags The account's flags, such as {@code debits_must_not_exceed_credits}. Without flags, the balance has
+ *     no limit. Only the ledger can set {@code frozen}.
+ * @param userData128 128 bits of application-defined data. 0 means unset.
+ * @param userData64 64 bits of application-defined data. 0 means unset.
+ * @param userData32 32 bits of application-defined data. 0 means unset.
+ * @param reference An application-defined identifier, such as an order number, of up to 64 bytes of UTF-8. It is
+ *     indexed, and doesn't have to be unique.
+ * @param memo A human-readable description of up to 255 bytes of UTF-8. It can't be erased, so don't store personal
+ *     data in it.
+ * @param debitsPending The total debits reserved by pending transfers.
+ * @param debitsPosted The total posted debits.
+ * @param creditsPending The total credits reserved by pending transfers.
+ * @param creditsPosted The total posted credits.
+ * @param balance Posted credits minus posted debits. The balance may be negative.
+ * @param limit The overdraft limit, set by a transfer with the {@code setting_limit} flag. It is absent in change
  *     events.
- * @param timestamp When the account was created, in nanoseconds since 1970. A request sets it only with the flag
- *     {@code imported}.
+ * @param author The authenticated identity that created the account, such as {@code token:shop}. It is absent in
+ *     change events.
+ * @param timestamp When the account was created, in nanoseconds since 1970. A request can set it only with the
+ *     {@code imported} flag.
  */
 public record Account(
         BigInteger id,
@@ -52,8 +53,8 @@ public record Account(
         long timestamp) {
 
     /**
-     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
      */
     public Map<String, Object> toJson() {
         return Records.toJson(this);
@@ -66,47 +67,50 @@ public record Account(
     public static final class Builder extends EventBuilder<Builder> {
         private Builder() {}
 
-        /** The currency, asset or unit, as a number above 0. Money never moves between ledgers. */
+        /** The currency, asset or unit, as a positive number. Money never moves between ledgers. */
         public Builder ledger(long ledger) {
             return set("ledger", ledger);
         }
 
-        /** The kind of account, as a number above 0 that the client chooses. */
+        /** An application-defined account type, as a positive number. */
         public Builder code(int code) {
             return set("code", code);
         }
 
-        /** The client may use these 128 bits freely. 0 means none. */
+        /** 128 bits of application-defined data. 0 means unset. */
         public Builder userData128(BigInteger userData128) {
             return set("user_data_128", userData128);
         }
 
-        /** The client may use these 64 bits freely. 0 means none. */
+        /** 64 bits of application-defined data. 0 means unset. */
         public Builder userData64(BigInteger userData64) {
             return set("user_data_64", userData64);
         }
 
-        /** The client may use these 32 bits freely. 0 means none. */
+        /** 32 bits of application-defined data. 0 means unset. */
         public Builder userData32(long userData32) {
             return set("user_data_32", userData32);
         }
 
         /**
-         * The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
-         * needn't be unique.
+         * An application-defined identifier, such as an order number, of up to 64 bytes of UTF-8. It is indexed, and
+         * doesn't have to be unique.
          */
         public Builder reference(String reference) {
             return set("reference", reference);
         }
 
-        /** A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out. */
+        /**
+         * A human-readable description of up to 255 bytes of UTF-8. It can't be erased, so don't store personal data in
+         * it.
+         */
         public Builder memo(String memo) {
             return set("memo", memo);
         }
 
         /**
-         * When the account was created, in nanoseconds since 1970. A request sets it only with the flag {@code
-         * imported}.
+         * When the account was created, in nanoseconds since 1970. A request can set it only with the {@code imported}
+         * flag.
          */
         public Builder timestamp(long timestamp) {
             return set("timestamp", timestamp);

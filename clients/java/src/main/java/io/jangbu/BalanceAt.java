@@ -5,13 +5,13 @@ import java.math.BigInteger;
 import java.util.Map;
 
 /**
- * An account's posted sums as of a time.
+ * An account's posted totals as of a given time.
  *
  * @param id The id of the account.
- * @param at The time of the sums, in nanoseconds since 1970.
- * @param debitsPosted The sum of the posted debits.
- * @param creditsPosted The sum of the posted credits.
- * @param balance The posted credits less the posted debits, which may be negative.
+ * @param at The time that the totals refer to, in nanoseconds since 1970.
+ * @param debitsPosted The total posted debits.
+ * @param creditsPosted The total posted credits.
+ * @param balance Posted credits minus posted debits. The balance may be negative.
  */
 public record BalanceAt(
         BigInteger id,
@@ -21,8 +21,8 @@ public record BalanceAt(
         BigInteger balance) {
 
     /**
-     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
      */
     public Map<String, Object> toJson() {
         return Records.toJson(this);

@@ -5,14 +5,14 @@ import java.math.BigInteger;
 import java.util.Map;
 
 /**
- * The result of one account or transfer. An absent field is {@code null}, 0 or an empty list.
+ * The result for one account or transfer. Absent fields are {@code null}, 0 or empty lists.
  *
- * @param id The id that the request named.
- * @param status {@code created} and {@code exists} mean that the record is in the ledger. Any other status says why
- *     it was refused.
+ * @param id The id specified in the request.
+ * @param status {@code created} and {@code exists} mean that the record is in the ledger. Any other status is the
+ *     reason why it was refused.
  * @param timestamp When the record was created or refused, in nanoseconds since 1970.
- * @param amount The amount that was moved, reserved, released or refunded. Only the result of a single transfer has
- *     it.
+ * @param amount The amount that was moved, reserved, released or refunded. It is present only when a single
+ *     transfer is created.
  */
 public record Created(
         BigInteger id,
@@ -21,8 +21,8 @@ public record Created(
         BigInteger amount) {
 
     /**
-     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
      */
     public Map<String, Object> toJson() {
         return Records.toJson(this);

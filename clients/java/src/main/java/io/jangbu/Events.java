@@ -7,9 +7,10 @@ import java.util.Map;
 /**
  * A page of change events.
  *
- * @param events The events in their order, perhaps none.
- * @param cursor The position after this page. Store it in one transaction with the effects of the events.
- * @param hasMore Whether the node has more events to examine. If not, the consumer has caught up.
+ * @param events The events, in order. The list may be empty.
+ * @param cursor The position after this page. Store it in the same database transaction as the effects of the
+ *     events.
+ * @param hasMore Whether the node has more events to scan. If false, the consumer has caught up.
  */
 public record Events(
         List<ChangeEvent> events,
@@ -17,27 +18,28 @@ public record Events(
         boolean hasMore) {
 
     /**
-     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
      */
     public Map<String, Object> toJson() {
         return Records.toJson(this);
     }
 
     /**
-     * A change of balances, with both accounts as it left them. An absent field is {@code null}, 0 or an empty list.
+     * A balance change, with the state of both accounts after the change. Absent fields are {@code null}, 0 or empty
+     * lists.
      *
      * @param cursor The position after this event.
      * @param timestamp When the change happened, in nanoseconds since 1970.
-     * @param type The type is {@code single_phase}, {@code two_phase_pending}, {@code two_phase_posted}, {@code
+     * @param type The event type: {@code single_phase}, {@code two_phase_pending}, {@code two_phase_posted}, {@code
      *     two_phase_voided} or {@code two_phase_expired}.
      * @param transfer The transfer that was created, or that expired.
      * @param debitAccount The debit account after the change.
      * @param creditAccount The credit account after the change.
-     * @param continues Whether the next event that the caller may see belongs to the same linked chain, step, or expiry
-     *     of a held transaction.
-     * @param author The authenticated name that created the transfer, such as {@code token:shop}. It is absent for an
-     *     expiry.
+     * @param continues Whether the next event visible to the caller belongs to the same linked chain, the same step, or
+     *     the same expiry of a held transaction.
+     * @param author The authenticated identity that created the transfer, such as {@code token:shop}. It is absent for
+     *     an expiry.
      */
     public record ChangeEvent(
             String cursor,
@@ -50,8 +52,8 @@ public record Events(
             String author) {
 
         /**
-         * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-         * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+         * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+         * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
          */
         public Map<String, Object> toJson() {
             return Records.toJson(this);

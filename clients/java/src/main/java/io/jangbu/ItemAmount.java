@@ -5,7 +5,7 @@ import java.math.BigInteger;
 import java.util.Map;
 
 /**
- * What a step paid, held, captured, released or refunded for one item.
+ * The amount that a step paid, held, captured, released or refunded for one item.
  *
  * @param name The name of the item.
  * @param amount The amount in the ledger's smallest unit.
@@ -15,8 +15,8 @@ public record ItemAmount(
         BigInteger amount) {
 
     /**
-     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
      */
     public Map<String, Object> toJson() {
         return Records.toJson(this);

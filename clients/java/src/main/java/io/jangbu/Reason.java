@@ -1,7 +1,7 @@
 // Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
 package io.jangbu;
 
-/** The reasons of errors, apart from refusals by the ledger. A later version may add reasons. */
+/** The error reasons, excluding refusals by the ledger. Future versions may add reasons. */
 final class Reason {
     static final String MALFORMED = "MALFORMED";
     static final String NOT_FOUND = "NOT_FOUND";

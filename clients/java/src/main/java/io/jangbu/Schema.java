@@ -4,7 +4,7 @@ package io.jangbu;
 import java.util.List;
 import java.util.Map;
 
-/** The fields and flags of records, and the groups of statuses. */
+/** Record fields and flags, and status groups. */
 final class Schema {
     /** The fields that a request must not set. */
     static final Map<Class<?>, List<String>> SET_BY_LEDGER = Map.ofEntries(
@@ -50,7 +50,7 @@ final class Schema {
                     "refund",
                     "backdated")));
 
-    /** The width of each integer in a request. Those above 32 bits are strings in JSON. */
+    /** The bit width of each integer in a request. Above 32 bits, JSON uses strings. */
     static final Map<String, Integer> BITS = Map.ofEntries(
             Map.entry("id", 128),
             Map.entry("ledger", 32),
@@ -69,12 +69,12 @@ final class Schema {
             Map.entry("closed_until", 64),
             Map.entry("effective_at", 64));
 
-    /** The most bytes of UTF-8 in each text of a request. */
+    /** The maximum length of each text field in a request, in UTF-8 bytes. */
     static final Map<String, Integer> TEXT_BYTES_MAX = Map.ofEntries(
             Map.entry("reference", 64),
             Map.entry("memo", 255));
 
-    /** The fields that are nanoseconds since 1970. */
+    /** The fields that hold nanoseconds since 1970. */
     static final List<String> TIMESTAMP_FIELDS = List.of(
             "at",
             "closed_until",
@@ -82,12 +82,15 @@ final class Schema {
             "expires_at",
             "timestamp");
 
-    /** These statuses mean that a node didn't admit the event at a limit of the cluster. The id remains usable. */
+    /**
+     * These statuses mean that the event wasn't admitted because the cluster has reached a limit. The id remains
+     * usable.
+     */
     static final List<String> AT_LIMIT = List.of(
             "quota_exceeded",
             "low_disk_space");
 
-    /** These statuses burn a transfer's id: a later attempt with that id gets {@code id_already_failed}. */
+    /** These statuses burn the transfer id: any later attempt with that id gets {@code id_already_failed}. */
     static final List<String> BURNING = List.of(
             "debit_account_not_found",
             "credit_account_not_found",
@@ -102,7 +105,7 @@ final class Schema {
             "exceeds_credits",
             "exceeds_debits");
 
-    /** These statuses mean that the id belongs to a record with other fields. */
+    /** These statuses mean that the id belongs to a record with different field values. */
     static final List<String> CONFLICTING = List.of(
             "exists_with_different_ledger",
             "exists_with_different_flags",
@@ -121,7 +124,7 @@ final class Schema {
             "exists_with_different_code",
             "exists_with_different_text");
 
-    /** These statuses mean that the event breaks a rule for importing history. */
+    /** These statuses mean that the event violates a rule for importing historical data. */
     static final List<String> IMPORT_REFUSALS = List.of(
             "imported_event_expected",
             "imported_event_not_expected",

@@ -1,7 +1,7 @@
 // Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
 package io.jangbu;
 
-/** The statuses in the results of accounts, transfers and steps. */
+/** The result statuses for accounts, transfers and steps. */
 final class Status {
     static final String ABOVE_MAX_BALANCE = "above_max_balance";
     static final String ABOVE_MAX_CREDITS = "above_max_credits";

@@ -5,17 +5,16 @@ import java.math.BigInteger;
 import java.util.Map;
 
 /**
- * The stored refusal of an attempt. No attempt up to this one will ever be booked. An absent field is {@code null},
- * 0 or an empty list.
+ * The stored refusal of an attempt. Neither this attempt nor any lower one will ever be booked. Absent fields are
+ * {@code null}, 0 or empty lists.
  *
  * @param cause The status with which the attempt was refused.
- * @param attempt The attempt that was refused. It is absent if the refusal is final, because the transaction was
- *     voided first.
- * @param nextAttempt The attempt to send to have the step decided again. It is absent if no attempt is left.
- * @param item The name of the item, if the cause lies in one item.
- * @param accountId The account, if the cause lies in one account.
- * @param stepIndex The step because of which a group of linked steps was refused: its position in the group, from
- *     0.
+ * @param attempt The attempt number that was refused. It is absent if the refusal is final because the transaction
+ *     was voided first.
+ * @param nextAttempt The attempt number to send to have the step re-evaluated. It is absent if no attempts remain.
+ * @param item The name of the item that caused the refusal, if applicable.
+ * @param accountId The account that caused the refusal, if applicable.
+ * @param stepIndex For a group of linked steps, the zero-based position of the step that caused the refusal.
  */
 public record StepRefusal(
         String cause,
@@ -26,8 +25,8 @@ public record StepRefusal(
         int stepIndex) {
 
     /**
-     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
      */
     public Map<String, Object> toJson() {
         return Records.toJson(this);

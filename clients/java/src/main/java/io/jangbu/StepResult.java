@@ -7,22 +7,22 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * The result of one step of a transaction. An absent field is {@code null}, 0 or an empty list.
+ * The result of one transaction step. Absent fields are {@code null}, 0 or empty lists.
  *
  * @param ledger The ledger of the transaction and of all its accounts.
  * @param transactionId The application's id for the transaction, which is unique within the ledger.
- * @param step The step is {@code pay}, {@code hold}, {@code capture}, {@code void} or {@code refund}.
- * @param refundId The application's id for the refund, which is unique within the transaction. Only a refund has
- *     it.
- * @param status {@code created} and {@code exists} mean that the step took effect as it was sent. {@code
- *     StepStatus} lists the other statuses.
- * @param booked Whether the step's key has legs. They may be a hold's: money has moved only if {@code state} is
- *     posted.
- * @param state The transaction's present state. It is absent if the transaction is neither paid, held nor voided.
- * @param items What the legs paid, held, captured, released or refunded for each item.
- * @param legs The transfers that are booked under the step's key, by this request or by an earlier one. Present
- *     only if the step had {@code include_legs}.
- * @param refusal The stored refusal. With {@code attempt_already_refused} it is the earlier refusal.
+ * @param step The kind of step: {@code pay}, {@code hold}, {@code capture}, {@code void} or {@code refund}.
+ * @param refundId The application's id for the refund, which is unique within the transaction. It is used only in a
+ *     refund.
+ * @param status {@code created} and {@code exists} mean that the step took effect as requested. See {@code
+ *     StepStatus} for the other statuses.
+ * @param booked Whether any legs are booked under the step's key. They may belong to a hold: money has moved only
+ *     if {@code state} is posted.
+ * @param state The transaction's current state. It is absent if the transaction hasn't been paid, held or voided.
+ * @param items The amount paid, held, captured, released or refunded for each item.
+ * @param legs The transfers booked under the step's key, by this request or an earlier one. They are present only
+ *     if {@code include_legs} was set.
+ * @param refusal The stored refusal. With {@code attempt_already_refused}, this is the earlier refusal.
  */
 public record StepResult(
         long ledger,
@@ -37,8 +37,8 @@ public record StepResult(
         StepRefusal refusal) {
 
     /**
-     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
      */
     public Map<String, Object> toJson() {
         return Records.toJson(this);

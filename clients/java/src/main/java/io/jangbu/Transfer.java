@@ -9,48 +9,50 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * A transfer of money from the debit account to the credit account. An absent field is {@code null}, 0 or an empty
- * list.
+ * A transfer of money from the debit account to the credit account. Absent fields are {@code null}, 0 or empty
+ * lists.
  *
  * @param id The idempotency key. The client chooses and stores it before the first attempt.
- * @param debitAccountId The account that is debited, or that a control transfer acts on.
- * @param creditAccountId The account that is credited.
+ * @param debitAccountId The account to debit, or the account that a control transfer applies to.
+ * @param creditAccountId The account to credit.
  * @param amount The amount in the ledger's smallest unit. It is required, except in a void or a control transfer.
- *     In a post or a refund, 2^128 - 1 ({@code ALL} in the libraries) means all that is left.
- * @param ledger The ledger of both accounts. A client that may access all ledgers can leave it out in a post, void
- *     or refund.
- * @param code The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave
- *     it out.
- * @param flags What the transfer does, such as {@code pending}, {@code post_pending_transfer}, {@code
- *     void_pending_transfer} or {@code refund}. A control transfer has {@code freezing}, {@code unfreezing}, {@code
- *     setting_limit} or {@code closing_period}.
- * @param pendingId The pending transfer that a post or a void resolves. It must be 0 in other transfers.
- * @param timeout The seconds until a pending transfer expires. 0 means never.
- * @param userData128 The client may use these 128 bits freely. 0 means none. It must be 0 with the flag {@code
- *     setting_limit}.
- * @param userData64 The client may use these 64 bits freely. 0 means none. It must be 0 with {@code effective_at},
- *     and with the flag {@code closing_period}.
- * @param userData32 The client may use these 32 bits freely. 0 means none.
- * @param reference The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is
- *     indexed, and needn't be unique. A post, void or refund doesn't inherit it.
- * @param memo A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out.
- * @param timestamp When the transfer was created, in nanoseconds since 1970. A request sets it only with the flag
- *     {@code imported}.
- * @param originalId The single-phase transfer or the post that a refund pays back. It must be 0 without the flag
- *     {@code refund}.
- * @param limit The debit account's new overdraft limit, which may be 0. It is required with the flag {@code
- *     setting_limit}, and must be absent without that flag.
- * @param closedUntil The past time up to which the ledger's books are closed, inclusive. It is required with the
- *     flag {@code closing_period}, and must be absent without that flag.
- * @param effectiveAt The past time at which the transfer counts in reports. The default is its timestamp. Setting
- *     it adds the flag {@code backdated}. It must be absent in a pending transfer, a void and a control transfer. A
- *     time before March 1973 is refused.
- * @param leg The transfer's place in its transaction. It is present only if a step booked the transfer.
- * @param pending What became of a pending transfer. It is present only if the transfer is looked up alone.
- * @param refunded The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up
- *     alone.
- * @param refunds The newest 100 refunds, newest first. They come together with {@code refunded}.
- * @param balanceAfter The account's balance right after the transfer. It is present only in an account's statement.
+ *     In a post or a refund, 2^128 - 1 ({@code ALL} in the client libraries) means the entire remaining amount.
+ * @param ledger The ledger of both accounts. A client with access to all ledgers can omit it in a post, void or
+ *     refund.
+ * @param code An application-defined transfer type, as a positive number. It can be omitted in a post, void or
+ *     refund.
+ * @param flags The flags that determine what the transfer does, such as {@code pending}, {@code
+ *     post_pending_transfer}, {@code void_pending_transfer} or {@code refund}. A control transfer has {@code
+ *     freezing}, {@code unfreezing}, {@code setting_limit} or {@code closing_period}.
+ * @param pendingId The pending transfer that a post or a void resolves. It must be 0 in all other transfers.
+ * @param timeout The number of seconds until a pending transfer expires. 0 means no expiry.
+ * @param userData128 128 bits of application-defined data. 0 means unset. It must be 0 with the {@code
+ *     setting_limit} flag.
+ * @param userData64 64 bits of application-defined data. 0 means unset. It must be 0 if {@code effective_at} or the
+ *     {@code closing_period} flag is set.
+ * @param userData32 32 bits of application-defined data. 0 means unset.
+ * @param reference An application-defined identifier, such as an order number, of up to 64 bytes of UTF-8. It is
+ *     indexed, and doesn't have to be unique. A post, void or refund doesn't inherit it.
+ * @param memo A human-readable description of up to 255 bytes of UTF-8. It can't be erased, so don't store personal
+ *     data in it.
+ * @param timestamp When the transfer was created, in nanoseconds since 1970. A request can set it only with the
+ *     {@code imported} flag.
+ * @param originalId The single-phase transfer or post to refund. It must be 0 unless the {@code refund} flag is
+ *     set.
+ * @param limit The debit account's new overdraft limit, which may be 0. It is required with the {@code
+ *     setting_limit} flag, and must be omitted otherwise.
+ * @param closedUntil The time up to which the ledger's books are closed, inclusive. It must be in the past. It is
+ *     required with the {@code closing_period} flag, and must be omitted otherwise.
+ * @param effectiveAt The effective time of the transfer for reporting. It must be in the past, and defaults to the
+ *     transfer's timestamp. Setting it adds the {@code backdated} flag. It must be omitted in a pending transfer, a
+ *     void or a control transfer. A time before March 1973 is refused.
+ * @param leg The transfer's position in its transaction. It is present only if the transfer was booked by a step.
+ * @param pending The outcome of a pending transfer. It is present only when a single transfer is looked up.
+ * @param refunded The total amount refunded, for a refundable transfer. It is present only when a single transfer
+ *     is looked up.
+ * @param refunds The 100 most recent refunds, newest first. They are returned together with {@code refunded}.
+ * @param balanceAfter The account's balance immediately after the transfer. It is present only in an account
+ *     statement.
  */
 public record Transfer(
         BigInteger id,
@@ -79,19 +81,19 @@ public record Transfer(
         BigInteger balanceAfter) {
 
     /**
-     * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-     * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+     * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+     * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
      */
     public Map<String, Object> toJson() {
         return Records.toJson(this);
     }
 
     /**
-     * What became of a pending transfer. An absent field is {@code null}, 0 or an empty list.
+     * The outcome of a pending transfer. Absent fields are {@code null}, 0 or empty lists.
      *
-     * @param state The state is {@code open}, {@code posted}, {@code voided} or {@code expired}.
-     * @param by The id of the post or the void. It is absent if more than 4,096 transfers of the account lie in
-     *     between.
+     * @param state The state: {@code open}, {@code posted}, {@code voided} or {@code expired}.
+     * @param by The id of the post or void. It may be absent if the debit account has more than 4,096 debits between
+     *     the pending transfer and its post or void.
      * @param amount The amount that was posted or released.
      * @param expiresAt When the transfer expires, in nanoseconds since 1970. It is absent if the transfer has no
      *     timeout.
@@ -103,8 +105,8 @@ public record Transfer(
             long expiresAt) {
 
         /**
-         * Returns this record in the form of the HTTP API, for a JSON library. Ids, amounts and times are decimal
-         * strings, because JavaScript would round them. Fields that are {@code null}, and times of 0, are left out.
+         * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
+         * strings, because JavaScript would round them. Fields that are {@code null} and times that are 0 are omitted.
          */
         public Map<String, Object> toJson() {
             return Records.toJson(this);
@@ -191,19 +193,19 @@ public record Transfer(
     public static final class Builder extends EventBuilder<Builder> {
         private Builder() {}
 
-        /** The account that is debited, or that a control transfer acts on. */
+        /** The account to debit, or the account that a control transfer applies to. */
         public Builder debitAccountId(BigInteger debitAccountId) {
             return set("debit_account_id", debitAccountId);
         }
 
-        /** The account that is credited. */
+        /** The account to credit. */
         public Builder creditAccountId(BigInteger creditAccountId) {
             return set("credit_account_id", creditAccountId);
         }
 
         /**
          * The amount in the ledger's smallest unit. It is required, except in a void or a control transfer. In a post
-         * or a refund, 2^128 - 1 ({@code ALL} in the libraries) means all that is left.
+         * or a refund, 2^128 - 1 ({@code ALL} in the client libraries) means the entire remaining amount.
          */
         public Builder amount(BigInteger amount) {
             return set("amount", amount);
@@ -213,64 +215,63 @@ public record Transfer(
             return amount(BigInteger.valueOf(amount));
         }
 
-        /**
-         * The ledger of both accounts. A client that may access all ledgers can leave it out in a post, void or refund.
-         */
+        /** The ledger of both accounts. A client with access to all ledgers can omit it in a post, void or refund. */
         public Builder ledger(long ledger) {
             return set("ledger", ledger);
         }
 
-        /**
-         * The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave it out.
-         */
+        /** An application-defined transfer type, as a positive number. It can be omitted in a post, void or refund. */
         public Builder code(int code) {
             return set("code", code);
         }
 
-        /** The pending transfer that a post or a void resolves. It must be 0 in other transfers. */
+        /** The pending transfer that a post or a void resolves. It must be 0 in all other transfers. */
         public Builder pendingId(BigInteger pendingId) {
             return set("pending_id", pendingId);
         }
 
-        /** The seconds until a pending transfer expires. 0 means never. */
+        /** The number of seconds until a pending transfer expires. 0 means no expiry. */
         public Builder timeout(long timeout) {
             return set("timeout", timeout);
         }
 
-        /** The client may use these 128 bits freely. 0 means none. It must be 0 with the flag {@code setting_limit}. */
+        /** 128 bits of application-defined data. 0 means unset. It must be 0 with the {@code setting_limit} flag. */
         public Builder userData128(BigInteger userData128) {
             return set("user_data_128", userData128);
         }
 
         /**
-         * The client may use these 64 bits freely. 0 means none. It must be 0 with {@code effective_at}, and with the
-         * flag {@code closing_period}.
+         * 64 bits of application-defined data. 0 means unset. It must be 0 if {@code effective_at} or the {@code
+         * closing_period} flag is set.
          */
         public Builder userData64(BigInteger userData64) {
             return set("user_data_64", userData64);
         }
 
-        /** The client may use these 32 bits freely. 0 means none. */
+        /** 32 bits of application-defined data. 0 means unset. */
         public Builder userData32(long userData32) {
             return set("user_data_32", userData32);
         }
 
         /**
-         * The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
-         * needn't be unique. A post, void or refund doesn't inherit it.
+         * An application-defined identifier, such as an order number, of up to 64 bytes of UTF-8. It is indexed, and
+         * doesn't have to be unique. A post, void or refund doesn't inherit it.
          */
         public Builder reference(String reference) {
             return set("reference", reference);
         }
 
-        /** A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out. */
+        /**
+         * A human-readable description of up to 255 bytes of UTF-8. It can't be erased, so don't store personal data in
+         * it.
+         */
         public Builder memo(String memo) {
             return set("memo", memo);
         }
 
         /**
-         * When the transfer was created, in nanoseconds since 1970. A request sets it only with the flag {@code
-         * imported}.
+         * When the transfer was created, in nanoseconds since 1970. A request can set it only with the {@code imported}
+         * flag.
          */
         public Builder timestamp(long timestamp) {
             return set("timestamp", timestamp);
@@ -280,16 +281,14 @@ public record Transfer(
             return timestamp(Records.nanoseconds("timestamp", timestamp));
         }
 
-        /**
-         * The single-phase transfer or the post that a refund pays back. It must be 0 without the flag {@code refund}.
-         */
+        /** The single-phase transfer or post to refund. It must be 0 unless the {@code refund} flag is set. */
         public Builder originalId(BigInteger originalId) {
             return set("original_id", originalId);
         }
 
         /**
-         * The debit account's new overdraft limit, which may be 0. It is required with the flag {@code setting_limit},
-         * and must be absent without that flag.
+         * The debit account's new overdraft limit, which may be 0. It is required with the {@code setting_limit} flag,
+         * and must be omitted otherwise.
          */
         public Builder limit(BigInteger limit) {
             return set("limit", limit);
@@ -300,8 +299,8 @@ public record Transfer(
         }
 
         /**
-         * The past time up to which the ledger's books are closed, inclusive. It is required with the flag {@code
-         * closing_period}, and must be absent without that flag.
+         * The time up to which the ledger's books are closed, inclusive. It must be in the past. It is required with
+         * the {@code closing_period} flag, and must be omitted otherwise.
          */
         public Builder closedUntil(long closedUntil) {
             return set("closed_until", closedUntil);
@@ -312,9 +311,9 @@ public record Transfer(
         }
 
         /**
-         * The past time at which the transfer counts in reports. The default is its timestamp. Setting it adds the flag
-         * {@code backdated}. It must be absent in a pending transfer, a void and a control transfer. A time before
-         * March 1973 is refused.
+         * The effective time of the transfer for reporting. It must be in the past, and defaults to the transfer's
+         * timestamp. Setting it adds the {@code backdated} flag. It must be omitted in a pending transfer, a void or a
+         * control transfer. A time before March 1973 is refused.
          */
         public Builder effectiveAt(long effectiveAt) {
             return set("effective_at", effectiveAt);
