@@ -267,7 +267,7 @@ async fn the_commands_book_each_kind_of_step_and_their_exit_codes_are_true() {
     shows(&cluster, CONFLICT, &hold("ride", 800), "use --attempt 2");
     shows(&cluster, CONFLICT, &hold("ride", 9_000), "stored for attempt 1");
     shows(&cluster, SUCCESS, &format!("{} --attempt 2", hold("ride", 800)), "the transaction is held");
-    shows(&cluster, CONFLICT, &hold("ride", 801), "is booked already");
+    shows(&cluster, CONFLICT, &hold("ride", 801), "was already booked");
     shows(&cluster, CONFLICT, "transaction pay ride --amount 800 --from 3 --to 4 --code 1", "capture or void");
 
     let directory = tempfile::tempdir().unwrap();

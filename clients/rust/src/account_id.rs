@@ -13,14 +13,14 @@ const DOMAIN: &[u8] = b"jangbu account id v1\0";
 /// A shorter secret could be guessed from one known id.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// Returns the id of the account that `key`, such as `rider:1`, names in `ledger`. So an application needs no table of
-/// its accounts' ids.
+/// Derives the id of the account identified by `key`, such as `rider:1`, in `ledger`. This means that an application
+/// doesn't need to store a table of account ids.
 ///
-/// Ids are unique in a cluster, and the secret keeps other tenants from taking an id first. It must have at least 16
-/// random bytes, and must never change: another secret gives other ids.
+/// Ids are unique across the cluster, and the secret prevents other tenants from claiming an id first. The secret must
+/// contain at least 16 random bytes and must never change, because a different secret produces different ids.
 pub fn account_id(secret: &[u8], ledger: u32, key: &str) -> Result<AccountId, Malformed> {
     if secret.len() < SECRET_BYTES_MIN {
-        return Err(Malformed::new("secret", format!("must have at least {SECRET_BYTES_MIN} bytes")));
+        return Err(Malformed::new("secret", format!("must be at least {SECRET_BYTES_MIN} bytes long")));
     }
     let message = [DOMAIN, &ledger.to_be_bytes(), key.as_bytes()].concat();
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), &message);

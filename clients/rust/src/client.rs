@@ -46,58 +46,60 @@ pub use event_stream::{EventStream, has_gaps};
 pub use pages::Pages;
 use step_queues::StepQueues;
 
-/// The settings of a client, and its sources of connections, time and randomness.
+/// The client's settings, including its transport, clock and source of randomness.
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// The time limit of a call, for all attempts together. The default is 5 seconds.
+    /// The time limit for a call, including all its attempts. The default is 5 seconds.
     ///
     /// A batched call that can't be sent within half of this time fails with [`ClientError::Overloaded`]. Under
-    /// overload, it may fail after a quarter.
+    /// overload, it may time out after a quarter of this time.
     pub deadline: Duration,
-    /// The maximum number of attempts of one call. The default is 4.
+    /// The maximum number of attempts per call. The default is 4.
     ///
-    /// * An attempt that reached no node doesn't count, and attempts that waited for the same leader count once.
-    /// * After an unknown outcome, the last attempt can still be hedged: sent to a second node as well.
-    /// * With fewer than 3 attempts, only one node is asked at a time, so a silent node uses up the deadline.
+    /// * Attempts that didn't reach a node aren't counted, and attempts that waited for the same leader count as one.
+    /// * After an unknown outcome, the last attempt can still be hedged, that is, also sent to a second node.
+    /// * With fewer than 3 attempts, the client tries only one node at a time, so an unresponsive node can use up the
+    ///   entire deadline.
     pub attempts_max: u32,
-    /// The cluster that the client may use. With `None`, it is the cluster of the first node that responds, which costs
-    /// the first call one more round trip.
+    /// The cluster that the client is allowed to use. With `None`, the client adopts the cluster of the first node that
+    /// responds, which adds one round trip to the first call.
     ///
-    /// The cluster stays the same for the client's whole life. A node of another cluster does nothing, and the call
-    /// goes to the next node. A restored cluster has a new id, so it needs a new client.
+    /// The cluster is fixed for the lifetime of the client. A node in a different cluster refuses the call, and the
+    /// client tries the next node. A restored cluster has a new id, so it requires a new client.
     pub cluster_id: Option<ClusterId>,
-    /// The consistency of reads. The default is linearizable.
+    /// The consistency level for reads. The default is linearizable.
     pub consistency: Consistency,
-    /// The addresses of read replicas, or of a load balancer before them, as `host:port`. The default is none.
+    /// The addresses of read replicas, or of a load balancer in front of them, as `host:port`. Empty by default.
     ///
-    /// * A read goes there first, on one of 32 connections for each address, and keeps its consistency.
-    /// * After any error, or 250 ms of silence, the read goes to the voters. That counts as no attempt.
-    /// * Writes, [`Client::resolve`], [`Client::lookup_refusals`] and event streams use only the voters. So does every
-    ///   call until the cluster's id is known.
+    /// * Reads are sent there first, over one of 32 connections per address, with the same consistency level.
+    /// * After any error, or 250 ms without a reply, the read falls back to the voters. This doesn't count as an
+    ///   attempt.
+    /// * Writes, [`Client::resolve`], [`Client::lookup_refusals`] and event streams use only the voters. So do all
+    ///   other calls until the cluster id is known.
     pub read_endpoints: Vec<String>,
-    /// The bearer token for the read endpoints. Give it only the role `reader`, because a replica could replay it.
+    /// The bearer token for the read endpoints. Grant it only the `reader` role, because a replica could replay it.
     ///
-    /// The transport's token goes only to the voters. If there is one, read endpoints need this token, and the two must
-    /// differ. A client that has only a certificate takes no read token.
+    /// The transport's token is sent only to the voters. If the transport has a token, read endpoints require this
+    /// token, and the two must be different. A client that uses only a certificate must not set a read token.
     pub read_token: Option<TokenSource>,
-    /// Whether concurrent small calls share requests, as they do by default. Turn this off only for experiments: each
-    /// call is then sent at once, however many calls are waiting.
+    /// Whether concurrent small calls are batched into shared requests. Enabled by default. Disable it only for
+    /// experiments: each call is then sent immediately, no matter how many calls are waiting.
     pub batching: bool,
-    /// The HTTP/2 settings of the connections, or `None` for the defaults.
+    /// The HTTP/2 settings for connections, or `None` for the defaults.
     ///
-    /// By default, a silent connection is replaced after 3 seconds if there is one endpoint, and after 20 seconds if
-    /// there are several. Set shorter times if `attempts_max` is below 3.
+    /// By default, an unresponsive connection is replaced after 3 seconds if there is one endpoint, and after 20
+    /// seconds if there are several. Use shorter timeouts if `attempts_max` is less than 3.
     pub http2: Option<Http2Settings>,
-    /// A function that is called when an attempt has ended, also a retry. The default is none.
+    /// A callback that is invoked after each attempt, including retries. The default is `None`.
     ///
-    /// The function must not block. It may run in another task than the caller's, so use
-    /// [`AttemptReport::header`](crate::AttemptReport::header) to find the attempt's trace.
+    /// The callback must not block. It may run in a different task from the caller's, so use
+    /// [`AttemptReport::header`](crate::AttemptReport::header) to associate the attempt with its trace.
     pub on_attempt: Option<AttemptHook>,
-    /// The source of connections. The default is plain TCP; [`TlsTransport`](crate::TlsTransport) adds TLS.
+    /// The transport that opens connections. The default is plain TCP; [`TlsTransport`](crate::TlsTransport) adds TLS.
     pub transport: Arc<dyn Transport>,
-    /// The clock from which new ids take their time.
+    /// The clock that provides the timestamps for new ids.
     pub clock: Clock,
-    /// The source of randomness for new ids and for the pauses between retries.
+    /// The source of randomness for new ids and retry jitter.
     pub entropy: Entropy,
 }
 
@@ -121,22 +123,23 @@ impl Default for ClientConfig {
     }
 }
 
-/// A client of one cluster. It is cheap to clone: clones share connections, retry budget, ids and session.
+/// A client for one cluster. Cloning is cheap: clones share the connections, retry budget, id generator and session.
 ///
-/// A request has 1 to [`EVENTS_MAX`](crate::EVENTS_MAX) events or ids, and a filter's `limit` has the same bounds. Any
-/// other number fails with [`ClientError::InvalidRequest`].
+/// A request must contain 1 to [`EVENTS_MAX`](crate::EVENTS_MAX) events or ids, and a filter's `limit` must be in the
+/// same range. Otherwise, the call fails with [`ClientError::InvalidRequest`].
 ///
-/// Every call may wait for nodes, up to the deadline. It can fail with [`ClientError::Overloaded`],
-/// [`ClientError::Unavailable`] or [`ClientError::NotAllowed`], and a write also with [`ClientError::OutcomeUnknown`].
-/// If a call's future is dropped, the outcome of the call is unknown.
+/// Any call may wait for the cluster until its deadline. It can fail with [`ClientError::Overloaded`],
+/// [`ClientError::Unavailable`] or [`ClientError::NotAllowed`]. A write can also fail with
+/// [`ClientError::OutcomeUnknown`]. If a call's future is dropped, the outcome of the call is unknown.
 ///
-/// The first node in the list is preferred. After a node has failed, the client uses other nodes. It tries the failed
-/// node again after about a second, or within 16 seconds if the failure lasts. If a node is silent for longer than
-/// usual (0.1 to 2 seconds), another node is asked as well, with the same ids, and the first reply counts.
+/// The client prefers the first node in the list, and fails over to other nodes if it fails. It tries the failed node
+/// again after about a second, backing off to at most 16 seconds if the failure persists. If a node takes longer than
+/// usual to reply (0.1 to 2 seconds), the client also sends the request to another node, with the same ids, and uses
+/// the first reply.
 ///
 /// Concurrent calls that pay a transaction, create a few transfers or look up a few accounts are batched while a
-/// request is in flight; each still gets its own results and errors. So an application should have one client, and a
-/// clone for each task.
+/// request is in flight. Each call still gets its own results and errors. An application should therefore create one
+/// client and clone it for each task.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -170,16 +173,16 @@ struct Shared {
     replica_log_index: AtomicU64,
 }
 
-/// The reply to a request to create accounts or transfers.
+/// The reply to a request that creates accounts or transfers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Created<S> {
-    /// The log position at which the request was applied; after a retry, that of the last attempt.
+    /// The log position at which the request was applied. After a retry, this is the position of the last attempt.
     pub at: AppliedAt,
-    /// The result of each event, in the request's order.
+    /// The result of each event, in request order.
     pub results: Vec<CreateResult<S>>,
 }
 
-/// The reply to a read, and how fresh it is.
+/// The result of a read, together with its freshness.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Read<T> {
     /// The log position of the state that was read, and its staleness.
@@ -198,11 +201,11 @@ pub enum Resolution {
 }
 
 impl Client {
-    /// Returns a client of the nodes at `endpoints`, which are their client ports as `host:port`. The first endpoint is
-    /// preferred. No connection is made yet.
+    /// Creates a client for the nodes at `endpoints`, which are the addresses of their client ports as `host:port`. The
+    /// first endpoint is preferred. Connections are opened lazily.
     ///
     /// Fails with [`ClientError::InvalidRequest`] if the list is empty, if an endpoint isn't a valid address, or if
-    /// [`ClientConfig::read_token`] is needed and missing.
+    /// [`ClientConfig::read_token`] is required but missing.
     pub fn connect(
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
@@ -239,36 +242,38 @@ impl Client {
         })
     }
 
-    /// Returns a clone whose calls have another time limit (see [`ClientConfig::deadline`]).
+    /// Returns a clone that uses a different deadline (see [`ClientConfig::deadline`]).
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline, ..self.clone() }
     }
 
-    /// Returns a clone whose reads have another consistency.
+    /// Returns a clone that uses a different consistency level for reads.
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         Self { consistency, ..self.clone() }
     }
 
-    /// Returns a clone whose reads go only to the voters. Use it for a read that decides whether money moves.
+    /// Returns a clone that sends reads only to the voters. Use it for reads that determine whether money is moved.
     pub fn without_read_endpoints(&self) -> Self {
         Self { uses_read_endpoints: false, ..self.clone() }
     }
 
-    /// Returns a clone that repeats each call after transient errors, until `retry_timeout` has passed since the call
-    /// began. This setting is for jobs that must outlast an outage. The default is zero, which repeats no call.
+    /// Returns a clone that repeats each call after transient errors, until `retry_timeout` has elapsed since the call
+    /// started. Use this for jobs that must survive an outage. The default is zero, which means that calls aren't
+    /// repeated.
     ///
-    /// * Each repetition has the full deadline, so a call can outlast the retry timeout by a pause and a deadline.
-    /// * A write that had an unknown outcome never ends with an error which says that nothing was done.
-    /// * A call with a retry timeout isn't batched with other calls.
+    /// * Each repetition gets the full deadline, so a call can exceed the retry timeout by one retry delay plus one
+    ///   deadline.
+    /// * Once a write has had an unknown outcome, it never returns an error that claims that it had no effect.
+    /// * Calls with a retry timeout aren't batched with other calls.
     pub fn with_retry_timeout(&self, retry_timeout: Duration) -> Self {
         Self { retry_timeout, ..self.clone() }
     }
 
-    /// Returns a clone whose requests also have these headers, given as names and values. A request that several calls
-    /// share has only the headers that all of these calls have.
+    /// Returns a clone that adds these headers, given as name-value pairs, to its requests. A batched request includes
+    /// only the headers that are common to all its calls.
     ///
-    /// Fails with [`ClientError::InvalidRequest`] if a header isn't printable ASCII, if it is one of the client's own,
-    /// such as `authorization`, or if there are more than 64 headers or 16 KiB.
+    /// Fails with [`ClientError::InvalidRequest`] if a header isn't printable ASCII, if it is reserved by the client
+    /// (such as `authorization`), or if there are more than 64 headers or they exceed 16 KiB in total.
     ///
     /// ```no_run
     /// # fn example(client: jangbu_client::Client, traceparent: &str) -> Result<(), jangbu_client::ClientError> {
@@ -287,20 +292,20 @@ impl Client {
         Ok(client)
     }
 
-    /// Returns a new id for an account or a transfer, which is greater than all earlier ids of this client.
+    /// Returns a new account or transfer id that is greater than all ids that this client has generated before.
     pub fn next_id(&self) -> u128 {
         self.shared.ids.next()
     }
 
-    /// Returns a token for the newest state that this client has seen.
+    /// Returns a token for the most recent state that this client has seen.
     pub fn session(&self) -> SessionToken {
         // The replica's index is loaded first, because it is forgotten only after the voters' index has risen.
         let replica_log_index = self.shared.replica_log_index.load(Ordering::Acquire);
         SessionToken { log_index: self.shared.seen_log_index.load(Ordering::Relaxed), replica_log_index }
     }
 
-    /// Makes later reads with bounded staleness show at least the state of `token`. Linearizable reads always show that
-    /// state, and local reads may not.
+    /// Ensures that subsequent reads with bounded staleness reflect at least the state of `token`. Linearizable reads
+    /// always reflect that state; local reads may not.
     pub fn observe(&self, token: &SessionToken) {
         self.shared.seen_log_index.fetch_max(token.log_index, Ordering::Relaxed);
         self.shared.replica_log_index.fetch_max(token.replica_log_index, Ordering::Relaxed);
@@ -311,10 +316,10 @@ impl Client {
 impl Client {
     /// Creates 1 to [`EVENTS_MAX`](crate::EVENTS_MAX) accounts, and waits for a quorum.
     ///
-    /// Check the status of each result: a refusal by the ledger's rules isn't an error. An id that exists already gets
-    /// `exists`, or a status that names the first field that differs.
+    /// Check the status of each result: a refusal by the ledger's rules isn't an error. An id that already exists gets
+    /// `exists`, or a status that identifies the first field that differs.
     ///
-    /// After [`ClientError::OutcomeUnknown`], send the same accounts again.
+    /// After [`ClientError::OutcomeUnknown`], resend the same accounts.
     pub async fn create_accounts(&self, accounts: &[Account]) -> Result<Created<CreateAccountStatus>, ClientError> {
         let mut timer = RetryTimer::start(self.retry_timeout);
         loop {
@@ -344,10 +349,10 @@ impl Client {
     /// Creates 1 to [`EVENTS_MAX`](crate::EVENTS_MAX) transfers, and waits for a quorum.
     ///
     /// Check the status of each result: a refusal by the ledger's rules isn't an error.
-    /// * An id that exists already gets `exists`, or a status that names the first field that differs.
-    /// * An id that was refused before for a transient reason gets `id_already_failed`.
+    /// * An id that already exists gets `exists`, or a status that identifies the first field that differs.
+    /// * An id that was previously refused for a transient reason gets `id_already_failed`.
     ///
-    /// After [`ClientError::OutcomeUnknown`], send the same transfers again. That never moves money twice.
+    /// After [`ClientError::OutcomeUnknown`], resend the same transfers. This never moves money twice.
     pub async fn create_transfers(&self, transfers: &[Transfer]) -> Result<Created<CreateTransferStatus>, ClientError> {
         let is_post_or_void = |transfer: &Transfer| {
             transfer.flags.intersects(TransferFlags::RESOLVING) && !transfer.flags.contains(TransferFlags::IMPORTED)
@@ -416,7 +421,7 @@ impl Client {
 
 /// Reads.
 impl Client {
-    /// Looks up accounts by id, in the order of `ids`; an absent id returns nothing.
+    /// Looks up accounts by id, in the order of `ids`. Ids that aren't found are skipped.
     pub async fn lookup_accounts(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
         let is_stale = Kind::of_read(self.consistency) == Kind::StaleRead;
         let batcher = if is_stale { &self.shared.stale_lookups } else { &self.shared.lookups };
@@ -433,7 +438,7 @@ impl Client {
         self.read("LookupAccounts", send, |reply| (reply.read_at, convert::accounts(&reply.accounts))).await
     }
 
-    /// Looks up transfers by id, in the order of `ids`; an absent id returns nothing.
+    /// Looks up transfers by id, in the order of `ids`. Ids that aren't found are skipped.
     pub async fn lookup_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
@@ -443,8 +448,8 @@ impl Client {
         self.read("LookupTransfers", send, |reply| (reply.read_at, convert::transfers(&reply.transfers))).await
     }
 
-    /// Returns a transfer with its refunds and, for a pending transfer, its outcome. The value is `None` if there is no
-    /// such transfer.
+    /// Returns a transfer with its refunds and, for a pending transfer, its outcome. The value is `None` if the
+    /// transfer doesn't exist.
     pub async fn get_transfer(&self, id: TransferId) -> Result<Read<Option<TransferDetails>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let request = self.request(limit, v1::GetTransferRequest { id: convert::u128_to_wire(id.0), read });
@@ -453,8 +458,8 @@ impl Client {
         self.read("GetTransfer", send, |reply| (reply.read_at, convert::transfer_details(&reply))).await
     }
 
-    /// Returns why transfers were refused, as far as the responding node remembers. Use this call only for diagnosis:
-    /// it doesn't resolve an unknown outcome.
+    /// Returns the reasons why transfers were refused, if the responding node still retains them. Use this call only
+    /// for diagnostics: it doesn't resolve an unknown outcome.
     pub async fn lookup_refusals(&self, ids: &[TransferId]) -> Result<Read<Vec<convert::Refusal>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
@@ -466,14 +471,14 @@ impl Client {
             .await
     }
 
-    /// Returns the transfers of one account. The page is empty if there is no such account.
+    /// Returns an account's transfers. The page is empty if the account doesn't exist.
     ///
-    /// With the flags [`OPEN`](crate::AccountFilterFlags::OPEN) and `REVERSED`, it returns the account's open holds.
-    /// With the flag [`POSTED_ONLY`](crate::AccountFilterFlags::POSTED_ONLY), it returns only the transfers that
+    /// With the [`OPEN`](crate::AccountFilterFlags::OPEN) and `REVERSED` flags, it returns the account's open holds.
+    /// With the [`POSTED_ONLY`](crate::AccountFilterFlags::POSTED_ONLY) flag, it returns only the transfers that
     /// changed the posted balance.
     ///
-    /// Concurrent calls share a request if they ask for at most 100 of the [newest](AccountFilter::newest) transfers,
-    /// with no other flag or condition.
+    /// Concurrent calls are batched if they request at most 100 of the [newest](AccountFilter::newest) transfers, with
+    /// no other flags or conditions.
     pub async fn get_account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let is_stale = Kind::of_read(self.consistency) == Kind::StaleRead;
         let batcher = if is_stale { &self.shared.stale_histories } else { &self.shared.histories };
@@ -494,10 +499,10 @@ impl Client {
         .await
     }
 
-    /// Returns a page of one account's transfers, each with the account's balances right after the transfer. The
-    /// account doesn't need the flag `history`.
+    /// Returns a page of an account's transfers, each with the account's balances immediately after that transfer. The
+    /// `history` flag is not required.
     ///
-    /// To leave out holds and voids, set the flag [`POSTED_ONLY`](crate::AccountFilterFlags::POSTED_ONLY).
+    /// To exclude holds and voids, set the [`POSTED_ONLY`](crate::AccountFilterFlags::POSTED_ONLY) flag.
     pub async fn get_account_statement(
         &self,
         filter: &AccountFilter,
@@ -513,8 +518,8 @@ impl Client {
         self.read("GetStatement", send, page).await
     }
 
-    /// Returns the balances of one account after each of its transfers. The page is empty if there is no such account.
-    /// An account without the flag `history` is [`ClientError::InvalidRequest`].
+    /// Returns an account's balances after each of its transfers. The page is empty if the account doesn't exist. Fails
+    /// with [`ClientError::InvalidRequest`] if the account doesn't have the `history` flag.
     pub async fn get_account_balances(
         &self,
         filter: &AccountFilter,
@@ -530,8 +535,8 @@ impl Client {
         self.read("GetAccountBalances", send, page).await
     }
 
-    /// Returns the posted sums of an account after its transfers with a timestamp up to `at` (nanoseconds since 1970).
-    /// The value is `None` if the account didn't exist then. The account doesn't need the flag `history`.
+    /// Returns an account's posted totals, including all transfers with a timestamp up to `at` (nanoseconds since
+    /// 1970). The value is `None` if the account didn't exist at that time. The `history` flag is not required.
     ///
     /// Fails with [`ClientError::InvalidRequest`] if `at` isn't in the past.
     pub async fn get_balance_at(&self, id: AccountId, at: u64) -> Result<Read<Option<PostedBalance>>, ClientError> {
@@ -564,10 +569,10 @@ impl Client {
             .await
     }
 
-    /// Returns a page of the change events in the ledgers that the client may access, in order and without gaps.
-    /// [`follow`](Self::follow) returns an event stream that also reads the later pages.
+    /// Returns a page of change events in the ledgers that the client can access, in order and without gaps. To read
+    /// subsequent pages as well, use the event stream returned by [`follow`](Self::follow).
     ///
-    /// Fails with [`ClientError::HistoryChanged`] if the cluster doesn't have the event of the filter's cursor.
+    /// Fails with [`ClientError::HistoryChanged`] if the event at the filter's cursor isn't in the cluster's history.
     pub async fn get_change_events(&self, filter: &ChangeEventsFilter) -> Result<Read<ChangeEvents>, ClientError> {
         let filter = Some(convert::change_events_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
@@ -577,17 +582,18 @@ impl Client {
         self.read("GetChangeEvents", send, |reply| (reply.read_at, convert::change_events(&reply))).await
     }
 
-    /// Returns the cursor of the latest change event of any ledger. A consumer that wants only new events starts there.
+    /// Returns the cursor of the latest change event in any ledger. Start from this cursor to consume only new events.
     pub async fn latest_cursor(&self) -> Result<Cursor, ClientError> {
         // No event is this late, so the page is empty and has the cursor of the last one.
         let filter = ChangeEventsFilter { timestamp_min: TIMESTAMP_MAX, ..ChangeEventsFilter::after(Cursor::START) };
         Ok(self.get_change_events(&filter).await?.value.cursor)
     }
 
-    /// Returns whether transfers of unknown outcome exist, in the order of `ids`. The read is always linearizable.
+    /// Checks whether transfers with an unknown outcome exist, and returns the results in the order of `ids`. The read
+    /// is always linearizable.
     ///
-    /// `NotRecorded` isn't final while a request may still be in progress. To reach a final outcome, create the
-    /// transfer again with the same id ([`create_transfers`](Self::create_transfers)).
+    /// `NotRecorded` isn't final while a request may still be in progress. To get a final outcome, create the transfer
+    /// again with the same id ([`create_transfers`](Self::create_transfers)).
     pub async fn resolve(&self, ids: &[TransferId]) -> Result<Vec<Resolution>, ClientError> {
         let voters = self.without_read_endpoints().with_consistency(Consistency::Linearizable);
         let found = voters.lookup_transfers(ids).await?.value;
@@ -733,7 +739,8 @@ fn missing(field: &str) -> ClientError {
 fn check_not_before(log_index_min: u64, at: Option<ReadAt>) -> Result<(), Status> {
     match at {
         Some(at) if at.log_index < log_index_min => {
-            let message = format!("the node is at log index {}; this client has seen {log_index_min}", at.log_index);
+            let message =
+                format!("the node is at log index {}, but this client has seen {log_index_min}", at.log_index);
             Err(reason::status(Code::Unavailable, reason::STALE, message))
         }
         _ => Ok(()),

@@ -11,19 +11,20 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// Returns nanoseconds since the Unix epoch. May jump in either direction: it only makes ids sort by time.
+/// Returns nanoseconds since the Unix epoch. The clock may jump in either direction, because it is used only to make
+/// ids sort by time.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// Returns 64 random bits, for ids and for the pauses between retries.
+/// Returns 64 random bits, which are used for ids and retry jitter.
 pub type Entropy = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// Returns the system's clock, which reads 0 if it is set to a time before 1970.
+/// Returns the system clock. It reads 0 if the system time is before 1970.
 pub fn system_clock() -> Clock {
     #[expect(clippy::disallowed_methods, reason = "the only place")]
     Arc::new(|| SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64))
 }
 
-/// Returns a source of randomness that the operating system seeds.
+/// Returns a source of randomness seeded by the operating system.
 pub fn system_entropy() -> Entropy {
     #[expect(clippy::disallowed_methods, reason = "the only place")]
     Arc::new(rand::random::<u64>)

@@ -10,57 +10,61 @@ use jangbu_proto::{
     reason::{LOW_DISK_SPACE, QUOTA_EXCEEDED, WRONG_CLUSTER},
 };
 
-/// Why a call has no result, and whether it may have been carried out.
+/// The reason why a call failed, and whether it may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The request is malformed or too large, and nothing was done. Correct it; a retry is useless.
+    /// The request is malformed or too large, and had no effect. Correct the request; retrying won't help.
     #[error("invalid request: {0}")]
     InvalidRequest(Malformed),
 
-    /// The cluster has more load than capacity, and nothing was done. Retry after `retry_after`.
+    /// The cluster is overloaded, and the request had no effect. Retry after `retry_after`.
     #[error("overloaded: {message}; retry in {retry_after:?}")]
     Overloaded { retry_after: Duration, message: String },
 
-    /// No node could answer in time, and nothing was done. Retry with the same ids or others. `reason` is one of
-    /// [`crate::reason`]. If no node replied, it is [`ClientError::HANDSHAKE_REFUSED`] or empty.
+    /// No node was able to respond in time, and the request had no effect. Retry with the same ids or new ones.
+    /// `reason` is one of the constants in [`crate::reason`]. If no node replied, it is
+    /// [`ClientError::HANDSHAKE_REFUSED`] or empty.
     #[error("unavailable: {message}")]
     Unavailable { reason: String, message: String },
 
-    /// The request may or may not have been carried out. Retry with the same ids: that resolves it, and never moves
-    /// money twice. `ids` lists the accounts or transfers of the call, and is empty for steps of transactions.
+    /// The request may or may not have taken effect. Retry with the same ids: this resolves the outcome, and never
+    /// moves money twice. `ids` lists the accounts or transfers in the call, and is empty for transaction steps.
     #[error("the outcome is unknown ({message}): retry with the same id{}", if ids.len() == 1 { "" } else { "s" })]
     OutcomeUnknown { ids: Vec<u128>, message: String },
 
-    /// Nothing was done, because the state of the cluster, a quota or the client's roles don't allow the call, or
-    /// because the node belongs to another cluster. `reason` is one of [`crate::reason`], or empty.
+    /// The request had no effect, because the state of the cluster, a quota or the client's roles don't allow it, or
+    /// because the node belongs to a different cluster. `reason` is one of the constants in [`crate::reason`], or
+    /// empty.
     #[error("not allowed: {message}")]
     NotAllowed { reason: String, message: String },
 
-    /// A read of change events starts after an event that the cluster doesn't have. Either a restore has removed the
-    /// event, or the cursor is from another cluster. The events that you processed after `last_common` are no longer in
-    /// the ledger, and a retry is useless.
+    /// The cursor refers to a change event that isn't in the cluster's history. Either a restore has removed the event,
+    /// or the cursor is from a different cluster. Any events that you processed after `last_common` are no longer in
+    /// the ledger, and retrying won't help.
     ///
-    /// Check that you have seen `last_common`. If an abandoned history was restored, the last common event is earlier.
-    #[error(
-        "the history has changed: the cluster doesn't have the cursor's event; the last common event is {last_common}"
-    )]
+    /// Verify that you have seen `last_common`. If an abandoned history was restored, the actual last common event is
+    /// earlier.
+    #[error("the history has changed: the event at the cursor was not found; the last common event is {last_common}")]
     HistoryChanged { last_common: Cursor },
 
-    /// The reply can't be decoded: client and node have incompatible versions. A write was carried out.
+    /// The reply couldn't be decoded, because the client and node versions are incompatible. If the call was a write,
+    /// it took effect.
     #[error("invalid reply: {0}")]
     InvalidReply(Malformed),
 }
 
 impl ClientError {
-    /// The reason of [`ClientError::Unavailable`] if a node or this client has refused the handshake, as with a wrong
-    /// CA or an expired certificate. A retry may succeed on another node, or after a certificate was renewed.
+    /// The `reason` in [`ClientError::Unavailable`] if a node or this client refused the handshake, for example because
+    /// of a wrong CA or an expired certificate. A retry may succeed on another node, or after the certificate has been
+    /// renewed.
     pub const HANDSHAKE_REFUSED: &str = "HANDSHAKE_REFUSED";
 
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
         Self::Unavailable { reason: String::new(), message: message.into() }
     }
 
-    /// Returns the error for events that a node didn't admit at a limit. `reason` is one of [`crate::reason`].
+    /// Returns the error for events that weren't admitted because the cluster has reached a limit. `reason` is one of
+    /// the constants in [`crate::reason`].
     pub fn at_limit(reason: &str) -> Self {
         let message =
             format!("the cluster has reached a limit ({reason}); an operator must raise the limit or add capacity");
@@ -86,12 +90,12 @@ impl ClientError {
         }
     }
 
-    /// Whether the same call may succeed later, without anything being corrected.
+    /// Returns whether the same call may succeed later without any changes.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Overloaded { .. } | Self::Unavailable { .. } | Self::OutcomeUnknown { .. })
     }
 
-    /// Whether it is certain that the request was not carried out.
+    /// Returns whether the request definitely had no effect.
     pub fn nothing_was_done(&self) -> bool {
         !matches!(self, Self::OutcomeUnknown { .. } | Self::InvalidReply(_))
     }

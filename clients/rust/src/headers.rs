@@ -32,10 +32,10 @@ impl Headers {
     /// Adds a header, in place of any header with the same name. The error doesn't quote the value.
     pub(crate) fn insert(&mut self, name: &str, value: &str) -> Result<(), Malformed> {
         let malformed = |reason: &str| Malformed::new(format!("headers[{name:?}]"), reason);
-        let key: AsciiMetadataKey = name.parse().map_err(|_| malformed("is not the name of a text header"))?;
+        let key: AsciiMetadataKey = name.parse().map_err(|_| malformed("is not a valid name for an ASCII header"))?;
         let has_reserved_prefix = RESERVED_PREFIXES.iter().any(|prefix| key.as_str().starts_with(prefix));
         if has_reserved_prefix || RESERVED_NAMES.contains(&key.as_str()) {
-            return Err(malformed("is reserved for the client itself"));
+            return Err(malformed("is reserved by the client library"));
         }
         let value: AsciiMetadataValue = match value.parse() {
             Ok(parsed) if value.is_ascii() => parsed,
@@ -47,7 +47,7 @@ impl Headers {
         headers.push((key, value));
         let bytes: usize = headers.iter().map(|(key, value)| key.as_str().len() + value.len()).sum();
         if bytes > BYTES_MAX || headers.len() > COUNT_MAX {
-            return Err(malformed("exceeds the limit of 64 headers with 16 KiB together"));
+            return Err(malformed("exceeds the limit of 64 headers or 16 KiB in total"));
         }
         self.0 = Some(headers.into());
         Ok(())

@@ -25,12 +25,12 @@ pub struct IdGenerator {
 }
 
 impl IdGenerator {
-    /// Returns a generator that takes its time from `clock`, and its random bits from `entropy`.
+    /// Creates a generator that gets timestamps from `clock` and random bits from `entropy`.
     pub fn new(clock: Clock, entropy: Entropy) -> Self {
         Self { clock, entropy, last: Mutex::new(0) }
     }
 
-    /// Returns a new id, which is greater than all earlier ids of this generator.
+    /// Returns a new id that is greater than all ids that this generator has returned before.
     pub fn next(&self) -> u128 {
         let milliseconds = ((self.clock)() / 1_000_000).min(MILLISECONDS_MAX);
         let fresh = ((milliseconds as u128) << RANDOM_BITS) | self.random();
@@ -56,7 +56,7 @@ impl IdGenerator {
     }
 }
 
-/// Returns a new unique id from the system's clock and randomness. Within a process, these ids increase.
+/// Returns a new unique id based on the system clock and random bits. Ids increase monotonically within a process.
 pub fn id() -> TransferId {
     static IDS: LazyLock<IdGenerator> = LazyLock::new(|| IdGenerator::new(system_clock(), system_entropy()));
     TransferId(IDS.next())

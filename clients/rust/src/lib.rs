@@ -1,38 +1,38 @@
-//! The client library for Rust applications, and the model for clients in other languages.
+//! The client library for Rust applications, and the reference implementation for clients in other languages.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/pay.rs")]
 //! ```
 //!
-//! The directory `examples/` also has `hold_and_capture.rs` and `resolve_unknown_outcome.rs`. Without a
-//! [`TlsTransport`] in [`ClientConfig::transport`], a client uses plain text.
+//! The `examples/` directory also contains `hold_and_capture.rs` and `resolve_unknown_outcome.rs`. Without a
+//! [`TlsTransport`] in [`ClientConfig::transport`], connections are unencrypted.
 //!
 //! | | |
 //! |---|---|
-//! | [`Client`] | the operations of the ledger; tries another node if one fails, and batches concurrent calls |
+//! | [`Client`] | the ledger operations, with automatic failover and batching of concurrent calls |
 //! | [`Transactions`] | pays, holds, captures, voids and refunds a whole order under the application's own id |
-//! | [`Steps`] | builds steps, of which [`Client::together`] books several, all or none |
+//! | [`Steps`] | builds steps, which [`Client::together`] books atomically as a group |
 //! | [`Pages`] | all results of a query, as a stream of pages |
-//! | [`Page`] | a part of a query's results, and the filter of the next part |
-//! | [`EventStream`] | an event stream: the change events, page by page, as they happen |
+//! | [`Page`] | one page of a query's results, and the filter for the next page |
+//! | [`EventStream`] | a stream of change events, delivered page by page as they occur |
 //! | [`IdGenerator`], [`id`] | time-ordered ids |
 //! | [`account_id()`] | an account's id, derived from a name such as `rider:1` |
 //!
-//! A service chooses the id of a transfer, stores it, and only then sends the request. From then on a retry is always
-//! safe. This crate retries by itself until the call's deadline: with the same ids, on any node that answers. A job
-//! that must outlast a longer outage sets a retry timeout ([`Client::with_retry_timeout`]).
+//! Choose and store the id of a transfer before sending the request. From then on, retrying is always safe. This crate
+//! retries automatically until the call's deadline, with the same ids, on any available node. For jobs that must
+//! survive a longer outage, set a retry timeout ([`Client::with_retry_timeout`]).
 //!
 //! Invariants
-//! * Every call ends by its deadline. With a retry timeout, each repetition counts as a call of its own.
+//! * Every call returns by its deadline. With a retry timeout, each repetition counts as a separate call.
 //! * A retry has the same ids and the same content, byte for byte.
-//! * An error says what the caller can do, and whether the request may have been carried out: if so, it is
-//!   [`ClientError::OutcomeUnknown`].
-//! * All calls of a client go to one cluster, whatever its endpoints are ([`ClientConfig::cluster_id`]).
-//! * Retries are few, have random pauses, and add at most a tenth to the requests in the long run. While all nodes are
-//!   slow, at most a thirtieth are sent to a second node.
-//! * While a node refuses calls for overload, it gets only as many calls as it asks for.
+//! * Every error indicates what the caller can do, and whether the request may have taken effect. If it may have, the
+//!   error is [`ClientError::OutcomeUnknown`].
+//! * All calls from a client go to the same cluster, regardless of its endpoints ([`ClientConfig::cluster_id`]).
+//! * Retries are limited, use randomised delays, and increase the number of requests by at most a tenth in the long
+//!   run. While all nodes are slow, at most one request in thirty is hedged to a second node.
+//! * While a node is refusing calls because of overload, the client sends it calls only at the rate that it requests.
 //!
-//! Not here: the meaning of accounts, transfers and statuses (`docs/reference/ledger.md`).
+//! For the meaning of accounts, transfers and statuses, see `docs/reference/ledger.md`.
 
 mod account_id;
 mod attempts;

@@ -17,37 +17,37 @@ use tonic::Status;
 
 use crate::{endpoints::Endpoint, headers::Headers};
 
-/// A function that is called when an attempt has ended ([`ClientConfig::on_attempt`](crate::ClientConfig::on_attempt)).
+/// A callback that is invoked after each attempt ([`ClientConfig::on_attempt`](crate::ClientConfig::on_attempt)).
 pub type AttemptHook = Arc<dyn Fn(&AttemptReport) + Send + Sync>;
 
-/// One attempt that has ended: a request to one node.
+/// A report on a finished attempt, that is, a single request to a single node.
 #[derive(Debug, Clone)]
 pub struct AttemptReport {
     /// The node's address, as `host:port`.
     pub address: String,
-    /// The name of the call in `ledger.proto`, such as `CreateTransfers`.
+    /// The name of the RPC in `ledger.proto`, such as `CreateTransfers`.
     pub method: &'static str,
-    /// The attempt's position among the attempts of its request, from 1.
+    /// The attempt number within the request, starting at 1.
     pub number: u32,
-    /// The time from the attempt's start to its end, which includes any wait for a connection.
+    /// How long the attempt took, including any time spent waiting for a connection.
     pub duration: Duration,
     pub outcome: AttemptOutcome,
     headers: Headers,
 }
 
-/// How an attempt has ended. Only the result of the whole call says whether a write was carried out.
+/// The outcome of an attempt. Only the result of the whole call indicates whether a write took effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AttemptOutcome {
-    /// The node has replied. The reply may hold refusals by the ledger's rules.
+    /// The node replied. The reply may contain refusals by the ledger's rules.
     Replied,
-    /// The attempt has failed. `reason` is one of [`crate::reason`], or empty if no node replied.
+    /// The attempt failed. `reason` is one of the constants in [`crate::reason`], or empty if no node replied.
     Failed { reason: String, message: String },
-    /// The client has stopped waiting: the time was over, another node replied first, or the call was dropped.
+    /// The client stopped waiting, because the deadline expired, another node replied first, or the call was dropped.
     Abandoned,
 }
 
 impl AttemptReport {
-    /// Returns a header of the request that [`Client::with_headers`](crate::Client::with_headers) has added.
+    /// Returns a request header that was added with [`Client::with_headers`](crate::Client::with_headers).
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)
     }

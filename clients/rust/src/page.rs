@@ -4,30 +4,32 @@ use jangbu_ledger::{Account, AccountBalance, AccountFilter, Balances, QueryFilte
 
 /// The transfers or balances that match a filter, up to its limit.
 ///
-/// A node bounds the work of one call, so a page may be short or empty before the list ends.
-/// To read all pages, use a stream of [`Pages`](crate::Pages).
+/// A node limits the work done per call, so a page may be short or empty even if more results follow. To read all
+/// pages, use a [`Pages`](crate::Pages) stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T> {
-    /// The results in the order of their timestamps, descending if the filter is reversed.
+    /// The results in timestamp order, descending if the filter is reversed.
     pub items: Vec<T>,
-    /// The timestamp (nanoseconds since 1970) at which the node stopped the scan early. The page has all results up to
-    /// this timestamp, or down to it if the filter is reversed.
+    /// The timestamp (nanoseconds since 1970) at which the node stopped the scan early. The page contains all results
+    /// up to this timestamp, or down to it if the filter is reversed.
     ///
-    /// The value is zero if the scan was complete, or reached the filter's limit.
+    /// The value is zero if the scan completed or reached the filter's limit.
     pub scanned_to: u64,
 }
 
 impl<T: Timestamped> Page<T> {
-    /// Returns the filter of an account's next page, or `None` after the last page. `filter` is this page's filter.
+    /// Returns the filter for the next page of an account's results, or `None` if this is the last page. `filter` is
+    /// the filter that was used for this page.
     pub fn next_account_filter(&self, filter: &AccountFilter) -> Option<AccountFilter> {
         let (timestamp_min, timestamp_max) =
             self.next_range(filter.timestamp_min, filter.timestamp_max, filter.limit, filter.is_reversed())?;
         Some(AccountFilter { timestamp_min, timestamp_max, ..*filter })
     }
 
-    /// Returns the filter of a query's next page, or `None` after the last page. `filter` is this page's filter.
+    /// Returns the filter for the next page of a query, or `None` if this is the last page. `filter` is the filter that
+    /// was used for this page.
     ///
-    /// To use this method with the accounts of a query, put them into a page whose `scanned_to` is zero.
+    /// To use this method with the results of an account query, wrap them in a page whose `scanned_to` is zero.
     pub fn next_query_filter(&self, filter: &QueryFilter) -> Option<QueryFilter> {
         let (timestamp_min, timestamp_max) =
             self.next_range(filter.timestamp_min, filter.timestamp_max, filter.limit, filter.is_reversed())?;
@@ -52,9 +54,9 @@ impl<T: Timestamped> Page<T> {
     }
 }
 
-/// An item of a [`Page`].
+/// An item in a [`Page`].
 pub trait Timestamped {
-    /// The item's position in its list, in nanoseconds since 1970.
+    /// Returns the timestamp by which the item is ordered, in nanoseconds since 1970.
     fn timestamp(&self) -> u64;
 }
 

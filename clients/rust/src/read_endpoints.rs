@@ -87,11 +87,11 @@ fn check_read_token(config: &ClientConfig) -> Result<(), Malformed> {
         (None, None) => return Ok(()),
         (Some(own), Some(read)) if own.current() != read.current() => return Ok(()),
         (Some(_), _) => {
-            "must be a separate token with only the role reader, because a read replica could replay the client's \
-             own token at a voter"
+            "must be a separate token with only the reader role, because a read replica could replay the client's \
+             own token against a voter"
         }
         // Only a transport that has a token is known not to be plain text.
-        (None, Some(_)) => "is only for a client that has a token of its own",
+        (None, Some(_)) => "can be set only if the client also has its own token",
     };
     Err(Malformed::new("read_token", reason))
 }
@@ -150,7 +150,7 @@ impl ReadEndpoints {
 
     fn note_failure(&self, failed: &Connection, status: &Status, took: Duration) {
         let address = &failed.endpoint.address;
-        tracing::debug!(address, %status, "a read endpoint failed, so the voters are asked");
+        tracing::debug!(address, %status, "a read endpoint failed; falling back to the voters");
         for connection in self.connections.iter().filter(|it| it.endpoint.address == *address) {
             connection.avoid_for(took * AVOIDANCE_FACTOR);
         }

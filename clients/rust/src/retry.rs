@@ -359,7 +359,7 @@ impl Retrier {
             // A retry was due, and this task woke too late for it.
             Some(error) if addresses.is_empty() => error,
             // The last attempt may still wait to connect, after a refused handshake for example.
-            Some(error) => ClientError::unavailable(format!("{silence}; before, {}", message_of(&error))),
+            Some(error) => ClientError::unavailable(format!("{silence}; previous error: {}", message_of(&error))),
             None => ClientError::unavailable(silence),
         }
     }
@@ -627,8 +627,8 @@ fn classify(status: &Status) -> FailedAttempt {
         }
         // This status comes from tonic. Its message is empty or names an HTTP status, so a helpful one replaces it.
         (Code::Unimplemented, "") => {
-            let message = "it doesn't serve this call: use a node's client port (listen.client), not its peer or HTTP \
-                           port";
+            let message = "this port doesn't serve the call: use a node's client port (listen.client), not its peer or \
+                           HTTP port";
             let error = ClientError::NotAllowed { reason: String::new(), message: message.to_owned() };
             FailedAttempt::nothing_done(Next::Stop, error)
         }

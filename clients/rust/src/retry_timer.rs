@@ -17,10 +17,10 @@ use crate::ClientError;
 /// The default pause before a call is repeated: long enough not to add load, and short compared with a failover.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The retry timeout of one call, and what the call's failures have shown so far.
+/// Tracks the retry timeout of a call, and whether any of its failures had an unknown outcome.
 ///
 /// Most callers only need [`Client::with_retry_timeout`](crate::Client::with_retry_timeout), which uses this timer. Use
-/// the timer directly to see each error, or to choose the pause. Then a result with `quota_exceeded` or
+/// the timer directly to inspect each error or to set the retry delay. In that case, a result with `quota_exceeded` or
 /// `low_disk_space` is final only if [`RetryTimer::is_in_doubt`] is false.
 #[derive(Debug)]
 pub struct RetryTimer {
@@ -32,19 +32,19 @@ pub struct RetryTimer {
 }
 
 impl RetryTimer {
-    /// Starts the timer. Call this before the call is made for the first time.
+    /// Starts the timer. Call this before making the first call.
     pub fn start(timeout: Duration) -> Self {
         Self { started_at: Instant::now(), timeout, pause: PAUSE, ids_in_doubt: None }
     }
 
-    /// Sets the pause before the call is repeated. An overloaded node can ask for a longer pause.
+    /// Sets the delay before the call is repeated. An overloaded node can request a longer delay.
     pub fn with_pause(self, pause: Duration) -> Self {
         Self { pause, ..self }
     }
 
-    /// Waits until the call that has failed with `error` should be repeated.
+    /// Waits until it is time to repeat a call that failed with `error`.
     ///
-    /// Returns the error to report instead, if `error` isn't transient or the timeout is over.
+    /// If `error` isn't transient or the timeout has elapsed, returns the error to report instead.
     pub async fn wait_or_give_up(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_transient() || self.started_at.elapsed() >= self.timeout {
             return Err(self.final_error(error));
@@ -60,7 +60,7 @@ impl RetryTimer {
         Ok(())
     }
 
-    /// Returns whether an earlier call has had an unknown outcome, and so may still take effect.
+    /// Returns whether an earlier call had an unknown outcome, and may therefore still take effect.
     pub fn is_in_doubt(&self) -> bool {
         self.ids_in_doubt.is_some()
     }
@@ -69,7 +69,7 @@ impl RetryTimer {
     fn final_error(&self, last: ClientError) -> ClientError {
         match &self.ids_in_doubt {
             Some(ids) if last.nothing_was_done() => {
-                let message = format!("of an earlier attempt; the last one: {last}");
+                let message = format!("an earlier attempt may have taken effect; last error: {last}");
                 ClientError::OutcomeUnknown { ids: ids.clone(), message }
             }
             _ => last,

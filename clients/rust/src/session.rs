@@ -7,11 +7,11 @@ use std::{fmt, str::FromStr};
 
 use jangbu_proto::Malformed;
 
-/// The newest state that a client has seen. Pass the token to [`Client::observe`](crate::Client::observe) of another
-/// client, so that its reads with bounded staleness show at least this state.
+/// The most recent state that a client has seen. Pass the token to [`Client::observe`](crate::Client::observe) on
+/// another client to ensure that its reads with bounded staleness reflect at least this state.
 ///
-/// A token is opaque: store or send it as text (`Display`, `FromStr`), and don't interpret or compare it. Parsing fails
-/// with [`Malformed`] if the text isn't a token of this version.
+/// Tokens are opaque: store or send them as text (`Display`, `FromStr`), and don't interpret or compare them. Parsing
+/// fails with [`Malformed`] if the text isn't a valid token for this version.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionToken {
     /// The highest log index in a voter's reply.
@@ -39,7 +39,7 @@ impl FromStr for SessionToken {
     type Err = Malformed;
 
     fn from_str(text: &str) -> Result<Self, Malformed> {
-        let malformed = || Malformed::new("session", format!("`{text}` is not a session token of this version"));
+        let malformed = || Malformed::new("session", format!("`{text}` is not a valid session token for this version"));
         let indexes = text.strip_prefix(VERSION).ok_or_else(malformed)?;
         let (of_voter, of_replica) = indexes.split_once('.').ok_or_else(malformed)?;
         let parse = |index: &str| index.parse::<u64>().map_err(|_| malformed());

@@ -20,10 +20,11 @@ use jangbu_proto::Malformed;
 pub use self::{group::GroupError, steps::Steps};
 use crate::{Client, ClientError};
 
-/// The transactions of one ledger. It is cheap to clone, and has the settings of the client that made it.
+/// A handle for the transactions in one ledger. It is cheap to clone, and inherits the settings of the client that
+/// created it.
 ///
-/// Each method that books a step waits for a quorum. Repeating it with the same arguments is always safe, and is what
-/// to do after a crash or [`ClientError::OutcomeUnknown`].
+/// Every method that books a step waits for a quorum. It is always safe to call the method again with the same
+/// arguments, and you should do so after a crash or [`ClientError::OutcomeUnknown`].
 ///
 /// ```no_run
 /// use jangbu_client::{AccountId, Amount, Client, Item, ItemAmount, Portion, Selection, Source, Split, StepError};
@@ -60,60 +61,62 @@ pub struct Transactions {
     steps: Steps,
 }
 
-/// The reason why a step didn't end as its caller asked.
+/// The reason why a step didn't complete as requested.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
     /// The ledger's rules refused the step, and this attempt will never be booked.
     ///
-    /// To have the step decided again, send it [with the attempt](Transactions::with_attempt) `next_attempt`. To make
-    /// sure that no attempt of a payment or hold is ever booked, [void](Transactions::void) the transaction.
-    /// No attempt can succeed if the cause [is a final state](StepStatus::is_final_state).
+    /// To have the step re-evaluated, resend it with `next_attempt` as its [attempt
+    /// number](Transactions::with_attempt). To ensure that no attempt of a payment or hold is ever booked,
+    /// [void](Transactions::void) the transaction. No attempt can succeed if the cause [is a final
+    /// state](StepStatus::is_final_state).
     #[error("refused by the ledger's rules: {}", describe_refusal(*.status, *.cause, .item.as_ref(), *.account_id))]
     Refused {
         status: StepStatus,
-        /// The cause equals the status, except with `attempt_already_refused`: then it is that of the earlier refusal.
-        /// A payment under the id of an open hold has the cause `transaction_held`, and no next attempt.
+        /// The same as the status, except with `attempt_already_refused`, where it is the cause of the earlier refusal.
+        /// A payment that reuses the id of an open hold has the cause `transaction_held`, and no next attempt.
         cause: StepStatus,
-        /// The item because of which the step was refused, if the cause lies in one item.
+        /// The item that caused the refusal, if applicable.
         item: Option<Name>,
-        /// The account because of which the step was refused, if the cause lies in one account.
+        /// The account that caused the refusal, if applicable.
         account_id: Option<AccountId>,
-        /// The lowest attempt that can still be decided, unless the refusal is final.
+        /// The lowest attempt number that can still be evaluated, or `None` if the refusal is final.
         next_attempt: Option<u16>,
-        /// The transaction has no state until it is paid, held or voided.
+        /// The transaction's state, or `None` if it hasn't been paid, held or voided.
         state: Option<TransactionState>,
     },
 
-    /// An earlier request with another body has booked the step. This is not a refusal: don't ask the payer to pay
-    /// again. The result has the amounts that were booked, and the transaction's present state.
+    /// The step was already booked by an earlier request with a different body. This is not a refusal, so don't ask the
+    /// payer to pay again. The result contains the amounts that were booked and the transaction's current state.
     ///
-    /// Take what was paid from [`Transactions::get`]: the amounts may be those of a hold that was captured for less.
-    #[error("the step is booked already, by an earlier request with another body")]
+    /// Use [`Transactions::get`] to find out what was paid: the amounts in the result may belong to a hold that was
+    /// captured for a smaller amount.
+    #[error("the step was already booked by an earlier request with a different body")]
     AlreadyBooked(Box<StepResult>),
 
-    /// A payment or hold found its transaction voided or expired. A new payment or hold needs a new id.
-    #[error("the transaction has ended, and nothing is paid or reserved: its state is {}", .0.name())]
+    /// The transaction of this payment or hold has been voided or has expired. A new payment or hold requires a new id.
+    #[error("the transaction is {}, so nothing is paid or reserved", .0.name())]
     HoldEnded(TransactionState),
 
-    /// The call has no result. The inner error says whether the step may have been booked.
+    /// The call failed without a result. The inner error indicates whether the step may have been booked.
     #[error(transparent)]
     Client(#[from] ClientError),
 }
 
 impl Client {
-    /// Returns the calls that book and read the transactions of `ledger`.
+    /// Returns a handle for booking and reading the transactions in `ledger`.
     pub fn transactions(&self, ledger: u32) -> Transactions {
         Transactions { client: self.clone(), steps: Steps::new(ledger) }
     }
 }
 
 impl Transactions {
-    /// Moves the money of all items at once, or none of it.
+    /// Moves the funds for all items immediately and atomically.
     pub async fn pay(&self, transaction_id: &str, items: impl Into<Vec<Item>>) -> Result<StepResult, StepError> {
         self.book(self.steps.pay(transaction_id, items)?).await
     }
 
-    /// Reserves the money of the items, which must have no splits. With a timeout of 0, the hold never expires.
+    /// Reserves the funds for the items, which must not have splits. With a timeout of 0, the hold never expires.
     pub async fn hold(
         &self,
         transaction_id: &str,
@@ -123,17 +126,18 @@ impl Transactions {
         self.book(self.steps.hold(transaction_id, items, timeout_seconds)?).await
     }
 
-    /// Posts a hold, and releases what it doesn't use. A list must name every held item, and may add new items.
+    /// Posts a hold, and releases any unused amount. An explicit list of items must include every held item, and may
+    /// add new items.
     pub async fn capture(&self, transaction_id: &str, items: Selection<Item>) -> Result<StepResult, StepError> {
         self.book(self.steps.capture(transaction_id, items)?).await
     }
 
-    /// Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be.
+    /// Releases a hold. If no payment or hold has been booked yet, prevents one from ever being booked under this id.
     pub async fn void(&self, transaction_id: &str) -> Result<StepResult, StepError> {
         self.book(self.steps.void(transaction_id)?).await
     }
 
-    /// Returns money of a payment or capture. Each refund of a transaction needs a `refund_id` of its own.
+    /// Refunds a payment or capture, in full or in part. Each refund in a transaction requires its own `refund_id`.
     pub async fn refund(
         &self,
         transaction_id: &str,
@@ -143,8 +147,8 @@ impl Transactions {
         self.book(self.steps.refund(transaction_id, refund_id, items)?).await
     }
 
-    /// Returns a transaction with all its steps, or `None` if it is neither paid, held nor voided. Each page of steps
-    /// is one call to the cluster.
+    /// Returns a transaction with all its steps, or `None` if it hasn't been paid, held or voided. Each page of steps
+    /// requires one call to the cluster.
     pub async fn get(&self, transaction_id: &str) -> Result<Option<Transaction>, ClientError> {
         let transaction_id = parse_name("transaction_id", transaction_id)?;
         let mut steps = Vec::new();
@@ -153,7 +157,7 @@ impl Transactions {
             let page = match self.client.get_transaction(self.steps.ledger, &transaction_id, cursor).await?.value {
                 TransactionLookup::Found(page) => page,
                 _ if cursor.is_none() => return Ok(None),
-                _ => return Err(ClientError::unavailable("a later page came from a node that lacks the transaction")),
+                _ => return Err(ClientError::unavailable("the transaction was not found when reading a later page")),
             };
             steps.extend(page.steps);
             cursor = page.next;
@@ -164,24 +168,25 @@ impl Transactions {
         }
     }
 
-    /// Returns a clone whose steps have this attempt instead of 1. Pass the `next_attempt` of a refusal.
+    /// Returns a clone whose steps use this attempt number instead of 1. Pass the `next_attempt` from a refusal.
     pub fn with_attempt(&self, attempt: u16) -> Self {
         Self { client: self.client.clone(), steps: self.steps.with_attempt(attempt) }
     }
 
-    /// Returns a clone whose steps give each of their legs this reference and memo.
+    /// Returns a clone that sets this reference and memo on every leg.
     pub fn with_text(&self, text: Text) -> Self {
         Self { client: self.client.clone(), steps: self.steps.with_text(text) }
     }
 
-    /// Returns a clone whose steps count in reports at this past time, in nanoseconds since the Unix epoch. A hold or a
-    /// void with such a time fails with [`ClientError::InvalidRequest`].
+    /// Returns a clone whose steps use this effective time for reporting. The time is in nanoseconds since the Unix
+    /// epoch, and must be in the past. A hold or void with an effective time fails with
+    /// [`ClientError::InvalidRequest`].
     pub fn with_effective_at(&self, effective_at: u64) -> Self {
         Self { client: self.client.clone(), steps: self.steps.with_effective_at(effective_at) }
     }
 
-    /// Returns a clone whose steps are refused unless these conditions hold, and those of earlier calls. A void with
-    /// conditions, or a step with more than [`CONDITIONS_MAX`](crate::CONDITIONS_MAX) in all, fails with
+    /// Returns a clone whose steps are refused unless these conditions, and any added earlier, are met. A void with
+    /// conditions, or a step with more than [`CONDITIONS_MAX`](crate::CONDITIONS_MAX) conditions in total, fails with
     /// [`ClientError::InvalidRequest`].
     ///
     /// ```no_run
@@ -196,8 +201,9 @@ impl Transactions {
         Self { client: self.client.clone(), steps: self.steps.with_conditions(conditions) }
     }
 
-    /// Returns a clone whose results include the [legs](StepResult::legs) that were booked. That costs the node a read
-    /// for each step. Every result has the [amount of each item](StepResult::items), also without this setting.
+    /// Returns a clone whose results include the booked [legs](StepResult::legs). This requires an extra read on the
+    /// node for each step. Results always include the [amount of each item](StepResult::items), even without this
+    /// setting.
     pub fn with_legs(&self) -> Self {
         Self { client: self.client.clone(), steps: self.steps.with_legs() }
     }
@@ -213,7 +219,7 @@ impl Transactions {
 }
 
 impl StepError {
-    /// Returns the error that `result` means for a step of this kind, or `None` if the step has succeeded.
+    /// Converts `result` into the corresponding error for a step of this kind. Returns `None` if the step succeeded.
     pub fn of(kind: StepKind, result: &StepResult) -> Option<StepError> {
         // Such a step may be booked, but its group has not succeeded, and never will.
         if result.status == StepStatus::StepAlreadyBooked {
@@ -273,10 +279,10 @@ fn describe_refusal(status: StepStatus, cause: StepStatus, item: Option<&Name>, 
     }
     text += match status {
         StepStatus::ExistsWithDifferentBody => {
-            "; the id belongs to an open hold, and nothing is paid: capture or void it"
+            "; the id belongs to an open hold, so nothing has been paid: capture or void the hold"
         }
         StepStatus::StepAlreadyBooked => {
-            "; another call has booked a part of the group, so the group can never be booked"
+            "; another call has already booked part of the group, so the group can never be booked"
         }
         _ if cause.is_final_state() => "",
         _ => "; this may be the stored refusal of an earlier request",

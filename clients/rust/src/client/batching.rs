@@ -362,7 +362,7 @@ impl<T: Item> Batcher<T> {
             Role::Member => client.deadline / 2,
         };
         let send_by = called_at + queue_wait_max;
-        let ended = |_| Delivery { outcome: Err(unknown(items, "the runtime has ended")), may_resend: false };
+        let ended = |_| Delivery { outcome: Err(unknown(items, "the runtime has shut down")), may_resend: false };
         // The claim is checked again at the deadline, because the calls of a refused batch return to the queue.
         for limit in [send_by, deadline] {
             if let Ok(delivery) = timeout_at(limit, &mut delivery).await {
@@ -370,7 +370,7 @@ impl<T: Item> Batcher<T> {
             }
             let was_sent = is_claimed.swap(true, Ordering::Relaxed);
             if !was_sent {
-                let outcome = Err(overloaded("earlier requests have no response yet, or were refused"));
+                let outcome = Err(overloaded("earlier requests are still in flight or were refused"));
                 return Delivery { outcome, may_resend: role == Role::Guest };
             }
         }
@@ -388,7 +388,7 @@ impl<T: Item> Batcher<T> {
         for call in std::mem::take(&mut queue.calls) {
             match call.role {
                 Role::Member => queue.calls.push_back(call),
-                Role::Guest => call.refuse("its queue is congested"),
+                Role::Guest => call.refuse("the call's queue is congested"),
             }
         }
     }
@@ -513,7 +513,7 @@ impl<T: Item> Batcher<T> {
             if is_refused && has_shared_request {
                 // A guest is queued again by its caller, in its own queue.
                 if call.role == Role::Guest || call.deadline <= Instant::now() {
-                    call.refuse("its batch was refused, and no time is left");
+                    call.refuse("the call's batch was refused, and there is no time to retry");
                     continue;
                 }
                 call.is_claimed.store(false, Ordering::Relaxed);

@@ -22,7 +22,7 @@ const WAIT: Duration = Duration::from_secs(2);
 /// The longest pause after a failure. The pause keeps immediate failures from making a busy loop.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// An event stream, which returns each change event that matches a filter once and in order, even across failovers.
+/// A stream that returns each change event that matches a filter exactly once and in order, even across failovers.
 ///
 /// ```no_run
 /// # use jangbu_client::{ChangeEventsFilter, Client, ClientError, Cursor};
@@ -54,15 +54,15 @@ enum State {
 }
 
 impl Client {
-    /// Returns an event stream that begins at the filter's start. The filter's `limit` is the size of a page.
+    /// Returns an event stream that begins at the filter's start position. The filter's `limit` sets the page size.
     pub fn follow(&self, filter: ChangeEventsFilter) -> EventStream {
         EventStream { client: self.without_read_endpoints(), filter, state: State::Behind }
     }
 }
 
-/// Returns whether a page that was read from event `first_number` on leaves out an event.
+/// Returns whether any events are missing from a page that was read starting at event number `first_number`.
 ///
-/// If the read asked for all events, a gap means that the credential may not read all ledgers.
+/// If the read requested all events, a gap means that the credential doesn't have access to all ledgers.
 pub fn has_gaps(page: &ChangeEvents, first_number: u64) -> bool {
     let numbers = page.events.iter().map(|event| event.number);
     let expected_numbers = first_number..page.cursor.next_number();
@@ -70,10 +70,11 @@ pub fn has_gaps(page: &ChangeEvents, first_number: u64) -> bool {
 }
 
 impl EventStream {
-    /// Returns the next page, which may be empty. After a page without `has_more`, waits up to 2 seconds for an event.
+    /// Returns the next page, which may be empty. If `has_more` was false on the previous page, waits up to 2 seconds
+    /// for an event.
     ///
-    /// The errors are those of [`Client::get_change_events`]. After an error, or if the future is dropped, the next
-    /// call continues at the same place. The stream never goes back, so [`ClientError::HistoryChanged`] is final.
+    /// Returns the same errors as [`Client::get_change_events`]. After an error, or if the future is dropped, the next
+    /// call resumes from the same position. The stream never rewinds, so [`ClientError::HistoryChanged`] is final.
     pub async fn next_page(&mut self) -> Result<ChangeEvents, ClientError> {
         let polled = match self.state {
             State::AtEnd => self.long_poll().await,

@@ -108,12 +108,12 @@ async fn send_on_new_stream(node: &Endpoint, headers: &Headers, request: BatchRe
     let reply = replies.message().await?;
     // Dropping a stream before its end resets it, and HTTP/2 closes a connection after many resets.
     let _ = replies.message().await;
-    reply.ok_or_else(|| Status::unavailable("the stream has ended without a reply"))
+    reply.ok_or_else(|| Status::unavailable("the stream was closed without a reply"))
 }
 
 fn decode_pages(reply: &BatchReply, filters_count: usize) -> Result<Vec<Page<Transfer>>, Malformed> {
     if reply.pages.len() != filters_count {
-        return Err(Malformed::new("pages", "must have one page for each filter"));
+        return Err(Malformed::new("pages", "must contain one page for each filter"));
     }
     let mut pages = Vec::with_capacity(filters_count);
     for (index, page) in reply.pages.iter().enumerate() {

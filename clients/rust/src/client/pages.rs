@@ -12,10 +12,10 @@ use jangbu_proto::convert::ChangeEvents;
 use super::{Client, Read};
 use crate::{ClientError, Page};
 
-/// A stream of the pages of a query. The `limit` of the query's filter is the size of a page.
+/// A stream of the result pages of a query. The `limit` in the query's filter sets the page size.
 ///
-/// Each page is one call, which is made when the stream is polled. So pages may show different states of the ledger.
-/// A page may be empty although more follow. The stream ends after the last page, or after an error.
+/// Each page is fetched by a separate call when the stream is polled, so pages may reflect different states of the
+/// ledger. A page may be empty even if more pages follow. The stream ends after the last page or after an error.
 ///
 /// ```no_run
 /// # use jangbu_client::{AccountFilter, Client, ClientError};
@@ -73,8 +73,8 @@ impl Client {
         })
     }
 
-    /// Returns the pages of [`get_change_events`](Self::get_change_events), until one reaches the latest event. To wait
-    /// for later events, use [`follow`](Self::follow).
+    /// Returns the pages of [`get_change_events`](Self::get_change_events), up to the latest event. To wait for new
+    /// events, use [`follow`](Self::follow).
     pub fn change_event_pages(&self, filter: ChangeEventsFilter) -> Pages<ChangeEvents> {
         self.pages(filter, |client, filter| async move {
             let page = client.get_change_events(&filter).await?;

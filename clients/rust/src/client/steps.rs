@@ -22,20 +22,20 @@ pub(super) type AppliedSteps = (AppliedAt, Vec<StepResult>);
 /// Steps of transactions. Most applications use these calls through [`Client::transactions`].
 impl Client {
     /// Books 1 to [`STEPS_MAX`](crate::STEPS_MAX) steps, and waits for a quorum. Returns a result for each step, in
-    /// order. The steps are independent, unless they are [linked](Step::linked). Concurrent calls that have one step
-    /// each, or one group of up to 16 steps, are batched.
+    /// order. The steps are independent unless they are [linked](Step::linked). Concurrent calls are batched if each
+    /// contains a single step, or a single group of up to 16 steps.
     ///
-    /// Check each result: a refusal by the ledger's rules isn't an error. [`StepError::of`](crate::StepError::of) says
-    /// what a result means.
+    /// Check each result: a refusal by the ledger's rules isn't an error. Use [`StepError::of`](crate::StepError::of)
+    /// to interpret a result.
     ///
-    /// After [`ClientError::OutcomeUnknown`], send the same steps again. That never moves money twice.
+    /// After [`ClientError::OutcomeUnknown`], resend the same steps. This never moves money twice.
     pub async fn create_steps(&self, steps: &[Step]) -> Result<Vec<StepResult>, ClientError> {
         let (_, results) = self.create_steps_with_position(steps).await?;
         Ok(results)
     }
 
-    /// Books steps as [`create_steps`](Self::create_steps) does, and also returns the log position at which they were
-    /// applied. After a retry, that is the position of the last attempt.
+    /// Books steps like [`create_steps`](Self::create_steps), and also returns the log position at which they were
+    /// applied. After a retry, this is the position of the last attempt.
     pub async fn create_steps_with_position(
         &self,
         steps: &[Step],
@@ -73,9 +73,10 @@ impl Client {
         Ok(Reply { value: (at, results), in_doubt: reply.in_doubt })
     }
 
-    /// Returns a transaction with one page of its steps, or else the latest refusal of its payment or hold.
+    /// Returns a transaction with one page of its steps. If the transaction doesn't exist, returns the latest refusal
+    /// of its payment or hold, if any.
     ///
-    /// `cursor` is `None` for the first page, and the previous page's `next` for each later page.
+    /// Pass `None` as `cursor` for the first page, and the previous page's `next` for each subsequent page.
     pub async fn get_transaction(
         &self,
         ledger: u32,
@@ -98,7 +99,7 @@ pub(super) fn only_ends_a_hold(step: &Step) -> bool {
 
 fn decode_results(results: &[v1::StepResult], steps: &[Step]) -> Result<Vec<StepResult>, Malformed> {
     if results.len() != steps.len() {
-        return Err(Malformed::new("results", format!("has {} results for {} steps", results.len(), steps.len())));
+        return Err(Malformed::new("results", format!("contains {} results for {} steps", results.len(), steps.len())));
     }
     results.iter().zip(steps).map(|(result, step)| decode_result(result, step)).collect()
 }
@@ -106,7 +107,7 @@ fn decode_results(results: &[v1::StepResult], steps: &[Step]) -> Result<Vec<Step
 fn decode_result(result: &v1::StepResult, step: &Step) -> Result<StepResult, Malformed> {
     let result = StepResult::try_from(result)?;
     if step.include_legs && result.booked && result.legs.is_empty() {
-        return Err(Malformed::new("legs", "are missing, although the step is booked and asked for them"));
+        return Err(Malformed::new("legs", "are missing, although they were requested and the step is booked"));
     }
     Ok(result)
 }

@@ -12,26 +12,26 @@ use jangbu_ledger::{Step, StepResult, StepStatus};
 use super::StepError;
 use crate::{Client, ClientError};
 
-/// The reason why a group of linked steps didn't end as its caller asked.
+/// The reason why a group of linked steps didn't complete as requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupError {
-    /// What went wrong. It describes the step `step_index`, if that is set.
+    /// The underlying error. If `step_index` is set, the error refers to that step.
     ///
-    /// The cause `step_already_booked` means that other calls have booked some steps, and that the group can never be
-    /// booked.
+    /// The cause `step_already_booked` means that other calls have already booked some of the steps, so the group can
+    /// never be booked.
     pub error: StepError,
-    /// The position of the step in which the error lies, from 0.
+    /// The zero-based position of the step that caused the error.
     pub step_index: Option<usize>,
-    /// The result of each step, in order. There are none with [`StepError::Client`].
+    /// The result of each step, in order. Empty if the error is [`StepError::Client`].
     pub results: Vec<StepResult>,
 }
 
 impl Client {
-    /// Books 1 to [`STEPS_MAX`](crate::STEPS_MAX) steps, all or none, and waits for a quorum. Returns a result for each
+    /// Atomically books 1 to [`STEPS_MAX`](crate::STEPS_MAX) steps, and waits for a quorum. Returns a result for each
     /// step, in order.
     ///
     /// The steps must belong to different transactions, which may be in different ledgers. Each step sees the balances
-    /// that the earlier steps leave. Repeating the call with the same steps is always safe.
+    /// that result from the preceding steps. It is always safe to repeat the call with the same steps.
     ///
     /// ```no_run
     /// use jangbu_client::{Client, Item, Steps};
@@ -91,7 +91,7 @@ impl fmt::Display for GroupError {
         write!(f, "{}", self.error)?;
         let booked_count = self.results.iter().filter(|result| result.booked).count();
         if booked_count > 0 {
-            write!(f, "; of the group's {} steps, earlier calls have booked {booked_count}", self.results.len())?;
+            write!(f, "; earlier calls have booked {booked_count} of the group's {} steps", self.results.len())?;
         }
         Ok(())
     }

@@ -5,10 +5,10 @@ use jangbu_ledger::{Action, Condition, Item, RefundItem, Selection, Step, Text};
 use super::parse_name;
 use crate::ClientError;
 
-/// Builds steps of one ledger, for [`Client::together`](crate::Client::together).
+/// Builds steps in one ledger, for use with [`Client::together`](crate::Client::together).
 ///
-/// The methods take the arguments of those of [`Transactions`](crate::Transactions), which describes each step. They
-/// fail with [`ClientError::InvalidRequest`] if an id is not a valid [`Name`](crate::Name).
+/// The methods take the same arguments as the methods of [`Transactions`](crate::Transactions), where each step is
+/// described. They fail with [`ClientError::InvalidRequest`] if an id is not a valid [`Name`](crate::Name).
 #[derive(Clone, Debug)]
 pub struct Steps {
     pub(super) ledger: u32,
@@ -20,7 +20,8 @@ pub struct Steps {
 }
 
 impl Steps {
-    /// Creates a builder of first attempts, without text or conditions, that are effective when they are booked.
+    /// Creates a builder. By default, steps have attempt number 1, no text and no conditions, and their effective time
+    /// is the time of booking.
     pub fn new(ledger: u32) -> Steps {
         Steps { ledger, attempt: 1, effective_at: None, text: Text::NONE, conditions: Vec::new(), include_legs: false }
     }
@@ -45,7 +46,7 @@ impl Steps {
         self.build(transaction_id, Action::Capture { items })
     }
 
-    /// Builds a void. In a group, a void succeeds only if it finds an open hold.
+    /// Builds a void. In a group, a void succeeds only if there is an open hold.
     pub fn void(&self, transaction_id: &str) -> Result<Step, ClientError> {
         self.build(transaction_id, Action::Void)
     }
@@ -61,31 +62,32 @@ impl Steps {
         self.build(transaction_id, Action::Refund { refund_id, items })
     }
 
-    /// Returns a clone whose steps have this attempt instead of 1. All steps of a group must have the same attempt.
+    /// Returns a clone whose steps use this attempt number instead of 1. All steps in a group must use the same number.
     pub fn with_attempt(&self, attempt: u16) -> Self {
         Self { attempt, ..self.clone() }
     }
 
-    /// Returns a clone whose steps give each of their legs this reference and memo.
+    /// Returns a clone that sets this reference and memo on every leg.
     pub fn with_text(&self, text: Text) -> Self {
         Self { text, ..self.clone() }
     }
 
-    /// Returns a clone whose steps count in reports at this past time, in nanoseconds since the Unix epoch.
+    /// Returns a clone whose steps use this effective time for reporting. The time is in nanoseconds since the Unix
+    /// epoch, and must be in the past.
     pub fn with_effective_at(&self, effective_at: u64) -> Self {
         Self { effective_at: Some(effective_at), ..self.clone() }
     }
 
-    /// Returns a clone whose steps have these conditions, in addition to those of earlier calls. In a group, a step's
-    /// conditions see the legs of the earlier steps, but not those of the later steps.
+    /// Returns a clone whose steps have these conditions, in addition to any added earlier. In a group, a step's
+    /// conditions take into account the legs of earlier steps, but not those of later steps.
     pub fn with_conditions(&self, conditions: impl IntoIterator<Item = Condition>) -> Self {
         let mut steps = self.clone();
         steps.conditions.extend(conditions);
         steps
     }
 
-    /// Returns a clone whose steps ask for their [legs](crate::StepResult::legs), which are otherwise empty in a
-    /// result. The steps of a group may differ in this setting, and so may a step and its retry.
+    /// Returns a clone whose steps request their [legs](crate::StepResult::legs), which are otherwise omitted from the
+    /// result. This setting may differ between the steps in a group, and between a step and its retry.
     pub fn with_legs(&self) -> Self {
         Self { include_legs: true, ..self.clone() }
     }
