@@ -26,22 +26,22 @@ AUTHORIZATION = f"Bearer {cluster.SETTINGS['token']}"
 #: Why a request that fits the document may be malformed. JSON Schema can't bound a number in a string, compare
 #: two fields, tell 1.0 from 1, count a string's bytes, or know an account's flags or which transfers exist.
 BEYOND_SCHEMAS = re.compile(
-    r"`\d{20,}…?` is not|^(at|since|until|after): must|^id: must (not be|name)|within 1ms and 60m"
-    r"|is not the id of the URL|is a fraction|bytes of UTF-8"
-    r"|^cursor: (is not a cursor|give only one)|^transfer_id: there is no such"
+    r"`\d{20,}…?` is not|^(at|since|until|after): must|^id: must (not be|refer)|between 1ms and 60m"
+    r"|doesn't match the id in the URL|is a fraction|bytes of UTF-8"
+    r"|^cursor: (is not a cursor|specify only one)|^transfer_id: transfer not found"
     # The document says only in words which fields a flag rules out.
     r"|\b(pending_id|original_id|user_data_128|limit): .*(refund|setting_limit)"
     r"|\b(user_data_64|closed_until): .*closing_period"
     # The same holds for the fields that each kind of step needs or rules out, and for the rules within an item.
-    r"|is not allowed in the step|are not allowed in a hold|is allowed only in"
-    r"|items\[\d+\]\.(code|to): is missing|must have at least one source|is that of an earlier item"
+    r"|is not allowed in a `\w+` step|are not allowed in a hold|is allowed only in"
+    r"|items\[\d+\]\.(code|to): is missing|must have at least one source|is already used by an earlier item"
     r"|must differ from the item's `to`|must be set if the item's amount is `all`|have too many legs"
     r"|^steps\[\d+\]\.(items|all|refund_id): |^steps\[\d+\]\.items\[\d+\].* are name, amount$"
     r"|must be neither 0 nor|share: must be a fraction from 0 to 1|\b(effective_at|closed_until): "
     # The rules of a group relate its steps to each other.
     r"|^steps\[\d+\]\.(linked|attempt|transaction_id): .*link"
     # Schemas could state these rules, but only in ways that break generated clients (generate/portability.py).
-    r"|must not have control characters|must be true, or be left out|must not be set together with"
+    r"|must not contain control characters|must be true or omitted|must not be set together with"
     r"|unless `all` is set|a split needs `amount`|a condition needs `min_balance`"
 )
 

@@ -33,10 +33,10 @@ impl Author {
             return Ok(Author::NONE);
         }
         if name.len() > Author::BYTES_MAX {
-            return Err(Invalid { field: "author", reason: "must have at most 1,024 bytes" });
+            return Err(Invalid { field: "author", reason: "must be at most 1,024 bytes long" });
         }
         if name.bytes().any(|byte| byte.is_ascii_control()) {
-            return Err(Invalid { field: "author", reason: "must not have control characters" });
+            return Err(Invalid { field: "author", reason: "must not contain control characters" });
         }
         Ok(Author(Some(Arc::from(name))))
     }

@@ -80,18 +80,21 @@ impl AccountFilter {
             return invalid("flags", "has an undefined flag");
         }
         if !self.flags.intersects(AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS)) {
-            return invalid("flags", "must have debits, credits or both");
+            return invalid("flags", "must include debits, credits or both");
         }
         if self.flags.contains(AccountFilterFlags::OPEN) && !self.is_reversed() {
-            return invalid("flags", "must have reversed if it has open: open holds are listed newest first");
+            return invalid("flags", "must include reversed if open is set: open holds are listed newest first");
         }
         if self.flags.contains(AccountFilterFlags::OPEN.with(AccountFilterFlags::CONTROL)) {
-            return invalid("flags", "must not have both open and control: a control transfer is never a hold");
+            return invalid("flags", "must not include both open and control: a control transfer is never a hold");
         }
         if self.flags.contains(AccountFilterFlags::POSTED_ONLY)
             && self.flags.intersects(AccountFilterFlags::OPEN.with(AccountFilterFlags::CONTROL))
         {
-            return invalid("flags", "must not have open or control if it has posted_only: those post no money");
+            return invalid(
+                "flags",
+                "must not combine posted_only with open or control: holds and control transfers don't post money",
+            );
         }
         Ok(())
     }
@@ -236,7 +239,8 @@ impl FromStr for Cursor {
     }
 }
 
-const NO_CURSOR: &str = "is not a cursor: NUMBER-TIMESTAMP as a response or an event has it, or 0-0 for the start";
+const NO_CURSOR: &str =
+    "is not a cursor: use the NUMBER-TIMESTAMP value from a response or an event, or 0-0 to start at the beginning";
 
 /// Where a read of change events begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -328,7 +332,7 @@ fn validate_limit(limit: u32) -> Result<(), Invalid> {
         return invalid("limit", "must not be zero");
     }
     if limit as usize > EVENTS_MAX {
-        return invalid("limit", "must not be above 8,189");
+        return invalid("limit", "must not exceed 8,189");
     }
     Ok(())
 }

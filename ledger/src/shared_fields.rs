@@ -136,32 +136,38 @@ impl Transfer {
 
         let is_refund = self.flags.contains(TransferFlags::REFUND);
         if is_refund && fields.pending_id != TransferId::ZERO {
-            return refuse("pending_id", "must be 0 in a refund; name the transfer to refund in `original_id`");
+            return refuse("pending_id", "must be 0 in a refund; specify the transfer to refund in `original_id`");
         }
         if !is_refund && fields.original_id != TransferId::ZERO {
-            return refuse("original_id", "needs the flag `refund`; add the flag, or leave the field out");
+            return refuse("original_id", "requires the `refund` flag; set the flag or omit the field");
         }
 
         let sets_limit = self.flags.contains(TransferFlags::SETTING_LIMIT);
         if sets_limit && fields.user_data_128 != 0 {
-            return refuse("user_data_128", "must be 0 with the flag `setting_limit`; give the new limit in `limit`");
+            return refuse(
+                "user_data_128",
+                "must be 0 with the `setting_limit` flag; specify the new limit in `limit`",
+            );
         }
         if sets_limit && fields.limit.is_none() {
-            return refuse("limit", "is not set; with the flag `setting_limit`, set it even if it is 0");
+            return refuse("limit", "is not set; the `setting_limit` flag requires it, even if it is 0");
         }
         if !sets_limit && fields.limit.is_some() {
-            return refuse("limit", "needs the flag `setting_limit`; add the flag, or leave the field out");
+            return refuse("limit", "requires the `setting_limit` flag; set the flag or omit the field");
         }
 
         let closes_period = self.flags.contains(TransferFlags::CLOSING_PERIOD);
         if closes_period && fields.user_data_64 != 0 {
-            return refuse("user_data_64", "must be 0 with the flag `closing_period`; give the time in `closed_until`");
+            return refuse(
+                "user_data_64",
+                "must be 0 with the `closing_period` flag; specify the time in `closed_until`",
+            );
         }
         if closes_period && fields.closed_until.is_none() {
-            return refuse("closed_until", "is not set; the flag `closing_period` needs it");
+            return refuse("closed_until", "is not set; the `closing_period` flag requires it");
         }
         if !closes_period && fields.closed_until.is_some() {
-            return refuse("closed_until", "needs the flag `closing_period`; add the flag, or leave the field out");
+            return refuse("closed_until", "requires the `closing_period` flag; set the flag or omit the field");
         }
 
         if let Some(effective_at) = fields.effective_at {
@@ -169,11 +175,11 @@ impl Transfer {
                 return refuse("user_data_64", "must be 0 in a transfer with `effective_at`; use another field");
             }
             if fields.closed_until.is_some_and(|closed_until| closed_until != effective_at) {
-                return refuse("effective_at", "must not be set with the flag `closing_period`");
+                return refuse("effective_at", "must not be set with the `closing_period` flag");
             }
             self.flags = self.flags.with(TransferFlags::BACKDATED);
         } else if self.flags.contains(TransferFlags::BACKDATED) {
-            return refuse("effective_at", "is not set; the flag `backdated` needs it");
+            return refuse("effective_at", "is not set; the `backdated` flag requires it");
         }
 
         self.user_data_64 = fields.closed_until.or(fields.effective_at).unwrap_or(fields.user_data_64);

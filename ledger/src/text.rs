@@ -200,7 +200,7 @@ fn check(value: &str, field: &'static str, bytes_max: usize, too_long: &'static 
     if !is_printable_ascii && value.chars().any(Text::refuses) {
         return Err(Invalid {
             field,
-            reason: "must not have control characters, line breaks or bidirectional controls",
+            reason: "must not contain control characters, line breaks or bidirectional controls",
         });
     }
     Ok(())

@@ -214,8 +214,8 @@ impl Authorization {
     /// Refuses to create a token of ledgers that weren't granted, and any token if the caller has signed in by OIDC.
     pub fn check_new_token(&self, token: &Token) -> Result<(), CallError> {
         if self.credential.as_ref().is_some_and(|credential| credential.is_jwt()) {
-            let message = "a caller that has signed in by OIDC can't create an API token, which would outlive the \
-                           sign-in; use an admin's certificate or API token";
+            let message = "a caller signed in with OIDC can't create an API token, which would outlive the sign-in; \
+                use an admin's certificate or API token";
             return Err(CallError::denied(reason::ROLE_MISSING, message));
         }
         if self.includes_token(token) {
@@ -234,7 +234,7 @@ impl Authorization {
         if self.includes_token(token.unwrap_or(&token_of_all_ledgers)) {
             return Ok(());
         }
-        Err(self.not_granted("the token has other ledgers, or isn't known here"))
+        Err(self.not_granted("the token covers other ledgers or is unknown to this node"))
     }
 
     /// Refuses a request with an event that no role of the caller allows. `needed` holds the weakest sufficient role
@@ -262,7 +262,7 @@ impl Authorization {
     pub fn check_request(&self, ledgers: &RequestLedgers) -> Result<(), CallError> {
         match ledgers.first_outside(|ledger| self.includes(ledger)) {
             None => Ok(()),
-            Some((index, ledger)) => Err(self.not_granted(&format!("event {index} is of ledger {ledger}"))),
+            Some((index, ledger)) => Err(self.not_granted(&format!("event {index} belongs to ledger {ledger}"))),
         }
     }
 
@@ -281,7 +281,7 @@ impl Authorization {
     pub fn check_all_ledgers(&self) -> Result<(), CallError> {
         match self.ledgers() {
             None => Ok(()),
-            Some(_) => Err(self.not_granted("this needs a grant of all ledgers")),
+            Some(_) => Err(self.not_granted("this call requires access to all ledgers")),
         }
     }
 
@@ -345,7 +345,7 @@ impl RateLimit {
         // The calls of one second may come at once, and this call is one of them.
         let burst = Duration::from_secs(1) - self.call_cost;
         if let Err(retry_after) = limiter.check(now, burst) {
-            let what = "this caller's rate limit is exceeded (limits.identity_calls_per_second)";
+            let what = "this caller has exceeded its rate limit (limits.identity_calls_per_second)";
             return Err(CallError::Overloaded { what, retry_after });
         }
         limiter.charge(now, self.call_cost);
@@ -400,7 +400,7 @@ impl ClientAuthorizer {
         read_token: impl FnOnce() -> Result<Option<Bearer>, CallError>,
     ) -> Result<Authorization, CallError> {
         if self.is_read_replica && !is_served_by_read_replica(path) {
-            let message = "this node is a read replica: send writes and administration to a voter";
+            let message = "this node is a read replica: send writes and administrative calls to a voter";
             return Err(CallError::unavailable(reason::READ_REPLICA, message));
         }
 
@@ -485,13 +485,13 @@ fn role_missing(grant: &Grant, action: &str, required: Roles) -> CallError {
 /// Returns the refusal of a JWT without a role. Each rule gives a role, so such a token has matched no rule.
 fn no_rule_matches(grant: &Grant, credential: &VerifiedCredential) -> CallError {
     let advice = if credential.omits_groups() {
-        "the provider has left the groups out of the token (groups overage): let it send only the groups that are \
-         assigned to the application, or add a rule for the subject"
+        "the provider omitted the groups from the token (groups overage): configure it to send only the groups that \
+         are assigned to the application, or add a rule for the subject"
     } else {
         "add a rule to its [[oidc]] provider in the nodes' configuration, or check its groups_claim"
     };
     let message = format!(
-        "the token is valid, but no rule matches its subject or groups, so `{}` is granted none of the roles; {advice}",
+        "the token is valid, but no rule matches its subject or groups, so `{}` is granted no roles; {advice}",
         grant.name
     );
     CallError::denied(reason::ROLE_MISSING, message)
@@ -535,7 +535,7 @@ mod tests {
         assert!(check("all").is_ok());
         assert!(check("700+710").is_ok());
         let refused = check("700").unwrap_err().to_string();
-        assert!(refused.contains("event 2 is of ledger 710"), "{refused}");
+        assert!(refused.contains("event 2 belongs to ledger 710"), "{refused}");
         assert!(check("").is_err());
     }
 

@@ -109,7 +109,8 @@ impl ClockSkew {
         match majority_offset_ns {
             Some(offset_ns) if changed => tracing::error!(
                 behind_seconds = offset_ns as f64 / 1e9,
-                "this node's clock differs from those of a majority: it declines leadership until the clock is corrected"
+                "this node's clock is out of sync with a majority of the nodes: it won't act as leader until the clock \
+                 is corrected"
             ),
             None if changed => tracing::info!("this node's clock is correct again"),
             _ => {}

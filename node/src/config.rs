@@ -164,8 +164,8 @@ impl Tls {
     fn check(&self, listen: &Listen) -> Result<(), String> {
         match self.mode {
             None => Err(
-                "tls.mode is not set: make certificates (jangbu cert) and set it to \"on\", or set it to \"off\" for \
-                         plain text"
+                "tls.mode is not set: create certificates (jangbu cert) and set it to \"on\", or set it to \"off\" for \
+                 plain text"
                     .into(),
             ),
             Some(TlsMode::Off) => self.check_off(listen),
@@ -174,7 +174,7 @@ impl Tls {
                 for (name, keys) in [("client", &self.client), ("peer", &self.peer)] {
                     if keys.is_none() {
                         return Err(format!(
-                            "tls.mode = \"on\" needs tls.{name}.certificate, tls.{name}.key and tls.{name}.ca"
+                            "tls.mode = \"on\" requires tls.{name}.certificate, tls.{name}.key and tls.{name}.ca"
                         ));
                     }
                 }
@@ -189,9 +189,9 @@ impl Tls {
         for (name, address) in [("client", &listen.client), ("peer", &listen.peer)].into_iter().chain(api) {
             if !self.allow_insecure_remote && !is_loopback(address) {
                 return Err(format!(
-                    "tls.mode = \"off\", and listen.{name} = \"{address}\" can be reached from other machines, which could \
-                     then move money. Set tls.mode = \"on\" (jangbu cert makes the certificates), or allow it with \
-                     tls.allow_insecure_remote = true"
+                    "tls.mode = \"off\", but listen.{name} = \"{address}\" is reachable from other machines, which \
+                     could then move money. Set tls.mode = \"on\" (jangbu cert creates the certificates), or allow \
+                     this with tls.allow_insecure_remote = true"
                 ));
             }
         }
@@ -572,7 +572,10 @@ impl Tracing {
     fn check(&self) -> Result<(), String> {
         if let Some(endpoint) = &self.endpoint {
             let address = endpoint.strip_prefix("http://").ok_or_else(|| {
-                format!("tracing.endpoint = \"{endpoint}\" is not http://host:port: spans are sent in plain text, to a collector beside the node")
+                format!(
+                    "tracing.endpoint = \"{endpoint}\" is not in http://host:port format: spans are sent in plain \
+                    text to a collector that runs alongside the node"
+                )
             })?;
             check_address("tracing.endpoint", address)?;
         }
@@ -630,7 +633,7 @@ impl NodeConfig {
         self.check_addresses()?;
         self.tls.check(&self.listen)?;
         if !self.oidc.is_empty() && !self.tls.is_on() {
-            return Err("oidc needs tls.mode = \"on\": without TLS, every caller may do everything".into());
+            return Err("oidc requires tls.mode = \"on\": without TLS, every caller has full access".into());
         }
         oidc::check(&self.oidc)?;
         self.check_limits()?;
@@ -662,7 +665,8 @@ impl NodeConfig {
         for (name, address, advertised) in advertised_ports {
             if advertised.is_none() && (address.starts_with("0.0.0.0:") || address.starts_with("[::]:")) {
                 return Err(format!(
-                    "listen.{name} = \"{address}\" isn't an address that others can call: set advertise.{name}"
+                    "listen.{name} = \"{address}\" isn't an address that other machines can connect to: set \
+                     advertise.{name}"
                 ));
             }
         }
@@ -867,7 +871,7 @@ fn overlay(table: &mut toml::Table, key: &str, text: &str) -> Result<(), String>
 
 fn within(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {
     if value < min || value > max {
-        return Err(format!("{name} = {value} is not within {min} to {max}"));
+        return Err(format!("{name} = {value} is not between {min} and {max}"));
     }
     Ok(())
 }
@@ -875,7 +879,7 @@ fn within(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {
 fn check_address(name: &str, address: &str) -> Result<(), String> {
     match address.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(()),
-        _ => Err(format!("{name} = \"{address}\" is not host:port")),
+        _ => Err(format!("{name} = \"{address}\" is not in host:port format")),
     }
 }
 
@@ -954,7 +958,7 @@ mod tests {
     #[test]
     fn a_setting_out_of_its_bound_is_refused_by_name() {
         let error = read(&format!("{SMALLEST}\n[limits]\nreads_max = 0")).unwrap_err();
-        assert_eq!(error, "limits.reads_max = 0 is not within 1 to 100000");
+        assert_eq!(error, "limits.reads_max = 0 is not between 1 and 100000");
     }
 
     #[test]
@@ -975,7 +979,7 @@ mod tests {
     #[test]
     fn an_address_without_a_port_is_refused() {
         let error = NodeConfig::read(SMALLEST, [], [("listen.peer".into(), "localhost".into())]).unwrap_err();
-        assert_eq!(error, "listen.peer = \"localhost\" is not host:port");
+        assert_eq!(error, "listen.peer = \"localhost\" is not in host:port format");
     }
 
     #[test]

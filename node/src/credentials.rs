@@ -88,8 +88,8 @@ impl Credentials {
         }
 
         let Some(certificate) = client.certificate() else {
-            let message = "the caller isn't authenticated: use a client certificate of this cluster (jangbu: --cert \
-                           and --key), or a token (--token-file)";
+            let message = "the caller isn't authenticated: use a client certificate for this cluster (jangbu: --cert \
+                and --key), or a token (--token-file)";
             return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
         };
         let grant = match verify(certificate, &self.cluster, &*self.clock) {
@@ -119,7 +119,7 @@ impl Credentials {
                 Ok((jwt.grant.clone(), Credential::Jwt(jwt)))
             }
             (Bearer::Jwt(_), None) => {
-                let message = "the token looks like a JWT, and this node's configuration has no [[oidc]] provider";
+                let message = "the token looks like a JWT, but this node's configuration has no [[oidc]] provider";
                 Err(CallError::unauthenticated(reason::NO_IDENTITY, message))
             }
         }
@@ -141,10 +141,11 @@ impl Credentials {
             // The token may be valid at other nodes. A client tries those after "unavailable", but gives up after
             // "unauthenticated".
             if !self.tokens.has_caught_up() {
-                let message = "this node doesn't know the token, and hasn't joined a cluster or caught up with it yet";
+                let message =
+                    "this node doesn't recognise the token, and hasn't joined a cluster or caught up with it yet";
                 return Err(CallError::unavailable(reason::NOT_READY, message));
             }
-            let message = "this node doesn't know the token; if the token is new, try again in a moment";
+            let message = "this node doesn't recognise the token; if the token is new, try again in a moment";
             return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
         };
         if known.revoked_at > 0 {
@@ -189,8 +190,8 @@ impl VerifiedCredential {
             tokens.catch_up(deadline).await.map_err(|error| match error {
                 CallError::Unavailable { reason, message } => {
                     let message = format!(
-                        "this node can't check a token for a change until it has caught up ({message}); use another \
-                         node, or a certificate"
+                        "this node can't verify a token for a change to the cluster until it has caught up \
+                         ({message}); use another node, or a certificate"
                     );
                     CallError::unavailable(reason, message)
                 }
@@ -256,7 +257,7 @@ pub fn verify<'a>(
         return Err(CallError::unauthenticated(reason::IDENTITY_EXPIRED, message));
     }
     if identity.cluster() != cluster {
-        let message = format!("{identity} belongs to another cluster than this one, {cluster}");
+        let message = format!("{identity} belongs to another cluster; this cluster is {cluster}");
         return Err(CallError::denied(reason::WRONG_CLUSTER, message));
     }
     Ok(identity)

@@ -24,7 +24,7 @@ pub enum CallError {
     Overloaded { what: &'static str, retry_after: Duration },
     /// The tenant has exceeded its rate of disk lookups. Unlike other overload, this depends on the request's ids, so
     /// other requests of the same caller may pass.
-    #[error("{OVERLOADED}lookups of stored ids for this ledger{RETRY_IN}{retry_after:?}")]
+    #[error("{OVERLOADED}too many lookups of stored ids for this ledger{RETRY_IN}{retry_after:?}")]
     TenantLookups { retry_after: Duration },
     /// The cluster can't answer now. Nothing was done; retry, here or at another node.
     #[error("{message}")]
@@ -52,14 +52,15 @@ pub enum CallError {
     Precondition { reason: Reason, message: String },
     /// A read of change events starts behind an event that the cluster doesn't have.
     #[error(
-        "the cluster doesn't have the event that this read continues from: a restore has removed it, or it is of another \
-         cluster; the last common event is {last_common}"
+        "the cluster doesn't have the event that this read continues from: it was removed by a restore or belongs to \
+         another cluster; the last common event is {last_common}"
     )]
     HistoryChanged { last_common: Cursor },
     /// The request names another cluster than this node's, or asks for its id. Nothing was done.
     #[error(
-        "this node belongs to cluster {cluster_id}, and the client to another one; nothing was done. List only the nodes of one \
-         cluster in a client. After a restore, remove the old cluster's nodes from the list, and restart the application"
+        "this node belongs to cluster {cluster_id}, but the client expects a different cluster; nothing was done. \
+         Configure each client with nodes from only one cluster. After a restore, remove the old cluster's nodes from \
+         the list, and restart the application"
     )]
     WrongCluster { cluster_id: ClusterId },
     /// The store or the Raft core has failed. If it can't be trusted any more, the process ends too (`node.rs`). An
@@ -113,7 +114,7 @@ impl CallError {
 
 /// Returns the error for a call that arrives while the node stops.
 pub fn shutting_down() -> CallError {
-    CallError::unavailable(reason::SHUTTING_DOWN, "this node is stopping; use another")
+    CallError::unavailable(reason::SHUTTING_DOWN, "this node is stopping; use another node")
 }
 
 impl From<StoreError> for CallError {
@@ -144,18 +145,18 @@ pub enum NodeError {
     #[error("{0}")]
     Fenced(String),
     /// The node must reopen its store for a repair. The process exits only if the store doesn't close in time.
-    #[error("the damaged state could not be closed in time; start this node again to continue its repair")]
+    #[error("timed out closing the damaged state; restart this node to continue the repair")]
     MustReopen,
     #[error(
-        "{DAMAGED_STATE} {reason}. This node has repaired its state {repairs_count} times within {days} days, so its disk \
-         is failing. Replace it by a node with a new node_id on another disk (jangbu node replace)"
+        "{DAMAGED_STATE} {reason}. This node has repaired its state {repairs_count} times within {days} days, so its \
+         disk is failing. Replace it with a node that has a new node_id and a different disk (jangbu node replace)"
     )]
     FailingDisk { reason: String, repairs_count: usize, days: u64 },
     /// The cluster knows another data directory under this node's id.
     #[error("{0}")]
     Disowned(String),
     #[error(
-        "node {node} was removed from the cluster ({how}). Don't start it again. To use this machine again, give it a new \
+        "node {node} was removed from the cluster ({how}). Don't start it again. To reuse this machine, give it a new \
          node_id and an empty data_dir, start it, and run: jangbu member add"
     )]
     Removed { node: u64, how: String },

@@ -75,7 +75,7 @@ impl Health {
             }
         }
         match self.group.reader.staleness() {
-            None => Some("it has yet to catch up since it started".into()),
+            None => Some("it hasn't caught up since it started".into()),
             Some(staleness) if staleness > STALENESS_MAX => {
                 let cause = self.stale_because().map(|cause| format!(": {cause}")).unwrap_or_default();
                 Some(format!("its state is up to {staleness:.1?} old{cause}"))
@@ -103,7 +103,7 @@ impl Health {
         if findings.apply_lag > STALENESS_MAX / 2 {
             Some(format!("it is {:.1?} behind in applying entries", findings.apply_lag))
         } else if 2 * unreachable.len() >= voters_count {
-            Some(format!("it leads without a quorum, because it can't reach {}", list_nodes(unreachable)))
+            Some(format!("it is the leader but has no quorum, because it can't reach {}", list_nodes(unreachable)))
         } else {
             self.forwarding_fails_because()
         }
@@ -114,7 +114,7 @@ impl Health {
         if self.process.peers.reaches_leader(leader) {
             return None;
         }
-        Some(format!("its requests to the leader, node {leader}, fail"))
+        Some(format!("its requests to the leader, node {leader}, are failing"))
     }
 
     /// Returns why this node can't answer even reads that need no quorum, or `None` if it can.
@@ -138,7 +138,7 @@ impl Health {
                 .push(format!("{DISK_WARNING} took at least {election_sync:.0?} to sync, which slows the election"));
         }
         if self.process.clock_skew.is_wrong() {
-            warnings.push("its clock differs from those of a majority".to_owned());
+            warnings.push("its clock is out of sync with a majority of the nodes".to_owned());
         }
         if self.group.disk_space.is_low_here() {
             warnings.push(format!("{DISK_WARNING} is almost full"));
@@ -147,7 +147,10 @@ impl Health {
             warnings.push(format!("its state is damaged, and it is attempting a repair: {damage}"));
         }
         if self.group.repair.is_unconfirmed_copy() {
-            warnings.push("its state is an unconfirmed copy of a peer's, so its digest proves nothing".to_owned());
+            warnings.push(
+                "its state is an unconfirmed copy of a peer's state, so its digest isn't an independent check"
+                    .to_owned(),
+            );
         }
         warnings.extend(tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock));
         warnings
@@ -189,10 +192,10 @@ impl Health {
 
     fn is_in_a_cluster(&self) -> Result<(), String> {
         if self.process.identity.cluster_id().is_none() {
-            return Err("it is in no cluster yet".into());
+            return Err("it is not in a cluster yet".into());
         }
         if !self.group.state.has_state() {
-            return Err("it has yet to receive the state of its cluster".into());
+            return Err("it hasn't received the cluster's state yet".into());
         }
         Ok(())
     }

@@ -57,32 +57,34 @@ const MEMORY_BYTES_ASSUMED: u64 = 2 << 30;
 /// The guard of the thread that writes the log. Dropping the guard writes the lines that are still buffered.
 static LOG_WRITER: Mutex<Option<WorkerGuard>> = Mutex::new(None);
 
-/// One node of a Jangbu cluster.
+/// Runs a node of a Jangbu cluster.
 #[derive(Parser)]
 #[command(
     name = "jangbud",
     version,
-    after_help = "Settings come from the file, then from the environment (JANGBU__SECTION__KEY), then from --set.\n\n\
+    after_help = "Settings are read from the file, then the environment (JANGBU__SECTION__KEY), then --set.\n\n\
                   Examples:\n  jangbud --config /etc/jangbu/node.toml\n  \
                   jangbud --config node.toml --set network=metro --set limits.reads_max=5000\n  \
                   jangbud --config node.toml --check\n\n\
-                  SIGTERM and SIGINT drain: leadership is transferred, calls in flight finish, exit code 0.\n\
-                  Under systemd (Type=notify, WatchdogSec) it reports readiness once its ports are open, and pings the watchdog."
+                  On SIGTERM or SIGINT, the node transfers leadership, finishes in-flight calls, and exits with \
+                  code 0.\n\
+                  Under systemd (Type=notify, WatchdogSec), the node reports readiness once its ports are open, and \
+                  pings the watchdog."
 )]
 struct Arguments {
     /// The configuration file (TOML).
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Overrides one setting; may be given several times.
+    /// Overrides one setting; can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
     set: Vec<(String, String)>,
-    /// Checks the configuration and its TLS files, but not data_dir, prints the errors, and exits.
+    /// Validates the configuration and its TLS files (but not data_dir), prints any errors, and exits.
     #[arg(long)]
     check: bool,
 }
 
 fn setting(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("a setting is KEY=VALUE")?;
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
@@ -117,7 +119,7 @@ fn main() -> ExitCode {
     let (core, clients) = match runtimes(threads) {
         Ok(runtimes) => runtimes,
         Err(error) => {
-            eprintln!("jangbud: can't start threads: {error}");
+            eprintln!("jangbud: failed to start threads: {error}");
             return ExitCode::FAILURE;
         }
     };
@@ -151,7 +153,7 @@ fn check(config: &NodeConfig, file: &Path) -> ExitCode {
     let verdict = if faults.is_empty() {
         "this configuration is valid"
     } else {
-        "the node can start, but peers or clients with the same CAs refuse its certificates"
+        "the node can start, but peers or clients that use the same CAs will refuse its certificates"
     };
     println!("{}: {verdict}", file.display());
     ExitCode::SUCCESS
@@ -165,10 +167,10 @@ fn on_panic(panic: &PanicHookInfo<'_>) {
         _ => panic.to_string(),
     };
     if is_critical() {
-        tracing::error!(cause, "fatal error: this node stops");
+        tracing::error!(cause, "fatal error: this node is stopping");
         end(Err(cause));
     }
-    tracing::error!(cause, "a panic has aborted one call or connection; this is a bug, please report it");
+    tracing::error!(cause, "a panic aborted a call or connection; this is a bug, please report it");
 }
 
 /// Flushes the log, prints the error if there is one, and ends the process.
@@ -228,8 +230,8 @@ fn fit_connections_to_open_files(config: &mut NodeConfig, allowed: usize) {
         tracing::warn!(
             allowed,
             connections_max,
-            "the open file limit is too low for limits.connections_max, which is lowered: raise the limit \
-             (LimitNOFILE, ulimit -n), or set a lower connections_max"
+            "the open file limit is too low for limits.connections_max, so the setting has been reduced: raise the \
+             limit (LimitNOFILE, ulimit -n), or set a lower connections_max"
         );
         config.limits.connections_max = connections_max;
     }

@@ -322,12 +322,12 @@ pub struct Integrity {
 
 impl Integrity {
     fn register(&self, registry: &mut Registry) {
-        registry.register("scrub_bytes", "Bytes that the scrubber has verified", self.scrub_bytes.clone());
-        registry.register("scrub_passes", "Complete passes of the scrubber", self.scrub_passes.clone());
+        registry.register("scrub_bytes", "Bytes verified by the scrubber", self.scrub_bytes.clone());
+        registry.register("scrub_passes", "Completed scrubber passes", self.scrub_passes.clone());
         registry.register("scrub_errors", "Damaged log entries and snapshot files found", self.scrub_errors.clone());
-        registry.register("scrub_progress_ratio", "Progress of the scrubber's pass", self.scrub_progress.clone());
+        registry.register("scrub_progress_ratio", "Progress of the current scrubber pass", self.scrub_progress.clone());
         registry.register("state_damaged", "1 while the state is known to be damaged", self.state_damaged.clone());
-        registry.register("state_repairs_recent", "Repairs of the state within 7 days", self.recent_repairs.clone());
+        registry.register("state_repairs_recent", "State repairs in the last 7 days", self.recent_repairs.clone());
     }
 }
 
@@ -391,23 +391,28 @@ impl Metrics {
         registry.register("build", "The version of this binary", version);
         registry.register("calls", "Calls completed, by method and code", self.calls.clone());
         registry.register_with_unit("call_duration", "Call latency", Unit::Seconds, self.call_duration.clone());
-        registry.register("shed", "Requests refused before any work, by class", self.shed.clone());
+        registry.register("shed", "Requests refused before processing, by class", self.shed.clone());
         registry.register(
             "limit_refusals",
-            "Requests with events that a quota or low disk space refused, by reason",
+            "Requests with events that were refused because of a quota or low disk space, by reason",
             self.not_admitted.clone(),
         );
         registry.register("queue_requests", "Write requests waiting or in flight", self.queue_requests.clone());
-        registry.register_with_unit("queue", "Their records", Unit::Bytes, self.queue_bytes.clone());
+        registry.register_with_unit(
+            "queue",
+            "Size of the write requests waiting or in flight",
+            Unit::Bytes,
+            self.queue_bytes.clone(),
+        );
         registry.register_with_unit(
             "queue_wait",
             "Queueing time of a write, from arrival to its log entry",
             Unit::Seconds,
             self.queue_wait.clone(),
         );
-        registry.register("entries", "Entries proposed here or forwarded to the leader", self.entries.clone());
-        registry.register("entry_events", "Events in an entry", self.entry_events.clone());
-        registry.register("entry_requests", "Requests in an entry", self.entry_requests.clone());
+        registry.register("entries", "Entries proposed by this node or forwarded to the leader", self.entries.clone());
+        registry.register("entry_events", "Events per log entry", self.entry_events.clone());
+        registry.register("entry_requests", "Requests per log entry", self.entry_requests.clone());
         registry.register_with_unit(
             "clock_offset",
             "Clock offset: a peer's wall clock minus this node's",
@@ -421,18 +426,18 @@ impl Metrics {
         );
         registry.register(
             "clock_skew_exceeded",
-            "1 while a majority's clocks differ from this node's; must be 0",
+            "1 while this node's clock is out of sync with a majority of the nodes; must be 0",
             self.clock_skew_exceeded.clone(),
         );
         registry.register(
             "snapshots_refused",
-            "Snapshots from other nodes that can't be opened; must be 0",
+            "Snapshots from other nodes that could not be opened; must be 0",
             self.snapshots_refused.clone(),
         );
         self.integrity.register(registry);
         registry.register(
             "backups_following",
-            "Continuous backups that follow this node's log",
+            "Continuous backups following this node's log",
             self.backups_following.clone(),
         );
         registry.register(
@@ -447,24 +452,25 @@ impl Metrics {
         );
         registry.register_with_unit(
             "certificate_expiry_timestamp",
-            "When a certificate of this node expires, since the Unix epoch; 0: there is none",
+            "Expiry time of this node's certificate, as a Unix timestamp; 0 if there is no certificate",
             Unit::Seconds,
             self.certificate_expiry.clone(),
         );
         registry.register(
             "certificate_renewal_overdue",
-            "1 if a certificate of this node has less than a tenth of its lifetime and less than a week left",
+            "1 if one of this node's certificates has less than a tenth of its lifetime and less than a week left",
             self.certificate_renewal_overdue.clone(),
         );
         registry.register("oidc_checks", "OIDC tokens that weren't in the cache, by outcome", self.oidc_checks.clone());
         registry.register(
             "oidc_key_files_unusable",
-            "OIDC providers whose file of keys is missing, damaged or without a usable key",
+            "OIDC providers whose key file is missing, is damaged or has no usable key",
             self.oidc_key_files_unusable.clone(),
         );
         registry.register_with_unit(
             "oidc_keys_fetched_timestamp",
-            "When usable keys of an OIDC provider were last fetched, since the Unix epoch; 0: the node has read none",
+            "Time when usable keys were last fetched from an OIDC provider, as a Unix timestamp; 0 if the node hasn't \
+             read any",
             Unit::Seconds,
             self.oidc_keys_fetched.clone(),
         );
@@ -553,26 +559,34 @@ impl RaftGauges {
             Unit::Seconds,
             self.busy.clone(),
         );
-        registry.register("ready", "1 if linearizable reads can be served here", self.ready.clone());
+        registry.register("ready", "1 if this node can serve linearizable reads", self.ready.clone());
         registry.register(
             "writes_available",
             "1 if writes through this node can commit",
             self.writes_available.clone(),
         );
         registry.register("raft_is_leader", "1 if this node is the leader", self.is_leader.clone());
-        registry.register("raft_has_leader", "1 if this node knows a leader", self.has_leader.clone());
+        registry.register("raft_has_leader", "1 if this node has a known leader", self.has_leader.clone());
         registry.register("raft_term", "The current term", self.term.clone());
-        registry.register("raft_last_log_index", "Index of the last entry in this log", self.last_log_index.clone());
+        registry.register(
+            "raft_last_log_index",
+            "Index of the last entry in this node's log",
+            self.last_log_index.clone(),
+        );
         registry.register("raft_committed_index", "Commit index known to this node", self.committed_index.clone());
         registry.register("raft_applied_index", "Index of the last applied entry", self.applied_index.clone());
         registry.register("raft_snapshot_index", "Index of the newest snapshot", self.snapshot_index.clone());
         registry.register("raft_purged_index", "Index of the last purged entry", self.purged_index.clone());
-        registry.register("raft_is_healthy_voter", "1 if it counts towards a quorum", self.is_healthy_voter.clone());
-        registry.register("raft_is_read_replica", "1 if it is a read replica", self.is_read_replica.clone());
+        registry.register(
+            "raft_is_healthy_voter",
+            "1 if this node counts towards a quorum",
+            self.is_healthy_voter.clone(),
+        );
+        registry.register("raft_is_read_replica", "1 if this node is a read replica", self.is_read_replica.clone());
         registry.register("raft_voters", "Voters in the membership", self.voters.clone());
         registry.register_with_unit(
             "staleness",
-            "Replica staleness, as an upper bound; -1: unknown since the start",
+            "Upper bound on replica staleness; -1 if it has been unknown since startup",
             Unit::Seconds,
             self.staleness.clone(),
         );
@@ -585,30 +599,30 @@ impl RaftGauges {
         registry.register("accounts", "Accounts in the ledger", self.accounts.clone());
         registry.register_with_unit(
             "backup_newest_timestamp",
-            "When a backup was last recorded as complete, since the Unix epoch; 0: never",
+            "Time when a backup was last recorded as complete, as a Unix timestamp; 0 if never",
             Unit::Seconds,
             self.backed_up_at.clone(),
         );
         registry.register_with_unit(
             "backup_lag",
-            "Age of the oldest change that no backup has reported as archived; 0: there is none",
+            "Age of the oldest change that no backup has reported as archived; 0 if there is none",
             Unit::Seconds,
             self.backup_lag.clone(),
         );
-        registry.register("events", "Change events in the ledger, since its beginning", self.events.clone());
+        registry.register("events", "Total number of change events in the ledger", self.events.clone());
         registry.register(
             "transfers_refused",
-            "Transfers and steps of transactions that the rules refused",
+            "Transfers and transaction steps refused by the ledger's rules",
             self.transfers_refused.clone(),
         );
         registry.register(
             "pendings_open",
-            "Pending transfers neither posted, voided nor expired",
+            "Pending transfers that have not yet been posted, voided or expired",
             self.pendings_open.clone(),
         );
         registry.register_with_unit(
             "disk_reserved",
-            "Free disk space that is reserved for the posts, voids and expiries of open pending transfers",
+            "Free disk space reserved for posting, voiding and expiring open pending transfers",
             Unit::Bytes,
             self.disk_reserved.clone(),
         );
@@ -643,15 +657,11 @@ impl RaftGauges {
         );
         registry.register_with_unit(
             "id_filter_memory_limit",
-            "Memory that id filters may take",
+            "Memory limit for id filters",
             Unit::Bytes,
             self.filter_memory_limit.clone(),
         );
-        registry.register(
-            "id_filter_page_reads",
-            "Pages of id filters read from RocksDB",
-            self.filter_page_reads.clone(),
-        );
+        registry.register("id_filter_page_reads", "Id filter pages read from RocksDB", self.filter_page_reads.clone());
         registry.register_with_unit(
             "log_unpurged",
             "Size of the replicated log on disk",
@@ -666,13 +676,13 @@ impl RaftGauges {
         );
         registry.register_with_unit(
             "log_unsynced",
-            "Duration of the current stall of the log's sync",
+            "Duration of the current log sync stall",
             Unit::Seconds,
             self.log_unsynced.clone(),
         );
         registry.register(
             "log_lines_lost",
-            "Log lines dropped because the log's reader was too slow",
+            "Log lines dropped because the log consumer was too slow",
             self.log_lines_lost.clone(),
         );
         registry.register(
@@ -743,7 +753,7 @@ impl ProcessGauges {
         let limit = self.memory_limit.clone();
         registry.register_with_unit(
             "memory_limit",
-            "Memory of the control group, or of the machine",
+            "Memory limit of the control group, or total memory of the machine",
             Unit::Bytes,
             limit,
         );
@@ -753,7 +763,7 @@ impl ProcessGauges {
         process.register("max_fds", "Limit on open file descriptors", self.max_fds.clone());
         process.register_with_unit(
             "start_time",
-            "When the process was started, since the Unix epoch",
+            "Start time of the process, as a Unix timestamp",
             Unit::Seconds,
             self.started.clone(),
         );

@@ -294,7 +294,7 @@ impl Node {
         match &ended {
             Ok(()) => {}
             Err(NodeError::MustReopen) => tracing::warn!("this node is reopening its store because of damaged data"),
-            Err(cause) => tracing::error!(%cause, "fatal error: this node stops"),
+            Err(cause) => tracing::error!(%cause, "fatal error: this node is stopping"),
         }
         // If Raft and the store still work, the node finishes its calls. A leader's own removal is among them.
         let may_drain = matches!(
@@ -319,7 +319,7 @@ impl Node {
             while leadership.changed().await.is_ok() {}
             match &metrics.borrow_watched().running_state {
                 Err(fatal) => fatal.to_string(),
-                Ok(()) => "its task has ended".to_owned(),
+                Ok(()) => "its task exited".to_owned(),
             }
         };
         tokio::select! {
@@ -365,9 +365,9 @@ impl Node {
         }
         let limit = deadline.min(Instant::now() + TRANSFER_LIMIT);
         match self.group.membership.move_leader(None, limit).await {
-            Ok((leader, term)) => tracing::info!(leader, term, "the leadership was transferred"),
+            Ok((leader, term)) => tracing::info!(leader, term, "leadership was transferred"),
             // The others will elect a leader when this node is gone.
-            Err(error) => tracing::warn!(%error, "the leadership could not be transferred"),
+            Err(error) => tracing::warn!(%error, "failed to transfer leadership"),
         }
     }
 
@@ -387,7 +387,7 @@ impl Node {
             clients.ended().await;
         };
         if timeout(TASKS_LIMIT, ended).await.is_err() {
-            tracing::warn!("some tasks did not end in time");
+            tracing::warn!("some tasks did not stop in time");
         }
         match timeout(LOG_CLOSE_LIMIT, self.group.log.close()).await {
             Ok(Ok(())) => {}

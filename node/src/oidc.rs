@@ -112,7 +112,7 @@ impl Oidc {
         let mut refusals = client.refused_tokens();
         if let Err(retry_after) = refusals.check(now, REFUSAL_COST * (REFUSALS_BURST - 1)) {
             self.metrics.oidc_checked(OidcOutcome::Limited);
-            let what = "this connection has sent too many tokens that were refused";
+            let what = "this connection has sent too many invalid tokens";
             return Err(CallError::Overloaded { what, retry_after });
         }
 
@@ -140,8 +140,8 @@ impl Oidc {
         match of_issuer.find(|provider| claimed.is_for(&provider.config.audience_claim, &provider.config.audience)) {
             Some(provider) => provider.verify(token, &claimed, now_s),
             None => {
-                let message = "the token is for another audience, or names none; compare its claims with \
-                               oidc.audience and oidc.audience_claim";
+                let message = "the token is for another audience or has no audience; compare its claims with \
+                    oidc.audience and oidc.audience_claim";
                 Err(CallError::unauthenticated(reason::NO_IDENTITY, message))
             }
         }
@@ -179,15 +179,15 @@ impl Provider {
             // A client tries again and elsewhere after "unavailable", but gives up after "unauthenticated".
             Err(Invalid::UnknownKey) if keys.is_empty() || is_young => {
                 let message = format!(
-                    "the token's key isn't in this node's keys_file of the provider `{name}`; if the key is new, try \
+                    "the token's key isn't in this node's keys_file for provider `{name}`; if the key is new, try \
                      again in a moment; otherwise get a new token, or check that `jangbu oidc keys` updates the file"
                 );
                 return Err(CallError::unavailable(reason::NOT_READY, message));
             }
             Err(Invalid::UnknownKey) => {
                 let message = format!(
-                    "the token's key isn't in this node's keys_file of the provider `{name}`; get a new token, or \
-                     check that `jangbu oidc keys` updates the file"
+                    "the token's key isn't in this node's keys_file for provider `{name}`; get a new token, or check \
+                     that `jangbu oidc keys` updates the file"
                 );
                 return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
             }
@@ -196,7 +196,7 @@ impl Provider {
 
         let lifetime_s = verified.expires_at_s.saturating_sub(verified.issued_at_s.unwrap_or(now_s));
         if lifetime_s > *lifetime_s_max {
-            let message = format!("the token is valid for {lifetime_s} s, and oidc.lifetime_s_max is {lifetime_s_max}");
+            let message = format!("the token is valid for {lifetime_s} s, but oidc.lifetime_s_max is {lifetime_s_max}");
             return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
         }
         let grant = Arc::new(rules::grant_of(&self.config, &verified).map_err(refusal)?);

@@ -450,13 +450,16 @@ impl Link {
         let mut refused_at = self.refused_at.lock().unwrap_or_else(poisoned);
         if refused_at.is_none_or(|at| at.elapsed() >= REFUSAL_EVERY) {
             *refused_at = Some(Instant::now());
-            tracing::warn!(peer = self.id, reason = details.reason, "a peer refuses this node: {}", status.message());
+            tracing::warn!(peer = self.id, reason = details.reason, "a peer refused this node: {}", status.message());
         }
     }
 
     /// Notes that the peer can't open a snapshot, so that the snapshot isn't offered again during `pause`.
     pub fn note_unusable_snapshot(&self, manifest: Bytes, pause: Duration) {
-        tracing::error!(peer = self.id, "a peer can't open the snapshot that this node sent, and keeps its old state");
+        tracing::error!(
+            peer = self.id,
+            "a peer failed to open the snapshot that this node sent and is keeping its old state"
+        );
         let unusable = UnusableSnapshot { manifest, offer_again_at: Instant::now() + pause };
         *self.unusable_snapshot.lock().unwrap_or_else(poisoned) = Some(unusable);
     }

@@ -76,7 +76,7 @@ impl Process {
             write_capacity: Arc::new(WriteCapacity::new(limits, environment.entropy.clone(), metrics.clone())),
             concurrency: ConcurrencyLimit::new(latency_target, environment.entropy.clone(), metrics.clone()),
             tenant_reads: Arc::new(TenantReads::new(limits.reads_max, metrics.clone())),
-            long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "long polls of this identity")),
+            long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "too many long polls for this identity")),
             clock_skew: Arc::new(ClockSkew::new(clock, metrics.clone(), limits.clock_skew_max())),
             snapshot_shortfall_bytes: Arc::default(),
             draining: watch::Sender::new(false),

@@ -176,7 +176,7 @@ impl Repairer<'_> {
         let _retained = self.log_readers.begin(self.files.index_min());
         let used = self.files.use_own_snapshot().await;
         if let Err(error) = &used {
-            tracing::info!(%error, "this node's own snapshot can't replace the state");
+            tracing::info!(%error, "failed to repair the state from this node's own snapshot");
         }
         Ok(used.is_ok())
     }

@@ -251,7 +251,7 @@ impl LedgerService {
         time: u64,
     ) -> Result<(ReadAt, Option<PostedBalance>), CallError> {
         if time == 0 {
-            return Err(Malformed::new("at", "must be set, to a time after the start of 1970").into());
+            return Err(Malformed::new("at", "must be set to a time after the start of 1970").into());
         }
         // The clock is read first: a time that passes during the read is later than the state that the read sees.
         let now = self.clock.timestamp();
@@ -260,7 +260,9 @@ impl LedgerService {
         if time > at.timestamp {
             let now = now.ok_or_else(|| CallError::unavailable(reason::NOT_READY, "this node's clock is wrong"))?;
             if time >= now {
-                return Err(Malformed::new("at", format!("must be past: the cluster's clock is at {now}")).into());
+                return Err(
+                    Malformed::new("at", format!("must be in the past: the current cluster time is {now}")).into()
+                );
             }
         }
         Ok((at, balance))
@@ -320,7 +322,9 @@ impl LedgerService {
             // The flag never changes, so it may be read from a later state than the page.
             let account = self.granted_account(&call.caller, filter.account_id).await?.value;
             if account.is_some_and(|account| !account.flags.contains(AccountFlags::HISTORY)) {
-                return Err(Malformed::new("filter.account_id", "must name an account with the flag `history`").into());
+                return Err(
+                    Malformed::new("filter.account_id", "must refer to an account with the `history` flag").into()
+                );
             }
         }
         Ok((at, page))

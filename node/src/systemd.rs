@@ -39,7 +39,7 @@ impl ServiceManager {
         if let Ok(name) = env::var("NOTIFY_SOCKET") {
             match connect(&name) {
                 Ok(connected) => socket = Some(connected),
-                Err(error) => tracing::warn!(name, %error, "the service manager's socket can't be opened"),
+                Err(error) => tracing::warn!(name, %error, "failed to open the service manager's socket"),
             }
         }
 
@@ -68,7 +68,7 @@ impl ServiceManager {
             match timeout(watchdog / 2, proof()).await {
                 Ok(()) => self.notify("WATCHDOG=1"),
                 Err(_) => {
-                    tracing::error!("the Raft core did not respond in time: the watchdog isn't reset")
+                    tracing::error!("the Raft core did not respond in time: not resetting the watchdog")
                 }
             }
         }

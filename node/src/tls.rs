@@ -112,7 +112,7 @@ impl TlsIdentity {
             if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                 for warning in expiry_warnings(&metrics, &*clock) {
                     warned_at = Some(Instant::now());
-                    tracing::warn!(warning, "a certificate of this node expires soon, or has expired");
+                    tracing::warn!(warning, "one of this node's certificates expires soon or has expired");
                 }
             }
             sleep(LOOK_EVERY).await;
@@ -146,7 +146,8 @@ fn report_faults(listener: &'static str, credentials: &TlsCredentials, now: Dura
         tracing::error!(
             listener,
             %fault,
-            "peers and clients with the same CAs refuse this certificate: replace its files; no restart is needed"
+            "peers and clients that use the same CAs will refuse this certificate: replace its files; no restart is \
+             needed"
         );
     }
 }
@@ -157,11 +158,11 @@ fn refresh(listener: &'static str, credentials: &TlsCredentials, now: Duration) 
         Ok(false) => {}
         Ok(true) => {
             let expires_at_s = credentials.own().map(|own| own.expires_at_s);
-            tracing::info!(listener, expires_at_s, "new certificate files are in use");
+            tracing::info!(listener, expires_at_s, "loaded the new certificate files");
             report_faults(listener, credentials, now);
         }
         Err(error) => {
-            tracing::error!(listener, %error, "new certificate files can't be used; the old ones stay in use")
+            tracing::error!(listener, %error, "failed to load the new certificate files; still using the old ones")
         }
     }
 }

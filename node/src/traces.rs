@@ -228,7 +228,7 @@ impl Exporter {
     /// Exports the remaining spans. Blocks for a second at most.
     pub fn stop(self) {
         if let Err(error) = self.0.shutdown_with_timeout(LAST_SPANS_MAX) {
-            tracing::info!(%error, "the last spans were not sent");
+            tracing::info!(%error, "failed to export the remaining spans");
         }
     }
 }

@@ -37,13 +37,13 @@ pub fn verify(before: (u64, Vec<u8>), records: &[AuditRecord]) -> Result<(u64, V
     let (mut last_number, mut last_hash) = before;
     for record in records {
         if record.number != last_number + 1 {
-            return Err(format!("record {} follows record {last_number}: some are missing", record.number));
+            return Err(format!("record {} follows record {last_number}: records are missing", record.number));
         }
         if record.previous_hash[..] != last_hash[..] {
-            return Err(format!("record {} does not carry the hash of the record before it", record.number));
+            return Err(format!("record {} does not contain the hash of the previous record", record.number));
         }
         if hash_of(record)[..] != record.hash[..] {
-            return Err(format!("record {} does not match its own hash: it was changed", record.number));
+            return Err(format!("record {} does not match its own hash: it has been modified", record.number));
         }
         last_number = record.number;
         last_hash = record.hash.to_vec();

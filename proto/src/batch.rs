@@ -237,7 +237,7 @@ impl Batch {
     pub fn parse(body: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader::new(body, "body");
         if reader.remaining() > BODY_BYTES_MAX {
-            let reason = format!("has {} bytes; at most {BODY_BYTES_MAX} are allowed", reader.remaining());
+            let reason = format!("is {} bytes long; at most {BODY_BYTES_MAX} are allowed", reader.remaining());
             return Err(Malformed::new("body", reason));
         }
 
@@ -253,19 +253,19 @@ impl Batch {
         let requests_count = reader.u32("requests_count")?;
         let time = reader.u64("time")?;
         if time > TIME_MAX {
-            return Err(reader.malformed("time", "is above 2^63 - 1"));
+            return Err(reader.malformed("time", "exceeds 2^63 - 1"));
         }
         match (kind, requests_count) {
             (Kind::Batch | Kind::Skipped, 0) => return Err(reader.malformed("requests_count", "is zero")),
             (Kind::Expiry | Kind::Admin, 1..) => {
-                return Err(reader.malformed("requests_count", "must be zero where there are no requests"));
+                return Err(reader.malformed("requests_count", "must be zero when there are no requests"));
             }
             _ => {}
         }
 
         if kind == Kind::Admin {
             if !(1..=ADMIN_BYTES_MAX).contains(&reader.remaining()) {
-                return Err(reader.malformed("admin", format!("is not within 1 to {ADMIN_BYTES_MAX} bytes")));
+                return Err(reader.malformed("admin", format!("is not between 1 and {ADMIN_BYTES_MAX} bytes")));
             }
             let admin = reader.take(reader.remaining(), "admin")?;
             return Ok(Self { kind, time, requests: Vec::new(), admin });
@@ -334,7 +334,7 @@ fn read_request(reader: &mut Reader) -> Result<RequestView, Malformed> {
     let events_count = reader.u32("events_count")?;
     let texts_bytes = usize::try_from(reader.u64("texts_bytes")?).unwrap_or(usize::MAX);
     if events_count == 0 || events_count as usize > EVENTS_MAX {
-        return Err(reader.malformed("events_count", format!("{events_count} is not within 1 to {EVENTS_MAX}")));
+        return Err(reader.malformed("events_count", format!("{events_count} is not between 1 and {EVENTS_MAX}")));
     }
     let name = reader.take(author_bytes, "author")?;
     let author = Author::decode(&name).map_err(|invalid| reader.malformed("author", invalid.reason))?;
@@ -375,7 +375,7 @@ pub fn events_count(records_bytes: usize) -> Result<u32, Malformed> {
     }
     let count = records_bytes / RECORD_BYTES;
     if count == 0 || count > EVENTS_MAX {
-        return Err(Malformed::new("records", format!("holds {count}; 1 to {EVENTS_MAX} are allowed")));
+        return Err(Malformed::new("records", format!("contains {count} elements; 1 to {EVENTS_MAX} are allowed")));
     }
     Ok(count as u32)
 }

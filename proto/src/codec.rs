@@ -90,7 +90,7 @@ fn check_message<M: 'static>(message: &[u8]) -> Result<(), Malformed> {
     let Some(name) = list_of(TypeId::of::<M>()) else { return Ok(()) };
     // An element takes two bytes at least.
     if message.len() > 2 * EVENTS_MAX && count_elements(message) > EVENTS_MAX {
-        return Err(Malformed::new(name, format!("holds more than {EVENTS_MAX}")));
+        return Err(Malformed::new(name, format!("contains more than {EVENTS_MAX} elements")));
     }
     Ok(())
 }

@@ -226,7 +226,9 @@ fn read_voters(reader: &mut Reader) -> Result<BTreeSet<u64>, Malformed> {
 /// Checks that ids strictly ascend. Otherwise one membership would have several encodings.
 fn check_ascending(reader: &Reader, field: &str, last: Option<u64>, next: u64) -> Result<(), Malformed> {
     match last {
-        Some(last) if last >= next => Err(reader.malformed(field, format!("{next} follows {last}: ids must ascend"))),
+        Some(last) if last >= next => {
+            Err(reader.malformed(field, format!("{next} follows {last}: ids must be in ascending order")))
+        }
         _ => Ok(()),
     }
 }

@@ -92,7 +92,7 @@ impl Role {
     fn from_name_in_certificate(text: &str) -> Result<Role, Malformed> {
         Role::ALL.into_iter().find(|role| role.name_in_certificate() == text).ok_or_else(|| {
             let known = Role::ALL.map(Role::name_in_certificate).join(", ");
-            Malformed::new("roles", format!("unknown role `{text}`: a certificate's URI may name {known}"))
+            Malformed::new("roles", format!("unknown role `{text}`: a certificate's URI may specify {known}"))
         })
     }
 }
@@ -211,7 +211,7 @@ impl FromStr for Ledgers {
         }
         let number = |part: &str| match part.parse() {
             Ok(0) | Err(_) => {
-                Err(Malformed::new("ledgers", format!("`{part}` is not a ledger: use `all`, or numbers from 1")))
+                Err(Malformed::new("ledgers", format!("`{part}` is not a ledger: use `all` or positive integers")))
             }
             Ok(number) => Ok(number),
         };
@@ -222,7 +222,7 @@ impl FromStr for Ledgers {
         if ledgers.len() > LEDGERS_MAX {
             return Err(Malformed::new(
                 "ledgers",
-                format!("has more than {LEDGERS_MAX}: use `all`, or several identities"),
+                format!("has more than {LEDGERS_MAX} entries: use `all` or multiple identities"),
             ));
         }
         Ok(Ledgers::Only(ledgers))
@@ -260,14 +260,16 @@ impl Identity {
     /// Checks that a cluster or a client may have this name.
     pub fn check_name(field: &str, name: &str) -> Result<(), Malformed> {
         if name == "-" {
-            return Err(Malformed::new(field, "`-` is the name of callers without TLS"));
+            return Err(Malformed::new(field, "`-` is reserved for callers without TLS"));
         }
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         match name.len() {
             1..=NAME_BYTES_MAX if name.bytes().all(is_allowed) => Ok(()),
             _ => Err(Malformed::new(
                 field,
-                format!("`{name}` is not 1 to {NAME_BYTES_MAX} letters, digits, dots, hyphens and underscores"),
+                format!(
+                    "`{name}` must consist of 1 to {NAME_BYTES_MAX} letters, digits, dots, hyphens and underscores"
+                ),
             )),
         }
     }

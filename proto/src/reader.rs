@@ -26,7 +26,7 @@ impl Reader {
 
     pub(crate) fn take(&mut self, count: usize, field: &str) -> Result<Bytes, Malformed> {
         if self.bytes.len() < count {
-            return Err(self.malformed(field, format!("needs {count} bytes; {} are left", self.bytes.len())));
+            return Err(self.malformed(field, format!("needs {count} bytes, but only {} are left", self.bytes.len())));
         }
         Ok(self.bytes.split_to(count))
     }
@@ -71,7 +71,7 @@ impl Reader {
     pub(crate) fn end(&self) -> Result<(), Malformed> {
         match self.bytes.len() {
             0 => Ok(()),
-            extra => Err(Malformed::new(self.name, format!("has {extra} extra bytes at its end"))),
+            extra => Err(Malformed::new(self.name, format!("has {extra} trailing bytes"))),
         }
     }
 }

@@ -59,7 +59,7 @@ pub fn check_form(text: &str) -> Result<(), Malformed> {
 }
 
 fn unknown_form() -> Malformed {
-    Malformed::new("token", "is not of the form jangbu.NAME.SECRET that `jangbu token create` shows, and is not a JWT")
+    Malformed::new("token", "is neither a JWT nor of the form jangbu.NAME.SECRET that `jangbu token create` prints")
 }
 
 /// An API token.
@@ -79,7 +79,7 @@ impl BearerToken {
     /// Parses a token. The error doesn't repeat `text`, which may hold a secret.
     pub fn parse(text: &str) -> Result<Self, Malformed> {
         let no_token =
-            || Malformed::new("token", "is not of the form jangbu.NAME.SECRET that `jangbu token create` shows");
+            || Malformed::new("token", "is not of the form jangbu.NAME.SECRET that `jangbu token create` prints");
         let (id, secret) = text.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.')).ok_or_else(no_token)?;
         check_id(id).map_err(|_| no_token())?;
         Ok(Self { id: id.to_owned(), secret: from_hex(secret).ok_or_else(no_token)? })

@@ -67,7 +67,7 @@ impl FlushedState {
         let catalogue = match get_checksummed(engine.as_ref(), Family::Meta, CATALOGUE)? {
             None => Catalogue::default(),
             Some(payload) => Catalogue::decode(&payload)
-                .ok_or_else(|| codec::corrupt(Family::Meta, CATALOGUE, "is not a catalogue"))?,
+                .ok_or_else(|| codec::corrupt(Family::Meta, CATALOGUE, "is not a valid catalogue"))?,
         };
         let (tail, tail_floor) = read_tail(engine.as_ref(), &header)?;
         Ok(FlushedState {
@@ -275,7 +275,7 @@ impl FlushedState {
                 Ok(control)
             }
             Some(payload) => ControlState::decode(&payload)
-                .ok_or_else(|| codec::corrupt(Family::Meta, ADMIN, "is not a control state")),
+                .ok_or_else(|| codec::corrupt(Family::Meta, ADMIN, "is not a valid control state")),
         }
     }
 
@@ -289,7 +289,7 @@ impl FlushedState {
             let key = schema::audit_row(number);
             let Some(payload) = get_checksummed(self.engine.as_ref(), Family::Rows, &key)? else { break };
             let record = AuditRecord::decode(&payload[..]);
-            records.push(record.map_err(|_| codec::corrupt(Family::Rows, &key, "is not a record of the audit trail"))?);
+            records.push(record.map_err(|_| codec::corrupt(Family::Rows, &key, "is not a valid audit record"))?);
         }
         Ok(records)
     }
@@ -308,12 +308,13 @@ impl FlushedState {
                 }
                 if next.key < *pending {
                     cursor.skip_to(pair(*pending, 0));
-                    let ends_early = || StoreError::DamagedState(format!("run {} lacks its last pair", run.info.id));
+                    let ends_early =
+                        || StoreError::DamagedState(format!("run {} is missing its last pair", run.info.id));
                     next = cursor.next(self.engine.as_ref())?.ok_or_else(ends_early)?;
                 }
                 if next.key == *pending {
                     *state = u8::try_from(next.value).ok().and_then(PendingState::from_code).ok_or_else(|| {
-                        StoreError::DamagedState(format!("event {pending} is resolved to the invalid {}", next.value))
+                        StoreError::DamagedState(format!("event {pending} has an invalid resolution: {}", next.value))
                     })?;
                 }
             }
@@ -355,7 +356,7 @@ impl FlushedState {
             let payload = codec::verify_checksum(Family::Rows, key, value)?;
             let row = schema::parse_expiry_row(key).zip(codec::Decoder::new(payload).u32());
             let ((at, pending), ledger) =
-                row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of an expiry"))?;
+                row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not a valid expiry row"))?;
             visit(at, pending, ledger);
             Ok(())
         })
@@ -377,7 +378,7 @@ impl FlushedState {
             let payload = codec::verify_checksum(Family::Rows, key, value)?;
             let row = schema::parse_burnt_row(key).zip(codec::Decoder::new(payload).u64());
             let (id, flushed_at) =
-                row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a burnt id"))?;
+                row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not a valid burnt id row"))?;
             if flushed_at <= self.header.applied_index() {
                 visit(id);
             }
@@ -404,7 +405,7 @@ fn missing_page(page: u64) -> StoreError {
 }
 
 fn not_a_page(page: u64) -> StoreError {
-    codec::corrupt(Family::Journal, &schema::journal_page(page), "is not a page of events")
+    codec::corrupt(Family::Journal, &schema::journal_page(page), "is not a valid event page")
 }
 
 /// The events of the tail, and the highest timestamp of a transfer before them.

@@ -92,12 +92,12 @@ impl GroupDirectory {
     pub fn prepare(&self, must_exist: bool) -> Result<u64, StoreError> {
         self.refuse_if_fenced()?;
         for dir in [self.dir.clone(), self.snapshots(), self.incoming()] {
-            self.io("making", &dir, create_dir_durable(&*self.vfs, &dir))?;
+            self.io("creating", &dir, create_dir_durable(&*self.vfs, &dir))?;
         }
         match self.current()? {
             Some(number) => Ok(number),
             None if must_exist => {
-                Err(StoreError::damaged(self.pointer(), 0, "the pointer to the state's directory is missing"))
+                Err(StoreError::damaged(self.pointer(), 0, "the pointer to the state directory is missing"))
             }
             None => {
                 self.make_state(0)?;
@@ -119,7 +119,7 @@ impl GroupDirectory {
         let marker = self.state(number).join(DAMAGE_MARKER);
         if self.vfs.exists(&marker) {
             let reason = read_file(&*self.vfs, &marker).unwrap_or_default();
-            let reason = format!("{} (found before this start)", String::from_utf8_lossy(&reason));
+            let reason = format!("{} (detected during a previous run)", String::from_utf8_lossy(&reason));
             self.damage.send_replace(Some(reason));
         }
     }
@@ -135,7 +135,7 @@ impl GroupDirectory {
     pub fn make_state(&self, number: u64) -> Result<PathBuf, StoreError> {
         let dir = self.state(number);
         self.remove(&dir)?;
-        self.io("making", &dir, create_dir_durable(&*self.vfs, &dir))?;
+        self.io("creating", &dir, create_dir_durable(&*self.vfs, &dir))?;
         Ok(dir)
     }
 
@@ -197,7 +197,9 @@ impl GroupDirectory {
             .and_then(|text| text.strip_suffix('\n')?.strip_prefix("state-"))
             .and_then(|text| text.split(' ').next()?.parse().ok())
             .filter(|number| name_with_checksum(*number).as_bytes() == bytes);
-        number.map(Some).ok_or_else(|| StoreError::damaged(&pointer, 0, "it names no state, or its checksum is wrong"))
+        number.map(Some).ok_or_else(|| {
+            StoreError::damaged(&pointer, 0, "it doesn't point to a state, or its checksum doesn't match")
+        })
     }
 
     /// Removes all states but the one in use, and what a finished repair has left.

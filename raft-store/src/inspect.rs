@@ -164,7 +164,7 @@ impl Inspector {
         let dir = self.group.snapshots();
         let number = self.group.current()?.ok_or_else(|| StoreError::Refused {
             path: dir.with_file_name("CURRENT"),
-            reason: "this node has no state: there is no file CURRENT".into(),
+            reason: "this node has no state: the CURRENT file doesn't exist".into(),
         })?;
         let engine = self.group.engines.open_read_only(&self.group.state(number))?;
         let header = StateHeader::read(&*engine)?;
@@ -179,7 +179,7 @@ impl Inspector {
         let replacement = self.group.replacement();
         let refuse = |why: &str| StoreError::Refused {
             path: replacement.parent().unwrap_or(&replacement).to_owned(),
-            reason: format!("{why}; start the node once first, so that it repairs its state"),
+            reason: format!("{why}; start the node first so that it can repair its state"),
         };
         if self.vfs.exists(&replacement) {
             return Err(refuse("a repair is unfinished"));

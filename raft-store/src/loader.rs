@@ -46,7 +46,7 @@ impl StoreLoader {
             move || {
                 let directory = DataDirectory::open(vfs, &data_dir, node_id)?;
                 if !directory.is_initialized() && has_ledger_data(&group_directory)? {
-                    let reason = "the file is missing, although the directory has a state";
+                    let reason = "the file is missing, although the directory contains state data";
                     return Err(StoreError::damaged(data_dir.join("identity"), 0, reason));
                 }
                 Ok::<_, StoreError>((directory, snapshot::newest_index(&group_directory)?))
@@ -172,7 +172,7 @@ fn load_state(
     let number = snapshots.state_number();
     let dir = directory.state(number);
     if !directory.vfs.exists(&dir) {
-        return Err(StoreError::Corrupt(format!("the directory of the state is missing: {}", dir.display())));
+        return Err(StoreError::Corrupt(format!("the state directory is missing: {}", dir.display())));
     }
 
     let read_only = Arc::new(FlushedState::open(directory.engines.open_read_only(&dir)?, Some(new_key))?);

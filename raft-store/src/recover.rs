@@ -94,7 +94,7 @@ pub async fn make_only_member(
     let node = match membership.membership().get_node(&node_id) {
         Some(node) if is_voter => node.clone(),
         _ => {
-            let reason = format!("node {node_id} had no vote in its cluster: it may lack committed entries");
+            let reason = format!("node {node_id} was not a voter in its cluster: it may be missing committed entries");
             return Err(refuse(reason).into());
         }
     };

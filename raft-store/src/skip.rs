@@ -153,24 +153,24 @@ fn transfers_of(batch: &Batch) -> Vec<Transfer> {
 
 fn message_of(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "an assertion fails".into())
+    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "an assertion failed".into())
 }
 
 impl FaultyEntry {
     /// Describes what skipping an entry would refuse. Fails with the reason if the entry can't be skipped.
     fn of(Failing { entry, before, existing, failure }: Failing) -> Result<FaultyEntry, String> {
         let log_id = entry.log_id;
-        let cause = failure.as_deref().unwrap_or("it is marked");
+        let cause = failure.as_deref().unwrap_or("it is marked to be skipped");
         let not_skippable = |what: &str| {
             format!("entry {} can't be applied ({cause}), and is {what}: it can't be skipped", log_id.index)
         };
         let EntryPayload::Normal(Command(body)) = entry.payload else {
-            return Err(not_skippable("no request of clients"));
+            return Err(not_skippable("not a client request"));
         };
         let body = batch::unskipped(&body).unwrap_or(body);
         let batch = Batch::parse(body.clone()).map_err(|malformed| not_skippable(&malformed.to_string()))?;
         if batch.kind() != Kind::Batch {
-            return Err(not_skippable("no request of clients"));
+            return Err(not_skippable("not a client request"));
         }
 
         let accounts = batch.requests().filter(|request| request.operation == Operation::CreateAccounts);

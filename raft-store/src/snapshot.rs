@@ -208,7 +208,7 @@ impl Snapshots {
 
     pub(crate) fn write_fence(&self, reason: &str) {
         if let Err(error) = self.shared.directory.write_fence(reason) {
-            tracing::error!(%error, "can't write the fence");
+            tracing::error!(%error, "failed to write the fence file");
         }
     }
 

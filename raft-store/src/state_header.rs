@@ -57,7 +57,7 @@ impl StateHeader {
             None => Ok(StateHeader::start()),
             Some(payload) => {
                 let header = StateHeader::decode(&payload)
-                    .ok_or_else(|| codec::corrupt(Family::Meta, STATE_HEADER, "is not a state header"))?;
+                    .ok_or_else(|| codec::corrupt(Family::Meta, STATE_HEADER, "is not a valid state header"))?;
                 check_version(header.version)?;
                 Ok(header)
             }

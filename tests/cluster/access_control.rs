@@ -373,7 +373,7 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
         for command in [["backup", "run", &location], ["export", &out, "--timeout=10s"]] {
             let told = exits(expected, &cluster, &[&credentials[..], &command[..]].concat());
             let complained = String::from_utf8_lossy(&told.stderr);
-            assert!(expected == SUCCESS || complained.contains("this needs a grant of all ledgers"), "{complained}");
+            assert!(expected == SUCCESS || complained.contains("requires access to all ledgers"), "{complained}");
             assert_eq!(
                 std::path::Path::new(&out).join("manifest.json").exists(),
                 expected == SUCCESS && command[0] == "export"
@@ -677,7 +677,7 @@ async fn certificates_are_replaced_under_load_without_a_dropped_request() {
     for (id, old) in cluster.ids().into_iter().zip(expiries) {
         until(format!("node {id} shows its new certificate"), async || (expiry(id) < old).then_some(())).await;
         assert!(fresh(id).status().await.is_ok());
-        let told = async || cluster.node(id).output().contains("new certificate files are in use").then_some(());
+        let told = async || cluster.node(id).output().contains("loaded the new certificate files").then_some(());
         until(format!("node {id} tells of its new keys"), told).await;
     }
     for client in &old {
@@ -694,7 +694,7 @@ async fn certificates_are_replaced_under_load_without_a_dropped_request() {
     certs.make(&["node", "2", "--host", "node.example", "--renew"]);
     for id in [1, 2] {
         until(format!("node {id} says so"), async || {
-            cluster.node(id).output().contains("new certificate files can't be used").then_some(())
+            cluster.node(id).output().contains("failed to load the new certificate").then_some(())
         })
         .await;
         assert!(fresh(id).status().await.is_ok());
@@ -759,8 +759,8 @@ async fn nodes_reconnect_with_new_certificates() {
         certs.make(&["node", &id.to_string(), "--host", "127.0.0.1", "--renew"]);
     }
     for id in cluster.ids() {
-        until("new certificate files are in use", async || {
-            cluster.node(id).output().contains("new certificate files are in use").then_some(())
+        until("loaded the new certificate files", async || {
+            cluster.node(id).output().contains("loaded the new certificate files").then_some(())
         })
         .await;
     }
@@ -828,7 +828,7 @@ async fn a_node_is_identified_by_its_certificate_alone() {
     cluster.node_mut(3).start();
     let ended = cluster.node_ended(3, "it shows the certificate of node 2").await;
     assert!(
-        ended.output.contains("must be the certificate of jangbu://test/node/3; it is: jangbu://test/node/2"),
+        ended.output.contains("must be the certificate of jangbu://test/node/3; found: jangbu://test/node/2"),
         "{}",
         ended.output
     );
@@ -849,8 +849,8 @@ async fn no_secret_is_seen_in_logs_errors_or_metrics() {
     let certs = cluster.certs.clone().expect("it is secured");
     open_accounts(&cluster, 1).await;
     certs.make(&["node", "1", "--host", "127.0.0.1", "--renew"]);
-    until("new certificate files are in use", async || {
-        cluster.node(1).output().contains("new certificate files are in use").then_some(())
+    until("loaded the new certificate files", async || {
+        cluster.node(1).output().contains("loaded the new certificate files").then_some(())
     })
     .await;
     // Certificate and key mixed up, the likeliest way for a key to get into a message.
@@ -858,7 +858,7 @@ async fn no_secret_is_seen_in_logs_errors_or_metrics() {
     let key = std::fs::read_to_string(&files.key).unwrap();
     std::fs::write(&files.certificate, &key).unwrap();
     until("it can't be used", async || {
-        cluster.node(1).output().contains("new certificate files can't be used").then_some(())
+        cluster.node(1).output().contains("failed to load the new certificate").then_some(())
     })
     .await;
     let mut secrets: Vec<String> = vec!["PRIVATE KEY".into()];

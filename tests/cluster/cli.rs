@@ -142,7 +142,7 @@ async fn member_update_reconnects_a_cluster_whose_addresses_all_changed() {
         let complained = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(complained.contains(named[1]) && complained.contains(why), "{complained}");
     };
-    refused([first, first], "is named twice");
+    refused([first, first], "is specified twice");
     refused([first, &foreign.node(1).addresses.peer], "is in another cluster");
 
     exits(SUCCESS, &cluster, &["member", "update", first, second, third, "--timeout", "60s"]);
@@ -310,7 +310,7 @@ async fn checking_a_configuration_reads_its_certificates() {
     cluster.certs.as_ref().expect("it is secured").expiring_node(1, Duration::ZERO);
     let warned = check.output().expect("it starts");
     assert_eq!(warned.status.code(), Some(SUCCESS), "the node can start with it");
-    assert!(String::from_utf8_lossy(&warned.stderr).contains("node-1-peer.crt: it has expired"), "{warned:?}");
+    assert!(String::from_utf8_lossy(&warned.stderr).contains("peer.crt: the certificate has expired"), "{warned:?}");
     let refused = check.args(["--set", "tls.peer.certificate=mistyped.crt"]).output().expect("it starts");
     assert_eq!(refused.status.code(), Some(USAGE));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("mistyped.crt"), "{refused:?}");

@@ -71,12 +71,13 @@ async fn all_programs_have_the_same_exit_codes_errors_and_signals() {
         let finite = format!("{program} -o json {finite}");
         let endless_token =
             [("JANGBU_GRPC_ENDPOINTS", "127.0.0.1:1".to_owned()), ("JANGBU_TOKEN_FILE", "/dev/zero".to_owned())];
-        fails_with(USAGE, "/dev/zero: has more than", start(&finite, &endless_token)).await;
+        fails_with(USAGE, "/dev/zero: is larger than", start(&finite, &endless_token)).await;
 
         // The variable without a protocol is refused even if the supported variable names a cluster.
         let two_clusters =
             [("JANGBU_ENDPOINTS", "127.0.0.1:1".to_owned()), ("JANGBU_GRPC_ENDPOINTS", "127.0.0.1:2".to_owned())];
-        fails_with(USAGE, "JANGBU_ENDPOINTS is not supported", start(&finite, &two_clusters)).await;
+        fails_with(USAGE, "JANGBU_ENDPOINTS environment variable is not supported", start(&finite, &two_clusters))
+            .await;
 
         for (line, signal) in [(finite, Signal::Terminate), (format!("{program} {endless}"), Signal::Interrupt)] {
             let silent = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");

@@ -125,7 +125,7 @@ async fn a_client_that_never_reads_responses_is_disconnected() {
             let cut = timeout(DEADLINE, ended).await;
             assert!(cut.is_ok(), "window {window}: it is not cut off");
         }
-        let cuts = || cluster.node(1).output().matches("responses are left unread").count();
+        let cuts = || cluster.node(1).output().matches("isn't reading its responses").count();
         until("each connection is cut for this, and that is told", async || (cuts() == 2).then_some(())).await;
     })
     .await;
@@ -402,7 +402,8 @@ async fn unread_errors_that_quote_their_requests_count_as_memory() {
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    until("some are closed", async || cluster.node(1).output().contains("memory limit is reached").then_some(())).await;
+    until("some are closed", async || cluster.node(1).output().contains("memory limit was reached").then_some(()))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -416,7 +417,7 @@ async fn what_reflection_may_queue_counts_as_memory() {
             calls.push(send(&sender, call(&cluster, path), Bytes::new(), false).await);
         }
     }
-    until("one is closed", async || cluster.node(1).output().contains("memory limit is reached").then_some(())).await;
+    until("one is closed", async || cluster.node(1).output().contains("memory limit was reached").then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -649,7 +650,7 @@ async fn a_client_that_pipelines_requests_and_never_reads_is_cut_off() {
         create_many_accounts(cluster).await;
         let asked = "GET /v1/accounts?limit=8189 HTTP/1.1\r\nhost: x\r\n\r\n".repeat(100);
         let unread = [http1(cluster, asked.as_bytes()).await, http1(cluster, asked.as_bytes()).await];
-        let cuts = || cluster.node(1).output().matches("responses are left unread").count();
+        let cuts = || cluster.node(1).output().matches("isn't reading its responses").count();
         until("each connection is cut for this, and that is told", async || (cuts() == 2).then_some(())).await;
         drop(unread);
 

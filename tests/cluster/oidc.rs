@@ -203,7 +203,7 @@ async fn keys_arrive_and_are_rotated_without_a_restart() {
     let old = fixture.client(1, &old_key.sign(&claims()));
     let new = fixture.client(1, &new_key.sign(&claims()));
     assert_eq!(pay(&old).await.unwrap_err().code(), Code::Unavailable);
-    assert!(fixture.cluster.node(1).output().contains("oidc.keys_file can't be used"));
+    assert!(fixture.cluster.node(1).output().contains("failed to load oidc.keys_file"));
 
     fixture.publish(&[&old_key]);
     until_ok("the first key is in use", async || pay(&old).await).await;

@@ -239,7 +239,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
         let listed = jangbu(&[&["--ca", ca][..], &ask].concat());
         let told = complaint(&listed);
         assert_eq!(listed.status.code(), Some(DENIED), "{told}");
-        assert!(told.contains("a CA other than") && told.contains("check --ca"), "{told}");
+        assert!(told.contains("a CA other than") && told.contains("check that --ca"), "{told}");
 
         let export = jangbu(&["--ca", ca, "export", "books"]);
         let told = complaint(&export);

@@ -49,7 +49,7 @@ async fn a_node_keeps_committed_entries_that_the_others_have_lost() {
 
     cluster.node_mut(leader).start();
     let ended = cluster.node_ended(leader, "it is told to drop committed entries").await;
-    ended.assert_gave_up_saying(&["is committed here", "only copy", "recovery.md"]);
+    ended.assert_gave_up_saying(&["is committed on this node", "only copy", "recovery.md"]);
 
     // As that page says: the directory is recovered where it can't reach the others, and then shows the transfer.
     cluster.detach(restored).kill();
@@ -79,7 +79,7 @@ async fn a_member_gets_a_new_address_only_when_no_process_answers_at_the_old_one
     let address = copy.addresses.peer.clone();
     let update = ["member", "update", &address];
     let refusal = String::from_utf8(exits_at(CONFLICT, &cluster, &[leader], &update).stderr).unwrap();
-    assert!(refusal.contains("still answers at"), "{refusal}");
+    assert!(refusal.contains("is still responding at"), "{refusal}");
 
     // A directory that was moved while its node was stopped has lost nothing.
     copy.kill();

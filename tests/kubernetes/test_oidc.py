@@ -102,7 +102,7 @@ class ServiceAccounts(unittest.TestCase):
         self.call(token, self.payment(), code=REFUSED)
 
     def test_other_accounts_and_audiences_are_refused(self):
-        self.assertIn("granted none", self.call(self.token("default"), self.payment(), code=REFUSED).stderr)
+        self.assertIn("granted no roles", self.call(self.token("default"), self.payment(), code=REFUSED).stderr)
         for audience in (ISSUER, f"jangbu-controller.{self.release.name}.svc"):
             with self.subTest(audience):
                 self.assertIn("audience", self.call(self.token(audience=audience), self.payment(), code=REFUSED).stderr)

@@ -143,7 +143,7 @@ impl Step {
 fn take_conditions(bytes: &mut &[u8]) -> Result<Vec<Condition>, Invalid> {
     let conditions: Vec<Condition> = take(bytes)?;
     if conditions.is_empty() {
-        return Err(Invalid { field: "conditions", reason: "are announced, but the list is empty" });
+        return Err(Invalid { field: "conditions", reason: "are marked as present, but the list is empty" });
     }
     Ok(conditions)
 }
@@ -425,7 +425,7 @@ impl Encoded for SignedAmount {
 
     fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
         match take(bytes)? {
-            (true, Amount::ZERO) => Err(Invalid { field: "conditions", reason: "have a negative zero" }),
+            (true, Amount::ZERO) => Err(Invalid { field: "conditions", reason: "contain a negative zero" }),
             (is_negative, magnitude) => Ok(SignedAmount::new(is_negative, magnitude)),
         }
     }

@@ -43,10 +43,10 @@ impl Leg {
             return refuse("leg.refund_id", "must be set in a refund, and in no other step");
         }
         if usize::from(self.count) > LEGS_MAX {
-            return refuse("leg.count", "must not be above 64");
+            return refuse("leg.count", "must not exceed 64");
         }
         if self.index >= self.count {
-            return refuse("leg.index", "must be below the count of legs");
+            return refuse("leg.index", "must be less than the number of legs");
         }
         if self.fingerprint.is_some() != (self.index == 0) {
             return refuse("leg.fingerprint", "must be set in the first leg, and in no other leg");

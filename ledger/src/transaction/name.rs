@@ -21,7 +21,7 @@ impl Name {
     pub fn new(name: &str) -> Result<Name, &'static str> {
         let Some(first) = name.bytes().next() else { return Ok(Name::EMPTY) };
         if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b':' | b'-')) {
-            return Err("may have only the characters A-Z, a-z, 0-9, `.`, `_`, `:` and `-`");
+            return Err("may contain only the characters A-Z, a-z, 0-9, `.`, `_`, `:` and `-`");
         }
         if !first.is_ascii_alphanumeric() {
             return Err("must begin with a letter or a digit");

@@ -69,7 +69,7 @@ impl Step {
         require(self.ledger != 0, "ledger", "must not be zero")?;
         require(!self.transaction_id.is_empty(), "transaction_id", "must not be empty")?;
         require(self.attempt != 0, "attempt", "must be from 1 to 65,535")?;
-        require(self.text.leg().is_none(), "text", "must not be that of a leg")?;
+        require(self.text.leg().is_none(), "text", "must not contain leg metadata")?;
         self.validate_effective_at()?;
         self.validate_conditions()?;
 
@@ -85,7 +85,11 @@ impl Step {
         let posts_money = !matches!(self.kind(), StepKind::Hold | StepKind::Void);
         require(posts_money, "effective_at", "is allowed only in a payment, a capture or a refund")?;
         let is_plausible = effective_at >= EFFECTIVE_TIME_MIN;
-        require(is_plausible, "effective_at", "is before March 1973; its unit is nanoseconds since the Unix epoch")?;
+        require(
+            is_plausible,
+            "effective_at",
+            "is before March 1973; specify the time in nanoseconds since the Unix epoch",
+        )?;
         require(effective_at <= TIMESTAMP_MAX, "effective_at", "must be from 1 to 2^63 - 1")
     }
 
@@ -105,7 +109,7 @@ impl Step {
     fn validate_items(&self) -> Result<(), InvalidStep> {
         validate_names(self.items(), |item| &item.name)?;
         let fits = self.declared_legs_count() <= LEGS_MAX;
-        require(fits, "items", "have too many legs: a step may have 64 sources and splits in all")?;
+        require(fits, "items", "have too many legs: a step may have at most 64 sources and splits in total")?;
         for (index, item) in self.items().iter().enumerate() {
             validate_item(item, self.kind()).map_err(|invalid| invalid.within("items", index))?;
         }
@@ -117,7 +121,7 @@ impl Step {
 fn validate_member(group: StepGroup<'_>, position: usize) -> Result<(), InvalidStep> {
     let members = group.members();
     let step = &members[position];
-    require(step.attempt == group.attempt(), "attempt", "must be the same in all steps that are linked")?;
+    require(step.attempt == group.attempt(), "attempt", "must be the same in all linked steps")?;
 
     // A member never depends on another member's record, so the records can be stored when the whole group is booked.
     let is_same_transaction = |other: &Step| other.ledger == step.ledger && other.transaction_id == step.transaction_id;
@@ -125,7 +129,7 @@ fn validate_member(group: StepGroup<'_>, position: usize) -> Result<(), InvalidS
     require(
         is_new,
         "transaction_id",
-        "is that of an earlier step; only steps of different transactions can be linked",
+        "is already used by an earlier step; only steps of different transactions can be linked",
     )?;
 
     let is_followed = position + 1 < members.len();
@@ -137,7 +141,7 @@ fn validate_names<T>(items: &[T], name_of: impl Fn(&T) -> &Name) -> Result<(), I
     require((1..=LEGS_MAX).contains(&items.len()), "items", "must have 1 to 64 items")?;
     for (index, item) in items.iter().enumerate() {
         let is_new = items[..index].iter().all(|earlier| name_of(earlier) != name_of(item));
-        require(is_new, "name", "is that of an earlier item; give each item a name of its own")
+        require(is_new, "name", "is already used by an earlier item; give each item a unique name")
             .map_err(|invalid| invalid.within("items", index))?;
     }
     Ok(())
@@ -152,7 +156,7 @@ fn validate_item(item: &Item, step: StepKind) -> Result<(), InvalidStep> {
         require(!item.sources.is_empty(), "sources", "must have at least one source")?;
     }
     if step == StepKind::Hold {
-        require(item.splits.is_empty(), "splits", "are not allowed in a hold; give them with the capture")?;
+        require(item.splits.is_empty(), "splits", "are not allowed in a hold; specify them in the capture")?;
     }
     require(item.code != Some(0), "code", "must not be zero")?;
     if let Some(to) = item.to {
@@ -182,7 +186,11 @@ fn validate_source(source: &Source, item: &Item) -> Result<(), InvalidStep> {
 fn validate_split(split: &Split, item: &Item, is_last: bool) -> Result<(), InvalidStep> {
     validate_account(split.account_id, "account_id")?;
     let is_another_account = item.to != Some(split.account_id);
-    require(is_another_account, "account_id", "must differ from the item's `to`, which keeps what no split takes")?;
+    require(
+        is_another_account,
+        "account_id",
+        "must differ from the item's `to`, which receives the remainder after the splits",
+    )?;
     require(split.code != 0, "code", "must not be zero")?;
     match split.portion {
         Portion::Amount(_) => Ok(()),

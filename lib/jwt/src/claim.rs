@@ -48,7 +48,7 @@ impl FromStr for Claim {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text.is_empty() || text.trim() != text {
-            return Err(format!("{text:?} must not be empty, nor begin or end with white space"));
+            return Err(format!("{text:?} must not be empty or have leading or trailing whitespace"));
         }
         let pointer = if text.starts_with('/') { text.to_owned() } else { pointer_to(text)? };
         let steps: Vec<&str> = pointer.split('/').skip(1).collect();
@@ -59,7 +59,7 @@ impl FromStr for Claim {
             ));
         }
         if UNSUITABLE.contains(&steps[0]) {
-            return Err(format!("the claim `{}` names no subject, audience or group", steps[0]));
+            return Err(format!("the claim `{}` can't be used as a subject, audience or group", steps[0]));
         }
         Ok(Self { pointer: pointer.into() })
     }

@@ -34,9 +34,9 @@ pub struct KeySet {
 /// The reason why a document can't serve as a key set.
 #[derive(Debug, thiserror::Error)]
 pub enum KeySetError {
-    #[error("it isn't a JSON Web Key Set: {0}")]
+    #[error("not a valid JSON Web Key Set: {0}")]
     Malformed(#[from] serde_json::Error),
-    #[error("it has no signing key of a supported type: RSA (2,048 to 8,192 bits), P-256, P-384 or Ed25519")]
+    #[error("the key set has no signing key of a supported type: RSA (2,048 to 8,192 bits), P-256, P-384 or Ed25519")]
     NoUsableKey,
 }
 

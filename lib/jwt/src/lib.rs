@@ -36,29 +36,29 @@ pub const CLOCK_SKEW_S: u64 = 60;
 pub enum Invalid {
     #[error("the token is too long: the limit is {TOKEN_BYTES_MAX} bytes")]
     TooLong,
-    #[error("the token isn't a JSON Web Token that is signed with RSA, ES256, ES384 or EdDSA")]
+    #[error("the token isn't a JSON Web Token signed with RSA, ES256, ES384 or EdDSA")]
     Malformed,
-    #[error("the token's algorithm (`alg`) isn't that of its key")]
+    #[error("the token's algorithm (`alg`) doesn't match its key")]
     Algorithm,
-    #[error("the token requires an extension (`crit`), and none is supported")]
+    #[error("the token requires an extension (`crit`), but extensions aren't supported")]
     CriticalExtension,
     #[error("the token's key (`kid`) isn't among the issuer's known keys")]
     UnknownKey,
-    #[error("the token must name its key (`kid`), because the issuer has several")]
+    #[error("the token must specify its key (`kid`) because the issuer has multiple keys")]
     KeyIdMissing,
     #[error("the token's type (`typ`) is neither JWT nor at+jwt")]
     Type,
-    #[error("the token reports an event (`events`), such as a logout, and gives no access")]
+    #[error("the token reports an event (`events`), such as a logout, and doesn't grant access")]
     SecurityEvent,
-    #[error("the token is bound to its sender (`cnf`), and only bearer tokens are supported")]
+    #[error("the token is sender-constrained (`cnf`), but only bearer tokens are supported")]
     SenderConstrained,
-    #[error("the token's signature is wrong")]
+    #[error("the token's signature is invalid")]
     Signature,
     #[error("the token is from another issuer (`iss`)")]
     Issuer,
     #[error("the token is for another audience")]
     Audience,
-    #[error("the token's claim `{0}` is missing or malformed")]
+    #[error("the token's `{0}` claim is missing or malformed")]
     Claim(String),
     #[error("the token's subject is an email address that the issuer hasn't verified (`email_verified`)")]
     UnverifiedEmail,

@@ -147,7 +147,7 @@ impl<Q: Send + 'static, A: Send + 'static> OpenStream<Q, A> {
         let opening = timeout(limit, open(all_requests));
         Box::pin(async move {
             let Ok(response) = opening.await else {
-                return Err(Status::deadline_exceeded("the server accepts no stream"));
+                return Err(Status::deadline_exceeded("the server doesn't accept streams"));
             };
             Ok(Self { requests, replies: response?.into_inner(), opened_at })
         })
@@ -162,7 +162,7 @@ impl<Q: Send + 'static, A: Send + 'static> OpenStream<Q, A> {
 
     /// Waits for the next reply. An error without details leaves open whether its request was carried out.
     pub async fn reply(&mut self) -> Result<A, Status> {
-        self.replies.message().await?.ok_or_else(|| Status::unavailable("the stream has ended without a reply"))
+        self.replies.message().await?.ok_or_else(|| Status::unavailable("the stream ended without a reply"))
     }
 
     /// Returns this stream for another request, unless it is too old or has ended. All its requests must have been

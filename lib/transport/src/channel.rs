@@ -113,7 +113,7 @@ pub fn channel(transport: Arc<dyn Transport>, address: &str, settings: &Http2Set
 
 /// Returns tonic's endpoint for `address`, with our HTTP/2 settings. Fails unless the address is exactly host:port.
 fn endpoint(address: &str, settings: &Http2Settings) -> Result<Endpoint, Malformed> {
-    let no_address = || Malformed::new("address", format!("`{address}` is not host:port"));
+    let no_address = || Malformed::new("address", format!("`{address}` is not in host:port format"));
     let uri: http::Uri = format!("http://{address}").parse().map_err(|_| no_address())?;
     let is_host_and_port = uri.authority().is_some_and(|authority| {
         authority.as_str() == address && authority.port_u16().is_some() && !authority.host().is_empty()

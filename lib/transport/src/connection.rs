@@ -131,7 +131,7 @@ impl Connection {
             {
                 let from = self.info.address();
                 let bytes = unread.bytes();
-                tracing::warn!(?from, ?waited, bytes, "connection closed: responses are left unread");
+                tracing::warn!(?from, ?waited, bytes, "connection closed: the client isn't reading its responses");
                 return Err(io::ErrorKind::TimedOut.into());
             }
 

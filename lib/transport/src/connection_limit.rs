@@ -127,7 +127,7 @@ impl ConnectionLimit {
                 self.warn(
                     closed.address(),
                     LimitReached::Anonymous,
-                    "connection closed: the connection limit is reached",
+                    "connection closed: the connection limit was reached",
                 );
             }
             open.anonymous.insert(number, info.clone());
@@ -149,10 +149,10 @@ impl ConnectionLimit {
             && let Some(replaced) = open.replaced_by(from)
             && let Some(closed) = open.close(replaced)
         {
-            self.warn(closed.address(), reached, "connection closed: the connection limit is reached");
+            self.warn(closed.address(), reached, "connection closed: the connection limit was reached");
             return true;
         }
-        self.warn(from, reached, "connection refused: the connection limit is reached");
+        self.warn(from, reached, "connection refused: the connection limit was reached");
         false
     }
 
@@ -227,7 +227,7 @@ impl MemoryLimit for ConnectionLimit {
                     identity,
                     bytes,
                     suppressed,
-                    "connection closed: the port's memory limit is reached"
+                    "connection closed: the port's memory limit was reached"
                 );
             }
         }

@@ -50,7 +50,7 @@ impl Dialer {
             return result;
         }
         *self.slow_attempt() = Some(slow.unwrap_or(fresh));
-        Err(io::Error::new(io::ErrorKind::TimedOut, "no connection in time"))
+        Err(io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out"))
     }
 
     fn slow_attempt(&self) -> MutexGuard<'_, Option<Attempt>> {

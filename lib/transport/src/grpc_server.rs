@@ -132,7 +132,10 @@ impl Protocol for Grpc {
         let Server { routes, authorizer, .. } = &self.server;
         let (mut head, body) = request.into_parts();
         let authorized = if client.has_too_many_unread_responses() {
-            Err(reason::overloaded("too many responses on this connection are unread: read them first", UNREAD_RETRY))
+            Err(reason::overloaded(
+                "too many unread responses on this connection: read them before sending more requests",
+                UNREAD_RETRY,
+            ))
         } else {
             authorizer.authorize(client, head.uri.path(), &head.headers, &mut head.extensions)
         };

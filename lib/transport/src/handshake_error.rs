@@ -104,8 +104,8 @@ fn explanation(error: &io::Error) -> Option<String> {
 fn tls_explanation(error: &TlsError) -> Option<String> {
     Some(match error {
         TlsError::AlertReceived(Alert::CertificateRequired) => {
-            "the node requires a client certificate: use one that its CA has signed; to accept a token alone, the node \
-             needs tls.client_certificates = \"optional\""
+            "the node requires a client certificate: use one signed by its CA; for token-only authentication, \
+             configure the node with tls.client_certificates = \"optional\""
                 .into()
         }
         TlsError::AlertReceived(Alert::CertificateExpired) => {
@@ -119,24 +119,23 @@ fn tls_explanation(error: &TlsError) -> Option<String> {
             | Alert::DecryptError
             | Alert::AccessDenied),
         ) => format!(
-            "the node doesn't accept the client certificate ({alert:?}): use one that this cluster's CA for clients \
-             has signed"
+            "the node doesn't accept the client certificate ({alert:?}): use one signed by this cluster's client CA"
         ),
         // A bad signature: the configured CA has the same name and another key.
         TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the node's certificate is signed by a CA other than the configured one: configure the one that \
-             signed it (jangbu: --ca; the peer port has another than the client port)"
+            "the node's certificate is signed by a CA other than the configured one: configure the CA that signed it \
+             (jangbu: --ca; the peer port and the client port use different CAs)"
                 .into()
         }
         TlsError::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
-            "the node's certificate has expired: its operator must replace it".into()
+            "the node's certificate has expired: an operator must replace it".into()
         }
         TlsError::InvalidCertificate(error) => {
             format!("the node's certificate is not valid for this connection: {error}")
         }
         TlsError::InvalidMessage(_) => {
-            "this port uses plain text, not TLS: this is the monitoring port, or a node whose tls.mode is \"off\" \
-             (jangbu: without --ca, --cert and --key)"
+            "this port uses plain text, not TLS: either it is the monitoring port, or the node's tls.mode is \"off\" \
+             (jangbu: omit --ca, --cert and --key)"
                 .into()
         }
         _ => return None,
@@ -148,8 +147,8 @@ fn tls_explanation(error: &TlsError) -> Option<String> {
 fn other_protocol(first_byte: u8) -> Option<&'static str> {
     match first_byte {
         TLS_ALERT => Some(
-            "the node speaks TLS, not plain text: name the cluster's CA and your certificate (jangbu: --ca, \
-             --cert and --key)",
+            "the node speaks TLS, not plain text: specify the cluster's CA and your certificate (jangbu: --ca, --cert \
+             and --key)",
         ),
         HTTP_1 => Some("this port doesn't serve gRPC: use the node's client port (listen.client), not an HTTP port"),
         _ => None,

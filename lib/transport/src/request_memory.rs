@@ -188,7 +188,7 @@ impl Meter {
         if self.is_unary() {
             let begun_count = self.completed_count + u64::from(!self.is_between_messages());
             if begun_count > 1 {
-                return Err(reason::malformed(&Malformed::new("request", "has more than one message")));
+                return Err(reason::malformed(&Malformed::new("request", "contains more than one message")));
             }
         } else if self.completed_count > completed_before {
             // A message of a stream is complete: its memory is released, and the timeout starts again.
@@ -253,7 +253,7 @@ impl Meter {
         let what = if !self.is_between_messages() {
             "a request message was incomplete"
         } else if self.is_unary() {
-            "the request had not ended"
+            "the request was unfinished"
         } else {
             "the stream was idle"
         };

@@ -74,7 +74,9 @@ impl Resolver {
 
         let name = name.borrow();
         if name.addresses.is_empty() {
-            return Err(io::Error::other(name.problem.as_deref().unwrap_or("the name has no address")));
+            return Err(io::Error::other(
+                name.problem.as_deref().unwrap_or("the hostname didn't resolve to any address"),
+            ));
         }
         Ok(name.addresses.clone())
     }

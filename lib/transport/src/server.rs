@@ -95,7 +95,7 @@ pub(crate) async fn serve_port(
             accepted = incoming.next() => accepted,
         };
         let Some((accepted, starting)) = accepted else {
-            tracing::error!(address = listener.address, "the listener has ended: this port is no longer served");
+            tracing::error!(address = listener.address, "the listener has stopped: this port is no longer served");
             break;
         };
 
@@ -182,6 +182,6 @@ async fn serve_connection(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection has ended");
+        tracing::debug!(%error, "a connection ended");
     }
 }

@@ -18,7 +18,7 @@ pub fn read(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     File::open(path)?.take(BYTES_MAX + 1).read_to_string(&mut text)?;
     if text.len() as u64 > BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("has more than {BYTES_MAX} bytes")));
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("is larger than {BYTES_MAX} bytes")));
     }
     Ok(text.trim_start_matches(BYTE_ORDER_MARK).to_owned())
 }

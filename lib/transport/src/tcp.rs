@@ -55,7 +55,7 @@ pub async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
 /// meanwhile, because its address may only be far away ("Happy Eyeballs", RFC 8305).
 async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let head_start = ALL_ADDRESSES_WITHIN / addresses.len().max(1) as u32;
-    let mut last_error = io::Error::new(io::ErrorKind::InvalidInput, "the address names no host");
+    let mut last_error = io::Error::new(io::ErrorKind::InvalidInput, "the address didn't resolve to any host");
     let mut untried = addresses.iter().copied();
     let mut attempts = FuturesUnordered::new();
     loop {

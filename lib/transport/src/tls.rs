@@ -199,7 +199,7 @@ impl EncryptedIo {
         if let State::Open(stream) = &self.state
             && let Err(error) = self.credentials.loaded().verify_other_end(stream)
         {
-            tracing::info!(%error, "connection closed: the certificate of its other end is no longer trusted");
+            tracing::info!(%error, "connection closed: the remote certificate is no longer trusted");
             self.state = State::Failed;
         }
     }

@@ -119,7 +119,7 @@ impl State {
             && !file.is_unusable
         {
             let path = file.path.display();
-            tracing::warn!(%path, %error, "the token file can't be used; the last token stays in use");
+            tracing::warn!(%path, %error, "failed to load the token file; still using the previous token");
         }
         file.is_unusable = read.is_err();
         file.read_at = Instant::now();

@@ -137,14 +137,14 @@ pub fn bearer_token(headers: &HeaderMap) -> Result<Option<Bearer>, CallError> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
-        return Err(refused("is given more than once"));
+        return Err(refused("is specified more than once"));
     }
 
     let header = value.to_str().unwrap_or_default();
     let text = match header.split_at_checked(token::SCHEME.len()) {
         // The name of a scheme is case-insensitive (RFC 9110, 11.1).
         Some((scheme, text)) if scheme.eq_ignore_ascii_case(token::SCHEME) => text,
-        _ => return Err(refused("must be `Bearer` and a token")),
+        _ => return Err(refused("must be `Bearer` followed by a token")),
     };
     Bearer::parse(text).map(Some).map_err(|malformed| refused(&malformed.to_string()))
 }
@@ -166,7 +166,7 @@ impl PeerAuthorizer {
                 self.envelope_check.check_read_replica(id)?
             }
             (_, PeerIdentity::ReadReplica(id)) => {
-                let message = format!("node {id} is a read replica, which may only ask for read indexes and digests");
+                let message = format!("node {id} is a read replica, which may only request read indexes and digests");
                 return Err(CallError::denied(reason::ROLE_MISSING, message));
             }
             (_, PeerIdentity::Node(id)) if path.starts_with(PEER_CALLS) => self.envelope_check.check_replica(id)?,
@@ -194,13 +194,16 @@ impl PeerAuthorizer {
     fn authenticate(&self, peer: &ConnectionInfo) -> Result<PeerIdentity, CallError> {
         let Some(cluster) = &self.cluster else { return Ok(PeerIdentity::Unauthenticated) };
         let certificate = peer.certificate().ok_or_else(|| {
-            CallError::unauthenticated(reason::NO_IDENTITY, "the peer port is for nodes, which need a certificate")
+            CallError::unauthenticated(
+                reason::NO_IDENTITY,
+                "the peer port accepts only nodes, which must present a certificate",
+            )
         })?;
         match verify(certificate, cluster, &*self.clock)? {
             Identity::Node { id, .. } => Ok(PeerIdentity::Node(*id)),
             Identity::Replica { id, .. } => Ok(PeerIdentity::ReadReplica(*id)),
             client @ Identity::Client { .. } => {
-                let message = format!("the peer port is for nodes, and {client} isn't one");
+                let message = format!("the peer port accepts only nodes, and {client} isn't a node");
                 Err(CallError::denied(reason::ROLE_MISSING, message))
             }
         }

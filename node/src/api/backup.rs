@@ -148,7 +148,7 @@ impl BackupApi {
     ) -> Result<ReplyStream<ReadLogReply>, CallError> {
         let permit = self.admit()?;
         let after =
-            asked.after.ok_or_else(|| Malformed::new("after", "is missing: the last entry that the backup has"))?;
+            asked.after.ok_or_else(|| Malformed::new("after", "is missing: specify the last entry in the backup"))?;
         let this = self.clone();
         Ok(self.answer(credential_check(caller), permit, move |replies| async move {
             this.send_log(after, asked.follow, replies).await
@@ -162,7 +162,10 @@ impl BackupApi {
         match newest {
             Some(newest) if newest.index >= index_min => Ok(newest.index),
             _ if self.group.applied.get() >= index_min => self.group.snapshots.take(deadline).await,
-            _ => Err(CallError::unavailable(reason::STALE, format!("entry {index_min} isn't applied here yet"))),
+            _ => Err(CallError::unavailable(
+                reason::STALE,
+                format!("entry {index_min} hasn't been applied on this node yet"),
+            )),
         }
     }
 
@@ -174,7 +177,7 @@ impl BackupApi {
 
     fn admit(&self) -> Result<OwnedSemaphorePermit, CallError> {
         self.readers.clone().try_acquire_owned().map_err(|_| CallError::Overloaded {
-            what: "other backups reading from this node",
+            what: "too many backups are reading from this node",
             retry_after: Duration::from_secs(5),
         })
     }
@@ -218,7 +221,7 @@ impl BackupApi {
         let reader = self.group.snapshots.log_readers.begin(after.index);
         // A replica that is behind its client waits until it has caught up.
         if !self.group.applied.reached(after.index.max(1), Instant::now() + PROGRESS_LIMIT).await {
-            let message = format!("entry {} isn't applied here yet; use another node", after.index);
+            let message = format!("entry {} hasn't been applied on this node yet; use another node", after.index);
             return Err(CallError::unavailable(reason::STALE, message));
         }
         let _following = follow.then(|| Following::begin(&self.process.metrics.backups_following));
@@ -244,7 +247,7 @@ impl BackupApi {
         if self.group.reader.staleness().is_some_and(|staleness| staleness <= LOG_STALENESS_MAX) {
             return Ok(());
         }
-        Err(CallError::unavailable(reason::STALE, "this replica may lack the newest entries; use another node"))
+        Err(CallError::unavailable(reason::STALE, "this replica may be missing the latest entries; use another node"))
     }
 
     /// Fails if the state is ahead of the log, as between the installation of a snapshot and the purge that follows it.
@@ -261,8 +264,10 @@ impl BackupApi {
     fn check_history(&self, after: LogId) -> Result<(), CallError> {
         match self.group.log.log_id_at(after.index) {
             Some(here) if here != after => {
-                let message =
-                    format!("entry {} is {here} here, and {after} in the backup: their histories differ", after.index);
+                let message = format!(
+                    "entry {} is {here} on this node but {after} in the backup: their histories differ",
+                    after.index
+                );
                 Err(CallError::precondition(reason::HISTORY_DIFFERS, message))
             }
             _ => Ok(()),
@@ -330,7 +335,11 @@ async fn send_file(
     let bytes = match snapshot.description().file(file) {
         Some(info) if offset <= info.bytes => info.bytes,
         Some(info) => {
-            return Err(Malformed::new("offset", format!("{offset} is beyond {file}'s {} bytes", info.bytes)).into());
+            return Err(Malformed::new(
+                "offset",
+                format!("{offset} is beyond the end of {file} ({} bytes)", info.bytes),
+            )
+            .into());
         }
         None => return Err(Malformed::new("file", format!("{file:?} isn't in the manifest")).into()),
     };

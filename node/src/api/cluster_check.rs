@@ -23,7 +23,7 @@ pub fn check_cluster(headers: &HeaderMap, own: Option<[u8; 16]>) -> Result<(), C
     let mut values = headers.get_all(HEADER).iter();
     let Some(value) = values.next() else { return Ok(()) };
     if values.next().is_some() {
-        return Err(Malformed::new(HEADER, "is given more than once").into());
+        return Err(Malformed::new(HEADER, "is specified more than once").into());
     }
     let named = match value.to_str().unwrap_or_default() {
         UNKNOWN => None,
@@ -33,7 +33,7 @@ pub fn check_cluster(headers: &HeaderMap, own: Option<[u8; 16]>) -> Result<(), C
         }
     };
     let Some(cluster_id) = own.map(ClusterId) else {
-        let message = "this node is in no cluster yet; create one (jangbu cluster init), or add it to one";
+        let message = "this node is not in a cluster yet; create one (jangbu cluster init) or add the node to one";
         return Err(CallError::unavailable(reason::NOT_READY, message));
     };
     if named == Some(cluster_id) { Ok(()) } else { Err(CallError::WrongCluster { cluster_id }) }

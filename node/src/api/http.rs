@@ -168,7 +168,7 @@ impl HttpApi {
         headers: &HeaderMap,
     ) -> Result<Authorization, CallError> {
         if client.has_too_many_unread_responses() {
-            let what = "too many responses on this connection are unread: read them first";
+            let what = "too many unread responses on this connection: read them before sending more requests";
             return Err(CallError::Overloaded { what, retry_after: UNREAD_RETRY });
         }
         let caller = self.authorizer.authorize(client, operation.grpc_path, || bearer_token(headers))?;

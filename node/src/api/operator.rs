@@ -138,7 +138,7 @@ impl Operator for OperatorApi {
         self.group.membership.initialize(&addresses, deadline).await.map_err(to_status)?;
         // The cluster exists whether or not this succeeds, so a failure is not a reason to report that it doesn't.
         if let Err(error) = self.group.administration.record_bootstrap(&caller, addresses.join(", "), deadline).await {
-            tracing::warn!(caller = caller.name, %error, "the cluster was created, and that isn't in the audit trail");
+            tracing::warn!(caller = caller.name, %error, "failed to record the cluster's creation in the audit trail");
         }
         Ok(Response::new(self.members()))
     }
@@ -177,7 +177,7 @@ impl Operator for OperatorApi {
         let caller = actor(&authorization_for_change(&request, deadline).await?);
         let addresses = request.into_inner().peer_addresses;
         self.group.membership.locate(&addresses, deadline).await.map_err(to_status)?;
-        tracing::info!(caller = caller.name, ?addresses, "members are reached at new addresses");
+        tracing::info!(caller = caller.name, ?addresses, "using new addresses for members");
         Ok(Response::new(v1::LocateMembersReply {}))
     }
 
@@ -350,7 +350,7 @@ impl Operator for OperatorApi {
         let asked = request.into_inner();
         let index = asked.after.as_ref().map_or(0, |after| after.index);
         let replies = self.backup.log(&access, asked).await.map_err(to_status)?;
-        let detail = format!("behind entry {index}");
+        let detail = format!("after entry {index}");
         self.group.administration.record_reading(&actor(&access), "log read", detail, deadline).await;
         Ok(Response::new(replies))
     }
@@ -383,7 +383,7 @@ impl OperatorApi {
             Route::There(..) => Err(CallError::unavailable(reason::NOT_LEADER, "the leader has changed; try again")),
             Route::Unknown if self.process.identity.cluster_id().is_none() => Err(CallError::precondition(
                 reason::NOT_INITIALIZED,
-                "this node is in no cluster yet; create one (jangbu cluster init), or add it to one",
+                "this node is not in a cluster yet; create one (jangbu cluster init) or add the node to one",
             )),
             Route::Unknown => Err(CallError::unavailable(reason::NO_LEADER, "no leader is known")),
         }
@@ -398,8 +398,7 @@ impl OperatorApi {
             // A task transfers the leadership, repeatedly if needed (`step_down.rs`).
             let elsewhere = leadership.wait_for(|now| now.leader_id().is_some() && !now.is_here());
             if !matches!(timeout_at(deadline, elsewhere).await, Ok(Ok(_))) {
-                let message =
-                    "no other voter has taken over the leadership yet; this node keeps trying while it is drained";
+                let message = "no other voter has taken over as leader yet; this node keeps trying while it is drained";
                 return Err(CallError::unavailable(reason::LAGGING, message));
             }
         }
@@ -410,7 +409,7 @@ impl OperatorApi {
     async fn audit_trail(&self, asked: v1::AuditRequest) -> Result<v1::AuditReply, CallError> {
         let limit = asked.limit as usize;
         if !(1..=RECORDS_MAX).contains(&limit) {
-            return Err(Malformed::new("limit", format!("{limit} is not within 1 to {RECORDS_MAX}")).into());
+            return Err(Malformed::new("limit", format!("{limit} is not between 1 and {RECORDS_MAX}")).into());
         }
         check_has_state(&self.group.state)?;
         let (records, records_count, last_hash) = self.group.state.audit(asked.from_number.max(1), limit).await?;

@@ -87,7 +87,7 @@ impl Peer for PeerApi {
                 let request = match decoded {
                     Ok(request) => request,
                     Err(error) => {
-                        tracing::warn!(from, %error, "an append request can't be decoded");
+                        tracing::warn!(from, %error, "failed to decode an append request");
                         return None;
                     }
                 };
@@ -123,7 +123,7 @@ impl Peer for PeerApi {
         self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::vote_request_from_wire(request).map_err(malformed)?;
         if self.group.condition.findings().is_restoring_quorum {
-            let message = "this leader is bringing a voter up to date, which another leader would have to begin again";
+            let message = "this leader is bringing a voter up to date, and a new leader would have to start over";
             return Err(to_status(CallError::unavailable(reason::LAGGING, message)));
         }
         let reply = self.group.raft.pre_vote(asked).await.map_err(stopped)?;
@@ -160,7 +160,7 @@ impl Peer for PeerApi {
         // The snapshot gets a task of its own: an installation must not stop halfway when the sender disconnects.
         self.process.background.tracker.spawn(async move {
             if let Err(error) = reception.receive(caller, request.into_inner(), &replies).await {
-                tracing::warn!(%error, "a snapshot was not received");
+                tracing::warn!(%error, "failed to receive a snapshot");
                 let _ = replies.send(Err(to_status(error))).await;
             }
         });
@@ -286,9 +286,10 @@ impl PeerApi {
         let leaders_entries = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
         let Some(index) = self.group.log.find_replaced_commit(&request.vote, leaders_entries) else { return Ok(()) };
         Err(self.fence(format!(
-            "entry {index} is committed here, and the leader, node {from}, has another entry in its place. The other \
-             nodes have lost acknowledged entries: was a disk restored from a snapshot? This data directory may hold \
-             their only copy. Keep it, and follow docs/operating/recovery.md to read them and to replace this node"
+            "entry {index} is committed on this node, but the leader, node {from}, has a different entry at that \
+             index. The other nodes have lost acknowledged entries: was a disk restored from a snapshot? This data \
+             directory may hold the only copy of those entries. Keep it, and follow docs/operating/recovery.md to read \
+             them and replace this node"
         )))
     }
 
@@ -296,9 +297,10 @@ impl PeerApi {
     fn stop_for_lost_entry(&self, leader: u64, index: u64) -> Status {
         let this = self.process.config.node_id;
         self.fence(format!(
-            "node {this} has lost entry {index}, which it had acknowledged to node {leader}: its data directory has gone \
-             back in time, as after a restore from a disk snapshot. It must not vote again under its old id: start it \
-             with a new node_id and an empty data_dir, and run: jangbu node replace {this} PEER (its peer address)"
+            "node {this} has lost entry {index}, which it had acknowledged to node {leader}: its data directory has \
+             been rolled back, for example by a restore from a disk snapshot. It must not vote again under its old id: \
+             start it with a new node_id and an empty data_dir, and run: jangbu node replace {this} PEER (its peer \
+             address)"
         ))
     }
 

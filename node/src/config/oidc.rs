@@ -110,13 +110,13 @@ impl ProviderConfig {
     fn check_can_match(&self) -> Result<(), String> {
         let issuer = self.issuer.as_str();
         if issuer.trim() != issuer || NOT_IN_AN_ISSUER.into_iter().any(|part| issuer.contains(part)) {
-            return Err(format!("issuer = {issuer:?} can match no token: copy the claim `iss` of a token"));
+            return Err(format!("issuer = {issuer:?} can't match any token: copy the `iss` claim from a token"));
         }
         check_value("audience", &self.audience, &self.audience_claim)?;
         for (index, rule) in self.rules.iter().enumerate() {
             let checked = match &rule.grantee {
                 Grantee::Subject(subject) if subject.len() > SUBJECT_BYTES_MAX => {
-                    Err(format!("subject can match no token: it has more than {SUBJECT_BYTES_MAX} bytes"))
+                    Err(format!("subject can't match any token: it is longer than {SUBJECT_BYTES_MAX} bytes"))
                 }
                 Grantee::Subject(subject) => check_value("subject", subject, &self.subject_claim),
                 Grantee::Group(group) => check_value("group", group, &self.groups_claim),
@@ -130,7 +130,7 @@ impl ProviderConfig {
 /// Checks the value of a setting that is compared with `claim`.
 fn check_value(setting: &str, value: &str, claim: &Claim) -> Result<(), String> {
     let fault = if value.trim() != value {
-        "it begins or ends with white space"
+        "it has leading or trailing whitespace"
     } else if value == "*" {
         "names are compared exactly, without wildcards"
     } else if claim.has_scopes() && value.contains(' ') {
@@ -138,7 +138,7 @@ fn check_value(setting: &str, value: &str, claim: &Claim) -> Result<(), String> 
     } else {
         return Ok(());
     };
-    Err(format!("{setting} = {value:?} can match no token: {fault}"))
+    Err(format!("{setting} = {value:?} can't match any token: {fault}"))
 }
 
 /// A rule gives each of its roles on each of its ledgers.
@@ -186,7 +186,7 @@ impl TryFrom<WrittenRule> for Rule {
 
 fn parse_roles(names: &[String]) -> Result<Roles, String> {
     if names.is_empty() {
-        return Err("roles: must name at least one role".into());
+        return Err("roles: must contain at least one role".into());
     }
     names.iter().map(|name| name.parse::<Role>().map_err(|malformed| malformed.to_string())).collect()
 }

@@ -16,20 +16,20 @@ use crate::{
     process::LONG_POLLS_MAX,
 };
 
-const TITLES: [&str; 3] = ["what", "limit", "beyond it"];
+const TITLES: [&str; 3] = ["resource", "limit", "when exceeded"];
 
 pub(super) fn requests() -> String {
     let message = format!("{} (`message_bytes_max`)", size(Limits::default().message_bytes_max));
     table(
         TITLES,
         &[
-            ["headers of one call", &size(HEADERS_BYTES_MAX as usize), "refused"],
-            ["one message", &message, "refused"],
-            ["one message of operators, health or reflection", &size(SMALL_MESSAGE_BYTES_MAX), "refused"],
-            ["elements of a list", &count(EVENTS_MAX), "refused"],
-            ["steps of a request", &count(STEPS_MAX), "refused"],
-            ["conditions of a step", &count(CONDITIONS_MAX), "refused"],
-            ["items, sources, splits and conditions of a step together", &count(STEP_ELEMENTS_MAX), "refused"],
+            ["headers per call", &size(HEADERS_BYTES_MAX as usize), "refused"],
+            ["message size", &message, "refused"],
+            ["message size for operator, health and reflection calls", &size(SMALL_MESSAGE_BYTES_MAX), "refused"],
+            ["elements per list", &count(EVENTS_MAX), "refused"],
+            ["steps per request", &count(STEPS_MAX), "refused"],
+            ["conditions per step", &count(CONDITIONS_MAX), "refused"],
+            ["total items, sources, splits and conditions per step", &count(STEP_ELEMENTS_MAX), "refused"],
             ["`reference`", &size(Text::REFERENCE_BYTES_MAX), "refused"],
             ["`memo`", &size(Text::MEMO_BYTES_MAX), "refused"],
         ],
@@ -45,11 +45,15 @@ pub(super) fn work() -> String {
     table(
         TITLES,
         &[
-            ["calls per second of one identity", &format!("{rate} (`identity_calls_per_second`)"), "retry later"],
-            ["long polls of one identity", &count(LONG_POLLS_MAX), "429, with `Retry-After`"],
-            ["verifications of one identity, waiting or running", &per_identity, "retry later"],
-            ["verifications of all tenants together", &count(verifications::OPEN_MAX), "retry later"],
-            ["verifications of all callers that have all ledgers", &count(verifications::OPEN_MAX), "retry later"],
+            ["calls per second per identity", &format!("{rate} (`identity_calls_per_second`)"), "retry later"],
+            ["long polls per identity", &count(LONG_POLLS_MAX), "429, with `Retry-After`"],
+            ["verifications per identity, waiting or running", &per_identity, "retry later"],
+            ["verifications across all tenants", &count(verifications::OPEN_MAX), "retry later"],
+            [
+                "verifications across all callers with access to all ledgers",
+                &count(verifications::OPEN_MAX),
+                "retry later",
+            ],
         ],
     )
 }
@@ -57,29 +61,29 @@ pub(super) fn work() -> String {
 pub(super) fn tenant_share() -> String {
     let limits = Limits::default();
     let writes = format!("{} (`tenant_bytes_max`)", size(limits.tenant_bytes_max));
-    let running = format!("{}, of the node's {READ_THREADS} read threads", tenant_reads::QUERIES_MAX);
+    let running = format!("{} of the node's {READ_THREADS} read threads", tenant_reads::QUERIES_MAX);
     let slots = count(tenant_reads::slots_per_tenant(limits.reads_max));
-    let reads = format!("{slots}, of the node's {} (`reads_max`)", count(limits.reads_max));
+    let reads = format!("{slots} of the node's {} (`reads_max`)", count(limits.reads_max));
     let lookups = format!("{} (`tenant_lookups_per_second`)", count(limits.tenant_lookups_per_second as usize));
     table(
         TITLES,
         &[
             ["writes in progress", &writes, "retry later"],
-            ["running reads that can go to the disk", &running, "waits, up to its deadline"],
-            ["such reads, running or waiting", &reads, "retry later"],
-            ["lookups on disk for writes, per second", &lookups, "retry later"],
+            ["running reads that may access the disk", &running, "the read waits until its deadline"],
+            ["running or waiting reads that may access the disk", &reads, "retry later"],
+            ["disk lookups per second for writes", &lookups, "retry later"],
         ],
     )
 }
 
 pub(super) fn tokens() -> String {
     table(
-        ["what", "limit"],
+        ["resource", "limit"],
         &[
-            ["tokens of a cluster", &count(control::TOKENS_MAX)],
+            ["tokens per cluster", &count(control::TOKENS_MAX)],
             ["reserved for admins of all ledgers", &format!("the last {}", count(control::TOKENS_RESERVED))],
-            ["tokens that a tenant's admin creates", &count(control::TENANT_TOKENS_MAX)],
-            ["ledgers of one token or certificate", &count(jangbu_proto::identity::LEDGERS_MAX)],
+            ["tokens created by a tenant's admin", &count(control::TENANT_TOKENS_MAX)],
+            ["ledgers per token or certificate", &count(jangbu_proto::identity::LEDGERS_MAX)],
         ],
     )
 }
@@ -88,10 +92,10 @@ pub(super) fn connections() -> String {
     let port = default_config().http2_of_clients();
     let per_port = format!("{} (`connections_max`)", count(port.connections_max));
     let per_address = format!("{} (`connections_per_address_max`)", count(port.connections_per_address_max));
-    let anonymous = format!("{}, and half of `connections_max`", count(ANONYMOUS_CONNECTIONS_MAX));
+    let anonymous = format!("{}, and at most half of `connections_max`", count(ANONYMOUS_CONNECTIONS_MAX));
     let partial = size(transport::PARTIAL_MESSAGES_BYTES_MAX);
     let unread = format!(
-        "{}, or {} answers for {}",
+        "{}, or {} responses for {}",
         size(transport::UNREAD_BYTES_MAX),
         count(transport::UNREAD_PARTS_MAX),
         seconds(transport::UNREAD_PARTS_LATE),
@@ -99,26 +103,30 @@ pub(super) fn connections() -> String {
     table(
         TITLES,
         &[
-            ["connections at a port", &per_port, "closed at once"],
-            ["connections from one address", &per_address, "closed at once"],
+            ["connections per port", &per_port, "closed immediately"],
+            ["connections per address", &per_address, "closed immediately"],
             ["connections without an authenticated call", &anonymous, "an old connection is closed"],
-            ["concurrent calls on a connection", &count(port.streams_max as usize), "more wait at the client"],
-            ["calls opened and reset at once (HTTP/2 rapid reset)", &count(transport::RESETS_MAX), "closed"],
-            ["partially received messages on a connection", &partial, "the others wait, unread"],
-            ["unread answers on a connection", &unread, "RESOURCE_EXHAUSTED until some are read"],
+            [
+                "concurrent calls on a connection",
+                &count(port.streams_max as usize),
+                "additional calls wait at the client",
+            ],
+            ["calls opened and immediately reset (HTTP/2 rapid reset)", &count(transport::RESETS_MAX), "closed"],
+            ["partially received messages on a connection", &partial, "further messages wait unread"],
+            ["unread responses on a connection", &unread, "RESOURCE_EXHAUSTED until some are read"],
         ],
     )
 }
 
 pub(super) fn timeouts() -> String {
     table(
-        ["the node waits for", "limit", "beyond it"],
+        ["the node waits for", "limit", "when exceeded"],
         &[
             ["the handshake and the first bytes", &seconds(transport::PREFACE_TIMEOUT), "the connection is closed"],
             ["a unary request, after its headers", &stall_timeout(), "NOT_PROPOSED"],
-            ["the rest of a stream's message, or the next message", &stall_timeout(), "the stream ends"],
-            ["the next message of `ReadSnapshot`", &seconds(backup::PROGRESS_LIMIT), "the stream ends"],
-            ["the client to read an answer", &stall_timeout(), "the connection is closed"],
+            ["the rest of a stream's message, or the next message", &stall_timeout(), "the stream is closed"],
+            ["the next message of `ReadSnapshot`", &seconds(backup::PROGRESS_LIMIT), "the stream is closed"],
+            ["the client to read a response", &stall_timeout(), "the connection is closed"],
         ],
     )
 }
@@ -129,10 +137,10 @@ pub(super) fn http1() -> String {
     table(
         TITLES,
         &[
-            ["headers of one request", &size(HEADERS_BYTES_MAX as usize), "431, and closed"],
-            ["time for the headers, also on an idle connection", &stall_timeout(), "closed"],
-            ["time to receive a body", &stall_timeout(), "408, and closed"],
-            ["dropped body of a request that is refused by its headers", &dropped, "closed after the response"],
+            ["headers per request", &size(HEADERS_BYTES_MAX as usize), "431, then closed"],
+            ["time to receive the headers, including on an idle connection", &stall_timeout(), "closed"],
+            ["time to receive a body", &stall_timeout(), "408, then closed"],
+            ["discarded body of a request that is refused based on its headers", &dropped, "closed after the response"],
         ],
     )
 }
@@ -141,11 +149,11 @@ pub(super) fn monitoring_port() -> String {
     let port = default_config().http2_of_monitoring();
     let scrapes = Duration::from_secs(1).as_nanos() / SCRAPE_PAUSE.as_nanos();
     table(
-        ["at the monitoring port", "limit"],
+        ["on the monitoring port", "limit"],
         &[
             ["memory", &size(port.connections_bytes_max)],
             ["calls on a connection", &count(port.streams_max as usize)],
-            ["in the place of `client_stall_ms_max`", &seconds(port.stall_timeout)],
+            ["stall timeout (replaces `client_stall_ms_max`)", &seconds(port.stall_timeout)],
             ["scrapes per second", &count(scrapes as usize)],
         ],
     )

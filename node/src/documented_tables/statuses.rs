@@ -40,7 +40,7 @@ pub(super) fn of_events_at_a_limit() -> String {
         (CreateTransferStatus::LowDiskSpace, reason::LOW_DISK_SPACE),
     ];
     let mut text =
-        header(&["number", "status, of accounts and transfers", "reason, if no event of the request is admitted"]);
+        header(&["number", "status (accounts and transfers)", "reason (if no event in the request is admitted)"]);
     for (status, reason) in limits {
         text += &row(&[&status.code().to_string(), &format!("`{status}`"), &format!("`{reason}`")]);
     }

@@ -106,7 +106,7 @@ impl Administration {
         let done = work.await;
         // The leader may have changed by now; perhaps that was the action.
         if let Err(error) = self.record(caller, note(&outcome_of(&done)), deadline).await {
-            tracing::info!(action, %error, "the outcome of an action isn't in the audit trail; its request is");
+            tracing::info!(action, %error, "the audit trail has an action's request, but is missing its outcome");
         }
         done
     }
@@ -147,7 +147,7 @@ impl Administration {
         let outcome = note.outcome.clone();
         let limit = deadline.min(Instant::now() + RECORD_LIMIT);
         if let Err(error) = self.record(caller, note, limit).await {
-            tracing::warn!(action, outcome, caller = caller.name, %error, "an action isn't in the audit trail");
+            tracing::warn!(action, outcome, caller = caller.name, %error, "failed to write an audit record");
         }
     }
 
@@ -177,7 +177,7 @@ impl Administration {
     ) -> Result<AuditRecord, CallError> {
         self.require_admin_entries(deadline).await?;
         if location.len() > LOCATION_BYTES_MAX {
-            let reason = format!("takes {} bytes; {LOCATION_BYTES_MAX} are allowed", location.len());
+            let reason = format!("is {} bytes long; the maximum is {LOCATION_BYTES_MAX}", location.len());
             return Err(Malformed::new("location", reason).into());
         }
         self.record(caller, backup_note(log_index, location), deadline).await
@@ -233,7 +233,7 @@ impl Administration {
         let command = command.ok_or_else(|| Malformed::new("command", "is missing"))?;
         match command.command {
             Some(Command::Note(_)) if command.node_id == member => self.propose(command, deadline).await,
-            _ => Err(Malformed::new("command", "isn't a note of an action on the node that sends it").into()),
+            _ => Err(Malformed::new("command", "isn't an audit note for an action on the sending node").into()),
         }
     }
 
@@ -302,7 +302,7 @@ impl Administration {
             let behind =
                 nodes.iter().find(|node| node.cluster_version_max < version_before).map_or(0, |node| node.node_id);
             let message =
-                format!("node {behind} supports versions up to {version}, and the cluster is at {version_before}");
+                format!("node {behind} supports versions up to {version}, but the cluster is at {version_before}");
             return Err(CallError::precondition(reason::WRONG_VERSION, message));
         }
         let warnings = self.membership.read_replica_warnings(version, deadline).await;
@@ -328,7 +328,8 @@ impl Administration {
             return Ok(());
         }
         let message = format!(
-            "this needs cluster version {VERSION_WITH_ADMIN}: when every node runs the new binary, run: jangbu upgrade finalize"
+            "this operation requires cluster version {VERSION_WITH_ADMIN}: once every node is running the new binary, \
+             run: jangbu upgrade finalize"
         );
         Err(CallError::precondition(reason::WRONG_VERSION, message))
     }

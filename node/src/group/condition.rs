@@ -90,7 +90,7 @@ impl Condition {
     pub fn writes_fail_because(&self) -> Option<String> {
         let this_node = self.process.config.node_id;
         if self.process.clock_skew.timestamp().is_none() {
-            return Some(format!("the leader, node {this_node}, has a wrong clock"));
+            return Some(format!("the leader, node {this_node}, has an incorrect clock"));
         }
 
         let limit = self.process.peers.common.timings.takeover_max();
@@ -103,7 +103,7 @@ impl Condition {
         }
         let mut reason = format!("commits have stalled for {commits_stalled:.1?}");
         if !lagging_voters.is_empty() {
-            reason += &format!("; the leader is still copying entries to {}", list_nodes(lagging_voters));
+            reason += &format!("; the leader is still replicating entries to {}", list_nodes(lagging_voters));
         }
         Some(reason)
     }

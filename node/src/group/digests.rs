@@ -93,13 +93,17 @@ impl Digests {
             Verdict::Agreed => {}
             Verdict::Unclear { index } => {
                 self.metrics.digest_mismatches.inc();
-                tracing::error!(index, "replicas differ, and no majority shows which one is wrong: verify all of them");
+                tracing::error!(
+                    index,
+                    "replicas differ, and there is no majority to determine which one is wrong: verify all of them"
+                );
             }
             Verdict::Outvoted { index, own, theirs } => {
                 self.metrics.digest_mismatches.inc();
                 self.state.fence(format!(
-                    "at log index {index} the state of this replica has digest {} and a majority has {}. It must not \
-                     serve any more: replace this node by one with a new node_id and an empty data_dir (jangbu node replace)",
+                    "at log index {index} the state of this replica has digest {}, but a majority has {}. It must no \
+                     longer serve requests: replace this node with one that has a new node_id and an empty data_dir \
+                     (jangbu node replace)",
                     hex(&own),
                     hex(&theirs),
                 ));

@@ -111,7 +111,7 @@ impl LeaderCheck {
             return;
         }
         if let Some(reason) = reason {
-            tracing::warn!("this leader is stepping down, because {reason}");
+            tracing::warn!("this leader is stepping down because {reason}");
         }
         self.should_step_down.send_replace(reason.is_some());
     }

@@ -112,7 +112,7 @@ impl Membership {
     pub async fn initialize(&self, peer_addresses: &[String], deadline: Instant) -> Result<(), CallError> {
         let _changes_lock = self.try_lock_changes()?;
         if self.raft.is_initialized().await.map_err(stopped)? {
-            return Err(CallError::precondition(reason::ALREADY_INITIALIZED, "this node is in a cluster already"));
+            return Err(CallError::precondition(reason::ALREADY_INITIALIZED, "this node is already in a cluster"));
         }
         let mut nodes = BTreeMap::new();
         for address in peer_addresses {
@@ -128,7 +128,7 @@ impl Membership {
         match self.raft.initialize(nodes).await {
             Ok(()) => {}
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
-                return Err(CallError::precondition(reason::ALREADY_INITIALIZED, "this node is in a cluster already"));
+                return Err(CallError::precondition(reason::ALREADY_INITIALIZED, "this node is already in a cluster"));
             }
             Err(error) => return Err(stopped(error)),
         }
@@ -155,12 +155,12 @@ impl Membership {
                 Some(member) if member.incarnation == node.incarnation => {}
                 Some(_) => return Err(another_directory(id)),
                 None if id <= highest => {
-                    let message = format!("node id {id} may have been used before; ids above {highest} are free");
+                    let message = format!("node id {id} may have been used before; ids above {highest} are available");
                     return Err(CallError::precondition(reason::NODE_IN_USE, message));
                 }
                 None if id - highest > ID_JUMP_MAX => {
                     let message =
-                        format!("node id {id} is more than {ID_JUMP_MAX} above the highest so far, {highest}");
+                        format!("node id {id} is more than {ID_JUMP_MAX} above the highest id used so far, {highest}");
                     return Err(CallError::precondition(reason::REFUSED, message));
                 }
                 None => {
@@ -205,7 +205,8 @@ impl Membership {
                 if other.id == id {
                     return Err(named_twice(address, id));
                 }
-                let message = format!("{address}: node {id} advertises {advertised}, as node {} does", other.id);
+                let message =
+                    format!("{address}: node {id} advertises {advertised}, which is already used by node {}", other.id);
                 return Err(CallError::precondition(reason::NODE_IN_USE, message));
             }
             found.insert(id, member);
@@ -235,7 +236,7 @@ impl Membership {
         }
         if voters.len() + learners.len() > VOTERS_MAX {
             let message = format!(
-                "there are {} voters already; more than {VOTERS_MAX} would only slow writes down",
+                "there are already {} voters; more than {VOTERS_MAX} would only slow writes down",
                 voters.len()
             );
             return Err(CallError::precondition(reason::NODE_IN_USE, message));
@@ -243,7 +244,7 @@ impl Membership {
         for &id in &learners {
             let message = match lag_entries(&metrics, id) {
                 Some(lag) if lag <= LAG_ENTRIES_MAX => continue,
-                Some(lag) => format!("node {id} has yet to receive {lag} entries; try again when it has caught up"),
+                Some(lag) => format!("node {id} is {lag} entries behind; try again when it has caught up"),
                 None => format!("node {id} has not responded yet"),
             };
             return Err(CallError::precondition(reason::LAGGING, message));
@@ -306,7 +307,7 @@ impl Membership {
             self.check_answers(deadline, |answering| check_successor(&final_voters(&metrics), to, answering)).await?;
         }
         if lag_entries(&self.metrics(), to).is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
-            return Err(CallError::precondition(reason::LAGGING, format!("node {to} has yet to catch up")));
+            return Err(CallError::precondition(reason::LAGGING, format!("node {to} hasn't caught up yet")));
         }
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
         match timeout_at(deadline, leadership.wait_for(has_moved)).await {
@@ -330,7 +331,7 @@ impl Membership {
                     && is_half_done()
                 {
                     let outcome = self.finish_change(Instant::now() + FINISH_LIMIT).await;
-                    tracing::info!(?outcome, "an interrupted change of the voters is continued");
+                    tracing::info!(?outcome, "resuming an interrupted membership change");
                 }
             }
             if changes.changed().await.is_err() {
@@ -387,7 +388,8 @@ impl Membership {
             let reply = self.request_identity(&node.peer_address, deadline).await?;
             let (answering, present) = convert::node_from_wire(reply.node.as_ref())?;
             if answering != *id {
-                let message = format!("node {answering} responds at {}, the address of node {id}", node.peer_address);
+                let message =
+                    format!("node {answering} responded at {}, which is the address of node {id}", node.peer_address);
                 return Err(CallError::precondition(reason::NODE_IN_USE, message));
             }
             versions.push(NodeVersion {
@@ -411,7 +413,7 @@ impl Membership {
                 match reply.ok().and_then(|reply| reply.node) {
                     Some(present) if present.cluster_version_max >= version => None,
                     Some(_) => Some(format!("read replica {id} can't run at version {version}: upgrade its binary")),
-                    None => Some(format!("read replica {id} doesn't answer")),
+                    None => Some(format!("read replica {id} isn't responding")),
                 }
             });
         }
@@ -443,7 +445,7 @@ impl Membership {
             return Err(another_directory(id));
         }
         if known.read_replica != node.read_replica {
-            let message = format!("node {id} has the certificate of another role now; it must join under a new id");
+            let message = format!("node {id} now has a certificate for a different role; it must join under a new id");
             return Err(CallError::precondition(reason::NODE_IN_USE, message));
         }
         if known.peer_address != node.peer_address {
@@ -471,8 +473,8 @@ impl Membership {
             return Ok(());
         }
         let message = format!(
-            "node {id} still answers at {}, so the process at {} runs on a copy of its data directory. Stop that process \
-             and delete the copy. To move a node, stop it before you copy its directory",
+            "node {id} is still responding at {}, so the process at {} is running on a copy of its data directory. \
+             Stop that process and delete the copy. To move a node, stop it before you copy its directory",
             known.peer_address, moved.peer_address
         );
         Err(CallError::precondition(reason::NODE_IN_USE, message))
@@ -495,7 +497,7 @@ impl Membership {
         let (id, node) = convert::node_from_wire(claimed.node.as_ref())?;
         let proved = self.call_identify(peer_address, Some((id, &node)), deadline).await?;
         if proved.node != claimed.node {
-            return Err(unreachable_node(peer_address, "two different nodes have answered there"));
+            return Err(unreachable_node(peer_address, "two different nodes responded at that address"));
         }
         Ok(proved)
     }
@@ -515,7 +517,7 @@ impl Membership {
             let status = match timeout_at(limit, operator.identify(request)).await {
                 Ok(Ok(reply)) => return Ok(reply.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => return Err(unreachable_node(peer_address, "no response in time")),
+                Err(_) => return Err(unreachable_node(peer_address, "the request timed out")),
             };
             if status.code() != Code::PermissionDenied {
                 return Err(unreachable_node(peer_address, status.message()));
@@ -535,7 +537,7 @@ impl Membership {
     /// Checks that the nodes of a new cluster aren't too many, that all may vote, and that they include this node.
     fn check_initial_members(&self, nodes: &BTreeMap<u64, NodeInfo>) -> Result<(), CallError> {
         if nodes.len() > VOTERS_MAX {
-            let message = format!("{} nodes are named; at most {VOTERS_MAX} may vote", nodes.len());
+            let message = format!("{} nodes were specified; at most {VOTERS_MAX} may vote", nodes.len());
             return Err(CallError::precondition(reason::NODE_IN_USE, message));
         }
         if let Some((id, _)) = nodes.iter().find(|(_, node)| node.read_replica) {
@@ -545,12 +547,12 @@ impl Membership {
         match nodes.get(&this.node_id) {
             Some(node) if node.incarnation == this.info.incarnation => Ok(()),
             Some(_) => {
-                let message = format!("another node uses the id {} too", this.node_id);
+                let message = format!("another node also uses id {}", this.node_id);
                 Err(CallError::precondition(reason::NODE_IN_USE, message))
             }
             None => {
                 let message =
-                    format!("the nodes named don't include node {}, which received this request", this.node_id);
+                    format!("the specified nodes don't include node {}, which received this request", this.node_id);
                 Err(CallError::precondition(reason::UNKNOWN_NODE, message))
             }
         }
@@ -594,7 +596,7 @@ impl Membership {
             wait.metrics(|now| is_of_leader(now.last_applied, &now.vote), "an entry of this leader is applied");
         has_committed
             .await
-            .map_err(|_| CallError::unavailable(reason::NO_QUORUM, "the leader has yet to reach a quorum"))?;
+            .map_err(|_| CallError::unavailable(reason::NO_QUORUM, "the leader hasn't reached a quorum yet"))?;
         let before = *self.metrics().membership_config.log_id();
         let done = timeout_at(deadline, self.raft.change_membership(change, false)).await;
         // openraft refuses the second entry of a change with the same errors as the first. But the first entry is then
@@ -628,7 +630,8 @@ fn check_learners_count(membership: &StoredMembership, fresh: &BTreeMap<u64, Nod
         let learners = membership.nodes().chain(fresh).filter(|(id, _)| !voters.contains(id));
         let count = learners.filter(|(_, node)| node.read_replica == read_replica).count();
         if count > LEARNERS_MAX {
-            let message = format!("there would be {count} {kind}, and {LEARNERS_MAX} are allowed; remove some first");
+            let message =
+                format!("there would be {count} {kind}, but at most {LEARNERS_MAX} are allowed; remove some first");
             return Err(CallError::precondition(reason::REFUSED, message));
         }
     }
@@ -711,7 +714,7 @@ fn changed<T>(result: Changed<T>) -> Result<(), CallError> {
 }
 
 fn busy() -> CallError {
-    CallError::precondition(reason::MEMBERSHIP_BUSY, "another change of the membership is in progress")
+    CallError::precondition(reason::MEMBERSHIP_BUSY, "another membership change is in progress")
 }
 
 fn unknown_node(id: u64) -> CallError {
@@ -723,18 +726,19 @@ fn never_votes(id: u64) -> CallError {
 }
 
 fn named_twice(address: &str, id: u64) -> CallError {
-    CallError::precondition(reason::NODE_IN_USE, format!("{address}: node {id} is named twice"))
+    CallError::precondition(reason::NODE_IN_USE, format!("{address}: node {id} is specified twice"))
 }
 
 fn another_directory(id: u64) -> CallError {
     let message = format!(
-        "node id {id} belongs to a member with another data directory; a node that has lost its data must join under a new id"
+        "node id {id} belongs to a member with a different data directory; a node that has lost its data must join \
+         under a new id"
     );
     CallError::precondition(reason::NODE_IN_USE, message)
 }
 
 fn unreachable_node(address: &str, why: &str) -> CallError {
-    CallError::unavailable(reason::NOT_READY, format!("no node responds at {address}: {why}"))
+    CallError::unavailable(reason::NOT_READY, format!("no node is responding at {address}: {why}"))
 }
 
 fn stopped(error: impl std::fmt::Display) -> CallError {

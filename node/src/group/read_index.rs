@@ -167,11 +167,11 @@ impl Reader {
     pub async fn prepare(&self, consistency: Consistency, deadline: Instant) -> Result<ReadPermit, CallError> {
         let slot = self.slots.clone().try_acquire_owned().map_err(|_| {
             self.metrics.shed(metrics::READS);
-            CallError::Overloaded { what: "reads in flight", retry_after: Duration::from_millis(50) }
+            CallError::Overloaded { what: "too many reads in flight", retry_after: Duration::from_millis(50) }
         })?;
         match consistency {
             Consistency::Local if self.is_starting_read_replica() => {
-                let message = "this read replica has yet to catch up; use another node";
+                let message = "this read replica hasn't caught up yet; use another node";
                 return Err(CallError::unavailable(reason::NOT_READY, message));
             }
             Consistency::Local => {}
@@ -250,7 +250,7 @@ impl Reader {
     async fn catch_up(&self, deadline: Instant) -> Result<(), CallError> {
         let confirmed = self.round(false, deadline).await?;
         if !self.applied.reached(confirmed.read_log_id.index, deadline).await {
-            return Err(CallError::unavailable(reason::STALE, "this replica has yet to catch up; use another"));
+            return Err(CallError::unavailable(reason::STALE, "this replica hasn't caught up yet; use another node"));
         }
         let mut fresh = self.fresh.lock().unwrap_or_else(poisoned);
         if fresh.is_none_or(|fresh| fresh.asked < confirmed.asked) {
@@ -320,7 +320,7 @@ pub fn check_has_state(state: &StateReader) -> Result<(), CallError> {
     if state.has_state() {
         return Ok(());
     }
-    let message = "this node has no state yet: it is in no cluster, or is still joining one; use another";
+    let message = "this node has no state yet: it isn't in a cluster or is still joining one; use another node";
     Err(CallError::unavailable(reason::NOT_READY, message))
 }
 

@@ -89,7 +89,7 @@ impl NoticeHandler {
             tracing::warn!(
                 known,
                 now,
-                "the membership has another address for this node; run: jangbu member update {now}"
+                "the membership has a different address for this node; run: jangbu member update {now}"
             );
         }
         self.moved = moved;

@@ -60,7 +60,7 @@ impl Scrubber {
     }
 
     async fn check_after_refusal(&self) {
-        tracing::warn!("this node's snapshot was refused or can't be read: verifying everything stored here");
+        tracing::warn!("this node's snapshot was refused or is unreadable: verifying all local data");
         let began = Instant::now();
         self.pass(u64::MAX).await;
         if !self.is_state_damaged() {
@@ -75,7 +75,7 @@ impl Scrubber {
         let bytes_estimate = state.bytes_estimate + self.group.log_stats.bytes_unpurged();
         let mut progress = Progress { bytes_per_second, bytes_read: 0, bytes_estimate };
         if let Err(error) = self.scrub_state(state, &mut progress).await {
-            tracing::warn!(%error, "the scrub of the state has stopped");
+            tracing::warn!(%error, "scrubbing of the state has stopped");
             return;
         }
         // The log comes last, because its remedy replaces the snapshot that could repair a damaged state.
@@ -87,7 +87,7 @@ impl Scrubber {
     async fn scrub_state(&self, mut pass: ScrubPass, progress: &mut Progress) -> Result<(), StoreError> {
         while let Some(step) = pass.step().await? {
             if let Some(file) = step.damaged_snapshot_file {
-                tracing::error!(file, "a file of the snapshot is damaged; taking a new snapshot");
+                tracing::error!(file, "a snapshot file is damaged; taking a new snapshot");
                 self.process.metrics.integrity.scrub_errors.inc();
                 self.trigger_snapshot().await;
             }
@@ -103,7 +103,7 @@ impl Scrubber {
             let step = self.group.log.scrub(next, end, LOG_STEP_BYTES).await;
             next = step.next_index;
             if let Some((index, _)) = step.damage {
-                tracing::error!(index, "an applied entry of the log is damaged; replacing the log with a snapshot");
+                tracing::error!(index, "an applied log entry is damaged; replacing the log with a snapshot");
                 self.process.metrics.integrity.scrub_errors.inc();
                 return self.purge_all_segments().await;
             }

@@ -161,7 +161,8 @@ impl SnapshotSchedule {
                 read_index,
                 upto,
                 log_bytes = self.log.bytes_unpurged(),
-                "purging entries that a backup hasn't read, because the log is too large or the disk is filling; the backup will have a gap"
+                "purging entries that a backup hasn't read, because the log is too large or the disk is filling up; \
+                 the backup will have a gap"
             );
         }
         upto
@@ -191,7 +192,7 @@ impl SnapshotSchedule {
                     voter,
                     index,
                     bytes_max,
-                    "no longer keeping the log for a voter; it may need a snapshot"
+                    "no longer retaining the log for a voter; it may need a snapshot"
                 );
             }
         }
@@ -230,10 +231,7 @@ impl SnapshotSchedule {
     pub async fn take(&self, deadline: Instant) -> Result<u64, CallError> {
         let applied = self.applied.get();
         if applied == 0 {
-            return Err(CallError::precondition(
-                reason::NOT_INITIALIZED,
-                "there is no state yet to take a snapshot of",
-            ));
+            return Err(CallError::precondition(reason::NOT_INITIALIZED, "there is no state to snapshot yet"));
         }
         let mut progress = self.raft.watch_snapshot_progress();
         let taken = async {

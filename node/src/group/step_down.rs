@@ -67,7 +67,7 @@ impl StepDown {
             return std::future::pending().await;
         }
         if let Err(error) = self.transfer_to_fitter_voter(own_fitness).await {
-            tracing::debug!(%error, "the leadership can't be transferred yet");
+            tracing::debug!(%error, "leadership can't be transferred yet");
         }
         sleep(RETRY_PAUSE).await;
     }

@@ -48,8 +48,8 @@ impl Verifier {
         let recount = while_valid(caller, timeout_at(deadline, self.recount(&slot, log_index)));
         let mut report = recount.await?.map_err(|_| {
             let message = format!(
-                "verification did not finish before the deadline: entry {log_index} is not applied yet, or \
-                 the recount is queued or still running"
+                "verification did not finish before the deadline: entry {log_index} has not been applied yet, or the \
+                 recount is queued or still running"
             );
             CallError::unavailable(reason::STALE, message)
         })??;
@@ -74,7 +74,8 @@ impl Verifier {
 
     async fn scrub(&self, deadline: Instant) -> Result<Scrubbed, CallError> {
         let scrubbed = timeout_at(deadline, self.state.scrub()).await.map_err(|_| {
-            let message = "the deep verification exceeded the deadline; it continues, and the node reports any damage";
+            let message = "the deep verification exceeded the deadline; it continues in the background, and the node \
+                will report any damage";
             CallError::unavailable(reason::STALE, message)
         })?;
         Ok(scrubbed?)

@@ -111,7 +111,8 @@ impl Watchdog {
         let now = staleness > timings.takeover_max();
         match (mem::replace(is_cut_off, now), now) {
             (false, true) => tracing::warn!(
-                "no leader with a quorum is reachable: writes and linearizable reads fail here; stale reads are available"
+                "no leader with a quorum is reachable: writes and linearizable reads fail on this node; stale reads \
+                 are available"
             ),
             (true, false) => tracing::info!("a leader with a quorum is reachable again"),
             _ => {}
@@ -130,8 +131,8 @@ fn watch_peers(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, silent_befo
     let may_fail = (voters.len() as i64 - 1) / 2 - silent.len() as i64;
     let consequence = match may_fail {
         1.. => "writes continue",
-        0 => "writes continue; one more failure loses the quorum",
-        _ => "writes wait for a quorum",
+        0 => "writes continue; the cluster can't tolerate another node failure",
+        _ => "writes are waiting for a quorum",
     };
     for peer in silent.difference(silent_before) {
         tracing::warn!(peer, consequence, "a voter is unreachable");
@@ -281,11 +282,11 @@ impl Commits {
             let cause = if seen.is_followed {
                 "commits have stalled although a quorum is reachable"
             } else {
-                "no quorum responds in time"
+                "no quorum is responding in time"
             };
             tracing::error!(
                 waited = ?now - self.since,
-                "{cause}: this leader suspends its heartbeats for {silence:?} to force an election"
+                "{cause}: this leader is suspending its heartbeats for {silence:?} to force an election"
             );
         }
         self.silent_until.is_some()

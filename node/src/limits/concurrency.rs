@@ -445,7 +445,7 @@ impl State {
         // The mean latency follows from Little's law.
         let latency = recent.work_seconds / recent.work_done as f64;
         let target = self.target.as_secs_f64();
-        tracing::trace!(latency, limit = self.limit, ?recent, "the concurrency limit is adjusted");
+        tracing::trace!(latency, limit = self.limit, ?recent, "adjusted the concurrency limit");
         let calls_in_progress = recent.calls_done as f64 / recent.seconds * latency;
         if calls_in_progress >= PACED_CALLS {
             let paced_from = self.target.saturating_sub(PACED_WITHIN) + self.base_latency;

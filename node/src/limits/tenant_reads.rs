@@ -80,7 +80,7 @@ impl TenantReads {
         let Ok(slot) = semaphore(&self.slots, tenant, self.slots_max).try_acquire_owned() else {
             self.metrics.shed(metrics::READS);
             return Err(CallError::Overloaded {
-                what: "reads of this ledger in flight",
+                what: "too many reads in flight for this ledger",
                 retry_after: Duration::from_millis(50),
             });
         };

@@ -42,7 +42,7 @@ pub struct VerificationLimits {
 
 impl Default for VerificationLimits {
     fn default() -> Self {
-        let per_identity = IdentityLimit::new(OPEN_PER_IDENTITY_MAX, "verifications of this identity");
+        let per_identity = IdentityLimit::new(OPEN_PER_IDENTITY_MAX, "too many verifications for this identity");
         Self { per_identity, all_ledgers: Budget::new(), tenants: Budget::new() }
     }
 }
@@ -56,7 +56,7 @@ impl VerificationLimits {
         };
         let of_identity = self.per_identity.acquire(identity)?;
         let of_budget = budget.open.try_acquire().map_err(|_| CallError::Overloaded {
-            what: "other verifications on this node",
+            what: "too many verifications on this node",
             retry_after: Duration::from_secs(1),
         })?;
         Ok(VerificationSlot { budget, _of_budget: of_budget, _of_identity: of_identity })

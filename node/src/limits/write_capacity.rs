@@ -159,13 +159,13 @@ impl WriteCapacity {
     fn exceeded_bound(&self, usage: &Usage, priority: Priority, scope: Scope, bytes: usize) -> Option<&'static str> {
         let share = |whole: usize| whole / 10 * share_tenths(priority);
         if usage.bytes + bytes > share(self.bytes_max) {
-            return Some("bytes in the queue");
+            return Some("too many bytes in the queue");
         }
         if let Scope::Tenant(tenant) = scope
             && let Some(tenant_bytes) = usage.tenant_bytes.get(&tenant)
             && *tenant_bytes >= share(self.tenant_bytes_max)
         {
-            return Some("bytes of this ledger in the queue");
+            return Some("too many bytes in the queue for this ledger");
         }
         None
     }

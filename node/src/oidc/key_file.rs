@@ -53,7 +53,7 @@ impl KeyFile {
         if fault.is_some() && fault != *logged {
             let file = self.path.display();
             let in_use_count = self.keys().len();
-            tracing::warn!(%file, fault, in_use_count, "oidc.keys_file can't be used; `jangbu oidc keys` writes it");
+            tracing::warn!(%file, fault, in_use_count, "failed to load oidc.keys_file; run `jangbu oidc keys`");
         }
         *logged = fault;
     }
@@ -78,7 +78,7 @@ impl KeyFile {
         if *self.keys() != keys {
             let count = keys.len();
             *self.keys.write().unwrap_or_else(poisoned) = Arc::new(keys);
-            tracing::info!(file = %self.path.display(), count, "new keys of an OIDC provider are in use");
+            tracing::info!(file = %self.path.display(), count, "loaded new keys for an OIDC provider");
         }
     }
 }

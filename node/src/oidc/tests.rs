@@ -205,5 +205,5 @@ fn a_wrong_setting_is_refused_by_name() {
         assert!(error.contains(named) && error.contains("oidc"), "{named}: {error}");
     }
     let plain = NodeConfig { tls: crate::config::Tls::off(), ..read(PROVIDER).unwrap() };
-    assert!(plain.check().unwrap_err().contains("oidc needs tls.mode"));
+    assert!(plain.check().unwrap_err().contains("oidc requires tls.mode"));
 }

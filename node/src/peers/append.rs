@@ -182,7 +182,7 @@ pub fn answer_of(link: &Link, baseline: Baseline, sent: Option<SentRange>, reply
 /// Drops the connection of a stream that has stalled, and returns the error for openraft.
 fn stalled(link: &Link, limit: Duration) -> RPCError<TypeConfig> {
     link.drop_channel();
-    network_error(format!("no response from node {} within {limit:?}; the connection is dropped", link.id))
+    network_error(format!("no response from node {} within {limit:?}; dropping the connection", link.id))
 }
 
 /// Requests that were sent and not answered yet.

@@ -99,7 +99,7 @@ impl PeerIdentity {
         match self {
             Self::Node(proved) | Self::ReadReplica(proved) if proved != node_id => {
                 let message =
-                    format!("the caller names itself node {node_id}, and has the certificate of node {proved}");
+                    format!("the caller claims to be node {node_id} but presented the certificate of node {proved}");
                 Err(CallError::denied(reason::WRONG_NODE, message))
             }
             _ => Ok(()),
@@ -205,7 +205,7 @@ impl EnvelopeCheck {
         caller.check_is(envelope.from_node)?;
         let this = self.identity.node_id;
         if envelope.to_node != this {
-            let message = format!("this is node {this}, and the call is for node {}", envelope.to_node);
+            let message = format!("this is node {this}, but the call is for node {}", envelope.to_node);
             return Err(CallError::denied(reason::WRONG_NODE, message));
         }
         if envelope.from_node == this {
@@ -221,7 +221,7 @@ impl EnvelopeCheck {
     /// Checks that the call is for this node's cluster and incarnation.
     fn check_receiver(&self, envelope: &Claim) -> Result<(), CallError> {
         if self.identity.cluster_id() != Some(envelope.cluster_id) {
-            let message = format!("cluster {} calls a node of another cluster", hex(&envelope.cluster_id));
+            let message = format!("a node in cluster {} called a node in another cluster", hex(&envelope.cluster_id));
             return Err(CallError::denied(reason::WRONG_CLUSTER, message));
         }
         if envelope.to_incarnation != self.identity.info.incarnation {
@@ -251,7 +251,7 @@ impl EnvelopeCheck {
     fn check_incarnation(&self, node: u64, incarnation: &[u8]) -> Result<(), CallError> {
         let known = self.incarnation_of(node).or_else(|| self.committed_incarnation_of(node));
         if known.is_some_and(|known| known[..] != *incarnation) {
-            let message = format!("node {node} has a data directory that the cluster doesn't know");
+            let message = format!("node {node} has a data directory that the cluster doesn't recognise");
             return Err(CallError::denied(reason::WRONG_INCARNATION, message));
         }
         Ok(())
@@ -275,7 +275,7 @@ impl EnvelopeCheck {
         match self.reader.removed(node).zip(self.identity.cluster_id()) {
             Some((by, cluster_id)) => CallError::Removed { node, cluster_id, by },
             None => {
-                let message = format!("node {node} isn't a member, as far as node {} knows", self.identity.node_id);
+                let message = format!("node {node} isn't a member, according to node {}", self.identity.node_id);
                 CallError::denied(reason::NOT_A_MEMBER, message)
             }
         }
@@ -286,7 +286,7 @@ impl Claim {
     fn read(envelope: Option<&Envelope>) -> Result<Self, Malformed> {
         let envelope = envelope.ok_or_else(|| Malformed::new("envelope", "is missing"))?;
         if envelope.group != GROUP {
-            return Err(Malformed::new("envelope.group", format!("there is no group {}", envelope.group)));
+            return Err(Malformed::new("envelope.group", format!("group {} doesn't exist", envelope.group)));
         }
         Ok(Self {
             cluster_id: bytes_16("envelope.cluster_id", &envelope.cluster_id)?,

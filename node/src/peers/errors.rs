@@ -28,7 +28,8 @@ pub fn silent() -> RPCError<TypeConfig> {
 
 /// Returns the error for a read replica's response that openraft must not see. openraft waits before it tries again.
 pub fn ignored_response() -> RPCError<TypeConfig> {
-    Unreachable::from_string("the read replica follows another leader, or its response doesn't fit the request").into()
+    Unreachable::from_string("the read replica follows another leader, or its response doesn't match the request")
+        .into()
 }
 
 pub fn network_error(message: String) -> RPCError<TypeConfig> {

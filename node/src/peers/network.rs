@@ -135,7 +135,9 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
 fn fail_if_behind(answer: append::Answer, urgent_purge_index: u64) -> append::Answer {
     let is_behind = matches!(&answer, Ok(Ok(Some(matched))) if matched.index < urgent_purge_index);
     if is_behind {
-        return Err(network_error("the peer lacks entries that must be purged, because the disk is filling".into()));
+        return Err(network_error(
+            "the peer is missing entries that must be purged because the disk is filling up".into(),
+        ));
     }
     answer
 }

@@ -53,7 +53,7 @@ impl SnapshotReception {
     ) -> Result<(), CallError> {
         let offer = match self.next(&mut messages).await? {
             Sent::Offer(offer) => offer,
-            _ => return Err(Malformed::new("message", "must be an offer at first").into()),
+            _ => return Err(Malformed::new("message", "must begin with an offer").into()),
         };
         // The sender is checked again after each long wait, because it may have been removed from the cluster.
         let from = self.envelope_check.replica(caller, offer.envelope.as_ref()).await?;
@@ -64,7 +64,7 @@ impl SnapshotReception {
             OfferResponse::Wanted(incoming) => incoming,
             OfferResponse::Here => {
                 // A leader that missed the response to an earlier transfer offers a snapshot that is installed already.
-                tracing::info!(from, "the offered snapshot is installed already");
+                tracing::info!(from, "the offered snapshot is already installed");
                 let vote = self.raft.metrics().borrow_watched().vote;
                 return self.acknowledge(&vote, replies).await;
             }
@@ -77,12 +77,12 @@ impl SnapshotReception {
         reply(replies, Replied::Want(SnapshotWant { files })).await;
         self.receive_files(from, &mut messages, &mut incoming).await?;
 
-        let finished = log_while_loading("the snapshot to verify it", incoming.finish()).await;
+        let finished = log_while_loading("the snapshot for verification", incoming.finish()).await;
         let snapshot = finished.map_err(|error| self.refuse(error))?;
 
         self.envelope_check.check_replica(from)?;
         let install = self.raft.install_full_snapshot(vote, snapshot);
-        let installed = log_while_loading("the snapshot to install it", install).await;
+        let installed = log_while_loading("the snapshot for installation", install).await;
         let installed = installed.map_err(|error| CallError::internal(error.to_string()))?;
         tracing::info!(from, "the snapshot is installed");
         self.acknowledge(&installed.vote, replies).await
@@ -120,7 +120,7 @@ impl SnapshotReception {
                     incoming.write(&chunk.file, chunk.offset, chunk.data).await.map_err(|error| self.refuse(error))?;
                 }
                 Sent::End(SnapshotEnd {}) => return Ok(()),
-                Sent::Offer(_) => return Err(Malformed::new("message", "a second offer").into()),
+                Sent::Offer(_) => return Err(Malformed::new("message", "contains a second offer").into()),
             }
         }
     }
@@ -135,8 +135,9 @@ impl SnapshotReception {
     async fn next(&self, messages: &mut Streaming<SnapshotMessage>) -> Result<Sent, CallError> {
         let message = timeout(self.limit, messages.message()).await.map_err(|_| stuck())?;
         let message = message.map_err(|status| CallError::unavailable(reason::NOT_READY, status.message()))?;
-        let message =
-            message.ok_or_else(|| Malformed::new("message", "is missing: the stream ended before the snapshot"))?;
+        let message = message.ok_or_else(|| {
+            Malformed::new("message", "is missing: the stream ended before the snapshot was complete")
+        })?;
         message.message.ok_or_else(|| Malformed::new("message", "is empty").into())
     }
 }

@@ -96,7 +96,7 @@ impl Fetch<'_> {
 
     async fn next_reply(&self, replies: &mut Streaming<ReadSnapshotReply>) -> Result<ReadSnapshotReply, FetchError> {
         let reply = self.within_limit(replies.message()).await?;
-        reply.ok_or_else(|| FetchError::Call("the stream ended before the snapshot".into()))
+        reply.ok_or_else(|| FetchError::Call("the stream ended before the snapshot was complete".into()))
     }
 
     async fn within_limit<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, FetchError> {

@@ -80,10 +80,10 @@ impl LedgerService {
         let is_granted = move |ledger| granted.as_ref().is_none_or(|granted| granted.contains(&ledger));
         match self.read(call, consistency, QUERY_ITEMS, self.state.change_events(filter, is_granted)).await? {
             (at, Ok(page)) => Ok((at, page)),
-            (_, Err(MissingStart::Transfer)) => Err(Malformed::new("transfer_id", "there is no such transfer").into()),
+            (_, Err(MissingStart::Transfer)) => Err(Malformed::new("transfer_id", "transfer not found").into()),
             (_, Err(MissingStart::Event { is_beyond_end: true, .. })) if consistency != Consistency::Linearizable => {
                 let message =
-                    "this replica has fewer events than the read starts behind; a linearizable read shows why";
+                    "the read starts beyond the last event on this replica; use a linearizable read to find the cause";
                 Err(CallError::unavailable(reason::STALE, message))
             }
             (_, Err(MissingStart::Event { last_common, .. })) => Err(CallError::HistoryChanged { last_common }),

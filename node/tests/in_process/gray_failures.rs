@@ -477,7 +477,7 @@ async fn a_leader_that_is_slow_to_apply_reports_overload_and_then_steps_down() {
             let mut request = Request::new(CreateTransfersRequest { transfers: vec![payment(1, 1)] });
             request.set_timeout(Duration::from_millis(500));
             let status = ledger.create_transfers(request).await.expect_err("nothing is applied");
-            if status.code() == Code::Unavailable || status.message().contains("wait to be applied") {
+            if status.code() == Code::Unavailable || status.message().contains("waiting to be applied") {
                 break status;
             }
         }

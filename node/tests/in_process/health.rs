@@ -58,7 +58,7 @@ async fn an_uninitialized_node_is_live_but_not_ready() {
     assert!(cluster.get(1, "/livez").await.starts_with("HTTP/1.1 200"));
     assert!(cluster.get(1, "/readyz/stale").await.starts_with("HTTP/1.1 503"));
     let answer = cluster.get(1, "/readyz").await;
-    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("not ready: it is in no cluster yet"), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("not ready: it is not in a cluster"), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

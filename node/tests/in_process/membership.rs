@@ -98,7 +98,7 @@ async fn a_dead_learner_is_not_promoted_and_payments_go_on() {
     cluster.kill(4).await;
 
     let status = operator.promote_member(PromoteMemberRequest { node_ids: vec![4] }).await.unwrap_err();
-    assert!(status.message().contains("node 4 doesn't answer"), "{status:?}");
+    assert!(status.message().contains("node 4 isn't responding"), "{status:?}");
     cluster.pay(leader, 1, 10).await;
     let members = cluster.status(leader).await.unwrap().members;
     assert!(!members[3].voter);
@@ -113,7 +113,7 @@ async fn the_leadership_is_not_given_to_a_dead_node() {
     let term = cluster.status(leader).await.unwrap().term;
     cluster.kill(dead).await;
     let status = cluster.operator(leader).await.move_leader(MoveLeaderRequest { node_id: dead }).await.unwrap_err();
-    assert!(status.message().contains("doesn't answer the leader"), "{status:?}");
+    assert!(status.message().contains("isn't responding to the leader"), "{status:?}");
     assert_eq!(cluster.status(leader).await.unwrap().term, term, "there was no election");
 }
 

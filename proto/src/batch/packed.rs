@@ -86,7 +86,7 @@ impl Packed {
         while !texts.is_empty() {
             let index = match next_index(texts) {
                 Some(index) if allowed_indexes.contains(&index) => index,
-                _ => return Err(Malformed::new("texts", "must have ascending indexes of records")),
+                _ => return Err(Malformed::new("texts", "must have ascending record indexes")),
             };
             texts = &texts[INDEX_BYTES..];
 
@@ -96,7 +96,7 @@ impl Packed {
                 return Err(Malformed::new(format!("texts[{index}].leg"), "must not be set: only a step books legs"));
             }
             if text.is_empty() {
-                return Err(Malformed::new(format!("texts[{index}]"), "is empty; leave it out"));
+                return Err(Malformed::new(format!("texts[{index}]"), "is empty; omit it"));
             }
             allowed_indexes.start = index + 1;
         }

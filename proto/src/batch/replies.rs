@@ -154,7 +154,7 @@ impl Replies {
 /// Takes the outcomes of one request's steps from the front of `reader`.
 fn read_outcomes(reader: &mut Reader, steps_count: u32) -> Result<Box<[StepOutcome]>, Malformed> {
     if !(1..=STEPS_MAX).contains(&(steps_count as usize)) {
-        return Err(reader.malformed("steps_count", format!("{steps_count} is not within 1 to {STEPS_MAX}")));
+        return Err(reader.malformed("steps_count", format!("{steps_count} is not between 1 and {STEPS_MAX}")));
     }
     let outcomes_bytes = reader.u32("outcomes_bytes")? as usize;
     let encoded = reader.take(outcomes_bytes, "outcomes")?;
@@ -163,7 +163,7 @@ fn read_outcomes(reader: &mut Reader, steps_count: u32) -> Result<Box<[StepOutco
     let outcomes: Result<Box<[StepOutcome]>, _> = (0..steps_count).map(|_| StepOutcome::decode(&mut rest)).collect();
     let outcomes = outcomes.map_err(|invalid| Malformed::from(invalid).within("replies.outcomes"))?;
     if !rest.is_empty() {
-        return Err(reader.malformed("outcomes", format!("have {} extra bytes at their end", rest.len())));
+        return Err(reader.malformed("outcomes", format!("have {} trailing bytes", rest.len())));
     }
     Ok(outcomes)
 }
@@ -184,10 +184,10 @@ impl ReplyView {
     /// and `exceptions` holds whole exceptions whose indexes ascend within the request.
     pub fn new(timestamp: u64, events_count: u32, exceptions: Bytes) -> Result<Self, Malformed> {
         if events_count == 0 || events_count as usize > EVENTS_MAX {
-            return Err(Malformed::new("events_count", format!("{events_count} is not within 1 to {EVENTS_MAX}")));
+            return Err(Malformed::new("events_count", format!("{events_count} is not between 1 and {EVENTS_MAX}")));
         }
         if timestamp < events_count as u64 {
-            return Err(Malformed::new("timestamp", "leaves no time for each event"));
+            return Err(Malformed::new("timestamp", "is too small to give each event its own timestamp"));
         }
         if !exceptions.len().is_multiple_of(EXCEPTION_BYTES) {
             let reason = format!("{} bytes are not a whole number of exceptions", exceptions.len());

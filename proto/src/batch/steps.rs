@@ -34,7 +34,7 @@ impl Packed {
     /// Decodes the steps of a request. Fails, naming the field, unless they are a valid request.
     pub(crate) fn decode_steps(&self) -> Result<Vec<Step>, Malformed> {
         if !self.records.is_empty() {
-            return Err(Malformed::new("records", "must be empty in a request of steps"));
+            return Err(Malformed::new("records", "must be empty in a request that contains steps"));
         }
         let count = self.steps_count() as usize;
         let mut bytes = self.texts.get(1..).unwrap_or_default();
@@ -43,7 +43,7 @@ impl Packed {
             steps.push(Step::decode(&mut bytes).map_err(|invalid| malformed_step(index, invalid))?);
         }
         if !bytes.is_empty() {
-            return Err(Malformed::new("steps", format!("have {} extra bytes at their end", bytes.len())));
+            return Err(Malformed::new("steps", format!("have {} trailing bytes", bytes.len())));
         }
         Step::validate_groups(&steps)?;
         Ok(steps)

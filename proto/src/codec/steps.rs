@@ -84,7 +84,7 @@ fn check_steps<'a>(fields: impl Iterator<Item = Result<Encoded<'a>, Malformed>>)
             return Err(unknown_field(number));
         }
         if index == STEPS_MAX {
-            return Err(Malformed::new("steps", format!("holds more than {STEPS_MAX}")));
+            return Err(Malformed::new("steps", format!("contains more than {STEPS_MAX} elements")));
         }
         check_message(step, &STEP_FIELDS, &mut 0).map_err(|malformed| malformed.within(&format!("steps[{index}]")))?;
     }
@@ -98,7 +98,8 @@ fn check_message(message: &[u8], known: &[Field], elements_count: &mut usize) ->
         let field = known.iter().find(|field| field.number == number).ok_or_else(|| unknown_field(number))?;
         *elements_count += usize::from(field.is_list);
         if *elements_count > ELEMENTS_MAX {
-            let reason = "holds too many: a step may have 64 items, 64 sources and splits in all, and 8 conditions";
+            let reason = "has too many elements: a step may have at most 64 items, 64 sources and splits in total, and \
+                8 conditions";
             return Err(Malformed::new(field.name.as_str(), reason));
         }
 
@@ -143,7 +144,7 @@ fn take_field<'a>(message: &mut &'a [u8]) -> Option<Encoded<'a>> {
 }
 
 fn unknown_field(number: u32) -> Malformed {
-    Malformed::new(number.to_string(), "is the number of no field that this node knows; is the client newer?")
+    Malformed::new(number.to_string(), "is an unknown field number; the client may be newer than this node")
 }
 
 #[cfg(test)]

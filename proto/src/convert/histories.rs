@@ -24,7 +24,7 @@ const _: () = assert!(BATCH_FILTERS_MAX * (BATCH_LIMIT_MAX as usize) <= EVENTS_M
 /// [`check_batch_filter`].
 pub fn batch_filters(filters: &[v1::AccountFilter]) -> Result<Vec<AccountFilter>, Malformed> {
     if !(1..=BATCH_FILTERS_MAX).contains(&filters.len()) {
-        return Err(Malformed::new("filters", format!("must hold 1 to {BATCH_FILTERS_MAX}")));
+        return Err(Malformed::new("filters", format!("must contain 1 to {BATCH_FILTERS_MAX} filters")));
     }
     read_list("filters", filters, batch_filter)
 }

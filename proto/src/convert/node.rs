@@ -40,7 +40,7 @@ fn short_text(field: &str, text: &str) -> Result<String, Malformed> {
     if text.len() > TEXT_BYTES_MAX || text.contains(char::is_control) {
         return Err(Malformed::new(
             field,
-            format!("must have at most {TEXT_BYTES_MAX} bytes, and no control character"),
+            format!("must be at most {TEXT_BYTES_MAX} bytes long and contain no control characters"),
         ));
     }
     Ok(text.to_owned())
@@ -48,5 +48,5 @@ fn short_text(field: &str, text: &str) -> Result<String, Malformed> {
 
 /// Decodes a field that must have 16 bytes: a cluster id, an incarnation or a digest.
 pub fn bytes_16(field: &str, bytes: &[u8]) -> Result<[u8; 16], Malformed> {
-    bytes.try_into().map_err(|_| Malformed::new(field, format!("has {} bytes, not 16", bytes.len())))
+    bytes.try_into().map_err(|_| Malformed::new(field, format!("is {} bytes long; expected 16", bytes.len())))
 }

@@ -31,7 +31,7 @@ pub(super) fn u16_from_wire(field: &str, number: u32) -> Result<u16, Malformed> 
 
 #[cold]
 fn above_16_bits(field: &str, number: u32) -> Malformed {
-    Malformed::new(field, format!("{number} is above 65,535"))
+    Malformed::new(field, format!("{number} exceeds 65,535"))
 }
 
 /// Decodes the value of an enum whose wire values are the ledger's codes.

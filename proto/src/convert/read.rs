@@ -40,7 +40,7 @@ pub fn consistency(options: Option<&v1::ReadOptions>) -> Result<Consistency, Mal
         Some(Wire::BoundedStaleness(bound)) => {
             let max = Duration::from_millis(bound.max_ms.into());
             if max.is_zero() || max > STALENESS_MAX {
-                let reason = format!("{} is not within 1 to {}", bound.max_ms, STALENESS_MAX.as_millis());
+                let reason = format!("{} is not between 1 and {}", bound.max_ms, STALENESS_MAX.as_millis());
                 return Err(Malformed::new("read.bounded_staleness.max_ms", reason));
             }
             Ok(Consistency::BoundedStaleness(max))

@@ -162,6 +162,6 @@ pub fn name_from_wire(field: &str, name: &str) -> Result<Name, Malformed> {
 }
 
 pub(super) fn fingerprint_from_wire(field: &str, bytes: &[u8]) -> Result<Fingerprint, Malformed> {
-    let bytes = bytes.try_into().map_err(|_| Malformed::new(field, "must have 16 bytes"))?;
+    let bytes = bytes.try_into().map_err(|_| Malformed::new(field, "must be 16 bytes long"))?;
     Ok(Fingerprint(bytes))
 }

@@ -57,7 +57,7 @@ fn push_transfer(wire: &v1::Transfer, packer: &mut Packer) -> Result<(), Malform
 fn check_no_limit(account: &Account) -> Result<(), Malformed> {
     match account.limit.is_zero() {
         true => Ok(()),
-        false => Err(Malformed::new("limit", "must be 0 in a new account; a transfer with `setting_limit` sets it")),
+        false => Err(Malformed::new("limit", "must be 0 in a new account; set it with a `setting_limit` transfer")),
     }
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn check_amount_set(flags: TransferFlags, has_amount: bool) -> Result
 /// transfer that posts no money.
 #[inline(always)]
 pub(crate) fn check_times(transfer: &Transfer) -> Result<(), Malformed> {
-    const TOO_EARLY: &str = "is before March 1973; its unit is nanoseconds since the Unix epoch";
+    const TOO_EARLY: &str = "is before March 1973; specify the time in nanoseconds since the Unix epoch";
     if !transfer.flags.intersects(WITH_TIME) {
         return Ok(());
     }
@@ -88,7 +88,8 @@ pub(crate) fn check_times(transfer: &Transfer) -> Result<(), Malformed> {
     }
     if let Some(effective_at) = transfer.backdated_to() {
         if transfer.flags.intersects(TransferFlags::NOT_POSTING) {
-            let reason = "must not be set in a pending transfer, a void or a control transfer, which post no money";
+            let reason =
+                "must not be set in a pending transfer, a void or a control transfer, because these don't post money";
             return Err(Malformed::new("effective_at", reason));
         }
         if effective_at < EFFECTIVE_TIME_MIN {
@@ -116,7 +117,7 @@ fn pack<T>(
 /// Checks that a list has 1 to [`EVENTS_MAX`] elements.
 pub(super) fn check_count(list: &str, count: usize) -> Result<(), Malformed> {
     if count == 0 || count > EVENTS_MAX {
-        return Err(Malformed::new(list, format!("holds {count}; 1 to {EVENTS_MAX} are allowed")));
+        return Err(Malformed::new(list, format!("contains {count} elements; 1 to {EVENTS_MAX} are allowed")));
     }
     Ok(())
 }

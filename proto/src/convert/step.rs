@@ -42,7 +42,7 @@ impl TryFrom<&v1::Step> for Step {
 
     fn try_from(wire: &v1::Step) -> Result<Step, Malformed> {
         let Some(action) = &wire.action else {
-            return Err(Malformed::new("action", "is missing; set one of pay, hold, capture, void and refund"));
+            return Err(Malformed::new("action", "is missing; set one of pay, hold, capture, void or refund"));
         };
         Ok(Step {
             ledger: wire.ledger,

@@ -92,7 +92,7 @@ pub fn read_ids(body: &[u8]) -> Result<Vec<u128>, Malformed> {
 /// Refuses an id in the body that differs from the id in the URL. A body without an id has the id 0.
 fn check_id(in_body: u128, id: u128) -> Result<(), Malformed> {
     if in_body != 0 && in_body != id {
-        return Err(Malformed::new("id", format!("{in_body} is not the id of the URL, {id}")));
+        return Err(Malformed::new("id", format!("{in_body} doesn't match the id in the URL, {id}")));
     }
     Ok(())
 }
@@ -198,7 +198,7 @@ fn new_text(reference: &str, memo: &str) -> Result<Text, String> {
 }
 
 pub(super) fn unknown(fields: &[&str]) -> String {
-    format!("is unknown here; the fields are {}", fields.join(", "))
+    format!("is not recognised; valid fields are {}", fields.join(", "))
 }
 
 /// Holds the error of a refused field, with its path, while serde returns from the parsing.
@@ -261,7 +261,7 @@ impl<'de, R: Record> Visitor<'de> for RecordVisitor<'_, R> {
         let mut seen = Vec::new();
         while let Some(Value::Text(field)) = fields.next_key()? {
             if seen.contains(&field) {
-                return Err(refuse(&field, "is given more than once".to_owned()));
+                return Err(refuse(&field, "is specified more than once".to_owned()));
             }
             let value: Value<'de> = fields.next_value()?;
             record.set(&field, &value).map_err(|reason| refuse(&field, reason))?;
@@ -294,13 +294,15 @@ impl<'de, T: Item> Visitor<'de> for BodyVisitor<'_, T> {
                 return Err(refusal.raise(Malformed::new(shortened(&field), unknown(&[list]))));
             }
             if items.is_some() {
-                return Err(refusal.raise(Malformed::new(list, "is given more than once")));
+                return Err(refusal.raise(Malformed::new(list, "is specified more than once")));
             }
             items = Some(fields.next_value_seed(ListSeed { list, refusal, items: PhantomData })?);
         }
         let items: Vec<T> = items.unwrap_or_default();
         if items.is_empty() {
-            return Err(refusal.raise(Malformed::new(list, format!("holds none; 1 to {} are allowed", T::COUNT_MAX))));
+            return Err(
+                refusal.raise(Malformed::new(list, format!("is empty; 1 to {} elements are allowed", T::COUNT_MAX)))
+            );
         }
         Ok(items)
     }
@@ -339,7 +341,7 @@ impl<'de, T: Item> Visitor<'de> for ListSeed<'_, T> {
             match item? {
                 None => return Ok(items),
                 Some(_) if items.len() == T::COUNT_MAX => {
-                    let reason = format!("holds more than {}", T::COUNT_MAX);
+                    let reason = format!("contains more than {} elements", T::COUNT_MAX);
                     return Err(refusal.raise(Malformed::new(list, reason)));
                 }
                 Some(item) => items.push(item),

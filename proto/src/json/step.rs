@@ -117,7 +117,7 @@ fn read_listed_step(tree: &Tree<'_>) -> Result<Step, Malformed> {
     let kind = fields.required("step", step_kind)?;
     for (field, kinds) in RESTRICTED_FIELDS {
         if !kinds.contains(&kind) && fields.has(field) {
-            return Err(Malformed::new(field, format!("is not allowed in the step `{}`", kind.name())));
+            return Err(Malformed::new(field, format!("is not allowed in a `{}` step", kind.name())));
         }
     }
 
@@ -241,7 +241,7 @@ fn is_chosen(fields: &Object<'_>, field: &str) -> Result<bool, Malformed> {
     match fields.optional(field, |value| value.boolean())? {
         None => Ok(false),
         Some(true) => Ok(true),
-        Some(false) => Err(Malformed::new(field, "must be true, or be left out")),
+        Some(false) => Err(Malformed::new(field, "must be true or omitted")),
     }
 }
 

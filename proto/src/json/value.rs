@@ -91,7 +91,7 @@ impl Value<'_> {
     pub(super) fn decimal_string<T: FromStr>(&self) -> Result<T, String> {
         match self {
             Self::Text(text) => parse_number(text),
-            other => Err(format!("must be a string of decimal digits, such as \"1000\", and is {}", other.kind())),
+            other => Err(format!("must be a string of decimal digits, such as \"1000\", but is {}", other.kind())),
         }
     }
 
@@ -102,7 +102,7 @@ impl Value<'_> {
     pub(super) fn text(&self) -> Result<&str, String> {
         match self {
             Self::Text(text) => Ok(text),
-            other => Err(format!("must be a string, and is {}", other.kind())),
+            other => Err(format!("must be a string, but is {}", other.kind())),
         }
     }
 
@@ -114,7 +114,7 @@ impl Value<'_> {
     pub(super) fn boolean(&self) -> Result<bool, String> {
         match self {
             Self::Boolean(value) => Ok(*value),
-            other => Err(format!("must be true or false, and is {}", other.kind())),
+            other => Err(format!("must be true or false, but is {}", other.kind())),
         }
     }
 
@@ -122,19 +122,19 @@ impl Value<'_> {
     pub(super) fn number<T: TryFrom<u64>>(&self) -> Result<T, String> {
         match self {
             Self::Number(number) => T::try_from(*number).map_err(|_| format!("{number} is too large")),
-            other => Err(format!("must be a number, and is {}", other.kind())),
+            other => Err(format!("must be a number, but is {}", other.kind())),
         }
     }
 
     /// Converts a list of names to a set of flags. `known` lists all flags with their names.
     pub(super) fn flags<F: FromIterator<F> + Copy>(&self, known: &[(&str, F)]) -> Result<F, String> {
         let Self::Texts(names) = self else {
-            return Err(format!("must be a list of names, and is {}", self.kind()));
+            return Err(format!("must be a list of names, but is {}", self.kind()));
         };
         let flag = |name: &str| {
             known.iter().find(|(known, _)| *known == name).map(|(_, flag)| *flag).ok_or_else(|| {
                 let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-                format!("`{}` is not a flag; the flags are {}", shortened(name), names.join(", "))
+                format!("`{}` is not a flag; valid flags are {}", shortened(name), names.join(", "))
             })
         };
         names.iter().map(|name| flag(name)).collect()
@@ -155,7 +155,7 @@ impl Value<'_> {
 pub fn parse_number<T: FromStr>(text: &str) -> Result<T, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
     let number = if is_plain { text.parse().ok() } else { None };
-    number.ok_or_else(|| format!("`{}` is not a whole number in decimal digits, or too large", shortened(text)))
+    number.ok_or_else(|| format!("`{}` is not a whole number in decimal digits, or is too large", shortened(text)))
 }
 
 /// Parses an id: a decimal number, `0x` and hexadecimal digits, or a UUID with hyphens, whose 128 bits are the number.
@@ -169,7 +169,7 @@ pub fn parse_id(text: &str) -> Result<u128, String> {
     };
     parsed.ok_or_else(|| {
         format!(
-            "`{}` is not an id: write a decimal number, 0x and hexadecimal digits, or a UUID with hyphens",
+            "`{}` is not an id: use a decimal number, 0x followed by hexadecimal digits, or a UUID with hyphens",
             shortened(text)
         )
     })
@@ -191,7 +191,7 @@ pub fn parse_time(text: &str) -> Result<u64, String> {
     }
     match u64::try_from(parse_rfc_3339(text)?) {
         Ok(time_ns) if time_ns <= jangbu_ledger::TIMESTAMP_MAX => Ok(time_ns),
-        _ => Err("must be within the years 1970 to 2261".to_owned()),
+        _ => Err("must be between the years 1970 and 2261".to_owned()),
     }
 }
 
@@ -209,7 +209,7 @@ pub fn parse_time_bound(text: &str) -> Result<u64, String> {
 /// Returns the nanoseconds since 1970, which are negative for an earlier time.
 fn parse_rfc_3339(text: &str) -> Result<i128, String> {
     let moment = OffsetDateTime::parse(text, &Rfc3339).map_err(
-        |_| "must be an RFC 3339 time with its offset, such as 2026-02-01T00:00:00+09:00, or nanoseconds since 1970",
+        |_| "must be an RFC 3339 time with a UTC offset, such as 2026-02-01T00:00:00+09:00, or nanoseconds since 1970",
     )?;
     Ok(moment.unix_timestamp_nanos())
 }

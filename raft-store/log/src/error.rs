@@ -20,7 +20,11 @@ pub enum StoreError {
     Io { doing: &'static str, path: PathBuf, source: io::Error },
 
     /// Durable data is missing or not what was written.
-    #[error("damaged data in {} at byte {offset}: {reason}. This replica must not vote or serve with it. {advice}", path.display())]
+    #[error(
+        "damaged data in {} at byte {offset}: {reason}. This replica must not vote or serve requests with this data. \
+         {advice}",
+        path.display()
+    )]
     Damaged { path: PathBuf, offset: u64, reason: String, advice: &'static str },
 
     /// A file of the state is missing or unreadable, or doesn't match its checksums. A node repairs such a state.
@@ -29,7 +33,7 @@ pub enum StoreError {
 
     /// The state's values match their checksums, but can't be decoded or contradict each other. The cause may be a bug
     /// that all replicas share, so a node doesn't repair such a state.
-    #[error("{DAMAGED_STATE} {0}. This replica must not serve with it. {REPLACE_ADVICE}")]
+    #[error("{DAMAGED_STATE} {0}. This replica must not serve requests. {REPLACE_ADVICE}")]
     DamagedState(String),
 
     /// The state's engine returned an error.
@@ -43,7 +47,8 @@ pub enum StoreError {
     /// The cluster was raised to a version that this binary doesn't know: the state, an entry or a snapshot is of that
     /// version.
     #[error(
-        "the cluster is at version {version} and this binary supports up to {version_max}: start the newer binary again"
+        "the cluster is at version {version}, but this binary supports only up to {version_max}: start the newer \
+         binary again"
     )]
     TooNew { version: u32, version_max: u32 },
 
@@ -53,8 +58,9 @@ pub enum StoreError {
 }
 
 /// The advice to an operator whose node has damaged data.
-pub const REPLACE_ADVICE: &str = "Keep the directory for analysis, and replace this node by one with a new node_id and an empty \
-     data_dir (jangbu node replace); the other replicas have its data. If they have been lost too, restore a backup.";
+pub const REPLACE_ADVICE: &str = "Keep the directory for analysis, and replace this node with one that has a new \
+    node_id and an empty data_dir (jangbu node replace); the other replicas have its data. If they have been lost too, \
+    restore a backup.";
 
 impl StoreError {
     pub fn io(doing: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
@@ -65,7 +71,7 @@ impl StoreError {
     /// later version, or by one with a bug.
     pub fn unreadable_entry(index: u64, reason: &str) -> Self {
         Self::DamagedState(format!(
-            "entry {index} can't be read by this binary ({reason}); is it older than another node's?"
+            "entry {index} can't be read by this binary ({reason}); it may be older than the binary on another node"
         ))
     }
 

@@ -82,7 +82,7 @@ impl DataDirectory {
             vfs.sync_dir(dir).map_err(|error| StoreError::io("sync", dir, error))?;
             Some(read(&*vfs, &path)?)
         } else if has_used_log(&*vfs, dir)? {
-            return Err(StoreError::damaged(path, 0, "the file is missing, but this directory has a node's log"));
+            return Err(StoreError::damaged(path, 0, "the file is missing, but this directory contains a node's log"));
         } else {
             None
         };
@@ -90,8 +90,8 @@ impl DataDirectory {
             && other != node_id
         {
             let reason = format!(
-                "this directory belongs to node {other}, and the configuration says node {node_id}. Correct node_id or data_dir; a \
-                 node's data is never used under another id"
+                "this directory belongs to node {other}, but the configuration specifies node {node_id}. Correct \
+                 node_id or data_dir; a node's data can't be used under a different id"
             );
             return Err(refused(&path, reason));
         }
@@ -104,7 +104,7 @@ impl DataDirectory {
     pub fn open_existing(vfs: Arc<dyn Vfs>, dir: &Path) -> Result<Self, StoreError> {
         let path = dir.join("identity");
         if !vfs.exists(&path) {
-            return Err(refused(dir, "this is not a node's data directory: it has no file `identity`"));
+            return Err(refused(dir, "this is not a node's data directory: it has no `identity` file"));
         }
         let node_id = read(&*vfs, &path)?.node_id;
         Self::open(vfs, dir, node_id)
@@ -199,13 +199,13 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
 
     let mut rest = contents;
     if bytes.len() != BYTES || rest.get_u32_le() != MAGIC {
-        return damaged("this is not an identity");
+        return damaged("this is not an identity file");
     }
     let version = rest.get_u32_le();
     if version != FORMAT_VERSION {
         let reason = format!(
-            "this data directory has format {version}, and this binary reads only format {FORMAT_VERSION}. Run the binary \
-             that wrote it, and don't change or remove the directory"
+            "this data directory has format {version}, but this binary reads only format {FORMAT_VERSION}. Run the \
+             binary that wrote it, and don't change or remove the directory"
         );
         return Err(refused(path, reason));
     }
@@ -270,7 +270,7 @@ mod tests {
         bytes.truncate(BYTES - 4);
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         replace_file(&StdVfs, &dir.path().join("identity"), &bytes).unwrap();
-        assert!(open(dir.path(), 7).err().unwrap().to_string().contains("has format 1, and this binary reads only"));
+        assert!(open(dir.path(), 7).err().unwrap().to_string().contains("has format 1, but this binary reads only"));
     }
 
     #[test]

@@ -428,7 +428,7 @@ fn read_entry(segment: &Segment, group: u32, index: u64, location: EntryLocation
     let record = record::parse(&bytes, segment.key, segment.sequence, location.position, group)
         .map_err(|bad| damaged(bad.to_string()))?;
     if record.header.kind != Kind::Entry || record.header.subject.index != index {
-        return Err(damaged(format!("this is not entry {index}, which was written here")));
+        return Err(damaged(format!("expected entry {index}, which was written at this position")));
     }
     let range = record.body_range();
     type_config::decode_entry(Bytes::from(bytes).slice(range)).map_err(|malformed| damaged(malformed.to_string()))

@@ -119,7 +119,7 @@ impl Manifest {
                 return Err(Malformed::new(format!("manifest.files[{index}].name"), "is not a valid file name"));
             }
             if index > 0 && self.files[index - 1].name >= file.name {
-                return Err(Malformed::new(format!("manifest.files[{index}].name"), "doesn't ascend"));
+                return Err(Malformed::new(format!("manifest.files[{index}].name"), "is not in ascending order"));
             }
         }
         Ok(())
@@ -172,7 +172,7 @@ fn verified(bytes: &[u8]) -> Result<&str, Malformed> {
     let refuse = |reason: &str| Malformed::new("manifest", reason);
     let text = std::str::from_utf8(bytes).map_err(|_| refuse("is not text"))?;
     let (json, checksum) =
-        text.strip_suffix('\n').and_then(|text| text.split_once('\n')).ok_or_else(|| refuse("is cut short"))?;
+        text.strip_suffix('\n').and_then(|text| text.split_once('\n')).ok_or_else(|| refuse("is truncated"))?;
     if checksum_of(json) != checksum {
         return Err(refuse("doesn't match its checksum"));
     }

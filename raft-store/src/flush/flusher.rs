@@ -220,7 +220,8 @@ fn delete_unlisted_runs(flushed: &mut FlushedState) -> Result<(), StoreError> {
     let mut batch = WriteBatch::new();
     let mut next = 0;
     while let Some((key, _)) = flushed.engine.at_or_after(Family::Runs, &schema::run_key(next, RunPart::Page, 0, 0))? {
-        let run = schema::run_of_key(&key).ok_or_else(|| codec::corrupt(Family::Runs, &key, "has no key of a run"))?;
+        let run = schema::run_of_key(&key)
+            .ok_or_else(|| codec::corrupt(Family::Runs, &key, "doesn't have a valid run key"))?;
         if !flushed.catalogue.all().any(|known| known.info.id == run) {
             batch.delete_range(Family::Runs, &schema::run_key(run, RunPart::Page, 0, 0), &schema::run_end(run));
         }

@@ -87,7 +87,7 @@ impl FlushedState {
         let to = schema::author_row(AuthorNumber(expected_count + 1));
         let mut authors = Authors::default();
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
-            let damaged = || codec::corrupt(Family::Rows, key, "is not the row of an author");
+            let damaged = || codec::corrupt(Family::Rows, key, "is not a valid author row");
             let name = codec::verify_checksum(Family::Rows, key, value)?;
             authors.push(Author::decode(name).map_err(|_| damaged())?);
             Ok(())
@@ -107,7 +107,7 @@ impl FlushedState {
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
             let row =
                 schema::parse_slot_row(key).zip(Decoder::new(codec::verify_checksum(Family::Rows, key, value)?).u128());
-            let (slot, limit) = row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a limit"))?;
+            let (slot, limit) = row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not a valid limit row"))?;
             visit(slot, Amount(limit));
             Ok(())
         })
@@ -119,7 +119,7 @@ impl FlushedState {
         let from = schema::text_row(Slot(slots.start));
         let to = schema::text_row(Slot(slots.end));
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
-            let damaged = || codec::corrupt(Family::Rows, key, "is not a row of accounts' text");
+            let damaged = || codec::corrupt(Family::Rows, key, "is not a valid account text row");
             let mut payload = codec::verify_checksum(Family::Rows, key, value)?;
             let mut slots = schema::parse_slot_row(key).ok_or_else(damaged)?.0..slots.end;
             while !payload.is_empty() {
@@ -137,7 +137,7 @@ impl FlushedState {
     pub fn closed_periods(&self, visit: &mut dyn FnMut(u32, u64)) -> Result<(), StoreError> {
         let (from, to) = schema::closed_rows();
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
-            let damaged = || codec::corrupt(Family::Rows, key, "is not the row of a closed period");
+            let damaged = || codec::corrupt(Family::Rows, key, "is not a valid closed period row");
             let mut payload = Decoder::new(codec::verify_checksum(Family::Rows, key, value)?);
             let ledger = schema::parse_closed_row(key).ok_or_else(damaged)?;
             visit(ledger, payload.u64().ok_or_else(damaged)?);
@@ -152,7 +152,7 @@ impl FlushedState {
         let to = schema::leg_sum_row(EventNumber(legs.first.0 + u64::from(legs.count)));
         let mut rows = self.engine.rows(Family::Rows, &from, &to, 0);
         while let Some((key, value)) = rows.next()? {
-            let damaged = || codec::corrupt(Family::Rows, key, "is not the row of a leg's refunded sum");
+            let damaged = || codec::corrupt(Family::Rows, key, "is not a valid row for a leg's refunded sum");
             let mut payload = Decoder::new(codec::verify_checksum(Family::Rows, key, value)?);
             let leg = schema::parse_leg_sum_row(key).ok_or_else(damaged)?;
             let newest_refund = EventNumber(payload.u64().ok_or_else(damaged)?);
@@ -185,7 +185,7 @@ impl FlushedState {
         {
             let sum = Decoder::new(codec::verify_checksum(Family::Rows, key, value)?).u128().map(Amount);
             let row = schema::parse_refund_row(key).zip(sum);
-            refunds.push(row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a refund"))?);
+            refunds.push(row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not a valid refund row"))?);
         }
         Ok(refunds)
     }

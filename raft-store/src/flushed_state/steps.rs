@@ -221,5 +221,5 @@ fn key_of_step(range: LegRange, first: &Transfer) -> Result<StepKey, StoreError>
 }
 
 fn not_a_refusal(row: &[u8]) -> StoreError {
-    codec::corrupt(Family::Rows, row, "is not the row of a refused step")
+    codec::corrupt(Family::Rows, row, "is not a valid row for a refused step")
 }

@@ -174,7 +174,7 @@ impl Filter {
 fn blocks<'r>((key, value): (&[u8], &'r [u8])) -> Result<impl Fn(usize) -> Block + use<'r>, StoreError> {
     let payload = codec::verify_checksum(Family::Runs, key, value)?;
     if payload.len() != PAGE_BYTES {
-        return Err(codec::corrupt(Family::Runs, key, "is not a page of a filter"));
+        return Err(codec::corrupt(Family::Runs, key, "is not a valid filter page"));
     }
     let (words, _) = payload.as_chunks::<8>();
     Ok(move |block: usize| std::array::from_fn(|word| u64::from_le_bytes(words[block * 8 + word])))

@@ -80,7 +80,7 @@ pub(super) fn read_page(run: u64, row: Option<RowRef<'_>>, pairs: &mut Vec<Pair>
     let first = pair(number(9), number(17));
     let payload = codec::verify_checksum(Family::Runs, key, value)?;
     decode_page(first.key, payload, pairs)
-        .ok_or_else(|| codec::corrupt(Family::Runs, key, "is not a page of a run"))?;
+        .ok_or_else(|| codec::corrupt(Family::Runs, key, "is not a valid run page"))?;
     Ok(first)
 }
 

@@ -38,15 +38,17 @@ pub(crate) fn check(snapshot: &SnapshotData, meta: &SnapshotMeta, applied: Optio
     let refuse = |reason: String| Err(StoreError::Refused { path: snapshot.dir().to_owned(), reason });
     if manifest.last_log_id() != meta.last_log_id {
         return refuse(format!(
-            "the snapshot is of {:?}, and was announced as {:?}",
+            "the snapshot ends at {:?}, but was announced as {:?}",
             manifest.last_log_id(),
             meta.last_log_id
         ));
     }
     match applied {
-        Some(applied) if manifest.last_index() < applied.index => {
-            refuse(format!("the snapshot ends at entry {}, and {} is applied", manifest.last_index(), applied.index))
-        }
+        Some(applied) if manifest.last_index() < applied.index => refuse(format!(
+            "the snapshot ends at entry {}, but entry {} has already been applied",
+            manifest.last_index(),
+            applied.index
+        )),
         _ => Ok(()),
     }
 }
@@ -56,11 +58,11 @@ impl Snapshots {
     pub(crate) fn foreign(&self, group: u32, cluster_id: &str) -> Option<String> {
         let shared = self.shared();
         if group != shared.group {
-            return Some(format!("it belongs to group {group}, and this is group {}", shared.group));
+            return Some(format!("it belongs to group {group}, but this is group {}", shared.group));
         }
         let own = hex(&shared.identity.identity().cluster_id?);
         if cluster_id != own {
-            return Some(format!("it belongs to cluster {cluster_id:?}, and this is cluster {own}"));
+            return Some(format!("it belongs to cluster {cluster_id:?}, but this is cluster {own}"));
         }
         None
     }
@@ -100,7 +102,7 @@ impl Snapshots {
         }
         let building = directory.snapshots().join("building");
         directory.remove(&building)?;
-        directory.io("making", &building, jangbu_raft_log::vfs::create_dir_durable(&*directory.vfs, &building))?;
+        directory.io("creating", &building, jangbu_raft_log::vfs::create_dir_durable(&*directory.vfs, &building))?;
         self.link_files(snapshot, &building)?;
         // The new state's snapshots must inherit these checksums. New ones would hide damage that occurs in between.
         let manifest = Manifest { source: self.source(state_number), ..snapshot.description().clone() };
@@ -145,7 +147,7 @@ fn check_is_described(state: &ReplicaState, manifest: &Manifest, dir: &Path) -> 
     if hex(&state.point().digest) == manifest.digest && state.applied == manifest.last_log_id() {
         return Ok(());
     }
-    Err(StoreError::damaged(dir, 0, "the state that was received isn't the one its manifest describes"))
+    Err(StoreError::damaged(dir, 0, "the received state doesn't match its manifest"))
 }
 
 /// Verifies that a received directory holds the state that its manifest describes; reads all of it and changes nothing.

@@ -40,10 +40,10 @@ pub enum ReceiveError {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// Every file matches its checksum, and together they are not a valid state.
-    #[error("the snapshot is not the state that its manifest describes: {0}")]
+    #[error("the snapshot doesn't match its manifest: {0}")]
     Unusable(String),
     /// All entries of the snapshot are applied here, but aren't durable yet.
-    #[error("everything in it is applied here and about to become durable; offer it again")]
+    #[error("all entries in the snapshot are already applied on this node and will soon be durable; offer it again")]
     TooSoon,
     /// An error of this node's disk.
     #[error(transparent)]
@@ -227,7 +227,7 @@ impl Reception {
     ) -> Result<(Reception, Vec<(String, u64)>), ReceiveError> {
         let directory = snapshots.shared().directory.clone();
         if !directory.vfs.exists(root) {
-            directory.io("making", root, create_dir_durable(&*directory.vfs, root))?;
+            directory.io("creating", root, create_dir_durable(&*directory.vfs, root))?;
         }
         let dir = root.join(manifest.directory_name());
         let mut reception = Reception { directory, dir, manifest, partial: BTreeMap::new() };
@@ -261,7 +261,7 @@ impl Reception {
             }
         }
         if !directory.vfs.exists(&self.dir) {
-            directory.io("making", &self.dir, create_dir_durable(&*directory.vfs, &self.dir))?;
+            directory.io("creating", &self.dir, create_dir_durable(&*directory.vfs, &self.dir))?;
             directory.io("writing", &manifest, replace_file(&*directory.vfs, &manifest, offered))?;
         }
         Ok(())
@@ -313,15 +313,13 @@ impl Reception {
         };
         let part = self.part(name);
         let Some(partial) = self.partial.get_mut(name) else {
-            return Err(Malformed::new("chunk.file", "is complete already").into());
+            return Err(Malformed::new("chunk.file", "is already complete").into());
         };
         if offset != partial.bytes {
-            return Err(
-                Malformed::new("chunk.offset", format!("is {offset}; the next one is {}", partial.bytes)).into()
-            );
+            return Err(Malformed::new("chunk.offset", format!("is {offset}; expected {}", partial.bytes)).into());
         }
         if offset + data.len() as u64 > info.bytes {
-            return Err(Malformed::new("chunk.data", "goes beyond the end of its file").into());
+            return Err(Malformed::new("chunk.data", "extends beyond the end of the file").into());
         }
 
         let directory = &self.directory;

@@ -143,7 +143,7 @@ impl Repair {
             let directory = &snapshots.shared().directory;
             let unusable = |reason: String| StoreError::Refused { path: directory.snapshots(), reason };
             let snapshot = own_snapshot(snapshots)?.filter(|snapshot| snapshot.index() >= index_min);
-            let snapshot = snapshot.ok_or_else(|| unusable("there is no snapshot that the log continues".into()))?;
+            let snapshot = snapshot.ok_or_else(|| unusable("no snapshot is contiguous with the log".into()))?;
             for file in &snapshot.description().files {
                 if !is_intact(directory, snapshot.dir(), file)? {
                     return Err(unusable(format!("{} doesn't match its checksum", file.name)));
@@ -153,7 +153,7 @@ impl Repair {
 
             let copy = directory.repair().join("own");
             directory.remove(&copy)?;
-            directory.io("making", &copy, create_dir_durable(&*directory.vfs, &copy))?;
+            directory.io("creating", &copy, create_dir_durable(&*directory.vfs, &copy))?;
             snapshots.link_files(&snapshot, &copy)?;
             let path = copy.join(manifest::FILE_NAME);
             directory.io("writing", &path, replace_file(&*directory.vfs, &path, &snapshot.manifest()))?;
@@ -208,7 +208,7 @@ impl Repair {
             }
             // A crash during its removal can leave a part of a replacement that was installed already.
             Err(error) if error.is_lost_data() => {
-                tracing::warn!(%error, "ignoring an incomplete replacement of the state");
+                tracing::warn!(%error, "ignoring an incomplete replacement state");
                 Ok(None)
             }
             Err(error) => Err(error),
@@ -254,7 +254,7 @@ impl Repair {
     /// Writes a file on which safety doesn't depend.
     async fn write_or_warn(&self, path_of: fn(&GroupDirectory) -> PathBuf, pairs: BTreeMap<u64, u128>) {
         if let Err(error) = self.write(path_of, pairs).await {
-            tracing::warn!(%error, "failed to write a file that repairs use");
+            tracing::warn!(%error, "failed to write a file used for repairs");
         }
     }
 }

@@ -125,7 +125,7 @@ fn a_state_that_awaits_a_repair_is_refused() {
         let recovery = runtime.block_on(make_only_member(dir, &note, false)).unwrap_err();
         let skip = runtime.block_on(jangbu_raft_store::skip::examine(dir)).map(drop).unwrap_err();
         for refusal in [recovery, skip] {
-            assert!(refusal.to_string().contains("start the node once first"), "{refusal}");
+            assert!(refusal.to_string().contains("start the node first"), "{refusal}");
         }
     }
     leave_without_destructors();

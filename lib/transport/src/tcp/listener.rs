@@ -27,7 +27,7 @@ pub(super) async fn listen(address: String) -> io::Result<Listener> {
 
 /// Resolves `address`, and listens on the first result that can be bound. Returns the last error if none can.
 async fn bind(address: &str) -> io::Result<TcpListener> {
-    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the address names no host");
+    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the address didn't resolve to any host");
     for address in lookup_host(address).await? {
         match bind_one(address) {
             Ok(listener) => return Ok(listener),
@@ -56,7 +56,7 @@ async fn accept(listener: &TcpListener) -> Incoming {
             }
             Err(error) if concerns_one_connection(&error) => {}
             Err(error) => {
-                tracing::warn!(%error, "can't accept connections; trying again");
+                tracing::warn!(%error, "failed to accept a connection; retrying");
                 tokio::time::sleep(EXHAUSTED_PAUSE).await;
             }
         }

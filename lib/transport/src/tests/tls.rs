@@ -117,12 +117,12 @@ fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
     let new = certificate(&root, HOST, 2026..2028);
     let refused = [
         (certificate(&root, HOST, 2025..2026), "has expired"),
-        (certificate(&root, HOST, 2027..2028), "clock is before"),
-        (certificate(&other, HOST, 2026..2028), "no CA in"),
+        (certificate(&root, HOST, 2027..2028), "shows an earlier time"),
+        (certificate(&other, HOST, 2026..2028), "any CA in"),
         (chained.clone(), "intermediate certificates must follow"),
-        (certificate(&root, "another.example", 2026..2028), "doesn't name the host of node.example:7400"),
-        ((new.0.clone(), good.1.clone()), "is not the key of the certificate"),
-        ((between.pem() + &chained.0, chained.1.clone()), "the certificate of the key must come first"),
+        (certificate(&root, "another.example", 2026..2028), "isn't valid for the host in node.example:7400"),
+        ((new.0.clone(), good.1.clone()), "doesn't match the certificate"),
+        ((between.pem() + &chained.0, chained.1.clone()), "that matches the key must come first"),
         ((String::new(), new.1.clone()), "contains no certificate"),
     ];
     for ((certificate, key), expected) in refused {
@@ -134,7 +134,7 @@ fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
     // A CA that hasn't signed the certificate beside it.
     files.put_own(&good.0, &good.1);
     files.put("ca", &other.pem());
-    assert!(refusal(&credentials).contains("no CA in"));
+    assert!(refusal(&credentials).contains("any CA in"));
 
     files.put("ca", &(other.pem() + &root.pem()));
     files.put_own(&(chained.0 + &between.pem()), &chained.1);
@@ -162,7 +162,7 @@ fn a_certificate_with_a_fault_is_opened_and_named_and_its_successor_may_have_the
     let files = Files::new(&clients.pem(), &certificate(&public, HOST, 2025..2026));
     let credentials = files.open();
     let faults: Vec<String> = credentials.faults(now()).iter().map(ToString::to_string).collect();
-    assert!(faults.len() == 2 && faults[0].contains("has expired") && faults[1].contains("no CA in"), "{faults:?}");
+    assert!(faults.len() == 2 && faults[0].contains("has expired") && faults[1].contains("any CA in"), "{faults:?}");
     let (certificate, key) = certificate(&public, HOST, 2026..2027);
     files.put_own(&certificate, &key);
     assert!(credentials.refresh(now()).unwrap());
@@ -179,7 +179,7 @@ fn a_server_can_change_to_a_ca_that_only_its_clients_trust() {
 
     let (chain, key) = certificate(&ca("stranger"), HOST, 2026..2027);
     files.put_own(&chain, &key);
-    assert!(refusal(&credentials).contains("trusted by clients has signed it"));
+    assert!(refusal(&credentials).contains("trusted by clients; any intermediate"));
 
     let (chain, key) = certificate(&company, HOST, 2026..2027);
     files.put_own(&chain, &key);

@@ -34,7 +34,7 @@ fn identity(certificate: &X509Certificate<'_>) -> Result<Identity, Malformed> {
     });
     match (identity_uris.next(), identity_uris.next()) {
         (Some(uri), None) => Identity::from_uri(uri),
-        (None, _) => Err(Malformed::new("certificate", "names no identity: it has no URI jangbu://…")),
-        (Some(_), Some(_)) => Err(Malformed::new("certificate", "names more than one identity")),
+        (None, _) => Err(Malformed::new("certificate", "contains no identity: it has no jangbu://… URI")),
+        (Some(_), Some(_)) => Err(Malformed::new("certificate", "contains more than one identity")),
     }
 }

@@ -246,11 +246,12 @@ impl TlsCredentials {
     fn chain_fault(&self, error: TlsError) -> String {
         match error {
             TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => format!(
-                "no CA in {} has signed it; intermediate certificates must follow it in the same file",
+                "the certificate isn't signed by any CA in {}; any intermediate certificates must follow it in the \
+                 same file",
                 own_ca_path(&self.files, self.own_name.as_ref()).display()
             ),
             TlsError::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
-                "an intermediate certificate after it has expired".into()
+                "an intermediate certificate in the chain has expired".into()
             }
             TlsError::InvalidCertificate(error) => error.to_string(),
             error => error.to_string(),
@@ -387,7 +388,7 @@ impl Own {
             && info.identity.as_ref() != Ok(expected)
         {
             let found = info.identity.as_ref().map_or_else(Malformed::to_string, Identity::to_string);
-            return Err(unusable(&files.certificate, format!("must be the certificate of {expected}; it is: {found}")));
+            return Err(unusable(&files.certificate, format!("must be the certificate of {expected}; found: {found}")));
         }
 
         let validity = validity(&chain[0]).map_err(|message| unusable(&files.certificate, message))?;
@@ -399,10 +400,12 @@ impl Own {
         let now_s = now.as_secs() as i64;
         let Validity { not_before, not_after } = &self.validity;
         if now_s < not_before.timestamp() {
-            return Err(format!("it is valid from {not_before} on, and this machine's clock is before that"));
+            return Err(format!(
+                "the certificate isn't valid until {not_before}, and this machine's clock shows an earlier time"
+            ));
         }
         if now_s >= not_after.timestamp() {
-            return Err(format!("it has expired ({not_after})"));
+            return Err(format!("the certificate has expired ({not_after})"));
         }
         Ok(())
     }
@@ -428,8 +431,9 @@ impl Own {
         let Some(OwnName::Address { address, .. }) = name else { return Ok(()) };
         let host = server_name(address).map_err(|error| format!("{address}: {error}"))?;
         let parsed = ParsedCertificate::try_from(&self.chain[0]).map_err(|error| error.to_string())?;
-        verify_server_name(&parsed, &host)
-            .map_err(|_| format!("it doesn't name the host of {address}, where clients connect to this node"))
+        verify_server_name(&parsed, &host).map_err(|_| {
+            format!("the certificate isn't valid for the host in {address}, which clients use to connect to this node")
+        })
     }
 }
 
@@ -461,14 +465,13 @@ fn check_key(
         Some(0) => Ok(()),
         Some(place) => {
             let message = format!(
-                "the certificate of the key must come first, then the intermediate ones; it is number {}",
+                "the certificate that matches the key must come first, followed by any intermediate certificates; it \
+                 is at position {}",
                 place + 1
             );
             Err(unusable(&files.certificate, message))
         }
-        None => {
-            Err(unusable(&files.key, format!("is not the key of the certificate in {}", files.certificate.display())))
-        }
+        None => Err(unusable(&files.key, format!("doesn't match the certificate in {}", files.certificate.display()))),
     }
 }
 

@@ -84,7 +84,7 @@ impl ServerCertVerifier for NodeVerifier {
 
         match certificate_info(end_entity).map_err(TlsError::General)?.identity {
             Ok(shown) if self.expected.accepts(&shown) => Ok(ServerCertVerified::assertion()),
-            Ok(other) => Err(rejected(format!("expected {}, but the certificate is of {other}", self.expected))),
+            Ok(other) => Err(rejected(format!("expected {}, but the certificate belongs to {other}", self.expected))),
             Err(malformed) => Err(rejected(malformed.to_string())),
         }
     }

@@ -29,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Reloads the files if they have changed. Blocks on the disk.
 pub(super) fn reload(credentials: &TlsCredentials) {
     if let Err(error) = credentials.refresh(Duration::from_secs(UnixTime::now().as_secs())) {
-        tracing::warn!(%error, "new certificate files can't be used; the old ones stay in use");
+        tracing::warn!(%error, "failed to load the new certificate files; still using the old ones");
     }
 }
 

@@ -410,7 +410,8 @@ async fn get_balances(service: &LedgerService, call: &CallContext, mut parameter
 /// Rewords the refusal of an account without the flag `history`: a URL calls the account `id`, and has another route.
 fn in_terms_of_url(error: CallError) -> CallError {
     let CallError::Malformed(malformed) = error else { return error };
-    Malformed::new("id", format!("{}; /transfers has any account's posted balances", malformed.reason)).into()
+    Malformed::new("id", format!("{}; use /transfers to get the posted balances of any account", malformed.reason))
+        .into()
 }
 
 async fn get_balance_at(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
@@ -426,7 +427,7 @@ async fn get_balance_at(service: &LedgerService, call: &CallContext, mut paramet
     let (at, posted) = service.get_balance_at(call, consistency, AccountId(id), time).await?;
     Ok(match posted {
         Some(posted) => ok(&Found { balance: BalanceAtView::new(AccountId(id), time, posted), read_at: at.into() }),
-        None => absent("account at that time with the id", id, at),
+        None => absent("at the requested time, account", id, at),
     })
 }
 
@@ -504,7 +505,7 @@ async fn get_change_events(service: &LedgerService, call: CallContext, mut param
     parameters.end()?;
     filter.validate().map_err(|invalid| match invalid.field {
         "timestamp_min" => Malformed::new("after", invalid.reason),
-        "timestamp_max" => Malformed::new("until", "must be above `after`, and below 2^63"),
+        "timestamp_max" => Malformed::new("until", "must be greater than `after` and less than 2^63"),
         _ => of_parameter(invalid),
     })?;
     let (at, page) = service.get_change_events(call, consistency, filter, wait).await?;

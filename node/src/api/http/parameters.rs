@@ -121,7 +121,7 @@ impl Parameters {
         match Vec::from_iter(starts.into_iter().flatten())[..] {
             [] => Ok(EventsStart::default()),
             [start] => Ok(start),
-            _ => Err(Malformed::new("cursor", "give only one of `cursor`, `number_min` and `transfer_id`")),
+            _ => Err(Malformed::new("cursor", "specify only one of `cursor`, `number_min` and `transfer_id`")),
         }
     }
 
@@ -157,7 +157,7 @@ impl Parameters {
         let parse = |text: &str| match text {
             "true" | "1" => Ok(true),
             "false" | "0" => Ok(false),
-            _ => Err("is neither true nor false".to_owned()),
+            _ => Err("must be true or false".to_owned()),
         };
         self.parse(name, parse)
     }
@@ -167,7 +167,7 @@ impl Parameters {
         let side = self.parse("side", |text| match text {
             "debit" => Ok(AccountFilterFlags::DEBITS),
             "credit" => Ok(AccountFilterFlags::CREDITS),
-            _ => Err("is neither debit nor credit".to_owned()),
+            _ => Err("must be debit or credit".to_owned()),
         })?;
         Ok(side.unwrap_or(AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS)))
     }
@@ -180,7 +180,7 @@ impl Parameters {
     /// Returns the window of a list of open holds, which is always reversed.
     pub fn window_of_open_holds(&mut self) -> Result<Window, Malformed> {
         if self.optional_flag("reversed")? == Some(false) {
-            return Err(Malformed::new("reversed", "must be true, or be left out: open holds are listed newest first"));
+            return Err(Malformed::new("reversed", "must be true or omitted: open holds are listed newest first"));
         }
         self.window_in_order(true)
     }
@@ -198,9 +198,9 @@ impl Parameters {
         let known: Vec<&str> = read_names.chain(self.absent.iter().copied()).collect();
         let is_repeated = known.contains(&name.as_str());
         let reason = if is_repeated {
-            "is given more than once".to_owned()
+            "is specified more than once".to_owned()
         } else {
-            format!("is unknown here; the parameters are {}", known.join(", "))
+            format!("is not recognised; valid parameters are {}", known.join(", "))
         };
 
         // After an unescaped `&`, the rest of a reference is taken for a name. No error may repeat a reference.
@@ -267,7 +267,7 @@ fn consistency(text: &str) -> Result<Consistency, String> {
             let max = duration(bound)
                 .map_err(|_| "must be linearizable, local, or a maximum staleness such as 500ms".to_owned())?;
             if max.is_zero() || max > STALENESS_MAX {
-                return Err("as a maximum staleness must be within 1ms and 60m".into());
+                return Err("must be between 1ms and 60m when used as a maximum staleness".into());
             }
             Ok(Consistency::BoundedStaleness(max))
         }
@@ -288,7 +288,7 @@ fn mistaken_unit(number: u64) -> Option<&'static str> {
 /// Parses a time that selects records. A number in the wrong unit is refused: it would select no records, or all.
 fn bound(text: &str) -> Result<u64, String> {
     match text.parse::<u64>().ok().and_then(mistaken_unit) {
-        Some(unit) => Err(format!("must be RFC 3339 or nanoseconds since 1970, and looks like {unit}")),
+        Some(unit) => Err(format!("must be RFC 3339 or nanoseconds since 1970, but looks like {unit}")),
         None => nanoseconds(text),
     }
 }

@@ -80,25 +80,31 @@ fn explanation(status: EventStatus) -> &'static str {
     use CreateTransferStatus as Status;
     use EventStatus::{Account, Transfer};
     match status {
-        Transfer(Status::AmountMustBeZero) => "; a control transfer moves no money, and a limit is given as `limit`",
+        Transfer(Status::AmountMustBeZero) => "; a control transfer doesn't move money: specify a limit in `limit`",
         Transfer(Status::AccountHasNoLimit) => {
-            "; only an account with a flag `…_must_not_exceed_…` can have an overdraft limit"
+            "; only an account with a `…_must_not_exceed_…` flag can have an overdraft limit"
         }
         Transfer(Status::AccountNotFreezable) => {
-            "; a freeze stops debits, and an account with `credits_must_not_exceed_debits` spends by credits: \
-             close it instead"
+            "; a freeze blocks debits, but an account with `credits_must_not_exceed_debits` spends through credits: \
+             close the account instead"
         }
-        Transfer(Status::OriginalNotFound) => "; `original_id` names no transfer",
-        Transfer(Status::OriginalDiffers) => "; a refund has its original's ledger, and its accounts swapped",
-        Transfer(Status::OriginalNotRefundable) => "; name a single-phase transfer, or the post of a pending one",
+        Transfer(Status::OriginalNotFound) => "; `original_id` doesn't refer to an existing transfer",
+        Transfer(Status::OriginalDiffers) => {
+            "; a refund must use the same ledger as the original transfer, with the accounts swapped"
+        }
+        Transfer(Status::OriginalNotRefundable) => {
+            "; specify a single-phase transfer, or the transfer that posted a pending transfer"
+        }
         Transfer(Status::ExceedsRefundableAmount) => {
             "; see `refunded` on the original transfer for the amount already refunded"
         }
-        Transfer(Status::BelongsToTransaction) => "; capture, void or refund the transaction, and not one of its legs",
-        Transfer(Status::DebitAccountFrozen) => "; after it is unfrozen, try with a new id",
+        Transfer(Status::BelongsToTransaction) => {
+            "; capture, void or refund the transaction instead of one of its legs"
+        }
+        Transfer(Status::DebitAccountFrozen) => "; once the account is unfrozen, retry with a new id",
         Account(CreateAccountStatus::ImportedEventTimestampMustNotRegress)
         | Transfer(Status::ImportedEventTimestampMustNotRegress) => {
-            "; an import must be later than all records of its kind in the cluster"
+            "; an imported record must be newer than all records of the same kind in the cluster"
         }
         _ => "",
     }
@@ -111,32 +117,35 @@ fn step_explanation(result: &StepResult) -> String {
             && let Some(state) = result.state
         {
             let meaning = match state {
-                TransactionState::Posted => "GET it for what was paid and refunded",
-                TransactionState::Held => "nothing is paid yet, so capture or void it",
+                TransactionState::Posted => "GET the transaction to see the amounts paid and refunded",
+                TransactionState::Held => "nothing has been paid yet, so capture or void it",
                 TransactionState::Voided | TransactionState::Expired => "nothing is paid or reserved",
             };
-            return format!("another body was booked earlier, and the transaction is {}: {meaning}", state.name());
+            return format!(
+                "the step was already booked with a different body, and the transaction is {}: {meaning}",
+                state.name()
+            );
         }
-        return format!("the step is refused: {}", result.status);
+        return format!("the step was refused: {}", result.status);
     };
     let mut detail = match result.status {
         StepStatus::AttemptAlreadyRefused => {
-            format!("attempt {} was refused already: {}", refusal.attempt, refusal.cause)
+            format!("attempt {} was already refused: {}", refusal.attempt, refusal.cause)
         }
-        status => format!("the rules of the ledger refuse the step: {status}"),
+        status => format!("the ledger refused the step: {status}"),
     };
     if let Some(item) = &refusal.item
         && !item.is_empty()
     {
-        detail += &format!(", in the item `{item}`");
+        detail += &format!(", in item `{item}`");
     }
     if let Some(account_id) = refusal.account_id {
-        detail += &format!(", at the account {account_id}");
+        detail += &format!(", on account {account_id}");
     }
     match refusal.next_attempt() {
         Some(next) if !refusal.cause.is_final_state() => {
             detail += &format!("; the refusal is stored for attempt {}", refusal.attempt);
-            detail += &format!(": to have the step decided again, send it with `attempt` {next}");
+            detail += &format!(": to have the step re-evaluated, resend it with `attempt` {next}");
         }
         _ => detail += "; no further attempt can succeed",
     }
@@ -148,7 +157,7 @@ fn group_explanation(results: &[StepResult]) -> String {
     let first = &results[0];
     match first.status {
         StepStatus::ExistsWithDifferentBody => {
-            "all linked steps were booked earlier, at least one with another body: see `results`".to_owned()
+            "all linked steps were already booked, at least one with a different body: see `results`".to_owned()
         }
         StepStatus::StepAlreadyBooked => {
             let index = results.iter().position(|result| result.booked).unwrap_or_default();
@@ -156,7 +165,7 @@ fn group_explanation(results: &[StepResult]) -> String {
         }
         _ => {
             let index = first.refusal.as_ref().and_then(|refusal| refusal.step_index).unwrap_or_default();
-            format!("steps[{index}], with the steps that are linked to it: {}", step_explanation(first))
+            format!("steps[{index}] and its linked steps: {}", step_explanation(first))
         }
     }
 }
@@ -187,7 +196,7 @@ impl Problem {
     }
 
     pub fn not_found(what: &str, id: u128) -> Self {
-        Self::new(StatusCode::NOT_FOUND, NOT_FOUND, format!("there is no {what} {id}"), Done::No).about(id)
+        Self::new(StatusCode::NOT_FOUND, NOT_FOUND, format!("{what} {id} not found"), Done::No).about(id)
     }
 
     /// Returns the problem for an event that the rules refuse: 409 if its id is already used, and 422 otherwise.
@@ -195,14 +204,14 @@ impl Problem {
         let status = outcome.status;
         let (code, detail) = if let Some(field) = status.differing_field() {
             let field = if field == "text" { "reference` or `memo" } else { field };
-            let detail = format!("the id exists with another `{field}`: for something new, choose a new id");
+            let detail =
+                format!("the id already exists with a different `{field}`: to create a new record, use a new id");
             (StatusCode::CONFLICT, detail)
         } else if status == EventStatus::Transfer(CreateTransferStatus::IdAlreadyFailed) {
-            let detail =
-                "an earlier attempt with this id was refused, and the id can't be used again: try with a new one";
+            let detail = "an earlier attempt with this id was refused, and the id can't be reused: retry with a new id";
             (StatusCode::CONFLICT, detail.to_owned())
         } else {
-            let detail = format!("the rules of the ledger refuse it: {}{}", status.name(), explanation(status));
+            let detail = format!("the ledger refused the request: {}{}", status.name(), explanation(status));
             (StatusCode::UNPROCESSABLE_ENTITY, detail)
         };
         Self::new(code, status.name(), detail, Done::NotByThisCall)
@@ -210,8 +219,11 @@ impl Problem {
 
     /// Returns the problem for a request whose events were all refused. The status of `cause` becomes its reason.
     pub fn all_refused(cause: &EventOutcome) -> Self {
-        let detail =
-            format!("the rules of the ledger refuse all of it: {}{}", cause.status.name(), explanation(cause.status));
+        let detail = format!(
+            "the ledger refused every event in the request: {}{}",
+            cause.status.name(),
+            explanation(cause.status)
+        );
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, cause.status.name(), detail, Done::NotByThisCall)
     }
 
@@ -226,7 +238,7 @@ impl Problem {
             true => group_explanation(results),
             false => format!("steps[0]: {}", step_explanation(&results[0])),
         };
-        Self::of_step_status(results[0].status, format!("no step had an effect; {explanation}"))
+        Self::of_step_status(results[0].status, format!("no step took effect; {explanation}"))
     }
 
     /// Returns a problem with 409 if a key or an attempt is used already, and with 422 otherwise.
@@ -241,7 +253,7 @@ impl Problem {
     }
 
     pub fn transaction_not_found(ledger: u32, transaction_id: &Name) -> Self {
-        let detail = format!("there is no transaction {transaction_id} in ledger {ledger}");
+        let detail = format!("transaction {transaction_id} not found in ledger {ledger}");
         Self::new(StatusCode::NOT_FOUND, NOT_FOUND, detail, Done::No).about_transaction(transaction_id)
     }
 
@@ -347,13 +359,13 @@ impl From<BodyError> for Problem {
 
 impl From<NoRoute> for Problem {
     fn from(no_route: NoRoute) -> Self {
-        const SEE: &str = "the routes are in /v1/openapi.json";
+        const SEE: &str = "see /v1/openapi.json for the available routes";
         match no_route {
             NoRoute::UnknownPath => {
-                Self::new(StatusCode::NOT_FOUND, reason::MALFORMED, format!("there is no such path; {SEE}"), Done::No)
+                Self::new(StatusCode::NOT_FOUND, reason::MALFORMED, format!("unknown path; {SEE}"), Done::No)
             }
             NoRoute::WrongMethod { allowed } => {
-                let detail = format!("this path has the methods {allowed}; {SEE}");
+                let detail = format!("this path supports only {allowed}; {SEE}");
                 let problem = Self::new(StatusCode::METHOD_NOT_ALLOWED, reason::MALFORMED, detail, Done::No);
                 Self { allowed: Some(allowed), ..problem }
             }

@@ -21,7 +21,7 @@ impl VoterChange {
     pub(super) fn check(&self, answering: &BTreeSet<u64>) -> Result<(), CallError> {
         if let Some(silent) = self.after.difference(&self.before).find(|promoted| !answering.contains(promoted)) {
             let message =
-                format!("node {silent} doesn't answer the leader, so it isn't promoted; start it, or remove it");
+                format!("node {silent} isn't responding to the leader, so it can't be promoted; start it or remove it");
             return Err(CallError::precondition(reason::LAGGING, message));
         }
         check_majority("before the change", &self.before, answering)?;
@@ -41,7 +41,7 @@ pub(super) fn check_successor(
     answering: &BTreeSet<u64>,
 ) -> Result<(), CallError> {
     if !answering.contains(&successor) {
-        let message = format!("node {successor} doesn't answer the leader, so the leadership stays where it is");
+        let message = format!("node {successor} isn't responding to the leader, so leadership was not transferred");
         return Err(CallError::precondition(reason::LAGGING, message));
     }
     check_majority("for the election", voters, answering)
@@ -54,7 +54,8 @@ fn check_majority(when: &str, voters: &BTreeSet<u64>, answering: &BTreeSet<u64>)
         return Ok(());
     }
     let silent: Vec<String> = voters.difference(answering).map(|id| format!("node {id}")).collect();
-    let mut message = format!("{when}, {answering_count} of {} voters respond; {majority} are needed", voters.len());
+    let mut message =
+        format!("{when}, {answering_count} of {} voters are responding; {majority} are needed", voters.len());
     if !silent.is_empty() {
         message += &format!(" (no response from {})", silent.join(", "));
     }

@@ -49,7 +49,7 @@ impl Membership {
                 None => is_complete,
             };
             if is_decided || Instant::now() >= ends_at {
-                let message = "no quorum of voters responds, or there is no other voter";
+                let message = "either there is no other voter, or too few voters are responding to form a quorum";
                 return best.ok_or_else(|| CallError::precondition(reason::UNKNOWN_NODE, message));
             }
         }

@@ -128,10 +128,10 @@ impl fmt::Display for Limit {
                 let resource = resource.name();
                 write!(f, "{scope} has reached its quota of {resource}; an operator can raise it: jangbu quota set")
             }
-            Limit::DiskSpace => f.write_str("no quorum of the nodes has disk space left; an operator must add some"),
+            Limit::DiskSpace => f.write_str("no quorum of nodes has disk space left; an operator must add disk space"),
             Limit::Authors => f.write_str(
-                "the caller is a new subject of an OIDC provider that has reached its limit of authors; an operator \
-                 can raise the setting oidc.authors_max",
+                "the caller is a new subject, and its OIDC provider has reached the author limit; an operator can \
+                 raise the oidc.authors_max setting",
             ),
         }
     }

@@ -624,7 +624,8 @@ impl BatchLoop {
                 let submission = self.queues[priority as usize].pop_front().expect("the queue isn't empty");
                 self.waiting = self.waiting.minus(submission.size);
                 if submission.ticket.claim() {
-                    let error = self.write_capacity.refuse(priority, "time in the queue", self.wait_max);
+                    let error =
+                        self.write_capacity.refuse(priority, "the request waited too long in the queue", self.wait_max);
                     let _ = submission.reply.send(Err(error));
                 }
             }
@@ -667,7 +668,7 @@ impl BatchLoop {
                     Route::Unknown => no_leader(),
                     Route::Here if self.dispatcher.proposer.has_unapplied_commits() => self.write_capacity.refuse(
                         submission.permit.priority,
-                        "entries that wait to be applied",
+                        "too many entries are waiting to be applied",
                         self.silence_max,
                     ),
                     Route::Here | Route::There(..) => no_quorum(),
@@ -804,7 +805,8 @@ fn no_leader() -> CallError {
 }
 
 fn no_quorum() -> CallError {
-    let message = "the leader has no quorum, can't be reached from here, or is too slow to answer; nothing was done";
+    let message =
+        "the leader has no quorum, is unreachable from this node, or is too slow to respond; nothing was done";
     CallError::unavailable(reason::NO_QUORUM, message)
 }
 

@@ -96,13 +96,13 @@ fn failed(status: &Status) -> ProposalOutcome {
         | reason::FENCED
         | reason::NOT_PROPOSED => ProposalOutcome::NotProposed,
         reason::OVERLOADED => ProposalOutcome::Refused(CallError::Overloaded {
-            what: "requests at the leader",
+            what: "too many requests at the leader",
             retry_after: details.retry_after.unwrap_or(Duration::from_millis(100)),
         }),
         // This node was removed and doesn't know yet: callers would wait in vain here, and any other node can serve
         // them.
         _ if status.code() == Code::PermissionDenied => {
-            let message = "this node isn't a member of the cluster any more; use another";
+            let message = "this node is no longer a member of the cluster; use another node";
             ProposalOutcome::Refused(CallError::unavailable(reason::NOT_READY, message))
         }
         // This node's certificate may have expired. The leader has read nothing of the request.

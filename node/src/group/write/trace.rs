@@ -163,7 +163,7 @@ impl EntryObserver {
             match outcome {
                 ProposalOutcome::Applied(_) => {}
                 ProposalOutcome::NotProposed => {
-                    call.fail("not proposed; tried again");
+                    call.fail("not proposed; retrying");
                     call.enter(Phase::Gather, None);
                 }
                 ProposalOutcome::Refused(error) => call.fail(&error.to_string()),

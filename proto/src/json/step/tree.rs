@@ -42,7 +42,7 @@ impl<'a> Tree<'a> {
                 return Err(Malformed::new(shortened(name), unknown(known)));
             }
             if fields[..index].iter().any(|(earlier, _)| earlier == name) {
-                return Err(Malformed::new(&**name, "is given more than once"));
+                return Err(Malformed::new(&**name, "is specified more than once"));
             }
         }
         Ok(Object(fields))
@@ -117,7 +117,8 @@ impl<'de> DeserializeSeed<'de> for TreeSeed<'_> {
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Tree<'de>, D::Error> {
         self.values_count.set(self.values_count.get() + 1);
         if self.values_count.get() > VALUES_MAX {
-            let reason = "is too large: a step may have 64 items, 64 sources and splits in all, and 8 conditions";
+            let reason =
+                "is too large: a step may have at most 64 items, 64 sources and splits in total, and 8 conditions";
             return Err(self.refusal.raise(Malformed::new("", reason)));
         }
         json.deserialize_any(self)

@@ -152,7 +152,7 @@ impl Index {
     pub(super) fn check_next(&self, id: LogId) -> Result<(), String> {
         match self.next {
             Some(next) if next != id.index => {
-                Err(format!("entry {} would leave a hole: the next entry is {next}", id.index))
+                Err(format!("entry {} would leave a gap: the next entry is {next}", id.index))
             }
             _ => Ok(()),
         }

@@ -80,9 +80,9 @@ const COMPARED_BYTES: usize = 256 << 10;
 const ERASED: u8 = 0xe5;
 
 /// The advice to an operator whose log ends before its anchor, or has no anchor.
-const LOST_END_ADVICE: &str = "Keep the directory for analysis, and replace this node by one with a new node_id and \
-     an empty data_dir (jangbu node replace). If the other replicas have been lost too, restore a backup, or give up \
-     the missing records with jangbu recover --accept-short-log.";
+const LOST_END_ADVICE: &str = "Keep the directory for analysis, and replace this node with one that has a new node_id \
+    and an empty data_dir (jangbu node replace). If the other replicas have been lost too, restore a backup, or accept \
+    the loss of the missing records with jangbu recover --accept-short-log.";
 
 /// Recovers the log in `setup.dir`, or creates it at the first start, and returns it ready for writing. Blocks on a
 /// disk.
@@ -450,7 +450,7 @@ impl Directory<'_> {
         let mut files = self.newest_run(&listing.segments)?;
         let headless = self.split_headless(&mut files)?;
         if files.is_empty() && self.rules.must_exist {
-            return Err(StoreError::damaged(self.dir, 0, "this node's log is missing: there is no segment"));
+            return Err(StoreError::damaged(self.dir, 0, "this node's log is missing: no segment files found"));
         }
 
         // If a loss is accepted, the log is cut where it would be cut without an anchor.
@@ -705,7 +705,7 @@ impl Directory<'_> {
             return Ok(());
         }
         let missing = segment::segment_path(self.dir, first.sequence - 1);
-        let reason = format!("the segment is missing, and with it the entries {needed} to {}", index.first() - 1);
+        let reason = format!("the segment is missing, along with entries {needed} to {}", index.first() - 1);
         Err(StoreError::damaged(missing, 0, reason))
     }
 
@@ -729,7 +729,7 @@ impl Directory<'_> {
             file.sync_data()?;
             self.vfs.sync_dir(self.dir)
         };
-        finish().map_err(|error| StoreError::io("finish the log's tail", path, error))
+        finish().map_err(|error| StoreError::io("finalise the log's tail", path, error))
     }
 
     fn open(&self, segment: SegmentFile) -> Result<Arc<Segment>, StoreError> {
@@ -786,7 +786,7 @@ impl Directory<'_> {
         let number = listing.spares.iter().map(|(number, _)| *number).max().unwrap_or(0);
         let mut paths: Vec<_> = listing.spares.iter().map(|(_, path)| path.clone()).collect();
         for path in paths.drain(spares_max.min(paths.len())..) {
-            self.vfs.remove_file(&path).map_err(|error| StoreError::io("remove a spare", &path, error))?;
+            self.vfs.remove_file(&path).map_err(|error| StoreError::io("remove a spare log segment", &path, error))?;
         }
         Ok((paths, number))
     }
@@ -858,9 +858,9 @@ impl Replay {
             return Ok(());
         }
         let replayed = SegmentHeader { vote: self.vote, purged: self.index.purged(), next: self.index.next(), ..head };
-        (head == replayed)
-            .then_some(())
-            .ok_or_else(|| format!("the segment's header is {head:?}, the records before it give {replayed:?}"))
+        (head == replayed).then_some(()).ok_or_else(|| {
+            format!("the segment's header is {head:?}, but replaying the preceding records yields {replayed:?}")
+        })
     }
 }
 

@@ -380,9 +380,9 @@ class Commands(unittest.TestCase):
                 refused(code, cause, "settle", "--result", "bad.csv")
 
             scheme.run("paper", "new-key", "other.key")
-            refused(2, "sign.key can't be created: File exists", "paper", "new-key", "sign.key", run=scheme.run)
+            refused(2, "sign.key: File exists", "paper", "new-key", "sign.key", run=scheme.run)
             refused_print("paper_keys", signing_key="other.key")
-            refused_print("missing.key can't be read", signing_key="missing.key")
+            refused_print("missing.key: No such file", signing_key="missing.key")
             refused_print("--url", url="https://a.example/shop")
             refused_print("a series is", series="a")
             refused_print("amount above 0", amount=0)
@@ -397,7 +397,7 @@ class Commands(unittest.TestCase):
             scheme.write("bad", '[[notices]]\nat = 2025-03-10T05:05:00Z\nko = "영어가 없습니다."\n')
             refused(2, "missing field `en`", "serve", "--dev", "--listen", "127.0.0.1:0", "--notice-file", "bad")
             scheme.write("bad", "#" * 65_537)
-            refused(2, "more than 65536 bytes", "serve", "--dev", "--listen", "127.0.0.1:0", "--notice-file", "bad")
+            refused(2, "larger than 65536 bytes", "serve", "--dev", "--listen", "127.0.0.1:0", "--notice-file", "bad")
 
             scheme.sell(notes := scheme.print_notes(2, 10_000))
             scheme.redeem(1, signed(notes[0]))
