@@ -68,36 +68,36 @@ const CONNECTIONS_MAX: usize = 200;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  # for you, at http://127.0.0.1:7480
+  # for local use, at http://127.0.0.1:7480
   jangbu console
   # with currencies, and names instead of numbers
   jangbu console --names names.toml
-  # for a team: each browser asks for a token, which decides what it shows
+  # for a team: each user signs in with a token, which determines what they can see
   jangbu console --listen 10.0.0.9:443 --listen-cert console.crt --listen-key console.key
-  # for a team that signs in at its identity provider, behind a proxy with TLS
+  # for a team that signs in through an identity provider, behind a TLS proxy
   jangbu console --listen 127.0.0.1:7480 --oidc-issuer https://login.example.com \\
     --oidc-client-id jangbu --oidc-redirect-url https://console.example.com/
 
-Without --listen, the pages show what your own credentials allow, to everyone who is logged in on this machine.
+Without --listen, the console uses your credentials, and anyone logged in to this machine can access it.
 See docs/operating/console.md.")]
 pub struct Arguments {
-    /// The port on 127.0.0.1; 0: any free one.
+    /// The port to listen on at 127.0.0.1. Use 0 for any free port.
     #[arg(long, value_name = "PORT", default_value_t = 7480, conflicts_with = "listen")]
     pub port: u16,
-    /// Bind to this IP address instead, inside a container whose port is published on 127.0.0.1. Only for nodes without
-    /// TLS, which authenticate no one anyway.
+    /// Bind to this IP address instead, for use in a container whose port is published on 127.0.0.1. Allowed only with
+    /// nodes that don't use TLS, since those nodes don't authenticate clients anyway.
     #[arg(long, value_name = "IP", conflicts_with = "listen")]
     pub bind: Option<IpAddr>,
-    /// Accept remote browsers at this address (host:port). Each browser has to sign in.
+    /// Accept connections from remote browsers on this address (host:port). Each user must sign in.
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
-    /// The certificate that browsers see (PEM). Needed beyond this machine.
+    /// The TLS certificate to present to browsers (PEM). Required unless listening on a loopback address.
     #[arg(long, value_name = "FILE", requires = "listen", requires = "listen_key")]
     pub listen_cert: Option<PathBuf>,
-    /// Its private key (PEM).
+    /// The private key for --listen-cert (PEM).
     #[arg(long, value_name = "FILE", requires = "listen_cert")]
     pub listen_key: Option<PathBuf>,
-    /// Currencies of ledgers, names of codes and accounts (TOML; see docs/operating/console.md).
+    /// A file that defines ledger currencies and names for codes and accounts (TOML; see docs/operating/console.md).
     #[arg(long, value_name = "FILE", env = "JANGBU_NAMES")]
     pub names: Option<PathBuf>,
     #[command(flatten)]
@@ -121,7 +121,7 @@ impl Arguments {
         let listener = transport.listen(address.clone()).await.during(|| format!("listening on {address}"))?;
         let scheme = if self.listen_cert.is_some() { "https" } else { "http" };
         let serving = Serving { url: format!("{scheme}://{}/", listener.address) };
-        output::show(global.output, &serving, |serving| format!("{}\nCtrl-C ends it", serving.url))?;
+        output::show(global.output, &serving, |serving| format!("{}\npress Ctrl-C to stop", serving.url))?;
         let mut shutdown = interruption::graceful_shutdown("");
         let console = Arc::new(Console::new(viewers, sign_in, names));
         let settings = Http2Settings {
@@ -138,8 +138,8 @@ impl Arguments {
     fn own_address(&self, global: &GlobalOptions) -> Result<SocketAddr, Failure> {
         let ip = self.bind.unwrap_or(Ipv4Addr::LOCALHOST.into());
         if !ip.is_loopback() && !global.credentials()?.are_none() {
-            return Err(Failure::usage(format!("--bind {ip} would lend your credentials to other machines"))
-                .advise("use --listen, with which each browser signs in"));
+            return Err(Failure::usage(format!("--bind {ip} would let other machines use your credentials"))
+                .advise("use --listen, which requires each user to sign in"));
         }
         Ok(SocketAddr::new(ip, self.port))
     }
@@ -150,10 +150,11 @@ impl Arguments {
         let (Some(certificate), Some(key)) = (self.listen_cert.clone(), self.listen_key.clone()) else {
             return match &self.listen {
                 Some(address) if !is_loopback(address) => Err(Failure::usage(format!(
-                    "--listen {address} needs --listen-cert and --listen-key"
+                    "--listen {address} requires --listen-cert and --listen-key"
                 ))
                 .advise(
-                    "browsers send tokens, which others could read; or listen on 127.0.0.1, behind a proxy with TLS",
+                    "without TLS, tokens could be intercepted; specify both options, or listen on 127.0.0.1 behind a \
+                     TLS proxy",
                 )),
                 _ => Ok(credentials::plain_text()),
             };
@@ -172,7 +173,7 @@ async fn follow_renewals(credentials: Arc<TlsCredentials>) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         if let Err(error) = credentials.refresh(Duration::from_nanos(clock::now_ns())) {
-            eprintln!("warning: the new certificate can't be used, and the old one stays in use: {error}");
+            eprintln!("warning: failed to load the new certificate, so the old one remains in use: {error}");
         }
     }
 }

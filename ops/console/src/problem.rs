@@ -26,7 +26,11 @@ impl Problem {
     }
 
     pub(crate) fn absent() -> Problem {
-        Problem::new(StatusCode::NOT_FOUND, "absent", "there is none with this id, or you may not see its ledger")
+        Problem::new(
+            StatusCode::NOT_FOUND,
+            "absent",
+            "no record with this id was found, or you don't have access to its ledger",
+        )
     }
 }
 

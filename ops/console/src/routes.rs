@@ -121,7 +121,7 @@ fn ok(body: &impl Serialize) -> Answer {
 
 fn page(method: &Method, path: &str) -> Answer {
     if *method != Method::GET && *method != Method::HEAD {
-        return Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, "error", "pages are only read"));
+        return Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, "error", "pages support only GET and HEAD"));
     }
     let name = path.strip_prefix("/assets/").unwrap_or("index.html");
     let asset = assets::get(name).ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "absent", "no such file"))?;
@@ -164,18 +164,18 @@ impl Console {
         let refused = |what: &str| Err(Problem::new(StatusCode::FORBIDDEN, "error", what));
         let text = |name| head.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
         let authority = head.uri.authority().map(|authority| authority.as_str());
-        let Some(host) = text(HOST).or(authority) else { return refused("the request names no host") };
+        let Some(host) = text(HOST).or(authority) else { return refused("the request is missing the Host header") };
         // Without tokens, another site could point its own name at this machine (DNS rebinding) and read the data.
         if matches!(self.viewers, Viewers::Own(_)) && !is_this_machine(host) {
-            return refused("this console answers at 127.0.0.1 and localhost only");
+            return refused("this console accepts requests only for 127.0.0.1 and localhost");
         }
         let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin == host);
         if text(ORIGIN).is_some_and(|origin| !is_own(origin)) {
-            return refused("the request comes from another site");
+            return refused("cross-site requests are not allowed");
         }
         match head.headers.get("sec-fetch-site").map(HeaderValue::as_bytes) {
             None | Some(b"same-origin" | b"none") => Ok(()),
-            Some(_) => refused("the request comes from another site"),
+            Some(_) => refused("cross-site requests are not allowed"),
         }
     }
 
@@ -187,12 +187,12 @@ impl Console {
             }
             ("POST", "sign-in/begin", Some(sign_in)) => ok(&sign_in.begin().await?),
             ("POST", "sign-in/finish", Some(sign_in)) => {
-                let malformed = || Problem::malformed("the request needs `code`, `nonce` and `verifier`");
+                let malformed = || Problem::malformed("the request must include `code`, `nonce` and `verifier`");
                 let body = body.read(CALLBACK_BYTES_MAX).await.map_err(|_| malformed())?;
                 let callback = serde_json::from_slice(&body).map_err(|_| malformed())?;
                 ok(&sign_in.finish(&callback).await?)
             }
-            _ => Err(Problem::malformed("there is no such call")),
+            _ => Err(Problem::malformed("unknown API endpoint")),
         }
     }
 
@@ -200,7 +200,11 @@ impl Console {
     async fn call(&self, head: &http::request::Parts, call: &str) -> Answer {
         let token = bearer_token(&head.headers);
         let viewer = self.viewers.find(token).await?.ok_or_else(|| {
-            Problem::new(StatusCode::UNAUTHORIZED, "sign_in", "a token is needed, as `jangbu token create` shows it")
+            Problem::new(
+                StatusCode::UNAUTHORIZED,
+                "sign_in",
+                "a token is required: create one with `jangbu token create`",
+            )
         })?;
         // The other calls have every read checked by a node; these two also show what the console itself knows.
         if matches!(self.viewers, Viewers::Tokens { .. })
@@ -274,7 +278,7 @@ impl Console {
                 with_parties(&client, ledger::events(&client, query.number("cursor")?, wanted).await?).await
             }
             ("POST", ["verify"]) => self.verify(&viewer).await,
-            _ => Err(Problem::malformed("there is no such call")),
+            _ => Err(Problem::malformed("unknown API endpoint")),
         }
     }
 
@@ -313,14 +317,14 @@ impl Console {
         let client = viewer.reader().await?;
         // Before `sum`: a viewer could otherwise keep a ledger busy that it may not read.
         if !may_read(&client, ledger).await? {
-            return Err(Problem::new(StatusCode::FORBIDDEN, "denied", "choose a ledger that you may read"));
+            return Err(Problem::new(StatusCode::FORBIDDEN, "denied", "choose a ledger that you have read access to"));
         }
         self.sum(&client, ledger, at).await
     }
 
     async fn sum(&self, client: &Client, ledger: u32, at: Option<u64>) -> Answer {
         if !lock(&self.summing).insert(ledger) {
-            let message = "a trial balance of this ledger is in progress: repeat this request when it has ended";
+            let message = "a trial balance is already being calculated for this ledger: retry when it has finished";
             return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", message));
         }
         let _summing = Summing { ledgers: &self.summing, ledger };
@@ -384,7 +388,7 @@ fn is_this_machine(host: &str) -> bool {
 }
 
 fn parse<T: FromStr>(text: &str) -> Result<T, Problem> {
-    text.parse().map_err(|_| Problem::malformed("an id is a decimal number below 2^128"))
+    text.parse().map_err(|_| Problem::malformed("an id must be a decimal number below 2^128"))
 }
 
 /// The parameters of a call.
@@ -416,7 +420,9 @@ impl<'a> Query<'a> {
     /// Parses a parameter as a time in nanoseconds since 1970.
     fn time(&self, name: &str) -> Result<Option<u64>, Problem> {
         match self.number(name)? {
-            Some(time) if time >= TIMESTAMP_MAX => Err(Problem::malformed(format!("`{name}` is too late"))),
+            Some(time) if time >= TIMESTAMP_MAX => {
+                Err(Problem::malformed(format!("`{name}` is too far in the future")))
+            }
             time => Ok(time),
         }
     }

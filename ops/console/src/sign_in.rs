@@ -41,28 +41,28 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 
 #[derive(Debug, Args)]
 pub struct SignInArgs {
-    /// Let people sign in at this OpenID Connect provider.
+    /// Let users sign in through this OpenID Connect provider.
     #[arg(long, value_name = "URL", requires_all = ["listen", "oidc_client_id", "oidc_redirect_url"])]
     pub oidc_issuer: Option<Url>,
-    /// The console's client id at the provider.
+    /// The client id that is registered for the console with the provider.
     #[arg(long, value_name = "ID", requires = "oidc_issuer")]
     pub oidc_client_id: Option<String>,
-    /// The console's address for browsers, as it is registered at the provider.
+    /// The console's URL for browsers, exactly as registered with the provider.
     #[arg(long, value_name = "URL", requires = "oidc_issuer")]
     pub oidc_redirect_url: Option<Url>,
-    /// A file with the client secret, if the provider has issued one.
+    /// A file containing the client secret, if the provider issued one.
     #[arg(long, value_name = "FILE", requires = "oidc_issuer")]
     pub oidc_client_secret_file: Option<PathBuf>,
-    /// A scope to request besides `openid` and `profile`, such as `groups`. May be repeated.
+    /// A scope to request in addition to `openid` and `profile`, such as `groups`. Can be repeated.
     #[arg(long, value_name = "SCOPE", value_delimiter = ',', requires = "oidc_issuer")]
     pub oidc_scope: Vec<String>,
-    /// The token that the nodes get: the ID token, whose audience is the client id, or the access token.
+    /// Which token to send to the nodes: the ID token (whose audience is the client id) or the access token.
     #[arg(long, value_name = "KIND", value_enum, default_value_t, requires = "oidc_issuer")]
     pub oidc_token: TokenKind,
-    /// The audience to request for the access token, if the provider takes the parameter `audience`.
+    /// The audience to request for the access token, if the provider supports the `audience` parameter.
     #[arg(long, value_name = "AUDIENCE", requires = "oidc_issuer")]
     pub oidc_audience: Option<String>,
-    /// The certificate authority that signed the provider's certificate (PEM). Default: those of the system.
+    /// The certificate authority that signed the provider's certificate (PEM). Default: the system's CAs.
     #[arg(long, value_name = "FILE", requires = "oidc_issuer")]
     pub oidc_ca: Option<PathBuf>,
 }
@@ -130,7 +130,7 @@ impl SignIn {
             return Ok(None);
         };
         if args.oidc_audience.is_some() && args.oidc_token == TokenKind::Id {
-            return Err(Failure::usage("--oidc-audience needs --oidc-token access")
+            return Err(Failure::usage("--oidc-audience requires --oidc-token access")
                 .advise("the audience of an ID token is always the client id"));
         }
         let mut scopes = vec!["openid", "profile"];
@@ -185,18 +185,19 @@ impl SignIn {
             None => !metadata.authorization_response_iss_parameter_supported,
         };
         if !is_from_issuer {
-            return Err(Problem::malformed(format!("the response doesn't name the issuer {issuer}")));
+            return Err(Problem::malformed(format!("the response doesn't specify the issuer {issuer}")));
         }
 
         let tokens = self.exchange(&endpoint("token_endpoint", &metadata.token_endpoint)?, callback).await?;
-        let claims = unverified_claims(&tokens.id_token).ok_or_else(|| provider_problem("it has sent no ID token"))?;
+        let claims =
+            unverified_claims(&tokens.id_token).ok_or_else(|| provider_problem("the response contains no ID token"))?;
         if let Some(claim) = wrong_claim(&claims, issuer, &self.client_id, &callback.nonce) {
-            return Err(provider_problem(format!("its ID token has a wrong `{claim}`")));
+            return Err(provider_problem(format!("the ID token has the wrong `{claim}`")));
         }
         let token = match self.token_kind {
             TokenKind::Id => tokens.id_token,
             TokenKind::Access if unverified_claims(&tokens.access_token).is_some() => tokens.access_token,
-            TokenKind::Access => return Err(provider_problem("its access token is not a JWT: use --oidc-token id")),
+            TokenKind::Access => return Err(provider_problem("the access token is not a JWT: use --oidc-token id")),
         };
         let name = ["name", "preferred_username", "email", "sub"].into_iter().find_map(|claim| claims[claim].as_str());
         Ok(SignedIn { token, name: name.unwrap_or_default().to_owned() })
@@ -224,7 +225,11 @@ impl SignIn {
         // The parser's error isn't passed on, because it could quote a token.
         let tokens: TokenResponse = serde_json::from_slice(response.body()).unwrap_or_default();
         if !response.status().is_success() {
-            return Err(provider_problem(format!("it has refused the code: {} {}", response.status(), tokens.error)));
+            return Err(provider_problem(format!(
+                "the authorization code was refused: {} {}",
+                response.status(),
+                tokens.error
+            )));
         }
         Ok(tokens)
     }
@@ -262,7 +267,7 @@ fn endpoint(name: &str, url: &str) -> Result<Url, Problem> {
 }
 
 fn provider_problem(why: impl Display) -> Problem {
-    Problem::new(StatusCode::BAD_GATEWAY, "error", format!("the identity provider: {why}"))
+    Problem::new(StatusCode::BAD_GATEWAY, "error", format!("identity provider error: {why}"))
 }
 
 /// Returns 256 bits from a cryptographic generator, as text for a URL.

@@ -57,7 +57,7 @@ pub struct Viewer {
 
 pub fn no_ca() -> Failure {
     Failure::usage("--listen requires a cluster with TLS, because the nodes must authorize tokens")
-        .advise("name their certificate authority with --ca")
+        .advise("specify the nodes' certificate authority with --ca")
 }
 
 impl Viewers {
@@ -128,7 +128,7 @@ impl Viewer {
             }
             Err(_) if self.is_accepted() => Ok(()),
             Err(_) => {
-                let message = "no node answers, so the token can't be checked".into();
+                let message = "failed to verify the token: no node is responding".into();
                 Err(ClientError::Unavailable { reason: String::new(), message })
             }
         };

@@ -561,7 +561,7 @@ test("nodes with the same problem make one notice", async () => {
   });
   await visit("");
   assert.deepEqual(await lines(page, ".problem h2"), [
-    "The disks of nodes 1, 2, 3 are filling up: 9 % are free on the fullest",
+    "The disks on nodes 1, 2, 3 are filling up: 9% free on the fullest disk",
   ]);
   await page.unrouteAll({ behavior: "ignoreErrors" });
   await end();
@@ -657,7 +657,7 @@ test("a transfer shows what became of it", async () => {
     return page.locator("h1").innerText();
   };
   assert.match(await title(known.held), /^Held until/);
-  assert.match(await title(known.expired), /^Held, and expired/);
+  assert.match(await title(known.expired), /^Held, then expired/);
   assert.equal(await title(known.post), words["fate.post"]);
   assert.equal(await title(known.posted), words["fate.posted"]);
   assert.equal(digits(await page.locator(".sum").innerText()), "6500", "what was paid, not what was held");
@@ -757,7 +757,7 @@ test("idle connections do not use up the file descriptors", async () => {
 
 test("a console with credentials of its own binds to no address that other machines reach", () => {
   const access = ["--endpoints", cluster.endpoints.join(","), "--ca", credentialsOf("auditor").JANGBU_CA];
-  assert.throws(() => jangbu("console", "--bind", "0.0.0.0", "--port", "0", ...access), /would lend your credentials/);
+  assert.throws(() => jangbu("console", "--bind", "0.0.0.0", "--port", "0", ...access), /use your credentials/);
 });
 
 test("invented tokens do not use up the file descriptors", async () => {

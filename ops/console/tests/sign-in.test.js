@@ -231,7 +231,7 @@ test("a response with a wrong state, issuer, verifier or nonce is refused", asyn
   assert.equal(page.url(), publicConsole);
 
   const forgeries = [
-    [{ issuer: "https://other.example.com" }, "doesn't name the issuer"],
+    [{ issuer: "https://other.example.com" }, "doesn't specify the issuer"],
     [{ verifier: "v".repeat(43) }, "invalid_grant"],
     [{ nonce: "another" }, "wrong nonce"],
   ];
