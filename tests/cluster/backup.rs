@@ -584,10 +584,10 @@ async fn backup_errors_give_the_cause_and_advice() {
     assert!(said.contains("no node is ready") && said.contains("cluster health"), "{said}");
     let a_file = bank.cluster.node(1).config.display().to_string();
     let (_, said) = exits_standalone(USAGE, &["backup", "run", &a_file]);
-    assert!(said.contains("it is a file") && said.contains("name a directory"), "{said}");
+    assert!(said.contains("the path is a file") && said.contains("specify a directory"), "{said}");
     let below_a_file = format!("{a_file}/backups");
     let refused = exits(USAGE, &bank.cluster, &["backup", "run", &below_a_file]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("name a directory"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("specify a directory"), "{refused:?}");
     let (_, said) = exits_standalone(USAGE, &["backup", "run", &location, "--rate", "0"]);
     assert!(said.contains("--rate"), "{said}");
     exits(SUCCESS, &bank.cluster, &["backup", "run", &location]);
@@ -600,7 +600,7 @@ async fn backup_errors_give_the_cause_and_advice() {
     // Another cluster's backups don't belong here.
     let other = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     let refused = exits(CONFLICT, &other, &["backup", "run", &location]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("holds backups of cluster"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("contains backups of cluster"), "{refused:?}");
 
     // The node goes away and comes back; the archiver waits.
     let follower = bank.follow("patient.log");
@@ -748,7 +748,7 @@ async fn following_ends_when_a_restored_cluster_answers_instead_of_the_lost_one(
 
     restore_to(&bank, bank.cluster.node(4));
     bank.cluster.node_mut(4).start();
-    following.ended("another cluster answers").await.assert_gave_up_saying(&["holds backups of cluster"]);
+    following.ended("another cluster answers").await.assert_gave_up_saying(&["contains backups of cluster"]);
     assert_eq!(bank.list()["backups"], archived["backups"]);
 }
 

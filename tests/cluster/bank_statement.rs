@@ -99,7 +99,7 @@ async fn amounts_that_a_balance_cannot_hold_are_not_compared() {
     let arguments: Vec<&str> =
         ["reconcile", statement.to_str().unwrap()].into_iter().chain(options.split(' ')).collect();
     let refusal = exits(UNHEALTHY, &cluster, &arguments).stderr;
-    assert!(String::from_utf8_lossy(&refusal).contains("too large to be compared"));
+    assert!(String::from_utf8_lossy(&refusal).contains("too large to compare"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,12 +145,12 @@ async fn a_statement_is_reconciled_with_its_account() {
     assert_eq!(found, "balance 41 0.50, different 104 0.50, in_transit 105 5.00");
     let unbalanced = run(UNHEALTHY, &STATEMENT.replace("120.00", "120.01"), &by_id);
     let report: Value = serde_json::from_slice(&unbalanced.stdout).unwrap();
-    let reason = "the balance of account 41 is recorded as 117.00, but the rows give 117.01";
+    let reason = "the balance of account 41 is recorded as 117.00, but the rows add up to 117.01";
     assert_eq!(report["differences"][0]["field"], reason);
     assert_eq!(report["unused_columns"], serde_json::json!(["Order"]));
 
     let reversed = "Date,Amount,debit_account_id,credit_account_id\n1970-01-11,4.00,41,9\n1970-01-11,5.00,41,9\n";
-    assert!(String::from_utf8_lossy(&run(USAGE, reversed, day).stderr).contains("gives the direction"));
+    assert!(String::from_utf8_lossy(&run(USAGE, reversed, day).stderr).contains("specifies the direction"));
     let sides = format!("{day} --map debit_account_id=debit_account_id --map credit_account_id=credit_account_id");
     assert_eq!(differences(UNHEALTHY, reversed, &sides), "extra 1970-01-11 -4.00, missing 1970-01-11 -4.00");
     run(USAGE, &reversed.replace(",9\n", ",41\n"), &sides);
@@ -164,7 +164,7 @@ async fn a_statement_is_reconciled_with_its_account() {
     let invalid = run(USAGE, &STATEMENT.replace("4.00", "four"), &by_id);
     assert!(String::from_utf8_lossy(&invalid.stderr).contains("line 4"));
     let flagged = run(USAGE, "Date,Amount,Flags\n1970-01-11,4.00,pending\n", &format!("{day} --map flags=Flags"));
-    assert!(String::from_utf8_lossy(&flagged.stderr).contains("line 2: a statement's row can't have flags"));
+    assert!(String::from_utf8_lossy(&flagged.stderr).contains("line 2: a statement row can't have flags"));
     let elsewhen = run(USAGE, &STATEMENT.replace("1970-01", "1970-02"), &by_id);
     assert!(String::from_utf8_lossy(&elsewhen.stderr).contains("outside the period"));
     let misdated = run(USAGE, &STATEMENT.replace("1970-01-11,103", "2007-01-11,103"), &by_id);
@@ -172,6 +172,6 @@ async fn a_statement_is_reconciled_with_its_account() {
     fs::write(&path, "signed_amount\n400\n").unwrap();
     let options = "--account 41 --day 1970-01-11 --time-zone UTC --grace 2d".split(' ');
     let undated: Vec<&str> = ["reconcile", path.to_str().unwrap()].into_iter().chain(options).collect();
-    assert!(String::from_utf8_lossy(&exits(USAGE, &cluster, &undated).stderr).contains("need the rows' dates"));
+    assert!(String::from_utf8_lossy(&exits(USAGE, &cluster, &undated).stderr).contains("require a date for each row"));
     run(GENERAL, STATEMENT, &by_id.replace("41", "42"));
 }

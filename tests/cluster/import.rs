@@ -22,7 +22,7 @@ async fn a_row_that_would_be_refused_stops_the_import_and_burns_no_id() {
         let report = import(CONFLICT, &cluster, ACCOUNTS, &wrong, options);
         let expected = [
             (3, "exceeds_credits (account 2)"),
-            (4, "credit_account_not_found (account 9); its other rows aren't listed"),
+            (4, "credit_account_not_found (account 9); other rows for this account aren't listed"),
         ];
         assert_eq!(problems(&report), expected, "{options}");
         assert_eq!(read(&cluster, "account list"), json!([]), "{options}");
@@ -160,7 +160,7 @@ async fn a_chain_that_is_longer_than_a_request_stops_the_import_before_anything_
     let rows = format!("{HEADER},flags\n11,1,2,5,1,1,\n12,1,2,5,1,1,linked\n13,1,2,5,1,1,linked\n14,1,2,5,1,1,\n");
     for options in ["--dry-run", ""] {
         let refused = run(USAGE, &cluster, &format!("{} --batch 2 {options}", command(&cluster, ACCOUNTS, &rows)));
-        assert!(String::from_utf8_lossy(&refused.stderr).contains("longer than a request"), "{refused:?}");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("doesn't fit in one request"), "{refused:?}");
         assert_eq!(read(&cluster, "account list"), json!([]), "{options}");
     }
     assert_eq!(loaded(&import(SUCCESS, &cluster, ACCOUNTS, &rows, "--batch 3")), (4, 0));

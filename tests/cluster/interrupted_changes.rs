@@ -27,24 +27,24 @@ use crate::interrupted_commands::{INTERRUPTED, TERMINATED, interrupted};
 
 /// The command line, the call that is not answered, and what the command reports about it.
 const CHANGES: &[(&str, &str, &str)] = &[
-    ("cluster init 127.0.0.1:1", "Initialize", "perhaps done: the creation of the cluster"),
-    ("token create shop --role reader --ledgers all", "CreateToken", "perhaps done: token shop"),
-    ("token revoke shop", "RevokeToken", "perhaps done: the revocation of token shop"),
-    ("member add 127.0.0.1:9", "AddMember", "perhaps done: the addition of 127.0.0.1:9"),
-    ("member update 127.0.0.1:9", "UpdateMember", "perhaps done: the new address 127.0.0.1:9"),
-    ("member promote 2", "PromoteMember", "perhaps done: the promotion of node 2"),
-    ("member remove 2", "RemoveMember", "perhaps done: the removal of node 2"),
-    ("node drain 2", "Drain", "perhaps done: the drain"),
-    ("node undrain 2", "Drain", "perhaps done: the end of the drain"),
+    ("cluster init 127.0.0.1:1", "Initialize", "may have completed: the creation of the cluster"),
+    ("token create shop --role reader --ledgers all", "CreateToken", "may have completed: token shop"),
+    ("token revoke shop", "RevokeToken", "may have completed: the revocation of token shop"),
+    ("member add 127.0.0.1:9", "AddMember", "may have completed: the addition of 127.0.0.1:9"),
+    ("member update 127.0.0.1:9", "UpdateMember", "may have completed: the address change to 127.0.0.1:9"),
+    ("member promote 2", "PromoteMember", "may have completed: the promotion of node 2"),
+    ("member remove 2", "RemoveMember", "may have completed: the removal of node 2"),
+    ("node drain 2", "Drain", "may have completed: the drain"),
+    ("node undrain 2", "Drain", "may have completed: the cancellation of the drain"),
     (
         "node decommission 2 --force",
         "RemoveMember",
-        "done: the drain; outcome unknown, perhaps done: the removal of node 2",
+        "done: the drain; outcome unknown, may have completed: the removal of node 2",
     ),
-    ("node replace 2 127.0.0.1:9", "AddMember", "perhaps done: the addition of 127.0.0.1:9"),
-    ("leader move 2", "MoveLeader", "perhaps done: the transfer of leadership to node 2"),
-    ("leader balance --prefer dc-3", "MoveLeader", "perhaps done: the transfer of leadership to node 3"),
-    ("upgrade finalize", "FinalizeUpgrade", "perhaps done: the cluster's new version"),
+    ("node replace 2 127.0.0.1:9", "AddMember", "may have completed: the addition of 127.0.0.1:9"),
+    ("leader move 2", "MoveLeader", "may have completed: the transfer of leadership to node 2"),
+    ("leader balance --prefer dc-3", "MoveLeader", "may have completed: the transfer of leadership to node 3"),
+    ("upgrade finalize", "FinalizeUpgrade", "may have completed: the cluster version upgrade"),
 ];
 
 #[tokio::test(flavor = "multi_thread")]

@@ -328,7 +328,7 @@ async fn an_interrupted_request_reports_an_unknown_outcome_and_how_to_resolve_it
     })
     .await;
     ended.assert_gave_up_saying(&[
-        format!("perhaps done: token {name}").as_str(),
+        format!("may have completed: token {name}").as_str(),
         format!("if `jangbu token list` shows {name}, the token in").as_str(),
     ]);
     let token = [&create[..], &[out.as_str(), name.as_str()]].concat();
@@ -353,7 +353,7 @@ async fn an_interrupted_request_reports_an_unknown_outcome_and_how_to_resolve_it
         ended
     })
     .await;
-    let is_told = ["perhaps done: the transfer of leadership to node 2", UNCHANGED]
+    let is_told = ["may have completed: the transfer of leadership to node 2", UNCHANGED]
         .iter()
         .any(|word| ended.output.contains(word));
     assert!(is_told, "{}", ended.output);

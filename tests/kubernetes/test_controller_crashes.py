@@ -69,7 +69,7 @@ class ControllerCrashes(unittest.TestCase):
         cls.manifest = release.helm("template")
         with release.explaining_failure():
             release.apply(cls.manifest)
-            cls.bootstrap_steps = kill_after_each_step(release, "record the cluster's id")
+            cls.bootstrap_steps = kill_after_each_step(release, "record cluster id")
             release.kubectl("rollout", "status", "deploy/jangbu-toolbox", f"--timeout={PATIENCE_S}s")
             cls.initial_members = release.members()
 
@@ -86,7 +86,7 @@ class ControllerCrashes(unittest.TestCase):
         with release.under_load("a replacement with a crashing controller"):
             release.kubectl("delete", "pvc", "data-jangbu-2", "--wait=false")
             steps = kill_after_each_step(release, "remove node 2")
-        self.assertRegex(steps, "(?s)evict pod jangbu-2.*enrolled.*add node 4.*make node 4 a voter.*remove node 2")
+        self.assertRegex(steps, "(?s)evict pod jangbu-2.*enrolled.*add node 4.*promote node 4 to voter.*remove node 2")
         self.assertEqual(release.members(), {1: True, 3: True, 4: True})
 
     def test_voters_restart_without_the_controller(self):

@@ -46,7 +46,7 @@ class ControllerRecovery(unittest.TestCase):
             release.kubectl("delete", "secret/jangbu-controller", "configmap/jangbu-ca")
             release.kubectl("scale", "deployment/jangbu-controller", "--replicas=1")
 
-            wait_for("the report", lambda: release.has_warning("StateLost", "changes nothing"))
+            wait_for("the report", lambda: release.has_warning("StateLost", "won't make any changes"))
             self.assertTrue(release.secret("jangbu-client-admin") == admin, "the admin has another certificate")
             self.assertEqual(release.kubectl("get", "secret/jangbu-controller", "--ignore-not-found"), "")
             release.toolbox("cluster", "health")

@@ -16,7 +16,7 @@ class Rollout(unittest.TestCase):
 
     def test_a_crashing_setting_stays_on_one_voter_while_another_restarts(self):
         with self.release.under_load("a crashing setting, a killed container, and the rollback", is_outage=True):
-            self.try_bad_upgrade(CRASHING, "doesn't serve steadily")
+            self.try_bad_upgrade(CRASHING, "isn't serving reliably")
 
     def test_a_harmful_setting_stays_on_one_voter_while_another_restarts(self):
         with self.release.under_load("a harmful setting, a killed container, and the rollback"):

@@ -50,7 +50,7 @@ class VotersCount(unittest.TestCase):
         release.kubectl("exec", "jangbu-2", "--", "sh", "-c", f"echo broken >{settings}")
         release.kill_container("jangbu-2", "jangbud")
         release.upgrade(THREE)
-        wait_for("the advice", lambda: release.has_warning("SurplusVoter", "restore the former voters.count"))
+        wait_for("the advice", lambda: release.has_warning("SurplusVoter", "restore the previous voters.count"))
         release.upgrade(FIVE)
         release.kubectl("delete", "pod", "jangbu-2")
         release.wait_until_healthy()

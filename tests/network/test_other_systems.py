@@ -47,7 +47,7 @@ class Buckets(Case):
     def test_a_firewalls_page_instead_of_credentials_is_an_error(self):
         del self.environment["AWS_ACCESS_KEY_ID"], self.environment["AWS_SECRET_ACCESS_KEY"]
         firewall = self.serve(lambda *_: (200, b"<html>\nblocked\n</html>", {}), "http")
-        self.assertIn("endpoint for credentials", self.jangbu(*BACKUP, code=1, AWS_METADATA_ENDPOINT=firewall))
+        self.assertIn("credentials endpoint", self.jangbu(*BACKUP, code=1, AWS_METADATA_ENDPOINT=firewall))
 
     def test_a_malformed_variable_is_named_but_not_quoted(self):
         (self.world.directory / "token-with-line-break").write_text("hidden\n")

@@ -34,7 +34,7 @@ pub fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 /// Creates a file of one line, such as a key, at a path that the command line names.
 pub fn create_line(path: &Path, mode: u32, line: &str) -> Result<(), Failure> {
     let written = create(path, format!("{line}\n").as_bytes(), mode);
-    written.map_err(|error| Failure::usage(format!("{} can't be created: {error}", path.display())))
+    written.map_err(|error| Failure::usage(format!("failed to create {}: {error}", path.display())))
 }
 
 /// Creates a file, or replaces whatever has its name, also a link or a pipe. The result is durable when this returns.
@@ -58,7 +58,7 @@ pub fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
         Ok(file) if file.metadata()?.is_file() => Ok(file),
         // ELOOP means a symbolic link. ENXIO means a socket, or a named pipe without a reader.
         Err(error) if !matches!(error.raw_os_error(), Some(libc::ELOOP | libc::ENXIO)) => Err(error),
-        _ => Err(io::Error::other("it is a symbolic link, or not a regular file")),
+        _ => Err(io::Error::other("the path is a symbolic link or not a regular file")),
     }
 }
 
@@ -85,7 +85,7 @@ impl FileSet {
         let making = directory.join(format!("{name}.making"));
         let made = directory.join(format!("{name}.made"));
         let lock = File::open(directory)?;
-        lock.try_lock().map_err(|_| io::Error::other("another command is creating files there"))?;
+        lock.try_lock().map_err(|_| io::Error::other("another command is creating files in this directory"))?;
         let set = FileSet { directory: directory.to_owned(), making, made, _lock: lock };
         set.roll_back()?;
         Ok(set)

@@ -12,17 +12,17 @@ use crate::{
     text,
 };
 
-/// Which cluster, with which credentials.
+/// The cluster to connect to, and the credentials to use.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct Cluster {
-    /// Client addresses of the nodes, host:port, separated by commas. The first is preferred.
+    /// Comma-separated client addresses of the nodes (host:port). The first address is preferred.
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_GRPC_ENDPOINTS")]
     pub endpoints: Vec<String>,
-    /// Use only nodes of the cluster with this id, which `jangbu cluster status -o json` shows.
+    /// Connect only to nodes of the cluster with this id, as shown by `jangbu cluster status -o json`.
     #[arg(long, global = true, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
     pub cluster_id: Option<ClusterId>,
-    /// Deadline of a call, as 500ms, 5s or 1m.
+    /// Timeout for each call, such as 500ms, 5s or 1m.
     #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
     pub timeout: Duration,
     #[command(flatten)]
@@ -38,7 +38,9 @@ impl Cluster {
     pub fn config(&self) -> Result<ClientConfig, Failure> {
         // clap can't require a global option.
         if self.endpoints.is_empty() {
-            return Err(Failure::usage("no cluster is named").advise("give --endpoints, or set JANGBU_GRPC_ENDPOINTS"));
+            return Err(
+                Failure::usage("no cluster specified").advise("specify --endpoints or set JANGBU_GRPC_ENDPOINTS")
+            );
         }
         let transport = self.credentials.transport()?.unwrap_or_else(credentials::plain_text);
         Ok(ClientConfig { cluster_id: self.cluster_id, deadline: self.timeout, transport, ..ClientConfig::default() })
@@ -64,31 +66,35 @@ pub fn failure(error: ClientError) -> Failure {
     match error {
         ClientError::InvalidRequest(_) => Failure::usage(message),
         ClientError::Overloaded { .. } => Failure::new(Kind::Unavailable, message)
-            .advise("nothing was done; try again in a moment, or with a longer --timeout"),
+            .advise("nothing was done; try again shortly, or use a longer --timeout"),
         ClientError::Unavailable { reason, .. } => Failure {
             is_handshake_refused: reason == ClientError::HANDSHAKE_REFUSED,
-            ..credentials::unavailable(message, "nothing was done; see which nodes answer: jangbu cluster health")
+            ..credentials::unavailable(
+                message,
+                "nothing was done; check which nodes are reachable: jangbu cluster health",
+            )
         },
         ClientError::OutcomeUnknown { .. } => Failure::new(Kind::OutcomeUnknown, message)
-            .advise("it may have been done: repeat it with the same ids, which is always safe"),
+            .advise("the request may have been applied: retry it with the same ids, which is always safe"),
         ClientError::NotAllowed { .. } if message.contains(phrases::QUERY_OVER_ALL_LEDGERS) => {
             Failure::new(Kind::Denied, message).advise(
-                "add --ledger N with a granted ledger; a command without that option needs a grant of all ledgers",
+                "add --ledger N with a ledger that you have access to; commands without that option require access to \
+                 all ledgers",
             )
         }
         ClientError::NotAllowed { reason, .. } if is_unauthenticated(&reason) => credentials::unauthenticated(message),
         ClientError::NotAllowed { reason, .. } if is_denial(&reason) => credentials::denied(message),
         ClientError::NotAllowed { reason, .. } if reason == reason::QUOTA_EXCEEDED => {
             Failure::new(Kind::Conflict, message)
-                .advise("an operator can see the quota (jangbu quota show) and raise it; then repeat this")
+                .advise("ask an operator to check the quota (jangbu quota show) and raise it, then try again")
         }
         ClientError::NotAllowed { .. } => Failure::new(Kind::Conflict, message),
         ClientError::HistoryChanged { last_common } => Failure::new(Kind::Conflict, message).advise(format!(
-            "check that this is the right cluster; after a restore, check that you have seen {last_common}, undo \
-             what was processed after it, and continue from that cursor"
+            "check that this is the right cluster; if it was restored, check that you have seen {last_common}, undo \
+             everything processed after it, and resume from that cursor"
         )),
         ClientError::InvalidReply(_) => Failure::general(message)
-            .advise("this program doesn't understand the node's reply: compare their versions (jangbu version)"),
+            .advise("failed to interpret the node's response: compare the client and node versions (jangbu version)"),
     }
 }
 

@@ -34,10 +34,10 @@ pub struct Credentials {
     /// Your client certificate (PEM). This option overrides JANGBU_TOKEN_FILE.
     #[arg(long, global = true, value_name = "FILE", env = "JANGBU_CERT")]
     pub cert: Option<PathBuf>,
-    /// Its private key (PEM).
+    /// The private key for your client certificate (PEM).
     #[arg(long, global = true, value_name = "FILE", env = "JANGBU_KEY")]
     pub key: Option<PathBuf>,
-    /// A file with an API token or a JWT, to use instead of a certificate. It is read again when it changes.
+    /// A file containing an API token or a JWT to use instead of a certificate. It is reloaded when it changes.
     #[arg(long, global = true, value_name = "FILE", env = "JANGBU_TOKEN_FILE")]
     pub token_file: Option<PathBuf>,
     /// A token that came another way than by this command's options.
@@ -93,13 +93,15 @@ impl Credentials {
         let Some(ca) = self.ca.clone() else {
             return match (own, token) {
                 (None, None) => Ok(None),
-                _ => Err(Failure::usage("--cert, --key and --token-file need --ca, the CA that identifies the nodes")),
+                _ => Err(Failure::usage(
+                    "--cert, --key and --token-file require --ca, the CA that signed the nodes' certificates",
+                )),
             };
         };
 
         let credentials = TlsCredentials::open(TlsFiles { ca, own }, ClientAuth::Optional, None).map_err(|error| {
             Failure::new(Kind::Denied, error.to_string())
-                .advise("issue certificates with `jangbu cert`, or name others")
+                .advise("issue certificates with `jangbu cert`, or specify different files")
         })?;
         let tls = TlsTransport::to_hosts(plain_text(), credentials);
         let tls = match token {
@@ -148,7 +150,7 @@ pub fn open_token_file(path: &Path) -> Result<TokenSource, Failure> {
 /// If the message blames TLS, `advice` is replaced, because any command that it suggests would fail in the same way.
 pub fn unavailable(message: String, advice: &str) -> Failure {
     let advice = if message.contains("certificate") || message.contains("TLS") {
-        "nothing was done; check --ca, --cert and --key: they must be those of this cluster"
+        "nothing was done; check that --ca, --cert and --key belong to this cluster"
     } else {
         advice
     };
@@ -163,8 +165,8 @@ pub fn unauthenticated(message: String) -> Failure {
 /// Returns the failure for credentials that the node doesn't accept, or that don't allow the call.
 pub fn denied(message: String) -> Failure {
     Failure::new(Kind::Denied, message).advise(
-        "use another certificate with --cert and --key (jangbu cert show FILE shows its roles), or a token with --token-file; \
-         JANGBU_CERT counts only if JANGBU_TOKEN_FILE is unset",
+        "use another certificate with --cert and --key (jangbu cert show FILE shows its roles), or a token with \
+         --token-file; JANGBU_CERT is ignored if JANGBU_TOKEN_FILE is set",
     )
 }
 

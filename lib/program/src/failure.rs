@@ -51,10 +51,10 @@ Exit codes:
   3  unhealthy: a check found a problem
   4  unavailable: no node, no leader or no quorum; nothing was done
   5  not authenticated or not authorized; nothing was done
-  6  outcome unknown: it may have been done; repeating it with the same ids is safe
+  6  outcome unknown: the request may have been applied; retrying with the same ids is safe
   7  refused by the ledger's rules or by the state of the cluster
-  129, 130, 143  interrupted by SIGHUP, Ctrl-C or SIGTERM: standard error says what is done and what to do next
-  141  the reader of standard output has gone; the command's result is unknown
+  129, 130, 143  interrupted by SIGHUP, Ctrl-C or SIGTERM: see standard error for progress and next steps
+  141  standard output was closed (broken pipe); the command's result is unknown
 ";
 
 /// An error for a person: what failed, what to do next, and the exit code.
@@ -87,7 +87,7 @@ impl Failure {
 
     /// Returns the failure for a file that the command line names, and that can't be read.
     pub fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
-        Failure::usage(format!("{} can't be read: {error}", path.display()))
+        Failure::usage(format!("failed to read {}: {error}", path.display()))
     }
 
     pub fn advise(mut self, advice: impl Into<String>) -> Failure {

@@ -56,15 +56,15 @@ fn builder(trust: Trust<'_>, time_limit: Duration) -> Result<ClientBuilder, Fail
 }
 
 fn build(builder: ClientBuilder) -> Result<Client, Failure> {
-    builder.build().map_err(|error| Failure::general(format!("no HTTP client can be made: {}", cause(&error))))
+    builder.build().map_err(|error| Failure::general(format!("failed to create the HTTP client: {}", cause(&error))))
 }
 
 fn proxy_from_environment() -> Result<Option<Proxy>, Failure> {
     let Some(text) = variable("HTTPS_PROXY") else { return Ok(None) };
     // The error doesn't repeat the value, which may hold a password.
     let proxy = parse_proxy(text.trim()).ok_or_else(|| {
-        Failure::usage("HTTPS_PROXY (or https_proxy) is not the URL of an HTTP proxy")
-            .advise("write http://[USER:PASSWORD@]HOST:PORT, with user and password percent-encoded")
+        Failure::usage("HTTPS_PROXY (or https_proxy) is not a valid HTTP proxy URL")
+            .advise("use the format http://[USER:PASSWORD@]HOST:PORT, and percent-encode the user and password")
     })?;
 
     let listed = variable("NO_PROXY").unwrap_or_default();
@@ -138,10 +138,10 @@ pub fn cause(error: &dyn Error) -> String {
     // hyper doesn't export the type of a tunnel's error.
     let mut sources = iter::successors(error.source(), |&source| source.source());
     if sources.any(|source| source.to_string().starts_with("tunnel error")) {
-        return format!("the proxy of HTTPS_PROXY has opened no connection: {root}");
+        return format!("failed to connect through the proxy in HTTPS_PROXY: {root}");
     }
     if root.contains("UnknownIssuer") {
-        return format!("{root} (name the server's CA in the command's option for it, or else in SSL_CERT_FILE)");
+        return format!("{root} (specify the server's CA with the command's CA option or in SSL_CERT_FILE)");
     }
     root
 }

@@ -91,7 +91,7 @@ impl Steps {
             parts.push(progress.clone());
         }
         if let Some(pending) = &self.pending {
-            parts.push(format!("outcome unknown, perhaps done: {pending}"));
+            parts.push(format!("outcome unknown, may have completed: {pending}"));
         }
         if parts.is_empty() { "nothing was changed".into() } else { parts.join("; ") }
     }
@@ -255,7 +255,7 @@ pub(crate) async fn run(command: impl Future<Output = Result<(), Failure>>) -> R
     };
     if let Some(finishing) = graceful {
         if !finishing.is_empty() {
-            output::note(format!("{}: {finishing}; a second signal ends it immediately", name(signal)));
+            output::note(format!("{}: {finishing}; send a second signal to exit immediately", name(signal)));
         }
         return command.await;
     }
@@ -287,7 +287,10 @@ async fn command_blocks(signal: Kind) {
         !steps.has_yielded && (steps.graceful.is_some() || temporary_directory::any_exists())
     };
     if must_clean_up {
-        output::note(format!("{}: ending as soon as possible; a second signal ends it immediately", name(signal)));
+        output::note(format!(
+            "{}: stopping as soon as possible; send a second signal to exit immediately",
+            name(signal)
+        ));
         sleep(CLEANUP_MAX).await;
     }
     if steps().has_yielded {
@@ -345,11 +348,12 @@ mod tests {
         let message = |steps: &Steps| steps.failure(Kind::Interrupted).message;
         assert_eq!(message(&steps), "interrupted; nothing was changed");
         steps.pending = Some("the removal of node 1".into());
-        assert_eq!(message(&steps), "interrupted; outcome unknown, perhaps done: the removal of node 1");
+        assert_eq!(message(&steps), "interrupted; outcome unknown, may have completed: the removal of node 1");
         steps.completed = vec!["node 4 is a member".into(), "node 4 votes".into()];
         assert_eq!(
             message(&steps),
-            "interrupted; done: node 4 is a member, node 4 votes; outcome unknown, perhaps done: the removal of node 1"
+            "interrupted; done: node 4 is a member, node 4 votes; outcome unknown, may have completed: \
+             the removal of node 1"
         );
         assert!(steps.failure(Kind::Terminated).advice.unwrap().contains("again"));
         steps.advice = Some("jangbu dev stop".into());

@@ -75,8 +75,8 @@ impl Files {
 
     fn refuse_to_replace(&self) -> Result<(), Failure> {
         match [&self.certificate, &self.key].into_iter().find(|path| path.exists()) {
-            Some(path) => Err(Failure::new(Kind::Conflict, format!("{} exists already", path.display())).advise(
-                "name another directory with --dir; certificates of nodes and clients can be replaced with --renew",
+            Some(path) => Err(Failure::new(Kind::Conflict, format!("{} already exists", path.display())).advise(
+                "specify another directory with --dir, or use --renew to replace a node or client certificate",
             )),
             None => Ok(()),
         }
@@ -86,8 +86,8 @@ impl Files {
     fn refuse_to_replace_ca(&self) -> Result<(), Failure> {
         let pem = atomic_file::read(&self.certificate).unwrap_or_default();
         if parse_x509_pem(&pem).is_ok_and(|(_, pem)| pem.parse_x509().is_ok_and(|parsed| parsed.is_ca())) {
-            let message = format!("{} is a certificate authority, which is never replaced", self.certificate.display());
-            return Err(Failure::new(Kind::Conflict, message).advise("use another name, or another --dir"));
+            let message = format!("{} is a certificate authority and can't be replaced", self.certificate.display());
+            return Err(Failure::new(Kind::Conflict, message).advise("use a different name or a different --dir"));
         }
         Ok(())
     }
@@ -221,7 +221,7 @@ pub fn client(dir: &Path, grant: Grant, validity: Validity) -> Result<Files, Fai
     check_name("NAME", &grant.name)?;
     // Some file systems ignore case.
     if grant.name.eq_ignore_ascii_case("authority") {
-        return Err(Failure::usage("a client can't be named `authority`: its files would be those of the CA")
+        return Err(Failure::usage("a client can't be named `authority`: its file names would conflict with the CA's")
             .advise("use another name"));
     }
     let ca = Ca::open(Files::client_ca(dir))?;
@@ -264,8 +264,8 @@ impl Ca {
 
     fn cluster(&self) -> Result<String, Failure> {
         self.organization.clone().ok_or_else(|| {
-            Failure::usage("the CA's subject has no organization, which names the cluster")
-                .advise("use a CA of `jangbu cert ca`")
+            Failure::usage("the CA's subject is missing the organization, which identifies the cluster")
+                .advise("use a CA created with `jangbu cert ca`")
         })
     }
 
@@ -279,7 +279,9 @@ impl Ca {
             pem.parse_x509().is_ok_and(|parsed| parsed.public_key().subject_public_key.data == key.public_key_raw())
         };
         let pem = Pem::iter_from_buffer(certificate.as_bytes()).map_while(Result::ok).find(has_key);
-        let pem = pem.ok_or_else(|| invalid(format!("it has no certificate of the key {}", files.key.display())))?;
+        let pem = pem.ok_or_else(|| {
+            invalid(format!("the file contains no certificate that matches the key {}", files.key.display()))
+        })?;
         let parsed = pem.parse_x509().map_err(|error| invalid(error.to_string()))?;
         let organization = parsed.subject().iter_organization().next().and_then(|name| name.as_str().ok());
         let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)
@@ -293,8 +295,10 @@ impl Ca {
         let lifetime_s = i64::from(validity.days) * 86_400;
         if OffsetDateTime::now_utc().unix_timestamp() + lifetime_s > self.expires_at_s {
             let days_left = (self.expires_at_s - OffsetDateTime::now_utc().unix_timestamp()) / 86_400;
-            return Err(Failure::usage(format!("the CA itself expires in {days_left} days"))
-                .advise(format!("use a shorter time, as --days {}, or create a new CA", days_left.max(0))));
+            return Err(Failure::usage(format!("the CA itself expires in {days_left} days")).advise(format!(
+                "use a shorter validity period, such as --days {}, or create a new CA",
+                days_left.max(0)
+            )));
         }
         let key = NewKey::generate()?;
         Ok(PemPair { certificate: self.sign(subject, &key.public, lifetime_s)?, key: key.private })
@@ -304,7 +308,7 @@ impl Ca {
     pub fn sign(&self, subject: &Subject, public_key: &str, lifetime_s: i64) -> Result<String, Failure> {
         let public_key = SubjectPublicKeyInfo::from_pem(public_key).map_err(not_issued)?;
         if public_key.algorithm() != KEY_ALGORITHM {
-            return Err(Failure::usage("the public key isn't of the curve P-256"));
+            return Err(Failure::usage("the public key must use the P-256 curve"));
         }
         let mut params = params(subject.common_name, self.organization.as_deref(), Duration::seconds(lifetime_s));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -348,7 +352,7 @@ fn host_name(host: &str) -> Result<SanType, Failure> {
 }
 
 fn not_issued(error: rcgen::Error) -> Failure {
-    Failure::general(format!("the certificate can't be issued: {error}"))
+    Failure::general(format!("failed to issue the certificate: {error}"))
 }
 
 /// What a certificate contains.
@@ -361,7 +365,7 @@ pub struct CertificateInfo {
 
 /// Reads the first certificate of a PEM file.
 pub fn read(pem: &[u8]) -> Result<CertificateInfo, String> {
-    let (_, pem) = parse_x509_pem(pem).map_err(|_| "it holds no certificate (PEM)".to_string())?;
+    let (_, pem) = parse_x509_pem(pem).map_err(|_| "the file contains no certificate (PEM)".to_string())?;
     let certificate = pem.parse_x509().map_err(|error| error.to_string())?;
     let mut identity = None;
     let mut hosts = Vec::new();
@@ -451,7 +455,7 @@ mod tests {
         let other = Files::peer_ca(dir).certificate;
         let both = [fs::read(&other).unwrap(), fs::read(&own).unwrap()];
         fs::write(&own, &both[0]).unwrap();
-        assert!(client(dir, shop(), YEAR).unwrap_err().message.contains("no certificate of the key"));
+        assert!(client(dir, shop(), YEAR).unwrap_err().message.contains("no certificate that matches the key"));
         fs::write(&own, both.concat()).unwrap();
         let issued = fs::read(client(dir, shop(), YEAR).unwrap().certificate).unwrap();
         assert_eq!(read(&issued).unwrap().ca, "demo authority for clients");

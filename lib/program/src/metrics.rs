@@ -27,7 +27,7 @@ const CONNECTIONS_MAX: usize = 32;
 
 #[derive(clap::Args)]
 pub struct MetricsListener {
-    /// Serve Prometheus metrics at /metrics of this address, by plain HTTP without authentication.
+    /// Serve Prometheus metrics on this address at /metrics, over plain HTTP without authentication.
     #[arg(long, value_name = "HOST:PORT")]
     metrics_listen: Option<String>,
 }

@@ -57,7 +57,7 @@ impl Names {
         let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
         Names::parse(&text).map_err(|error| {
             Failure::usage(format!("{}: {error}", path.display()))
-                .advise("docs/operating/console.md describes the names file")
+                .advise("see docs/operating/console.md for the format of the names file")
         })
     }
 
@@ -70,7 +70,7 @@ impl Names {
                 return Err(format!("ledgers.{number}.currency is empty"));
             }
             if ledger.decimals > DECIMALS_MAX {
-                return Err(format!("ledgers.{number}.decimals is {}; the most is {DECIMALS_MAX}", ledger.decimals));
+                return Err(format!("ledgers.{number}.decimals is {}; the maximum is {DECIMALS_MAX}", ledger.decimals));
             }
         }
         let mut accounts = BTreeMap::new();

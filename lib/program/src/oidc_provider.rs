@@ -51,10 +51,10 @@ impl FromStr for Url {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Url, String> {
-        let url =
-            http_client::parse_url(text).ok_or_else(|| format!("{text:?} is not a URL like https://HOST/PATH"))?;
+        let url = http_client::parse_url(text)
+            .ok_or_else(|| format!("{text:?} is not a URL of the form https://HOST/PATH"))?;
         if text.contains('#') {
-            return Err(format!("{text:?} must have no fragment"));
+            return Err(format!("{text:?} must not contain a fragment"));
         }
         let is_local = url.host_str().is_some_and(|host| is_loopback(&format!("{host}:0")));
         match url.scheme() {
@@ -116,11 +116,12 @@ impl Provider {
     pub async fn discover(&self) -> Result<Metadata, Failure> {
         let base = self.issuer.as_str().trim_end_matches('/');
         let url = Url(format!("{base}/.well-known/openid-configuration"));
-        let metadata: Metadata = serde_json::from_slice(&self.get(&url).await?)
-            .map_err(|error| Failure::general(format!("{url} doesn't describe a provider: {error}")))?;
+        let metadata: Metadata = serde_json::from_slice(&self.get(&url).await?).map_err(|error| {
+            Failure::general(format!("{url} is not a valid OpenID Connect discovery document: {error}"))
+        })?;
         if metadata.issuer != self.issuer.as_str() {
             let message = format!("the provider's issuer is {:?}, not \"{}\"", metadata.issuer, self.issuer);
-            return Err(Failure::usage(message).advise("write the issuer exactly as the provider does"));
+            return Err(Failure::usage(message).advise("specify the issuer exactly as the provider reports it"));
         }
         Ok(metadata)
     }

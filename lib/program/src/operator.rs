@@ -95,8 +95,11 @@ impl Operator {
             && !status.cluster_id.is_empty()
             && status.cluster_id[..] != expected.0
         {
-            let message =
-                format!("{} is a node of cluster {}, not of {expected}", self.address, text::hex(&status.cluster_id));
+            let message = format!(
+                "{} belongs to cluster {}, not to cluster {expected}",
+                self.address,
+                text::hex(&status.cluster_id)
+            );
             return Err(Failure::new(Kind::Conflict, message).advise("correct --endpoints or --cluster-id"));
         }
         Ok(status)
@@ -114,14 +117,14 @@ impl Operator {
     }
 
     pub async fn update_member(&self, peer_address: String) -> Result<MembershipReply, Failure> {
-        let what = format!("the new address {peer_address}");
+        let what = format!("the address change to {peer_address}");
         let request = self.request(UpdateMemberRequest { peer_address });
         self.change(what, self.client().update_member(request)).await
     }
 
     /// Tells this node the members' current addresses, though it finds no leader.
     pub async fn locate_members(&self, peer_addresses: Vec<String>) -> Result<LocateMembersReply, Failure> {
-        let what = format!("the new addresses, told to {}", self.address);
+        let what = format!("the address update on {}", self.address);
         let request = self.request(LocateMembersRequest { peer_addresses });
         self.change(what, self.client().locate_members(request)).await
     }
@@ -147,9 +150,10 @@ impl Operator {
         };
         let reply = self.change(what, self.client().move_leader(request)).await?;
         if node_id != 0 && reply.leader_id != node_id {
-            let message = format!("node {node_id} should lead, but node {} was elected", reply.leader_id);
+            let message =
+                format!("leadership was meant to move to node {node_id}, but node {} was elected", reply.leader_id);
             return Err(Failure::new(Kind::Unavailable, message)
-                .advise(format!("repeat the command once node {node_id} is ready: jangbu cluster status")));
+                .advise(format!("run the command again once node {node_id} is ready: jangbu cluster status")));
         }
         Ok(reply)
     }
@@ -170,7 +174,8 @@ impl Operator {
     /// Drains the node that this client addresses, or ends its drain. No node can drain another one.
     pub async fn drain(&self, undrain: bool) -> Result<DrainReply, Failure> {
         let request = self.request(DrainRequest { undrain });
-        self.change(if undrain { "the end of the drain" } else { "the drain" }, self.client().drain(request)).await
+        self.change(if undrain { "the cancellation of the drain" } else { "the drain" }, self.client().drain(request))
+            .await
     }
 
     pub async fn finalize_upgrade(&self, dry_run: bool) -> Result<FinalizeUpgradeReply, Failure> {
@@ -178,7 +183,7 @@ impl Operator {
         if dry_run {
             return self.answer(self.client().finalize_upgrade(request).await);
         }
-        self.change("the cluster's new version", self.client().finalize_upgrade(request)).await
+        self.change("the cluster version upgrade", self.client().finalize_upgrade(request)).await
     }
 
     pub async fn audit(&self, from_number: u64, limit: u32) -> Result<AuditReply, Failure> {
@@ -303,10 +308,11 @@ fn change_failure(address: &str, status: &Status) -> Failure {
 }
 
 const CHECK_THE_OUTCOME: &str =
-    "it may have been done: check with `jangbu cluster status` or `jangbu audit list`; repeating it is safe";
+    "the change may have been applied: check with `jangbu cluster status` or `jangbu audit list`; it is safe to retry";
 
 /// The advice for a call that was never sent because connecting timed out.
-const CONNECT_TIMEOUT_ADVICE: &str = "check the address, and that the node is running; if DNS lookups or TLS handshakes are slow, use a longer --timeout";
+const CONNECT_TIMEOUT_ADVICE: &str = "check that the address is correct and the node is running; if DNS lookups or TLS \
+    handshakes are slow, use a longer --timeout";
 
 /// Returns whether a call was never sent because connecting timed out.
 pub fn is_connect_timeout(failure: &Failure) -> bool {
@@ -330,14 +336,14 @@ pub fn failure(address: &str, status: &Status) -> Failure {
         _ if timed_out_connecting(status) => Failure::new(Kind::Unavailable, message).advise(CONNECT_TIMEOUT_ADVICE),
         (_, "OUTCOME_UNKNOWN") => Failure::new(Kind::OutcomeUnknown, message).advise(CHECK_THE_OUTCOME),
         (Code::Unavailable, _) => {
-            Failure::new(Kind::Unavailable, message).advise("see which nodes are reachable: jangbu cluster health")
+            Failure::new(Kind::Unavailable, message).advise("check which nodes are reachable: jangbu cluster health")
         }
         (Code::DeadlineExceeded, _) | (Code::Cancelled, _) => {
             Failure::new(Kind::Unavailable, format!("{address}: no response in time ({})", status.message()))
-                .advise("use a longer --timeout, or see which nodes are reachable: jangbu cluster health")
+                .advise("use a longer --timeout, or check which nodes are reachable: jangbu cluster health")
         }
         (Code::Unimplemented, _) => Failure::new(Kind::Conflict, format!("{address} doesn't support this call"))
-            .advise("name client ports (listen.client) in --endpoints"),
+            .advise("specify client ports (listen.client) in --endpoints"),
         (Code::InvalidArgument, _) => Failure::new(Kind::Usage, message),
         (Code::Unauthenticated, _) => credentials::unauthenticated(message),
         (Code::PermissionDenied, _) => credentials::denied(message),

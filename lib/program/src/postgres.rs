@@ -12,16 +12,16 @@ use tokio_rustls::rustls::{self, AlertDescription};
 pub use self::servers::{Role, Servers};
 use crate::failure::{Failure, Kind};
 
-const TLS_ADVICE: &str = "the server needs TLS 1.2 or 1.3, and a current certificate for the host in its address. \
-    sslrootcert or PGSSLROOTCERT names a file with that certificate itself, or with its CA. To be trusted by its CA, a \
-    certificate must be issued with a subjectAltName and without CA:TRUE. If the certificate names no host, and the CA \
-    is this database's own, use sslmode=verify-ca";
+const TLS_ADVICE: &str = "the server must support TLS 1.2 or 1.3 and have a valid certificate for the host in its \
+    address. Set sslrootcert or PGSSLROOTCERT to a file containing that certificate or its CA. A certificate that is \
+    verified through its CA must have a subjectAltName and must not have CA:TRUE. If the certificate has no host name \
+    and the CA is used only for this database, use sslmode=verify-ca";
 
-const CLIENT_CERTIFICATE_ADVICE: &str = "name a current client certificate for this user, from a CA that the server \
-    trusts, in sslcert or PGSSLCERT, and its key in sslkey or PGSSLKEY";
+const CLIENT_CERTIFICATE_ADVICE: &str = "set sslcert or PGSSLCERT to a valid client certificate for this user, issued \
+    by a CA that the server trusts, and set sslkey or PGSSLKEY to its key";
 
-const PASSWORD_ADVICE: &str = "the password comes from the database's address, or else from PGPASSWORD, where a final \
-    line feed counts as a part of it";
+const PASSWORD_ADVICE: &str = "the password is taken from the database address or, if not set there, from PGPASSWORD; \
+    a trailing newline in PGPASSWORD counts as part of the password";
 
 /// Converts an error of the database into a failure with the fitting exit code.
 pub fn failure(error: tokio_postgres::Error) -> Failure {
@@ -37,9 +37,11 @@ pub fn failure(error: tokio_postgres::Error) -> Failure {
             "error performing TLS handshake" if is_network_error(&error) => Failure::new(Kind::Unavailable, message),
             "error performing TLS handshake" => Failure::new(Kind::Denied, message).advise(TLS_ADVICE),
             "invalid configuration" | "authentication error" => Failure::new(Kind::Denied, message)
-                .advise("check the database's address; the password comes from PGPASSWORD"),
-            _ if error.is_closed() => Failure::new(Kind::Unavailable, message)
-                .advise("see PostgreSQL's log: it also ends the session of a command that stalls in a transaction"),
+                .advise("check the database address; the password is taken from PGPASSWORD"),
+            _ if error.is_closed() => Failure::new(Kind::Unavailable, message).advise(
+                "check the PostgreSQL log; the server also terminates the session if a command stalls inside a \
+                 transaction",
+            ),
             _ if what.contains("server") => Failure::new(Kind::Unavailable, message),
             _ => Failure::general(message),
         };

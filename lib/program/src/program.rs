@@ -35,7 +35,7 @@ pub fn service<C: Parser, F: Future<Output = Result<(), Failure>>>(
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).finish().with(targets).init();
 
     // Services record no steps, so without this the report of an interruption would claim that nothing was changed.
-    interruption::progress("the command is unfinished");
+    interruption::progress("the command didn't finish");
     interruption::advise("run it again to continue");
 
     let output = Arg::new("output").short('o').long("output").value_name("OUTPUT").help("Output format").global(true);
@@ -89,8 +89,8 @@ fn execute<C: Parser, F: Future<Output = Result<(), Failure>>>(
 /// the one in ./jangbu-dev, or that of an inherited `JANGBU_GRPC_ENDPOINTS`.
 fn check_environment() -> Result<(), Failure> {
     if env::var_os("JANGBU_ENDPOINTS").is_some() {
-        return Err(Failure::usage("the variable JANGBU_ENDPOINTS is not supported")
-            .advise("unset it, and name the nodes with JANGBU_GRPC_ENDPOINTS or --endpoints"));
+        return Err(Failure::usage("the JANGBU_ENDPOINTS environment variable is not supported")
+            .advise("unset it, and specify the nodes with JANGBU_GRPC_ENDPOINTS or --endpoints"));
     }
     Ok(())
 }

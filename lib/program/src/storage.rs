@@ -37,9 +37,9 @@ pub enum StorageError {
     Directory(io::Error),
     #[error(transparent)]
     Bucket(#[from] object_store::Error),
-    #[error("it has {0} bytes, more than such an object can have")]
+    #[error("the object is {0} bytes, which exceeds the limit for its type")]
     TooLarge(u64),
-    #[error("it isn't a regular file, or its path has a symbolic link")]
+    #[error("the object isn't a regular file, or its path contains a symbolic link")]
     NotAFile,
 }
 
@@ -74,10 +74,10 @@ impl Storage {
     /// environment.
     pub fn at(location: &str) -> Result<Storage, Failure> {
         match location.split_once("://") {
-            None if Path::new(location).is_file() => Err(unusable(location, "it is a file")),
+            None if Path::new(location).is_file() => Err(unusable(location, "the path is a file, not a directory")),
             None => Ok(Storage::Directory(location.into())),
             Some(("s3", rest)) => s3::bucket(rest),
-            Some((scheme, _)) => Err(unusable(location, format!("unknown storage `{scheme}`"))),
+            Some((scheme, _)) => Err(unusable(location, format!("unknown storage scheme `{scheme}`"))),
         }
     }
 
@@ -228,7 +228,7 @@ impl Storage {
 
 /// Returns the failure for a location that can't serve as a storage.
 pub fn unusable(location: &str, error: impl std::fmt::Display) -> Failure {
-    Failure::usage(format!("{location}: {error}")).advise("name a directory, or s3://BUCKET/PREFIX")
+    Failure::usage(format!("{location}: {error}")).advise("specify a directory or s3://BUCKET/PREFIX")
 }
 
 async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, StorageError>

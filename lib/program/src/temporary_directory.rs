@@ -48,7 +48,7 @@ impl TemporaryDirectory {
             std::thread::sleep(RETRY_INTERVAL);
         }
         if let Some(error) = last_error {
-            output::note(format!("{} can't be removed: {error}", self.0.display()));
+            output::note(format!("failed to remove {}: {error}", self.0.display()));
         }
     }
 }

@@ -63,7 +63,10 @@ pub fn id(text: &str) -> Result<u128, String> {
         && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
     let parsed = if is_uuid { number(&format!("0x{}", text.replace('-', ""))) } else { number(text) };
     parsed.map_err(|_| {
-        format!("`{text}` is not an id: write a number, 0x and hexadecimal digits, or a UUID with hyphens")
+        format!(
+            "`{text}` is not an id: use a decimal number, a hexadecimal number with the 0x prefix, or a UUID with \
+             hyphens"
+        )
     })
 }
 
@@ -79,15 +82,15 @@ pub fn duration(text: &str) -> Result<std::time::Duration, String> {
         "m" => 60_000,
         "h" => 3_600_000,
         "d" => 86_400_000,
-        _ => return Err(format!("`{text}`: write a duration as 500ms, 5s, 2m, 1h or 2d")),
+        _ => return Err(format!("`{text}`: expected a duration such as 500ms, 5s, 2m, 1h or 2d")),
     };
 
     let thousandths =
-        decimal(digits, 3).map_err(|_| format!("`{text}`: write a duration as 500ms, 5s, 2m, 1h or 2d"))?;
+        decimal(digits, 3).map_err(|_| format!("`{text}`: expected a duration such as 500ms, 5s, 2m, 1h or 2d"))?;
     let ms = thousandths.saturating_mul(scale_ms) / 1_000;
     match u64::try_from(ms) {
         Ok(ms) if ms <= 36_500 * 86_400_000 => Ok(std::time::Duration::from_millis(ms)),
-        _ => Err(format!("`{text}` is too long: at most 36500d")),
+        _ => Err(format!("`{text}` is too long: the maximum is 36500d")),
     }
 }
 
@@ -216,7 +219,7 @@ fn flags<F: FromIterator<F>>(
     let words = text.split([',', '|', ' ']).filter(|word| !word.is_empty());
     let unknown = |word| {
         let known: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        format!("`{word}` is not a flag; there are: {}", known.join(", "))
+        format!("`{word}` is not a flag; valid flags: {}", known.join(", "))
     };
     words.map(|word| named(word).ok_or_else(|| unknown(word))).collect()
 }

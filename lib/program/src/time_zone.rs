@@ -31,7 +31,7 @@ impl FromStr for TimeZone {
             Ok(bundled) if !bundled.is_unknown() && bundled.iana_name() != Some("Factory") => {
                 Ok(TimeZone(tz::TimeZone::get(name).unwrap_or(bundled)))
             }
-            _ => Err(format!("`{name}` is not the name of an IANA time zone, such as Asia/Seoul or UTC")),
+            _ => Err(format!("`{name}` is not an IANA time zone name, such as Asia/Seoul or UTC")),
         }
     }
 }
@@ -81,7 +81,7 @@ pub fn parse_day(text: &str) -> Result<Date, String> {
     match text.parse::<Date>() {
         // jiff also accepts a day with a time, and drops the time.
         Ok(day) if day.year() >= 1970 && day.to_string() == text => Ok(day),
-        _ => Err("write a day as 2026-12-24, in 1970 or later".into()),
+        _ => Err("expected a date such as 2026-12-24, in 1970 or later".into()),
     }
 }
 

@@ -182,7 +182,10 @@ fn a_frequent_problem_is_counted_and_hides_no_other() {
     let header = "id,debit_account_id,credit_account_id,amount,ledger,code";
     let file = Sample::new("frequent.csv", &format!("{header}\n{rows}26,2,3,5,0,1\n"));
     let report = stdout(&jangbu(&["import", file.path(), "--format", "csv", "--endpoints", UNREACHABLE]));
-    assert!(report.contains("… and 5 more: -o json shows all\nline 27: ledger: must not be zero"), "{report}");
+    assert!(
+        report.contains("… and 5 more: use -o json for the full list\nline 27: ledger: must not be zero"),
+        "{report}"
+    );
 }
 
 #[test]

@@ -89,12 +89,14 @@ pub(crate) fn admit(
         (None, Contents::Node { id }, _) if voter.answers_as(id) => id,
         (None, Contents::Empty, None) if is_new => voter.ordinal,
         (None, _, _) if is_restoring && seen.is_outdated(voter) => {
-            return Err(Refusal::Wait("this pod is outdated, and may name another backup"));
+            return Err(Refusal::Wait("this pod is outdated and may specify a different backup"));
         }
         (None, Contents::Empty, Some(id)) if is_restoring && voter.ordinal == 1 => {
             return Ok(Admission::Restore(assignment(id, &voter.host, pod)));
         }
-        (None, Contents::Empty, _) if is_restoring => return Err(Refusal::Wait("the first voter restores the backup")),
+        (None, Contents::Empty, _) if is_restoring => {
+            return Err(Refusal::Wait("waiting for the first voter to restore the backup"));
+        }
         (None, Contents::Data, Some(id)) if is_restoring && voter.ordinal == 1 => {
             state.phase = Phase::Restored;
             id
@@ -113,7 +115,7 @@ fn new_voter_id(state: &State, seen: &Observation, voter: &Voter) -> Result<u64,
         return Err(Refusal::Problem(Problem::new(Reason::EmptyVolume, &voter.name)));
     };
     if voter.node.is_some() || leader.members_at(voter).any(|member| member.answers) {
-        return Err(Refusal::Wait("the node that this pod would replace still answers"));
+        return Err(Refusal::Wait("the node that this pod would replace is still responding"));
     }
     // A voter that loses its volume while it joins keeps its turn. Otherwise two such voters would wait for each other.
     if !is_joining(state, leader, voter) && seen.voters.iter().any(|other| is_joining(state, leader, other)) {
@@ -139,7 +141,7 @@ fn replica_id(state: &mut State, seen: &Observation, pod: &Pod) -> Result<u64, R
     let leader = seen.leader.as_ref().ok_or(Refusal::Wait("the cluster has no quorum"))?;
     let node_id = next_id(state, leader);
     if node_id - leader.highest_node_id > UNUSED_IDS_MAX {
-        return Err(Refusal::Wait("too many replicas have failed to join: remove the cause, then replace a voter"));
+        return Err(Refusal::Wait("too many replicas have failed to join: fix the cause, then replace a voter"));
     }
     state.highest_node_id = node_id;
     state.replicas.retain(|uid, _| seen.replicas.iter().any(|pod| pod.uid == *uid));

@@ -131,7 +131,7 @@ async fn request(pod: &PodOptions, volume: &Volume, renew_at: Instant) -> Result
 /// Runs the command that restores a backup. It creates the data directory only when that is complete.
 async fn restore(command: &[String], data: &Path, assignment: &Assignment) -> Result<(), Failure> {
     let Some((program, arguments)) = command.split_first() else {
-        return Err(Failure::usage("the controller asks for a restore, and no command for it follows `--`"));
+        return Err(Failure::usage("the controller requested a restore, but no restore command was given after `--`"));
     };
     let status = Command::new(program)
         .args(arguments)
@@ -146,7 +146,7 @@ async fn restore(command: &[String], data: &Path, assignment: &Assignment) -> Re
         .await
         .during(|| program.clone())?;
     if !status.success() {
-        return Err(Failure::general(format!("the restore has failed ({status})")));
+        return Err(Failure::general(format!("the restore failed ({status})")));
     }
     Ok(())
 }
@@ -186,8 +186,8 @@ impl Volume {
     fn check_restored_by(&self, command: &[String]) -> Result<(), Failure> {
         match self.read::<Vec<String>>(RESTORE_FILE)? {
             Some(earlier) if earlier != command && exists(&self.data)? => {
-                Err(Failure::usage(format!("the volume has the data of another restore: {}", earlier.join(" ")))
-                    .advise("set the values `restore` as they were, or delete this pod and its claim to start again"))
+                Err(Failure::usage(format!("the volume contains data from a different restore: {}", earlier.join(" ")))
+                    .advise("revert the `restore` values, or delete this pod and its claim to start again"))
             }
             _ => Ok(()),
         }
@@ -196,14 +196,14 @@ impl Volume {
     fn forget_enrollment(&self) -> Result<(), Failure> {
         let path = self.identity.join(ENROLLED_FILE);
         if exists(&path)? {
-            tracing::warn!("a scale-down has removed this node: the next pod joins as a new node");
+            tracing::warn!("this node was removed by a scale-down: the next pod will join as a new node");
             fs::remove_file(&path).during(|| path.display().to_string())?;
         }
         Ok(())
     }
 
     fn discard_data(&self) -> Result<(), Failure> {
-        tracing::warn!("deleting the data of a node that a scale-down has removed");
+        tracing::warn!("deleting the data of a node that was removed by a scale-down");
         fs::remove_dir_all(&self.data).during(|| self.data.display().to_string())
     }
 
@@ -264,7 +264,7 @@ fn exists(path: &Path) -> Result<bool, Failure> {
 
 /// Sets a key such as `tls.peer.key`. Fails if the settings give it another value.
 fn set(settings: &mut Table, key: &str, value: impl Into<Value>) -> Result<(), Failure> {
-    let conflict = || Failure::usage(format!("the setting {key} comes from the controller, and can't be changed"));
+    let conflict = || Failure::usage(format!("the {key} setting is managed by the controller and can't be changed"));
     let mut table = settings;
     let mut rest = key;
     while let Some((section, tail)) = rest.split_once('.') {

@@ -29,7 +29,7 @@ impl Bundle {
     /// Parses a PEM file. Fails for any section but a certificate, because a bundle is published.
     pub(crate) fn parse(text: &str) -> Result<Bundle, String> {
         if text.matches("-----BEGIN").count() != text.matches(BEGIN).count() {
-            return Err("it must contain only certificates".into());
+            return Err("the bundle must contain only certificates".into());
         }
         text.split(BEGIN).skip(1).map(CaCertificate::parse).collect::<Result<_, _>>().map(Bundle)
     }

@@ -100,7 +100,7 @@ impl Config {
 fn lifetime<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     let lifetime = text::duration(&String::deserialize(deserializer)?).map_err(D::Error::custom)?;
     if !(LIFETIME_MIN..=LIFETIME_MAX).contains(&lifetime) {
-        return Err(D::Error::custom("a certificate's lifetime must be between a minute and ten years"));
+        return Err(D::Error::custom("the certificate lifetime must be between one minute and ten years"));
     }
     Ok(lifetime)
 }

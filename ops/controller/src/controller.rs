@@ -111,7 +111,7 @@ impl Controller<'_> {
             return Ok(());
         };
         let mut state = State::parse(&secret.get(STATE_KEY).unwrap_or_default())
-            .map_err(|why| Failure::general(format!("{STATE_KEY} of the controller's Secret: {why}")))?;
+            .map_err(|why| Failure::general(format!("{STATE_KEY} in the controller's Secret: {why}")))?;
         let restore_source = self.config.restore_node_id.map(|_| self.config.restore_source.as_str());
         if let Err(problem) = accept_restore(&mut state, restore_source) {
             self.problems.note(problem);
@@ -225,7 +225,7 @@ impl Controller<'_> {
         let mut secret = self.kubernetes.read(Store::Secret, &self.config.name_of("controller")).await?;
         if !secret.exists() {
             if let Some(last) = &self.last_secret {
-                tracing::warn!("the controller's Secret was deleted, and is written again");
+                tracing::warn!("the controller's Secret was deleted; recreating it");
                 secret.copy_data_from(last);
             } else if self.has_earlier_cluster().await? {
                 return Ok(None);
@@ -338,7 +338,7 @@ impl Controller<'_> {
     }
 
     fn note_failure(&mut self, task: &str, failure: &Failure) {
-        tracing::warn!("failed to {task}, and will try again: {}", text::printable(&failure.message));
+        tracing::warn!("failed to {task}, will retry: {}", text::printable(&failure.message));
         self.problems.note(Problem::new(Reason::ReconcileFailed, task));
     }
 }

@@ -254,8 +254,8 @@ fn give_up_replica(state: &State, leader: &Leader, pod: &Pod) -> Option<Action> 
         return pod.has_started_node().then(|| delete(pod, "its node is unknown"));
     };
     let why = match leader.member(enrolled.node_id) {
-        None if !leader.can_add(enrolled.node_id) => "its node was removed, or overtaken by a higher id",
-        Some(_) if !pod.is_running() && pod.restarts_count >= REPLICA_RESTARTS_MAX => "its node keeps stopping",
+        None if !leader.can_add(enrolled.node_id) => "its node was removed, or a node with a higher id joined first",
+        Some(_) if !pod.is_running() && pod.restarts_count >= REPLICA_RESTARTS_MAX => "its node keeps exiting",
         Some(member) if member.peer_address != peer_address(pod)? => "its address has changed",
         _ => return None,
     };
@@ -298,16 +298,16 @@ fn delete(pod: &Pod, why: &'static str) -> Action {
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Action::EnterPhase(Phase::Running { cluster_id }) => write!(f, "record the cluster's id, {cluster_id}"),
-            Action::EnterPhase(phase) => write!(f, "enter the phase {phase:?}"),
+            Action::EnterPhase(Phase::Running { cluster_id }) => write!(f, "record cluster id {cluster_id}"),
+            Action::EnterPhase(phase) => write!(f, "enter phase {phase:?}"),
             Action::Bootstrap { peer_addresses, .. } => {
-                write!(f, "bootstrap a cluster of {}", peer_addresses.join(", "))
+                write!(f, "bootstrap a cluster with members {}", peer_addresses.join(", "))
             }
             Action::Add { id, peer_address } => write!(f, "add node {id} at {peer_address}"),
-            Action::Promote { id } => write!(f, "make node {id} a voter"),
+            Action::Promote { id } => write!(f, "promote node {id} to voter"),
             Action::Remove { id } => write!(f, "remove node {id}"),
             Action::EvictPod { name, .. } => write!(f, "evict pod {name}"),
-            Action::DeletePod { name, why, .. } => write!(f, "delete pod {name}, because {why}"),
+            Action::DeletePod { name, why, .. } => write!(f, "delete pod {name} because {why}"),
         }
     }
 }

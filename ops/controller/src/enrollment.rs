@@ -170,7 +170,7 @@ impl EnrollmentPort {
     /// Returns the UID of the pod that has sent a request.
     fn authenticate(&self, request: &Request<RequestBody>) -> Result<String, String> {
         let header = request.headers().get(AUTHORIZATION).and_then(|header| header.to_str().ok());
-        let token = header.and_then(|header| header.strip_prefix("Bearer ")).ok_or("a bearer token is needed")?;
+        let token = header.and_then(|header| header.strip_prefix("Bearer ")).ok_or("a bearer token is required")?;
         let keys = self.keys.lock().expect("no holder panics");
         token::verify(&keys, token, &self.expected, clock::now_s())
     }
@@ -178,7 +178,7 @@ impl EnrollmentPort {
     async fn respond(self: Arc<Self>, request: Request<RequestBody>) -> Response<Bytes> {
         if request.method() != Method::POST || request.uri().path() != PATH {
             request.into_body().discard().await;
-            return refusal(StatusCode::NOT_FOUND, &format!("only POST {PATH} is served"));
+            return refusal(StatusCode::NOT_FOUND, &format!("only POST {PATH} is supported"));
         }
         let pod_uid = match self.authenticate(&request) {
             Ok(pod_uid) => pod_uid,
@@ -197,7 +197,9 @@ impl EnrollmentPort {
         match replied.await {
             Ok(Ok(reply)) => Response::new(json!(reply).to_string().into()),
             Ok(Err(why)) => refusal(StatusCode::SERVICE_UNAVAILABLE, &why),
-            Err(_) => refusal(StatusCode::SERVICE_UNAVAILABLE, "the request wasn't decided: see the controller's log"),
+            Err(_) => {
+                refusal(StatusCode::SERVICE_UNAVAILABLE, "failed to process the request: check the controller's log")
+            }
         }
     }
 }

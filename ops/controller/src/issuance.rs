@@ -144,7 +144,7 @@ impl<'a> Issuer<'a> {
             secret.set("tls.crt", &pair.certificate);
             secret.set("tls.key", &pair.key);
             kubernetes.write(&mut secret).await?;
-            tracing::info!(secret = name, "issued a client's certificate");
+            tracing::info!(secret = name, "issued a client certificate");
         }
         Ok(())
     }

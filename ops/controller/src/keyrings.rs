@@ -101,7 +101,7 @@ impl Keyrings {
         let clients = supplied_ca(secret, CLIENT_CA, &self.clients, now_s)?;
         let peers = supplied_ca(secret, PEER_CA, &self.peers, now_s)?;
         if clients.is_none() && peers.is_none() {
-            return Err(format!("it doesn't exist, or has neither {CLIENT_CA}.crt nor {PEER_CA}.crt"));
+            return Err(format!("the Secret doesn't exist, or contains neither {CLIENT_CA}.crt nor {PEER_CA}.crt"));
         }
         self.clients = clients.unwrap_or_else(|| self.clients.clone());
         self.peers = peers.unwrap_or_else(|| self.peers.clone());
@@ -116,7 +116,7 @@ impl Keyrings {
             if !wanted.trusted.includes(&in_use.needs()) {
                 let signer = in_use.needs().names();
                 return Err(format!(
-                    "{name}.crt lacks the CA {signer}, which the members still use: add its certificate"
+                    "{name}.crt is missing the CA {signer}, which the members still use: add its certificate"
                 ));
             }
         }
@@ -141,7 +141,9 @@ pub(crate) fn signer(keyring: &Keyring) -> &Credential {
 
 /// Parses a Secret of the type `kubernetes.io/tls`.
 pub(crate) fn supplied_server(secret: &Document) -> Result<Keyring, String> {
-    let get = |key| secret.get(key).filter(|text| !text.is_empty()).ok_or(format!("it doesn't exist, or lacks {key}"));
+    let get = |key| {
+        secret.get(key).filter(|text| !text.is_empty()).ok_or(format!("the Secret doesn't exist or is missing {key}"))
+    };
     // Parsing the chain as a bundle keeps a key in it from being stored as a certificate.
     let certificate = bundle("tls.crt", &get("tls.crt")?)?.pem();
     let trusted = bundle("ca.crt", &get("ca.crt")?)?;
@@ -151,7 +153,7 @@ pub(crate) fn supplied_server(secret: &Document) -> Result<Keyring, String> {
 fn supplied_ca(secret: &Document, name: &str, in_use: &Keyring, now_s: i64) -> Result<Option<Keyring>, String> {
     let (certificates, key) = match (secret.get(&format!("{name}.crt")), secret.get(&format!("{name}.key"))) {
         (None, None) => return Ok(None),
-        (None, Some(_)) => return Err(format!("it has {name}.key, but no {name}.crt")),
+        (None, Some(_)) => return Err(format!("the Secret contains {name}.key but no {name}.crt")),
         (Some(certificates), key) => (certificates, key.unwrap_or_else(|| signer(in_use).key.clone())),
     };
     let keyring = ca_keyring(name, &certificates, &key)?;
@@ -160,7 +162,7 @@ fn supplied_ca(secret: &Document, name: &str, in_use: &Keyring, now_s: i64) -> R
             return Err(format!("{name}.crt: {} is not a CA", certificate.name));
         }
         if !(certificate.valid_from_s..certificate.expires_at_s).contains(&now_s) {
-            return Err(format!("{name}.crt: {} has expired, or isn't valid yet", certificate.name));
+            return Err(format!("{name}.crt: {} has expired or isn't valid yet", certificate.name));
         }
     }
     Ok(Some(keyring))
@@ -269,6 +271,6 @@ mod tests {
         let own = Keyrings::generate("bank").unwrap();
         let Credential { certificate, key, .. } = signer(&own.peers);
         let refusal = ca_keyring(PEER_CA, &format!("{certificate}{key}"), key).unwrap_err();
-        assert_eq!(refusal, "peer-authority.crt: it must contain only certificates");
+        assert_eq!(refusal, "peer-authority.crt: the bundle must contain only certificates");
     }
 }

@@ -97,7 +97,7 @@ impl Kubernetes {
     /// Returns a client with the address and the credentials that Kubernetes gives to each pod.
     pub(crate) fn in_cluster(config: &Config) -> Result<Kubernetes, Failure> {
         let variable =
-            |name| env::var(name).map_err(|_| Failure::usage(format!("{name} isn't set: run this in a pod")));
+            |name| env::var(name).map_err(|_| Failure::usage(format!("{name} isn't set: run this command in a pod")));
         let address = https::address(&variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
         let files = Path::new(SERVICE_ACCOUNT);
         let api = Https::new(&address, &files.join("ca.crt"), &files.join("token"))?;
@@ -212,7 +212,7 @@ impl Kubernetes {
             "count": 1,
         });
         if let Err(error) = self.change(Method::POST, "events", event).await {
-            tracing::warn!(%error, "the Event wasn't recorded");
+            tracing::warn!(%error, "failed to record the Event");
         }
     }
 

@@ -92,7 +92,8 @@ enum Command {
         #[command(flatten)]
         metrics: MetricsListener,
     },
-    /// Get an id and certificates for this pod's node, unless its volume has them, and write VOLUME/identity/node.toml.
+    /// Obtain an id and certificates for this pod's node, unless its volume already has them, and write
+    /// VOLUME/identity/node.toml.
     Enroll {
         #[command(flatten)]
         pod: PodOptions,
@@ -100,12 +101,12 @@ enum Command {
         /// tls.cluster, tls.server_ca, tls.client and tls.peer.
         #[arg(long, value_name = "FILE", default_value = "/etc/jangbu/node.toml")]
         settings: PathBuf,
-        /// The command that restores a backup, which runs only if the controller asks for it. It is also given --into,
-        /// --node-id, --peer-address, --client-address and --data-center.
+        /// The command that restores a backup. It runs only if the controller requests a restore, with --into,
+        /// --node-id, --peer-address, --client-address and --data-center appended.
         #[arg(last = true, value_name = "RESTORE")]
         restore: Vec<String>,
     },
-    /// Renew the certificates of this pod's node until it is stopped.
+    /// Keep renewing the certificates of this pod's node until stopped.
     Renew {
         #[command(flatten)]
         pod: PodOptions,
@@ -118,13 +119,13 @@ struct PodOptions {
     /// The controller's enrolment port, NAME-controller.NAMESPACE.svc:7410.
     #[arg(long, value_name = "HOST:PORT")]
     controller: String,
-    /// The CA that signed the controller's certificate: client-authority.crt of the ConfigMap NAME-ca.
+    /// The CA that signed the controller's certificate: client-authority.crt in the ConfigMap NAME-ca.
     #[arg(long, value_name = "FILE", default_value = "/etc/jangbu-ca/client-authority.crt")]
     ca: PathBuf,
     /// The pod's projected service account token, with the audience NAME-controller.NAMESPACE.svc.
     #[arg(long, value_name = "FILE", default_value = "/var/run/secrets/jangbu/token")]
     token_file: PathBuf,
-    /// The node's volume, which gets the directories `identity` and `data`.
+    /// The node's volume, where the `identity` and `data` directories are created.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/jangbu")]
     volume: PathBuf,
 }

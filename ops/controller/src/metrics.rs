@@ -28,10 +28,10 @@ impl Metrics {
     fn registry(&self) -> Registry {
         let Metrics { problems, voters_outdated, actions, enrollments_denied } = self.clone();
         let mut registry = Registry::with_prefix("jangbu_controller");
-        registry.register("problems", "Lasting problems that may need an operator", problems);
+        registry.register("problems", "Persistent problems that may require operator action", problems);
         registry.register("voters_outdated", "Voters whose pod has yet to be upgraded", voters_outdated);
         registry.register("actions", "Changes made to the cluster and its pods", actions);
-        registry.register("enrollments_denied", "Enrolment requests without a node's token", enrollments_denied);
+        registry.register("enrollments_denied", "Enrolment requests without a valid node token", enrollments_denied);
         registry
     }
 }

@@ -85,72 +85,73 @@ impl fmt::Display for Problem {
         match self.reason {
             Reason::VoterDown => write!(
                 f,
-                "voter {subject} doesn't serve: see its pod and its log; if it has stopped for good, delete the claim \
-                 data-{subject}, and the voter is replaced"
+                "voter {subject} isn't serving: check its pod and log; if it has failed permanently, delete the claim \
+                 data-{subject} so that the voter is replaced"
             ),
             Reason::UpgradeStalled => write!(
                 f,
-                "the upgraded voter {subject}, so no other voter is upgraded: roll back with `helm rollback`, unless \
-                 the voter is still loading its state; delete no pod, because it would get the same revision"
+                "the upgraded voter {subject}, so the upgrade is paused: roll back with `helm rollback`, unless the \
+                 voter is still loading its state; don't delete any pods, because they would be recreated with the \
+                 same revision"
             ),
             Reason::QuorumLost => write!(
                 f,
-                "no leader with a quorum answers for {subject}: undo a stalled upgrade or scale-down, or bring the \
-                 voters back with their volumes; delete no claim before you have read the runbook JangbuClusterLost"
+                "{subject} has no reachable leader with a quorum: undo a stalled upgrade or scale-down, or bring the \
+                 voters back with their volumes; read the JangbuClusterLost runbook before you delete any claim"
             ),
             Reason::EmptyVolume => write!(
                 f,
-                "{subject} has an empty volume, and there is no quorum: it isn't enrolled, and no second cluster is \
-                 bootstrapped; bring the other volumes back, or recover by the runbook JangbuClusterLost; if the \
-                 installation is new and no client has used it, install again into a new namespace"
+                "{subject} has an empty volume and there is no quorum, so the controller won't enrol it or bootstrap a \
+                 second cluster: bring the other volumes back, or follow the JangbuClusterLost runbook; if the \
+                 installation is new and no client has used it, reinstall into a new namespace"
             ),
             Reason::UnknownVolume => write!(
                 f,
-                "{subject} has a volume that the controller hasn't enrolled, and gets no certificates: restore the \
-                 controller's Secret that belongs to the volume"
+                "{subject} has a volume that the controller didn't enrol, so it won't be issued certificates: restore \
+                 the controller Secret that belongs to this volume"
             ),
             Reason::SurplusVoter => write!(
                 f,
-                "voter {subject} has no pod, and is removed from the cluster only while at least three voters remain \
-                 and all of them are healthy: restore the former voters.count, and repair the cluster first"
+                "voter {subject} has no pod, but can be removed from the cluster only if at least three voters remain \
+                 and all of them are healthy: restore the previous voters.count, and repair the cluster first"
             ),
             Reason::StateLost => write!(
                 f,
-                "the state in the Secret {subject}-controller is gone, though the claims or the ConfigMap {subject}-ca \
-                 show that a cluster exists: the controller changes nothing; restore the Secret before the \
+                "the state in the Secret {subject}-controller is missing, but the claims or the ConfigMap {subject}-ca \
+                 show that a cluster exists, so the controller won't make any changes: restore the Secret before the \
                  certificates expire"
             ),
             Reason::StateOutdated => write!(
                 f,
-                "the Secret {subject}-controller has other CAs than the ConfigMap {subject}-ca, as a copy from before a \
-                 rotation has: the controller changes nothing; restore a newer copy, or supply the present CAs with \
-                 their keys in certificates.caSecret"
+                "the CAs in the Secret {subject}-controller don't match the ConfigMap {subject}-ca (the Secret may be \
+                 a copy from before a rotation), so the controller won't make any changes: restore a newer copy, or \
+                 supply the current CAs and their keys in certificates.caSecret"
             ),
             Reason::CaExpiring => {
                 write!(f, "the CA {subject} expires soon: reissue its certificate, or rotate the CA")
             }
-            Reason::CertificateRefused => write!(f, "nothing is taken from the Secret {subject}"),
+            Reason::CertificateRefused => write!(f, "ignoring the Secret {subject}"),
             Reason::NamesRefused => write!(
                 f,
-                "the controller does nothing until certificates.extraHosts and clusterDomain have only names that the \
-                 CA may sign: {subject}"
+                "the controller is paused until certificates.extraHosts and clusterDomain contain only names that the \
+                 CA is allowed to sign: {subject}"
             ),
             Reason::RotationStalled => write!(
                 f,
-                "the next step of a CA's rotation waits, because node {subject} hasn't fetched the last one: see the \
-                 log of its container `renew`, and repair or replace the node"
+                "the CA rotation is stalled because node {subject} hasn't fetched the previous step: check the log of \
+                 its `renew` container, and repair or replace the node"
             ),
             Reason::RestoreRefused => write!(
                 f,
-                "nothing is restored, because this cluster has begun with {subject}: the controller does nothing until \
-                 the value `restore` is removed; restore into a new namespace"
+                "the restore was refused because this cluster was initialised from {subject}: the controller is paused \
+                 until the `restore` value is removed; restore into a new namespace instead"
             ),
             Reason::RestoreUnfinished => write!(
                 f,
-                "the restore of {subject} hasn't finished, and no empty cluster is bootstrapped in its place: set the \
-                 value `restore` again, or install into a new namespace"
+                "the restore of {subject} hasn't finished, and the controller won't bootstrap an empty cluster in its \
+                 place: set the `restore` value again, or install into a new namespace"
             ),
-            Reason::ReconcileFailed => write!(f, "the controller fails to {subject}: see its log"),
+            Reason::ReconcileFailed => write!(f, "the controller is failing to {subject}: check its log"),
         }
     }
 }
@@ -193,8 +194,8 @@ fn surplus_voters<'a>(state: &'a State, seen: &'a Observation) -> impl Iterator<
 
 fn upgrade_stalled(voter: &Voter, fault: Fault) -> Problem {
     let symptom = match fault {
-        Fault::NotServing => "doesn't serve steadily",
-        Fault::NewWarning => "has a warning that other voters lack (see `jangbu cluster health`)",
+        Fault::NotServing => "isn't serving reliably",
+        Fault::NewWarning => "has a warning that the other voters don't have (see `jangbu cluster health`)",
     };
     Problem::new(Reason::UpgradeStalled, format!("{} {symptom}", voter.name))
 }

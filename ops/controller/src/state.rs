@@ -41,7 +41,7 @@ impl State {
         let json: serde_json::Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let format = json["format"].as_u64().unwrap_or(1);
         if format != u64::from(FORMAT) {
-            return Err(format!("it has the format {format}, and this controller reads only the format {FORMAT}"));
+            return Err(format!("the state is in format {format}, but this controller supports only format {FORMAT}"));
         }
         serde_json::from_value(json).map_err(|error| error.to_string())
     }

@@ -142,8 +142,8 @@ fn try_ca(name: &str, keyring: &Keyring, hosts: &[String]) -> Result<(), String>
     let own = Credential { certificate, key: key.private, needs: keyring.needs() };
     check_as_node(&own, [OwnName::Node(identity)]).map_err(|why| {
         format!(
-            "{name}.crt: nodes would refuse this CA's certificates; use a CA without name constraints, whose subject \
-             repeats no attribute ({why})"
+            "{name}.crt: nodes would refuse certificates from this CA; use a CA that has no name constraints and no \
+             repeated attributes in its subject ({why})"
         )
     })
 }

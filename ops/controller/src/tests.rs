@@ -216,9 +216,9 @@ fn bootstrap_waits_for_all_voters_and_is_recorded_first() {
     assert_eq!(
         world.settle(),
         [
-            "enter the phase Bootstrapping",
-            "bootstrap a cluster of v1:7401, v2:7401, v3:7401",
-            "record the cluster's id, c"
+            "enter phase Bootstrapping",
+            "bootstrap a cluster with members v1:7401, v2:7401, v3:7401",
+            "record cluster id c"
         ]
     );
     assert_eq!(world.reasons(), []);
@@ -277,7 +277,7 @@ fn a_lost_volume_is_replaced_once_the_old_node_is_silent() {
     world.stop(2);
     assert_eq!(world.enroll("v2", 77, Contents::Empty), Ok(4));
     world.enroll_and_start(2, 77);
-    assert_eq!(world.settle(), ["add node 4 at v2:7401", "make node 4 a voter", "remove node 2"]);
+    assert_eq!(world.settle(), ["add node 4 at v2:7401", "promote node 4 to voter", "remove node 2"]);
 }
 
 #[test]
@@ -306,7 +306,7 @@ fn voters_are_added_one_at_a_time() {
         world.step().unwrap();
     }
     world.enroll_and_start(4, 4);
-    assert_eq!(world.settle(), ["add node 5 at v4:7401", "make node 5 a voter"]);
+    assert_eq!(world.settle(), ["add node 5 at v4:7401", "promote node 5 to voter"]);
 }
 
 #[test]
@@ -325,7 +325,7 @@ fn five_voters_shrink_to_three_and_grow_again_on_their_old_volumes() {
     assert_eq!(world.settle(), ["delete pod v4, because its node was removed by a scale-down"]);
     assert_eq!(world.ask("v4", 4, Contents::Data), Ok(Admission::Discard));
     world.enroll_and_start(4, 4);
-    assert_eq!(world.settle(), ["add node 6 at v4:7401", "make node 6 a voter"]);
+    assert_eq!(world.settle(), ["add node 6 at v4:7401", "promote node 6 to voter"]);
 
     world.state = copy;
     assert_eq!(world.enroll("v4", 4, Contents::Node { id: 6 }), Ok(6), "an old copy of the state learns the new id");
@@ -566,7 +566,7 @@ fn a_restored_cluster_is_adopted_and_never_restored_again() {
     world.start(1, 1_000);
     world.elect(vec![member(1_000, "v1:7401".into(), Role::Voter)]);
     world.enroll_and_start(2, 2);
-    assert_eq!(world.settle(), ["record the cluster's id, c", "add node 1001 at v2:7401", "make node 1001 a voter"]);
+    assert_eq!(world.settle(), ["record cluster id c", "add node 1001 at v2:7401", "promote node 1001 to voter"]);
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(crate) fn verify(keys: &KeySet, token: &str, expected: &Expected, now_s: i64
     let required = jangbu_jwt::Expected::new(None, &expected.audience, now_s as u64);
     let verified = keys.verify(token, &required).map_err(|invalid| invalid.to_string())?;
     if !expected.subjects.contains(&verified.subject) {
-        return Err("the token is of another service account".into());
+        return Err("the token belongs to a different service account".into());
     }
     let pod_uid = verified.claims["kubernetes.io"]["pod"]["uid"].as_str().ok_or("the token isn't bound to a pod")?;
     Ok(pod_uid.to_owned())

@@ -91,8 +91,9 @@ impl Migration {
     pub fn read(path: &Path) -> Result<Migration, Failure> {
         let invalid = |reason: &str| Failure::usage(format!("{}: {reason}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
-        let file: File = toml::from_str(&text)
-            .map_err(|error| invalid(&toml_reason(&text, error)).advise("`jangbu migrate --help` has an example"))?;
+        let file: File = toml::from_str(&text).map_err(|error| {
+            invalid(&toml_reason(&text, error)).advise("see `jangbu migrate --help` for an example")
+        })?;
 
         // Later errors quote the names of files and tables, so a misplaced URL would reveal its password.
         let files = [("accounts_file", &file.accounts_file), ("transfers_file", &file.transfers_file)];
@@ -100,7 +101,7 @@ impl Migration {
         for (key, name) in files.chain(file.write_block.iter().map(|table| ("write_block", table.as_str()))) {
             if name.contains("://") || name.contains("password=") {
                 return Err(
-                    invalid(&format!("{key}: expected a name, not a URL")).advise("a database belongs in `source`")
+                    invalid(&format!("{key}: expected a name, not a URL")).advise("specify the database in `source`")
                 );
             }
         }
@@ -117,23 +118,23 @@ impl Migration {
                 _ => String::new(),
             };
             invalid(&format!("import_options: {}{option}", error.kind()))
-                .advise("`jangbu import --help` describes the options")
+                .advise("see `jangbu import --help` for the options")
         })?;
         let mut reading = options.reading.reading()?;
         if let Some(value) = &file.scale {
             if file.import_options.iter().any(|option| option.starts_with("--scale")) {
-                return Err(invalid("scale: import_options has --scale too").advise("keep one of them"));
+                return Err(invalid("scale: also set by --scale in import_options").advise("remove one of them"));
             }
             reading.scale = scale(value).ok_or_else(|| {
                 invalid(&format!("scale: expected 0 to {} decimal places", Scale::PLACES_MAX))
-                    .advise("write `scale = 2`, or the places of each ledger: `scale = { 978 = 2, 392 = 0 }`")
+                    .advise("use `scale = 2`, or set the decimal places per ledger: `scale = { 978 = 2, 392 = 0 }`")
             })?;
         }
 
         let beside = |name: PathBuf| path.parent().unwrap_or(path).join(name);
         let source = match (file.source, file.accounts, file.transfers, file.accounts_file, file.transfers_file) {
             (Some(_), ..) if !file.import_options.is_empty() => {
-                return Err(invalid("import_options: they apply to files; a query maps its columns with AS"));
+                return Err(invalid("import_options: applies only to files; in a query, map columns with AS"));
             }
             (Some(url), Some(accounts), Some(transfers), None, None) => {
                 let postgres = Postgres::new(&url, &accounts, &transfers, reading);
@@ -144,7 +145,7 @@ impl Migration {
             }
             _ => {
                 return Err(invalid(
-                    "needs either source, accounts and transfers, or accounts_file and transfers_file",
+                    "specify either source, accounts and transfers, or accounts_file and transfers_file",
                 ));
             }
         };
@@ -161,7 +162,9 @@ impl Migration {
     pub fn postgres(&self) -> Result<&Postgres, Failure> {
         match &self.source {
             Source::Postgres(postgres) => Ok(postgres),
-            Source::Files { .. } => Err(Failure::usage("this command needs PostgreSQL as the source, not files")),
+            Source::Files { .. } => {
+                Err(Failure::usage("this command requires a PostgreSQL source and doesn't support files"))
+            }
         }
     }
 

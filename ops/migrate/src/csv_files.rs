@@ -16,55 +16,56 @@ use jangbu_program::{failure::Failure, interruption, progress, time_zone::TimeZo
 #[derive(Clone, Debug, Default, PartialEq, Args)]
 #[command(next_help_heading = "Reading CSV")]
 pub struct ReadingOptions {
-    /// The column of a field of transfers, as FIELD=COLUMN. May be repeated.
+    /// Read a transfer field from a column, as FIELD=COLUMN. Can be repeated.
     #[arg(long, value_name = "FIELD=COLUMN", value_parser = field)]
     map: Vec<(String, String)>,
-    /// A field's value in all transfers, as FIELD=VALUE. May be repeated.
+    /// Set a field to the same value in all transfers, as FIELD=VALUE. Can be repeated.
     #[arg(long, value_name = "FIELD=VALUE", value_parser = field)]
     set: Vec<(String, String)>,
-    /// A column that ids are derived from, where the file has none. May be repeated. Equal rows of one file get
-    /// different ids. Another text makes another id, so import files as the bank wrote them.
+    /// Derive ids from this column if the file has no ids. Can be repeated. Identical rows in one file get different
+    /// ids. Changing the text changes the id, so import files exactly as the bank provided them.
     #[arg(long, value_name = "COLUMN")]
     id_from: Vec<String>,
-    /// Accepts any text as an id, by hashing it. Lower-case UUIDs and decimal numbers without leading zeros stay what
-    /// they are.
+    /// Accept any text as an id by hashing it. Lower-case UUIDs and decimal numbers without leading zeros are used
+    /// unchanged.
     #[arg(long)]
     text_ids: bool,
-    /// How the file writes 1234.56, such as 1,234.56 or 1.234,56. Without it, only 1234.56 and 1234 are read, and what
-    /// could be two amounts is refused.
+    /// How 1234.56 appears in the file, such as 1,234.56 or 1.234,56. By default, only the forms 1234.56 and 1234 are
+    /// accepted, and ambiguous amounts are refused.
     #[arg(long, value_name = "EXAMPLE")]
     amount_format: Option<Notation>,
-    /// The currency's sign or code that stands before or after amounts.
+    /// The currency symbol or code that appears before or after amounts.
     #[arg(long, value_name = "SIGN")]
     currency: Option<String>,
-    /// Decimal places between the file's unit and the ledger's; at 2, 12.50 is 1250.
+    /// The number of decimal places between the file's unit and the ledger's unit. With 2, 12.50 becomes 1250.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(Scale::PLACES_MAX)))]
     scale: u32,
-    /// A value of a direction column whose rows move money from the debit to the credit account. May be repeated.
+    /// A value in the direction column that marks rows moving money from the debit account to the credit account. Can
+    /// be repeated.
     #[arg(long, value_name = "COLUMN=VALUE", value_parser = pair, requires = "reverse_if")]
     forward_if: Vec<(String, String)>,
-    /// A value of that column whose rows move money the other way. May be repeated.
+    /// A value in the direction column that marks rows moving money in the opposite direction. Can be repeated.
     #[arg(long, value_name = "COLUMN=VALUE", value_parser = pair, requires = "forward_if")]
     reverse_if: Vec<(String, String)>,
     /// The order of year, month and day in dates: ymd, dmy or mdy.
     #[arg(long, value_name = "ORDER", default_value = "ymd")]
     date_order: date::Order,
-    /// The IANA time zone of dates and times without an offset from UTC, such as Europe/Berlin.
+    /// The IANA time zone for dates and times that have no UTC offset, such as Europe/Berlin.
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<TimeZone>,
-    /// The file begins with its newest row.
+    /// The file lists the newest row first.
     #[arg(long)]
     newest_first: bool,
-    /// The file has no header; its columns are called 1, 2, 3 and so on. Needs --separator.
+    /// The file has no header, and its columns are named 1, 2, 3 and so on. Requires --separator.
     #[arg(long)]
     no_header: bool,
-    /// Between cells: ',', ';', '|' or tab. By default the one in the header.
+    /// The cell separator: ',', ';', '|' or tab. Default: detected from the header.
     #[arg(long, value_name = "CHARACTER", value_parser = [",", ";", "|", "tab"], hide_possible_values = true)]
     separator: Option<String>,
-    /// Lines above the header.
+    /// The number of lines to skip before the header.
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     skip_lines: u64,
-    /// Confirms that quoted cells may span lines. Without it they are refused, as stray quotes would hide the rows
+    /// Allow quoted cells to span multiple lines. They are refused by default, because stray quotes would hide the rows
     /// between them.
     #[arg(long)]
     multiline: bool,
@@ -76,7 +77,7 @@ impl ReadingOptions {
         let mut fields = BTreeSet::new();
         for (field, _) in self.map.iter().chain(&self.set) {
             if !fields.insert(field) {
-                let message = format!("--map and --set name `{field}` more than once");
+                let message = format!("`{field}` is specified more than once in --map and --set");
                 return Err(Failure::usage(message).advise("choose one"));
             }
         }
@@ -104,7 +105,7 @@ impl ReadingOptions {
 }
 
 fn pair(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write a name, `=` and a value")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_string(), value.to_string()))
 }
 
@@ -112,7 +113,7 @@ fn field(text: &str) -> Result<(String, String), String> {
     let (field, value) = pair(text)?;
     match csv::TRANSFER_FIELDS.contains(&field.as_str()) {
         true => Ok((field, value)),
-        false => Err(format!("there is no field `{field}`; there are: {}", csv::TRANSFER_FIELDS.join(", "))),
+        false => Err(format!("unknown field `{field}`; valid fields: {}", csv::TRANSFER_FIELDS.join(", "))),
     }
 }
 

@@ -154,10 +154,11 @@ pub fn write<'a>(
     let replaced = if is_named { resolved.as_path() } else { path };
     if is_input || unexplained_count(replaced).is_none() {
         let message = format!(
-            "{} isn't replaced: it is an input of this command, has reasons, or can't be read as differences",
+            "refusing to overwrite {}: it is an input to this command, contains reasons, or isn't a valid differences \
+             file",
             path.display()
         );
-        return Err(Failure::usage(message).advise("name another file with --out"));
+        return Err(Failure::usage(message).advise("specify another file with --out"));
     }
 
     // The byte order mark tells spreadsheets that it is UTF-8.
@@ -216,8 +217,8 @@ impl Accepted {
         let rows = rows(path, File::open(path).map_err(|error| Failure::unreadable(path, &error))?)?;
         if let Some(index) = rows.iter().position(|row| row[REASON_COLUMN].trim().is_empty()) {
             let message =
-                format!("{}, line {}: reason: must say why the difference is accepted", path.display(), index + 2);
-            return Err(Failure::usage(message).advise("fill it in, or remove the row"));
+                format!("{}, line {}: reason: must explain why the difference is accepted", path.display(), index + 2);
+            return Err(Failure::usage(message).advise("fill in the reason, or remove the row"));
         }
         let mut counts = HashMap::new();
         for row in &rows {
@@ -252,10 +253,12 @@ impl Accepted {
         if differences.is_empty() {
             return Ok(());
         }
-        let lines = first_lines(differences.iter().map(Difference::to_string), "`jangbu reconcile` names all");
+        let lines =
+            first_lines(differences.iter().map(Difference::to_string), "run `jangbu reconcile` for the full list");
         let message = format!("the source and the ledger differ:\n  {}", lines.collect::<Vec<_>>().join("\n  "));
         Err(Failure::new(Kind::Unhealthy, message).advise(
-            "only one side may be written to, and `jangbu migrate run` must follow until the cutover, `jangbu migrate failback` after it; `jangbu reconcile` writes the file for --accept",
+            "write to only one side, and keep `jangbu migrate run` running until the cutover and `jangbu migrate \
+             failback` after it; `jangbu reconcile` creates the file for --accept",
         ))
     }
 }

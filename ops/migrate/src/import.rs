@@ -39,46 +39,46 @@ use crate::{
   jangbu import payments.csv --format csv --accounts accounts.csv --scale 2 --dry-run
   jangbu import payments.csv --format csv --map id=nr --map amount=betrag --amount-format 1.234,56
 
-CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
+Transfer CSV columns:     id debit_account_id credit_account_id amount ledger code
   optional:               pending_id original_id limit user_data_128 user_data_64 user_data_32 timeout flags
                           reference memo timestamp debit_balance_after credit_balance_after journal closed_until
                           effective_at
-CSV columns of accounts:  id ledger code
+Account CSV columns:      id ledger code
   optional:               user_data_128 user_data_64 user_data_32 flags balance reference memo
-Text is UTF-8; cells are separated by commas, semicolons, tabs or |.
+Files must be UTF-8, with cells separated by commas, semicolons, tabs or |.
 
-A bank's statement has no ids, and the view of one account. Of account 41, whose payments come
-from and go to account 9000:
+A bank statement has no ids and covers a single account. This statement is for account 41, whose
+payments come from and go to account 9000:
   Date;Text;Out;In;Balance
   2025-12-01;Salary;;2,500.00;2,500.00
   2025-12-02;Coffee;4.50;;2,495.50
-is loaded by
+Import it with:
   jangbu import statement.csv --format csv --accounts accounts.csv --scale 2 --amount-format 1,234.56 \\
     --set debit_account_id=41 --set credit_account_id=9000 --set ledger=700 --set code=1 \\
     --map amount=Out --map reverse_amount=In --map debit_balance_after=Balance \\
     --map timestamp=Date --time-zone Asia/Seoul \\
     --id-from debit_account_id --id-from Date --id-from Balance
-Where one column has both directions, with a minus for what was paid out:
+If one column holds both directions, with a minus sign for outgoing payments:
     --set debit_account_id=9000 --set credit_account_id=41 --map signed_amount=Amount
-Where a column says D for what was paid out, and C for what came in:
+If a column contains D for outgoing payments and C for incoming payments:
     --map amount=Amount --forward-if Side=D --reverse-if Side=C
 
-Every row is tried with the ledger's rules first. Nothing is created if one is invalid (exit code 2),
-doesn't add up to its balance (3) or would be refused (7). An end balance that differs is exit code 3.
-An interrupted import can be repeated: what exists already is skipped.")]
+Every row is first checked against the ledger's rules. Nothing is created if any row is invalid (exit code 2),
+doesn't match its recorded balance (3) or would be refused (7). If an end balance differs, the exit code is 3.
+You can safely rerun an interrupted import: existing records are skipped.")]
 pub struct Arguments {
     /// The CSV file of transfers.
     pub file: PathBuf,
     /// The format of the input: csv.
     #[arg(long, value_parser = format)]
     pub format: Format,
-    /// Only check the rows: on the cluster's accounts or, if no cluster is named, as in an empty cluster.
+    /// Only validate the rows, against the cluster's accounts or, if no cluster is specified, against an empty cluster.
     #[arg(long)]
     pub dry_run: bool,
     /// A file of accounts to create first.
     #[arg(long, value_name = "FILE")]
     pub accounts: Option<PathBuf>,
-    /// Gives every row the time of its creation. Needed if the cluster has records that are later than the rows.
+    /// Timestamp each row with its import time. Required if the cluster has records that are newer than the rows.
     #[arg(long)]
     pub reset_timestamps: bool,
     /// Events per request, 1 to 8189.
@@ -142,7 +142,7 @@ impl Arguments {
 
         let client = if self.dry_run && !global.has_cluster()? { None } else { Some(self.client(global)?) };
         let target = client.as_ref().map(|client| Target { client });
-        let spinner = progress::spinner("trying the rows");
+        let spinner = progress::spinner("validating rows");
         let mut plan = Plan::of(&extract, target).await?;
         if !self.reset_timestamps {
             report.dates_failure = plan.keep_dates(&extract, target).await.err();
@@ -153,7 +153,7 @@ impl Arguments {
         report.add_plan(&extract, &plan);
 
         let Some(target) = target else {
-            report.warnings.push("no cluster is named: the rows were tried as in an empty cluster".into());
+            report.warnings.push("no cluster specified: the rows were validated against an empty cluster".into());
             return Ok(report);
         };
         if !target.sees_all_ledgers().await? {

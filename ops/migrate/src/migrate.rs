@@ -28,30 +28,30 @@ use jangbu_program::{
 };
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = r#"A migration is described by a file:
+#[command(after_help = r#"A migration is defined in a configuration file:
   source      = "postgres://migrator@old/bank"   # the password comes from PGPASSWORD
   accounts    = "SELECT id, 410 AS ledger, 1 AS code, balance FROM wallets"
   transfers   = """SELECT id, payer AS debit_account_id, payee AS credit_account_id, amount,
     410 AS ledger, 1 AS code, created_at AS timestamp, seq AS position FROM payments"""
-  scale       = 2                                # or for each ledger: { 978 = 2, 392 = 0 }
+  scale       = 2                                # or per ledger: { 978 = 2, 392 = 0 }
   write_block = ["wallets", "payments"]
   [failback]
   transfer    = "SELECT apply_payment($1::numeric, $2::bigint, $3::bigint, $4::numeric)"
 
-The steps (docs/guides/migrate.md):
+Steps (see docs/guides/migrate.md):
   jangbu migrate assess migrate.toml
   jangbu migrate run migrate.toml
   jangbu reconcile migrate.toml
   jangbu migrate cutover migrate.toml
   jangbu migrate failback migrate.toml"#)]
 pub enum Command {
-    /// Name what is wrong in the source, row by row. Writes nothing.
+    /// Report problems in the source, row by row, without writing anything.
     Assess(assess::Arguments),
     /// Copy the source, then follow it until the cutover.
     Run(follow::Arguments),
-    /// Block writes to the source, if the ledger has all its rows and balances.
+    /// Block writes to the source once the ledger has all of its rows and balances.
     Cutover(cutover::Arguments),
-    /// Keep the write-blocked source current, so that one can return to it.
+    /// Keep the write-blocked source up to date so that you can switch back to it.
     Failback(failback::Arguments),
 }
 
@@ -63,7 +63,7 @@ impl Command {
             Command::Cutover(arguments) => arguments.run(global).await,
             Command::Failback(arguments) => arguments.run(global).await.map_err(|mut failure| {
                 failure.advice.get_or_insert_with(|| {
-                    "correct the cause, and run the command again: no change is applied twice".into()
+                    "fix the cause and run the command again: no change is applied twice".into()
                 });
                 failure
             }),
@@ -76,7 +76,7 @@ async fn persist<T>(mut work: impl AsyncFnMut() -> Result<T, Failure>) -> Result
     loop {
         match work().await {
             Err(failure) if matches!(failure.kind, Kind::Unavailable | Kind::OutcomeUnknown) => {
-                output::note(format!("trying again: {failure}"));
+                output::note(format!("retrying: {failure}"));
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
             ended => return ended,

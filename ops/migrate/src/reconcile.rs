@@ -33,18 +33,18 @@ use crate::{
   jangbu reconcile statement.csv --account 41 --day 2026-12-24 --time-zone Asia/Seoul --grace 2d \\
     --scale 2 --map reference=Reference --map signed_amount=Amount --map timestamp=Date
 
-It names what is missing in the ledger, extra in the ledger or different, and each balance that differs; then
-the exit code is 3. It only reads, and both sides can stay in use.")]
+Reports records that are missing from the ledger, exist only in the ledger or differ, and balances that don't match.
+Exits with code 3 if it finds any differences. The command is read-only, so both sides can stay in use.")]
 pub struct Arguments {
-    /// A migration's file; with --account, a bank's statement as CSV.
+    /// The migration file or, with --account, a bank statement in CSV format.
     file: PathBuf,
-    /// Where to write the differences, as CSV. Default: differences.csv beside the file, if there are any.
+    /// Where to write any differences, as CSV. Default: differences.csv in the same directory as the input file.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Known differences: rows of such a file, each with a reason.
+    /// A file of known differences in the same format as --out, with a reason in each row.
     #[arg(long, value_name = "FILE")]
     accept: Option<PathBuf>,
-    /// How long to wait for `migrate run` or `migrate failback` to make progress, before rows count as missing or
+    /// How long to wait for `migrate run` or `migrate failback` to make progress before reporting rows as missing or
     /// extra.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = text::duration, conflicts_with = "account")]
     wait: Duration,
@@ -75,8 +75,8 @@ impl Arguments {
 
         let is_csv = self.file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("csv"));
         if is_csv || self.reading != ReadingOptions::default() {
-            return Err(Failure::usage("a statement needs --account")
-                .advise("the options of a migration's files are in its `import_options`"));
+            return Err(Failure::usage("a statement requires --account")
+                .advise("for a migration from files, set the CSV options in `import_options`"));
         }
 
         let migration = Migration::read(&self.file)?;
@@ -118,7 +118,10 @@ impl Arguments {
         match count {
             0 => Ok(()),
             _ => Err(Failure::new(Kind::Unhealthy, format!("{count} difference(s), listed in {}", out.display()))
-                .advise("correct them; to accept one, copy the header and its row to another file, fill in the reason, and pass that as --accept")),
+                .advise(
+                    "correct them; to accept a difference, copy the header and its row to another file, fill in the \
+                     reason, and pass that file to --accept",
+                )),
         }
     }
 }

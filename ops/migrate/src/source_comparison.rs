@@ -80,7 +80,7 @@ pub async fn compare(
     let (extract, snapshot) = migration.read_all().await?;
     if extract.accounts.is_empty() {
         let why = extract.problems.first().map(|problem| format!(": {problem}")).unwrap_or_default();
-        return Err(Failure::usage(format!("the source has no account to compare{why}")));
+        return Err(Failure::usage(format!("the source has no accounts to compare{why}")));
     }
 
     let ledgers = records::ledgers(&extract);

@@ -41,7 +41,8 @@ pub async fn require_no_creation(source: &Connection<'_>) -> Result<(), Failure>
     source.execute(&lock).await.map_err(|failure| {
         Failure::new(Kind::OutcomeUnknown, format!("an earlier cutover may still commit its write block: {failure}"))
             .advise(
-                "its commit may be waiting for a synchronous standby: see pg_stat_activity, and run the command again",
+                "its commit may be waiting for a synchronous standby: check pg_stat_activity, and run the command \
+                 again",
             )
     })
 }
@@ -57,11 +58,11 @@ impl Position {
         let Some(schema) = source.rows(query, &[&write_block.first()]).await?.pop() else { return Ok(None) };
         if !schema.get::<_, bool>(1) {
             let message = format!(
-                "the schema jangbu_migration belongs to {}, who doesn't own the tables of `write_block`",
+                "the schema jangbu_migration belongs to {}, which doesn't own the tables in `write_block`",
                 schema.get::<_, &str>(0)
             );
             return Err(Failure::new(Kind::Conflict, message)
-                .advise("a database has one migration at a time: see who created it"));
+                .advise("a database supports only one migration at a time: find out who created the schema"));
         }
 
         let state = source.rows("SELECT cursor, log_time FROM jangbu_migration.state", &[]).await;
@@ -79,8 +80,9 @@ impl Position {
         let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::after(self.cursor) };
         match target.client.get_change_events(&filter).await.map_err(Failure::from) {
             Err(failure) if failure.kind == Kind::Conflict => Err(failure.advise(
-                "the source is write-blocked, and has rows that this cluster lacks. If it is the right cluster, stop all writers of both, \
-                 run `DROP SCHEMA jangbu_migration CASCADE` in the source, then `jangbu migrate run` and `cutover` again",
+                "the source is write-blocked and has rows that are missing from this cluster. If this is the right \
+                 cluster, stop all writes to both sides, run `DROP SCHEMA jangbu_migration CASCADE` in the source, \
+                 then run `jangbu migrate run` and `cutover` again",
             )),
             read => read.map(drop),
         }
@@ -110,19 +112,24 @@ async fn check_matches(source: &Connection<'_>, write_block: &[String]) -> Resul
     let tables = tables(source, write_block).await?;
     let mapping = source.source.mapping();
     if source.value::<String>("SELECT mapping FROM jangbu_migration.state").await? != mapping {
-        return Err(Failure::new(Kind::Conflict, "the database has a write block for other queries than this file's").advise(format!(
-            "a database has one migration at a time, so map all its ledgers in one file. If this is that file, and you have \
-             edited a query that still returns the same rows: UPDATE jangbu_migration.state SET mapping = '{mapping}'"
+        return Err(Failure::new(
+            Kind::Conflict,
+            "the database has a write block that was created for different queries than those in this file",
+        )
+        .advise(format!(
+            "a database supports only one migration at a time, so map all of its ledgers in one file. If this is that \
+             file and you have edited a query without changing the rows it returns, run: UPDATE jangbu_migration.state \
+             SET mapping = '{mapping}'"
         )));
     }
 
     let open: Vec<&Table> = tables.iter().filter(|table| table.trigger != Trigger::Always).collect();
     if let Some(table) = open.first() {
-        let message = format!("the database has a write block, but table {} takes writes", table.name);
+        let message = format!("the database has a write block, but table {} accepts writes", table.name);
         let repair: String = open.iter().map(|table| table.repair_triggers()).collect();
         return Err(Failure::new(Kind::Conflict, message).advise(format!(
-            "the table is new, or its trigger was changed. Run this as its owner, then `jangbu reconcile` to see what was \
-             written meanwhile, and then this command again:\n{}",
+            "the table is new, or its trigger was changed. Run the following SQL as the table's owner, run `jangbu \
+             reconcile` to see what was written in the meantime, and then run this command again:\n{}",
             repair.trim_end()
         )));
     }
@@ -218,7 +225,8 @@ async fn resolve_names(
             Err(failure) if failure.kind == Kind::Usage => {
                 let example = r#"['"Pay-Svc"."Wallet"']"#;
                 return Err(failure.advise(format!(
-                    "write each name as in SQL, where capitals and signs need double quotes: {setting} = {example}"
+                    "write each name as in SQL, with double quotes around names that contain capitals or special \
+                     characters: {setting} = {example}"
                 )));
             }
             Err(failure) => return Err(failure),
@@ -230,8 +238,8 @@ async fn resolve_names(
 /// Returns the tables of the setting `write_block`, each followed by its partitions and children.
 async fn tables(source: &Connection<'_>, write_block: &[String]) -> Result<Vec<Table>, Failure> {
     if write_block.is_empty() {
-        return Err(Failure::usage("write_block: no table is named")
-            .advise(r#"name those that hold money: write_block = ["wallets", "payments"]"#));
+        return Err(Failure::usage("write_block: no tables specified")
+            .advise(r#"list the tables that hold money: write_block = ["wallets", "payments"]"#));
     }
     resolve_names(source, "write_block", write_block).await?;
     let query = "WITH RECURSIVE tree (oid, is_child) AS (
@@ -273,8 +281,9 @@ impl Creation {
         check_covers(source, &tables, &writable).await?;
         for name in source.column::<String>("SELECT pubname::text FROM pg_publication WHERE puballtables").await? {
             output::note(format!(
-                "warning: publication {name} is for all tables, so each PostgreSQL that subscribes to it stops at the write block unless it has \
-                 run: CREATE SCHEMA jangbu_migration; CREATE TABLE jangbu_migration.state (cursor text, log_time bigint, mapping text)"
+                "warning: publication {name} covers all tables, so replication to each PostgreSQL subscriber will stop \
+                 at the write block unless you first run this on the subscriber: CREATE SCHEMA jangbu_migration; \
+                 CREATE TABLE jangbu_migration.state (cursor text, log_time bigint, mapping text)"
             ));
         }
 
@@ -339,11 +348,12 @@ async fn check_covers(source: &Connection<'_>, write_blocked: &[Table], writable
             "add the tables that hold transfers to `write_block`"
         } else {
             open.retain(|name| !writable.contains(name));
-            "add each to `write_block`, or under this name to `writable` if a write to it changes no account or transfer; both go above [failback]"
+            "add each table to `write_block`, or list it under this name in `writable` if writes to it don't affect \
+             accounts or transfers; both settings go above [failback]"
         };
         if !open.is_empty() {
             let message =
-                format!("write_block: the query of {setting} reads {}, which would still take writes", open.join(", "));
+                format!("write_block: the {setting} query reads {}, which would still accept writes", open.join(", "));
             return Err(Failure::usage(message).advise(advice));
         }
     }

@@ -242,10 +242,10 @@ class Assess(Case):
         report = bank.assess(code=3)
         self.assertEqual(self.problems(report), [("balance_after", "transfer", "3")])
         self.assertIn("6.01", report["problems"][0]["reason"])
-        self.assertFalse([warning for warning in report["warnings"] if "likely cause" in warning])
+        self.assertFalse([warning for warning in report["warnings"] if "Most likely" in warning])
 
         bank.sql("UPDATE payments SET seq = -seq")
-        (warning,) = [warning for warning in bank.assess(code=3)["warnings"] if "likely cause" in warning]
+        (warning,) = [warning for warning in bank.assess(code=3)["warnings"] if "Most likely" in warning]
         self.assertIn("`position`", warning)
 
     def test_text_and_a_position_that_cannot_be_followed_well_are_warned_of(self):
@@ -276,7 +276,7 @@ class Assess(Case):
         for position in ("md5(seq::text)::uuid", "seq::text", "created_at::date", "created_at::time", "seq::real"):
             bank.configure(transfers=TRANSFERS.replace("seq AS", f"{position} AS"))
             for command in (bank.migrate("assess", code=2), bank.copy(code=2)):
-                self.assertIn("can't tell new rows from old ones", command.stderr, position)
+                self.assertIn("can't be used to distinguish new rows from old ones", command.stderr, position)
         self.assert_empty(bank)
         bank.configure()
         bank.sql("UPDATE payments SET seq = 999999 WHERE id = 20")
@@ -350,7 +350,7 @@ class Assess(Case):
 
     def test_a_wrong_column_is_an_error_in_the_file(self):
         bank = self.bank()
-        for column, reason in [("event_at", "`event_at` is unknown"), ("journal", "`journal` needs `signed_amount`")]:
+        for column, reason in [("event_at", "`event_at` is unknown"), ("journal", "requires `signed_amount`")]:
             bank.configure(transfers=TRANSFERS.replace(" FROM", f", id AS {column} FROM"))
             result = bank.migrate("assess", code=2)
             self.assertIn("migrate.toml: transfers: ", result.stderr)
@@ -362,7 +362,7 @@ class Assess(Case):
         for settings, advice in [
             (
                 dict(transfers=TRANSFERS.replace("created_at AS", "'infinity'::timestamptz AS")),
-                "give the row a timestamptz",
+                "return a timestamptz for this row",
             ),
             (dict(transfers=TRANSFERS.replace(" amount,", " amount::money,")), "`::numeric`"),
             (dict(transfers=TRANSFERS.replace(" amount,", " 1234567.89::real AS amount,")), "a cast would lose more"),
@@ -392,8 +392,8 @@ class Assess(Case):
         bank.sql(r"ALTER TABLE payments ADD note text; UPDATE payments SET note = E'caf\xe9' WHERE id = 70")
         bank.configure(transfers=TRANSFERS.replace(" FROM", ", note AS memo FROM"))
         (problem,) = bank.assess(code=3)["problems"]
-        self.assertEqual((problem["key"], problem["reason"].split(";")[0]), ("70", "memo: isn't UTF-8"))
-        cure = problem["reason"].split("as in ")[1].replace("COLUMN", "note")
+        self.assertEqual((problem["key"], problem["reason"].split(";")[0]), ("70", "memo: isn't valid UTF-8"))
+        cure = problem["reason"].split("for example with ")[1].replace("COLUMN", "note")
         bank.configure(transfers=TRANSFERS.replace(" FROM", f", {cure} AS memo FROM"))
         bank.copy()
         self.assertIn("café", bank.jangbu("transfer", "show", 70))
@@ -405,7 +405,7 @@ class Assess(Case):
         self.assertIn("NFC", "".join(bank.assess()["warnings"]))
         bank.copy()
         bank.configure("owner", transfers=TRANSFERS.replace(" FROM", f", '{composed}' AS reference FROM"))
-        self.assertIn("the ledger's text isn't in Unicode's normal form", bank.migrate("cutover", code=3).stderr)
+        self.assertIn("the ledger's text isn't in Unicode normalization form", bank.migrate("cutover", code=3).stderr)
         header = "Text,debit_account_id,credit_account_id,amount,ledger,code"
         for options in (["--id-from", "Text"], ["--map", "id=Text", "--text-ids"]):
             for text, code in ((composed, 0), (decomposed, 2)):
@@ -474,7 +474,7 @@ class Source(Case):
     def test_a_balancing_row_is_refused(self):
         bank = self.bank()
         bank.configure(transfers=TRANSFERS.replace("FROM payments", ", 'balancing_debit' AS flags FROM payments"))
-        self.assertIn("can't be balancing", bank.copy(code=2).stderr)
+        self.assertIn("balancing transfers can't be imported", bank.copy(code=2).stderr)
 
     def test_tls_accepts_only_a_certificate_of_the_named_ca(self):
         bank = self.bank()
@@ -1028,7 +1028,7 @@ class Cutover(Case):
         bank.configure("owner", transfers=f"{TRANSFERS} WHERE amount > 0")
         for command in (["run", "--once"], ["cutover"], ["failback", "--finish"], ["failback"]):
             refusal = bank.migrate(*command, code=7).stderr
-            self.assertIn("other queries", refusal)
+            self.assertIn("different queries", refusal)
         self.assertEqual((bank.count(), bank.has_write_block()), (100, True))
         bank.sql(re.search(r"UPDATE jangbu_migration.*?'.*?'", refusal)[0])
         bank.migrate("failback", "--finish")
@@ -1099,7 +1099,7 @@ class Cutover(Case):
         bank = self.copied_bank()
         bank.migrate("cutover")
         bank.sql("ALTER TABLE payments ENABLE TRIGGER jangbu_write_block")
-        self.assertIn("payments takes writes", bank.migrate("cutover", code=7).stderr)
+        self.assertIn("payments accepts writes", bank.migrate("cutover", code=7).stderr)
 
     def test_a_table_that_a_function_reads_after_the_first_row_is_refused(self):
         bank = self.bank()
@@ -1646,7 +1646,7 @@ class Failback(Case):
         proxy = bank.enter_context(Proxy())
         proxy.before("request", b"UPDATE jangbu_migration", move_position)
         bank.configure("owner", port=proxy.port, accounts=accounts)
-        self.assertNotIn("trying again", bank.migrate("failback", "--finish").stderr)
+        self.assertNotIn("retrying", bank.migrate("failback", "--finish").stderr)
         self.assertEqual((has_moved.is_set(), bank.has_write_block()), (True, False))
         failback.finish()
 
@@ -1683,13 +1683,13 @@ class Failback(Case):
         bank.jangbu("import", "t.csv", "--format", "csv")
         bank.transfer(102, 2, 3, 200)
         bank.sql("SELECT pg_advisory_unlock(1)")
-        self.assertIn("still written to", failback.finish(7))
+        self.assertIn("still receiving writes", failback.finish(7))
         self.assertTrue(bank.has_write_block())
 
     def test_a_payment_just_before_the_drop_keeps_the_write_block(self):
         bank = self.write_blocked_bank()
         intercept(bank, "request", DROP, lambda: bank.transfer(101, 2, 3, 100))
-        self.assertIn("still written to", bank.migrate("failback", "--finish", code=7).stderr)
+        self.assertIn("still receiving writes", bank.migrate("failback", "--finish", code=7).stderr)
         self.assertTrue(bank.has_write_block())
         bank.migrate("failback", "--finish")
         self.assertEqual(bank.count(), 101)
@@ -1697,14 +1697,14 @@ class Failback(Case):
     def test_a_payment_during_the_commit_of_the_drop_is_reported(self):
         bank = self.write_blocked_bank()
         intercept(bank, "response", DROP_COMMIT, lambda: bank.transfer(101, 2, 3, 100))
-        self.assertIn("the write block is dropped, but", bank.migrate("failback", "--finish", code=3).stderr)
+        self.assertIn("the write block was dropped, but", bank.migrate("failback", "--finish", code=3).stderr)
         self.assertFalse(bank.has_write_block())
 
     def test_finish_gives_up_behind_a_long_reader(self):
         bank = self.write_blocked_bank()
         reader = Session(bank)
         reader("BEGIN; SELECT count(*) FROM payments")
-        self.assertIn("the write block exists", bank.start("failback", "--finish").finish(4))
+        self.assertIn("the write block is still in place", bank.start("failback", "--finish").finish(4))
         self.assertTrue(bank.has_write_block())
         reader("COMMIT")
         bank.migrate("failback", "--finish")
@@ -1822,7 +1822,7 @@ class Failback(Case):
         bank.copy()
         self.assertEqual([row["memo"] for row in bank.export()("transfers")], ["rent "])
         bank.sql("INSERT INTO wallets VALUES ('bob ')")
-        self.assertIn("white space", bank.copy(code=2).stderr)
+        self.assertIn("whitespace", bank.copy(code=2).stderr)
 
     def test_text_that_the_encoding_lacks_stops_no_statement_that_ignores_it(self):
         bank = self.write_blocked_bank(encoding="EUC_KR")

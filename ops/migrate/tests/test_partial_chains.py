@@ -71,11 +71,11 @@ class PartialChains(unittest.TestCase):
             writer.writerows(row | dict(reason="reversed") for row in rows)
         return ["--accept", "accepted.csv"]
 
-    def assert_stops(self, after, *options, cause=f"of ledger {OTHER}"):
+    def assert_stops(self, after, *options, cause=f"which belongs to ledger {OTHER}"):
         """Checks that repeated runs fail, and that the source's newest payment is the last transfer of `after`."""
         for finish in ["--finish"], [], ["--finish"]:
             error = self.bank.migrate("failback", *finish, *options, code=7).stderr
-            self.assertRegex(error, f"only a part of a chain would come back: .*{cause}")
+            self.assertRegex(error, f"only part of a chain would be copied back: .*{cause}")
             self.assertEqual(self.bank.sql("SELECT id FROM payments ORDER BY seq DESC LIMIT 1"), [after[-1]["id"]])
             self.assertTrue(self.bank.has_write_block())
 
@@ -110,7 +110,7 @@ class PartialChains(unittest.TestCase):
         whole = self.book_chain([LEDGER])
         chain = self.book_chain([LEDGER, LEDGER])
         reversal = self.book_chain([LEDGER, LEDGER], debit_account_id="3", credit_account_id="2")
-        self.assert_stops(whole, *self.accept([chain[0], reversal[0]]), cause="--accept leaves out")
+        self.assert_stops(whole, *self.accept([chain[0], reversal[0]]), cause="--accept excludes")
 
         self.bank.migrate("failback", "--finish", *self.accept(chain + reversal))
         self.assertEqual(self.bank.count(), 101)

@@ -25,7 +25,7 @@ pub fn import_csv(bytes: &[u8]) {
     };
     let extract = match Extract::read(transfers, accounts, &reading, Origin::File, true) {
         Ok(extract) => extract,
-        Err(failure) => return assert!(failure.message.ends_with("isn't UTF-8"), "{failure}"),
+        Err(failure) => return assert!(failure.message.ends_with("isn't valid UTF-8"), "{failure}"),
     };
     assert!(extract.problems.iter().all(|problem| !problem.reason.is_empty()), "each invalid row has a reason");
     for (index, row) in extract.rows().enumerate() {

@@ -5,8 +5,8 @@
 
 use tokio_postgres::Config;
 
-pub(super) const ADDRESS_ADVICE: &str = "write postgres://USER@HOST:PORT/DATABASE, with commas between several hosts, \
-    and with parameters such as sslmode, sslrootcert, sslcert, sslkey and target_session_attrs";
+pub(super) const ADDRESS_ADVICE: &str = "use the format postgres://USER@HOST:PORT/DATABASE; separate multiple hosts \
+    with commas, and add parameters such as sslmode, sslrootcert, sslcert, sslkey and target_session_attrs as needed";
 
 /// A URL, or `key=value` pairs.
 pub(super) struct Address<'a> {

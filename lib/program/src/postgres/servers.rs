@@ -70,8 +70,8 @@ const TIMEOUTS: &str = "-c lock_timeout=0 -c idle_in_transaction_session_timeout
 const DISABLE_NEWER_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings \
     WHERE name IN ('transaction_timeout', 'idle_session_timeout') AND source <> 'client'";
 
-const POOLER_ADVICE: &str = "the address seems to be that of a connection pooler, such as PgBouncer, through which a \
-    session loses its settings and locks: name PostgreSQL's own host and port";
+const POOLER_ADVICE: &str = "the address appears to point to a connection pooler, such as PgBouncer, which doesn't \
+    preserve session settings and locks: specify the host and port of the PostgreSQL server itself";
 
 /// The servers that an address names: one, or a primary and its standbys.
 pub struct Servers {
@@ -113,7 +113,7 @@ impl Servers {
             Some("any") | None => (TargetSessionAttrs::Any, false),
             Some("primary") => (TargetSessionAttrs::Any, true),
             Some("read-write") => (TargetSessionAttrs::ReadWrite, false),
-            Some(_) => return Err("target_session_attrs can be any, primary or read-write"),
+            Some(_) => return Err("target_session_attrs must be any, primary or read-write"),
         };
         let mut config = address.to_config()?;
         config.target_session_attrs(session_attributes);
@@ -126,7 +126,7 @@ impl Servers {
             && [0, count].contains(&config.get_hostaddrs().len())
             && [0, 1, count].contains(&config.get_ports().len());
         if count == 0 || !lists_agree {
-            return Err("name at least one host; a list of ports or of hostaddr needs one value for each host");
+            return Err("specify at least one host; a list of ports or hostaddr values must have one value per host");
         }
 
         let ssl_mode = ssl_mode(&config, &tls);
@@ -187,10 +187,10 @@ impl Servers {
             let reason = match timeout(limit, self.open_at(index, tls.clone())).await {
                 Ok(Ok((client, State::Writable))) => return Ok((index, client)),
                 Ok(Ok((_, State::Standby))) if needs_primary => {
-                    "PostgreSQL: the server is a standby, and the primary is needed".into()
+                    "PostgreSQL: the server is a standby, but the primary is required".into()
                 }
                 Ok(Ok(_)) if needs_writes => {
-                    "PostgreSQL: the session is read-only, and target_session_attrs is read-write".into()
+                    "PostgreSQL: the session is read-only, but target_session_attrs is read-write".into()
                 }
                 Ok(Ok((client, _))) => {
                     read_only.push((index, client));
@@ -208,11 +208,11 @@ impl Servers {
                 Kind::Unavailable,
                 "PostgreSQL: several hosts are primaries, and all are read-only",
             )
-            .advise("remove the former primary from the database's address"));
+            .advise("remove the former primary from the database address"));
         }
         read_only.pop().ok_or_else(|| {
             Failure::new(Kind::Unavailable, reasons.join("; "))
-                .advise("check that the primary runs, and that the database's address names it")
+                .advise("check that the primary is running and is listed in the database address")
         })
     }
 
@@ -236,7 +236,9 @@ impl Servers {
     async fn open_at(&self, index: usize, tls: MakeRustlsConnect) -> Result<(Client, State), Failure> {
         let unavailable = |why: &str| Failure::new(Kind::Unavailable, format!("PostgreSQL: {why}"));
         let Ok(permit) = self.opening_permits[index].clone().try_acquire_owned() else {
-            return Err(unavailable("no response to earlier attempts to connect; is a table of the catalog locked?"));
+            return Err(unavailable(
+                "no response to earlier connection attempts; check whether a system catalog table is locked",
+            ));
         };
         let mut config = self.config_of(index);
         if let Err(error) = choose_ip_address(&mut config).await {
@@ -338,7 +340,7 @@ async fn check_settings(client: &Client) -> Result<(), Failure> {
     let arrived = first_column(client, "SELECT name FROM pg_settings WHERE source = 'client'").await?;
     for (name, _) in REQUIRED_SETTINGS {
         if !arrived.iter().any(|arrived| arrived == name) {
-            let message = format!("the session's setting `{name}` didn't reach PostgreSQL");
+            let message = format!("the session setting `{name}` didn't reach PostgreSQL");
             return Err(Failure::usage(message).advise(POOLER_ADVICE));
         }
     }

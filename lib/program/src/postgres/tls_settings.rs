@@ -39,12 +39,12 @@ impl TlsSettings {
             Some("prefer") | None => (SslMode::Prefer, Verification::Full),
             Some("require" | "verify-full") => (SslMode::Require, Verification::Full),
             Some("verify-ca") => (SslMode::Require, Verification::CaOnly),
-            Some(_) => return Err("sslmode can be disable, prefer, require, verify-ca or verify-full"),
+            Some(_) => return Err("sslmode must be disable, prefer, require, verify-ca or verify-full"),
         };
         let trusted = PemFile::named(address, "sslrootcert", "PGSSLROOTCERT")?;
         let trusted = trusted.filter(|file| file.path.as_os_str() != "system");
         if verification == Verification::CaOnly && trusted.is_none() {
-            return Err("sslmode=verify-ca needs the file of the server's own CA, in sslrootcert or PGSSLROOTCERT");
+            return Err("sslmode=verify-ca requires the server's own CA file in sslrootcert or PGSSLROOTCERT");
         }
 
         if address.take("sslpassword")?.is_some() {
@@ -55,7 +55,9 @@ impl TlsSettings {
         let identity = match (certificate, key) {
             (Some(certificate), Some(key)) => Some(Identity { certificate, key }),
             (None, None) => None,
-            _ => return Err("a client certificate needs two settings: sslcert or PGSSLCERT, and sslkey or PGSSLKEY"),
+            _ => {
+                return Err("a client certificate requires two settings: sslcert or PGSSLCERT, and sslkey or PGSSLKEY");
+            }
         };
         Ok(TlsSettings { mode, verification, trusted, identity })
     }
@@ -104,7 +106,7 @@ impl Identity {
         };
         if key.public_key().is_some_and(|public_key| public_key[..] != certified_key[..]) {
             let setting = self.certificate.setting;
-            return Err(self.key.invalid(format!("the key doesn't belong to the first certificate of {setting}")));
+            return Err(self.key.invalid(format!("the key doesn't match the first certificate in {setting}")));
         }
         Ok(CertifiedKey::new(chain, key))
     }
@@ -134,19 +136,20 @@ impl PemFile {
         let pem = self.read()?;
         let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
         match certificates {
-            Ok(certificates) if certificates.is_empty() => Err(self.invalid("the file has no certificate in PEM")),
+            Ok(certificates) if certificates.is_empty() => Err(self.invalid("the file contains no PEM certificate")),
             Ok(certificates) => Ok(certificates),
-            Err(_) => Err(self.invalid("the file's PEM is malformed")),
+            Err(_) => Err(self.invalid("the file is not valid PEM")),
         }
     }
 
     fn private_key(&self) -> Result<PrivateKeyDer<'static>, Failure> {
         let pem = self.read()?;
-        PrivateKeyDer::from_pem_slice(&pem).map_err(|_| self.invalid("the file has no unencrypted private key in PEM"))
+        PrivateKeyDer::from_pem_slice(&pem)
+            .map_err(|_| self.invalid("the file contains no unencrypted PEM private key"))
     }
 
     fn read(&self) -> Result<Vec<u8>, Failure> {
-        fs::read(&self.path).map_err(|error| self.invalid(format!("the value names no readable file: {error}")))
+        fs::read(&self.path).map_err(|error| self.invalid(format!("failed to read the file: {error}")))
     }
 
     fn invalid(&self, why: impl Display) -> Failure {

@@ -200,7 +200,7 @@ fn create_parent<'a>(root: &Path, name: &'a str) -> io::Result<(File, &'a str)> 
 fn split(name: &str) -> io::Result<(Vec<&str>, &str)> {
     let mut parts: Vec<&str> = name.split('/').collect();
     if parts.iter().any(|part| matches!(*part, "" | "." | "..")) {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a valid object name"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "invalid object name"));
     }
     let file_name = parts.pop().expect("a split has at least one part");
     Ok((parts, file_name))

@@ -58,7 +58,10 @@ pub(super) fn bucket(bucket_path: &str) -> Result<Storage, Failure> {
     let (bucket, prefix) = bucket_path.split_once('/').unwrap_or((bucket_path, ""));
     let prefix = path::Path::parse(prefix).map_err(|error| unusable(&location, error))?;
     if !variables::fits_in_host_name(bucket) {
-        return Err(unusable(&location, "a bucket's name consists of letters, digits, dots, hyphens and underscores"));
+        return Err(unusable(
+            &location,
+            "a bucket name can contain only letters, digits, dots, hyphens and underscores",
+        ));
     }
 
     let variables = variables::read()?;

@@ -45,7 +45,8 @@ pub struct Key(Secret);
 impl Key {
     /// Reads a key from a file of 64 hexadecimal digits, as `openssl rand -hex 32` prints them.
     pub fn from_file(path: &Path) -> Result<Key, Failure> {
-        let invalid = "a key is 64 hexadecimal digits: make one with `openssl rand -hex 32`, and keep a copy where the backup isn't";
+        let invalid = "the key must be 64 hexadecimal digits: generate one with `openssl rand -hex 32`, and store a \
+            copy separately from the backup";
         small_file::read_secret(path, |text| Key::parse(text).ok_or(invalid))
     }
 
@@ -113,19 +114,21 @@ pub fn seal(key: Option<&Key>, name: &str, payload: &[u8]) -> Vec<u8> {
 
 /// Unwraps the payload of an object, or says what is wrong with it.
 pub fn open(key: Option<&Key>, name: &str, object: &[u8]) -> Result<Vec<u8>, &'static str> {
-    let (head, body) = object.split_at_checked(HEAD_BYTES).ok_or("it is truncated")?;
+    let (head, body) = object.split_at_checked(HEAD_BYTES).ok_or("the object is truncated")?;
     let protection = head[4];
     let reserved = &head[5..8];
     let salt = &head[8..];
     if !head.starts_with(MAGIC) || *reserved != [0; 3] {
-        return Err("it is not a backup object, or its header is damaged");
+        return Err("the file is not a backup object, or its header is damaged");
     }
 
     match (protection, key) {
         (PLAIN, None) => {
-            let (payload, expected) = body.split_last_chunk::<TAIL_BYTES>().ok_or("it is truncated")?;
+            let (payload, expected) = body.split_last_chunk::<TAIL_BYTES>().ok_or("the object is truncated")?;
             if checksum(name, payload) != *expected {
-                return Err("checksum mismatch: it was damaged, truncated, or belongs to another name or cluster");
+                return Err(
+                    "checksum mismatch: the object is damaged or truncated, or belongs to another name or cluster",
+                );
             }
             Ok(payload.to_vec())
         }
@@ -134,14 +137,16 @@ pub fn open(key: Option<&Key>, name: &str, object: &[u8]) -> Result<Vec<u8>, &'s
             let cipher = key.cipher(salt, name);
             let opened = cipher.open_in_place(nonce(), Aad::empty(), &mut body);
             let length = opened
-                .map_err(|_| "authentication failed: it was damaged, truncated, or belongs to another name or cluster")?
+                .map_err(|_| {
+                    "authentication failed: the object is damaged or truncated, or belongs to another name or cluster"
+                })?
                 .len();
             body.truncate(length);
             Ok(body)
         }
-        (ENCRYPTED, None) => Err("it is encrypted: name the key with --key-file"),
-        (PLAIN, Some(_)) => Err("it isn't encrypted, but this location is"),
-        _ => Err("its format is unknown to this version, or its header is damaged"),
+        (ENCRYPTED, None) => Err("the object is encrypted: specify the key with --key-file"),
+        (PLAIN, Some(_)) => Err("the object isn't encrypted, but this location is"),
+        _ => Err("this version doesn't support the object's format, or its header is damaged"),
     }
 }
 

@@ -68,10 +68,12 @@ impl Location {
 
         let location = &unopened.location;
         if marker.format != FORMAT {
-            let why =
-                format!("{location} has backups of format {}, and this binary reads format {FORMAT}", marker.format);
+            let why = format!(
+                "{location} contains backups in format {}, but this binary reads format {FORMAT}",
+                marker.format
+            );
             return Err(Failure::new(Kind::Conflict, why)
-                .advise("use the version of jangbu that wrote them; for new backups, name another location"));
+                .advise("use the version of jangbu that wrote them; for new backups, use another location"));
         }
         self.check_key(&marker)?;
         Ok(Some(self.of_cluster(marker.cluster_id)))
@@ -85,15 +87,16 @@ impl Location {
         match (marker.key_fingerprint.as_str(), self.key_fingerprint().as_str()) {
             (stored, given) if stored == given => Ok(()),
             (stored, "") => {
-                refuse(format!("{location} is encrypted with key {stored}"), "name the key's file with --key-file")
+                refuse(format!("{location} is encrypted with key {stored}"), "specify the key with --key-file")
             }
             ("", _) => refuse(
-                format!("a key was given, but the marker of {location} says that it isn't encrypted"),
-                "if these backups were made with a key, the storage was tampered with: neither write to it nor restore from it",
+                format!("a key was specified, but {location} is marked as unencrypted"),
+                "if these backups were encrypted, the storage has been tampered with: don't write to it or restore \
+                 from it",
             ),
             (stored, given) => refuse(
-                format!("{location} is encrypted with key {stored}, and this is key {given}"),
-                "name the file of the key that it was made with",
+                format!("{location} is encrypted with key {stored}, but key {given} was specified"),
+                "specify the key file that the backups were created with",
             ),
         }
     }
@@ -105,8 +108,8 @@ impl Location {
         }
         Err(match self.lost_marker().await? {
             Some(loss) => Failure::new(Kind::Unhealthy, loss).advise(LOST_MARKER_ADVICE),
-            None => Failure::usage(format!("{}: there are no backups here", self.0.location))
-                .advise("make one: jangbu backup run LOCATION"),
+            None => Failure::usage(format!("{}: no backups found", self.0.location))
+                .advise("create one: jangbu backup run LOCATION"),
         })
     }
 
@@ -152,7 +155,7 @@ impl Location {
             }
         }
         let why = format!(
-            "{} is missing, and the location's full backups are damaged, or belong to another cluster or key",
+            "{} is missing, and the location's full backups are damaged or belong to another cluster or key",
             repository.named(MARKER)
         );
         Err(Failure::new(Kind::Conflict, why).advise("check --key-file, or use another location for this cluster"))
@@ -219,9 +222,11 @@ impl Repository {
         if self.cluster_id == cluster_id {
             return Ok(());
         }
-        let why =
-            format!("{} holds backups of cluster {}, and this is cluster {cluster_id}", self.location, self.cluster_id);
-        Err(Failure::new(Kind::Conflict, why).advise("name another location for this cluster"))
+        let why = format!(
+            "{} contains backups of cluster {}, but this is cluster {cluster_id}",
+            self.location, self.cluster_id
+        );
+        Err(Failure::new(Kind::Conflict, why).advise("use another location for this cluster"))
     }
 
     /// Reads the marker again. Fails if the location was removed, unmounted or replaced since it was opened.
@@ -230,7 +235,7 @@ impl Repository {
             let location = Location(self.clone());
             let present = location.open().await?.ok_or_else(|| {
                 Failure::new(Kind::Unhealthy, format!("{} is missing: the backups are gone", self.named(MARKER)))
-                    .advise("find out what has removed or unmounted them, then repeat the command")
+                    .advise("find out what removed or unmounted them, then run the command again")
             })?;
             present.check_cluster(&self.cluster_id)
         })
@@ -299,7 +304,7 @@ impl Repository {
         if stored != Some(bytes) {
             let stored = stored.unwrap_or(0);
             return Err(Failure::general(format!(
-                "{}: {bytes} bytes were written, {stored} are stored",
+                "{}: wrote {bytes} bytes, but {stored} were stored",
                 self.named(name)
             ))
             .advise(format!("{STORAGE_ADVICE}{RESUMES}")));
@@ -337,7 +342,7 @@ pub const RESUMES: &str = "; it resumes where it stopped";
 const STORAGE_ADVICE: &str = "check that the storage is reachable, then rerun the command";
 
 const DENIED_ADVICE: &str =
-    "check the permissions (for a bucket AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY), then rerun the command";
+    "check the permissions (for a bucket, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY), then rerun the command";
 
 const LOST_MARKER_ADVICE: &str = "check whether a lifecycle rule expires objects; `jangbu backup run` recreates this object: see \"Objects have vanished\" in docs/operating/backup.md";
 
@@ -479,7 +484,7 @@ mod tests {
         store.fail.store(0, Ordering::SeqCst);
         store.halve.store(u32::MAX, Ordering::SeqCst);
         let failure = repository.put("log/1", b"money").await.unwrap_err();
-        assert!(failure.message.contains("45 bytes were written, 22 are stored"), "{failure}");
+        assert!(failure.message.contains("wrote 45 bytes, but 22 were stored"), "{failure}");
     }
 
     #[tokio::test(start_paused = true)]
@@ -500,7 +505,7 @@ mod tests {
         let half = encryption::seal(None, "files/a/0", b"money")[..20].to_vec();
         store.put(&path::Path::from("money/backups/files/a/0"), half.into()).await.unwrap();
         let damaged = repository.get("files/a/0").await.unwrap_err();
-        assert!(damaged.message.contains("files/a/0: it is truncated"), "{damaged}");
+        assert!(damaged.message.contains("files/a/0: the object is truncated"), "{damaged}");
     }
 
     #[tokio::test]
@@ -561,7 +566,7 @@ mod tests {
         let directory = tempfile_directory("keys");
         let location = |digit| location_in(&directory, "repository", digit);
         location(Some("a")).claim("aa").await.unwrap().put("log/1", b"money").await.unwrap();
-        for (key, word) in [(None, "--key-file"), (Some("b"), "it was made with")] {
+        for (key, word) in [(None, "--key-file"), (Some("b"), "were created with")] {
             let refused = location(key).open().await.err().unwrap();
             assert_eq!(refused.kind, Kind::Denied);
             assert!(refused.advice.unwrap().contains(word));

@@ -125,7 +125,10 @@ impl Builder {
     /// Records the state after the last entry.
     pub fn record(&mut self, mark: StateMark) -> Result<(), String> {
         if mark.log_index != self.last.index {
-            return Err(format!("the digest is of entry {}, and the last one is {}", mark.log_index, self.last.index));
+            return Err(format!(
+                "the digest is for entry {}, but the last entry is {}",
+                mark.log_index, self.last.index
+            ));
         }
         self.mark = Some(mark);
         Ok(())
@@ -201,7 +204,7 @@ impl Segment {
 
         let matches_name = span == Span { first: description.after.index + 1, last: last.index };
         if last != description.last || entries.len() as u64 != description.entries_count || !matches_name {
-            return Err("its entries don't match its description".into());
+            return Err("the segment's entries don't match its metadata".into());
         }
         Ok(Segment { after: description.after, last, entries, mark: description.mark })
     }
@@ -225,9 +228,9 @@ fn put_part(out: &mut Vec<u8>, part: &[u8]) {
 
 /// Splits the next length-prefixed part off `rest`.
 fn take_part(rest: &mut Bytes) -> Result<Bytes, String> {
-    let length = rest.try_get_u32_le().map_err(|_| "it is truncated")? as usize;
+    let length = rest.try_get_u32_le().map_err(|_| "the segment is truncated")? as usize;
     if rest.len() < length {
-        return Err("it is truncated".into());
+        return Err("the segment is truncated".into());
     }
     Ok(rest.split_to(length))
 }
@@ -236,10 +239,7 @@ fn take_part(rest: &mut Bytes) -> Result<Bytes, String> {
 fn check_follows(last: LogId, entry: &Bytes) -> Result<LogId, String> {
     let Entry { term, node_id, index, .. } = Entry::parse(entry.clone()).map_err(|malformed| malformed.to_string())?;
     if index != last.index + 1 || (term, node_id) < (last.term, last.node_id) {
-        return Err(format!(
-            "entry {index} of term {term} doesn't follow on entry {} of term {}",
-            last.index, last.term
-        ));
+        return Err(format!("entry {index} of term {term} doesn't follow entry {} of term {}", last.index, last.term));
     }
     Ok(LogId { term, node_id, index })
 }

@@ -89,7 +89,8 @@ impl Output {
     /// Returns the failure for an error in writing this file.
     pub fn failed(&self, error: impl std::fmt::Display) -> Failure {
         Failure::general(format!("{}: {error}", self.path.display())).advise(
-            "the export is incomplete and will be removed: free disk space or name another directory, and repeat it",
+            "the export is incomplete and will be removed: free up disk space or specify another directory, then run \
+             it again",
         )
     }
 

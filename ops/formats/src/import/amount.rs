@@ -19,7 +19,7 @@ impl FromStr for Notation {
     type Err = String;
 
     fn from_str(example: &str) -> Result<Notation, String> {
-        const ADVICE: &str = "write the number 1234.56 as the file would, such as 1,234.56 or 1.234,56";
+        const ADVICE: &str = "specify how 1234.56 would appear in the file, such as 1,234.56 or 1.234,56";
 
         let characters: Vec<char> = normalize_characters(example).chars().collect();
         let notation = match characters[..] {
@@ -172,7 +172,7 @@ pub fn read(text: &str, notation: Option<Notation>, scale: u32) -> Result<i128, 
     if let Some(notation) = notation {
         let plain = notation
             .plain(&written)
-            .ok_or_else(|| format!("`{text}` isn't written like {notation}; {SYNTAX_ADVICE}"))?;
+            .ok_or_else(|| format!("`{text}` doesn't match the format {notation}; {SYNTAX_ADVICE}"))?;
         return text::decimal(&plain, scale);
     }
 
@@ -201,8 +201,8 @@ fn distinct_readings(text: &str) -> Vec<(String, Notation)> {
     readings
 }
 
-const SYNTAX_ADVICE: &str =
-    "write digits, with a minus in front if it is negative, and no brackets; --currency names a currency sign";
+const SYNTAX_ADVICE: &str = "use digits, with a leading minus sign for negative amounts and no brackets; specify a \
+    currency symbol with --currency";
 
 /// Removes one currency sign or code: `-$5`, `$-5` and `-5 $` all become `-5`.
 ///
@@ -328,7 +328,7 @@ mod tests {
         for text in
             ["", "-", ".", ",", "5.", "$5", "5 EUR", "(5)", "5-", "--5", "1e5", "５", "₩12,500", "1..5", "1_000"]
         {
-            assert!(read(text, None, 2).unwrap_err().contains("write digits"), "{text}");
+            assert!(read(text, None, 2).unwrap_err().contains("use digits"), "{text}");
             assert!(Notation::all().all(|notation| read(text, Some(notation), 2).is_err()), "{text}");
         }
     }

@@ -91,15 +91,19 @@ impl CsvOptions {
         let directions = self.reverse_if.iter().chain(&self.forward_if);
         let columns: BTreeSet<String> = directions.map(|(column, _)| column.trim().to_lowercase()).collect();
         if columns.len() > 1 || self.reverse_if.is_empty() != self.forward_if.is_empty() {
-            return Err(Failure::usage("--reverse-if and --forward-if are needed together, for one column")
-                .advise("name each value of the direction column with one of them"));
+            return Err(Failure::usage(
+                "--reverse-if and --forward-if must be used together and refer to the same column",
+            )
+            .advise("list each value of the direction column in one of the two options"));
         }
         if self.no_header && self.separator.is_none() {
-            return Err(Failure::usage("--no-header needs --separator").advise("name it, such as --separator ','"));
+            return Err(Failure::usage("--no-header requires --separator")
+                .advise("specify the separator, such as --separator ','"));
         }
         if self.map.contains_key("id") && !self.id_from.is_empty() {
-            return Err(Failure::usage("--map id and --id-from exclude each other").advise(
-                "keep the one that earlier imports of this source have used: with the other, their rows would be booked again",
+            return Err(Failure::usage("--map id and --id-from are mutually exclusive").advise(
+                "keep the option that earlier imports from this source used; otherwise their rows would be booked \
+                 again",
             ));
         }
         Ok(())
@@ -252,16 +256,17 @@ impl Table<'_> {
     /// Returns the failure for a read error. If the table isn't UTF-8, the advice guesses its encoding from `head`, the
     /// table's first bytes.
     fn unreadable(self, error: &io::Error, head: &[u8]) -> Failure {
-        let failure = Failure::usage(format!("the {}s can't be read: {error}", self.record.name()));
+        let failure = Failure::usage(format!("failed to read the {}s: {error}", self.record.name()));
         if error.kind() != io::ErrorKind::InvalidData {
             return failure;
         }
         // CSV doesn't name its encoding, so only UTF-8 is read, which no other encoding is mistaken for.
         let is_utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
         let advice = if is_utf16 {
-            "convert it first: iconv -f utf-16 -t utf-8 OLD.csv > NEW.csv"
+            "convert the file first: iconv -f utf-16 -t utf-8 OLD.csv > NEW.csv"
         } else {
-            "convert it first: iconv -f cp949 -t utf-8 OLD.csv > NEW.csv (Korean; Western: windows-1252)"
+            "convert the file first: iconv -f cp949 -t utf-8 OLD.csv > NEW.csv (cp949 is for Korean; use windows-1252 \
+             for Western European languages)"
         };
         failure.advise(advice)
     }
@@ -312,7 +317,7 @@ impl Table<'_> {
         }
         if row.cells.count() != row.columns.count {
             return Err(format!(
-                "{} cells under {} columns; a cell that contains the separator needs quotes: \"12,500\"",
+                "{} cells, but {} columns; a cell that contains the separator must be quoted: \"12,500\"",
                 row.cells.count(),
                 row.columns.count
             ));

@@ -23,7 +23,7 @@ const END_NS: i128 = 9_214_646_400 * SECOND_NS;
 /// The least integer that is read as nanoseconds: it has 19 digits, and lies in 2001. A shorter integer may be in
 /// another unit, or a compact time such as yyyyMMddHHmmssSSS.
 const INTEGER_NS_MIN: i128 = 10_i128.pow(18);
-const OUT_OF_RANGE: &str = "isn't in the years 1970 to 2261";
+const OUT_OF_RANGE: &str = "is outside the years 1970 to 2261";
 
 /// The order of year, month and day in a date. A date such as `2026-12-24` is accepted under every order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl FromStr for Order {
             "ymd" => Ok(Order::Ymd),
             "dmy" => Ok(Order::Dmy),
             "mdy" => Ok(Order::Mdy),
-            _ => Err("write ymd, dmy or mdy".into()),
+            _ => Err("must be ymd, dmy or mdy".into()),
         }
     }
 }
@@ -92,25 +92,26 @@ fn instant(text: &str, order: Order, zone: Option<&TimeZone>, origin: Origin) ->
     };
     let day = date(day, order).ok_or_else(|| match origin {
         Origin::File => {
-            format!("is not a date in the order {order} with a year of four digits; --date-order names the order")
+            format!("is not a date in {order} order with a four-digit year; specify the order with --date-order")
         }
         Origin::Query => {
-            "is not a time in the years 1970 to 2261: give the row a timestamptz, with CASE if need be".to_owned()
+            "is not a time between the years 1970 and 2261: return a timestamptz for this row, using CASE if necessary"
+                .to_owned()
         }
     })?;
     let without_zone = match origin {
-        Origin::File => "has no offset from UTC: name its time zone with --time-zone",
-        Origin::Query => "has no offset from UTC: add AT TIME ZONE 'ZONE' to the column",
+        Origin::File => "has no UTC offset: specify the time zone with --time-zone",
+        Origin::Query => "has no UTC offset: add AT TIME ZONE 'ZONE' to the column",
     };
     let Some(rest) = rest else { return start_of_day(day, zone.ok_or(without_zone)?) };
 
     let offset_start = rest.find(['+', '-', 'Z', 'U']).unwrap_or(rest.len());
     let (clock, written_offset) = rest.split_at(offset_start);
-    let local = day.to_datetime(time(clock.trim()).ok_or("has no time such as 23:59:59")?);
+    let local = day.to_datetime(time(clock.trim()).ok_or("has no valid time of day, such as 23:59:59")?);
     let offset = if written_offset.is_empty() {
         offset_in_zone(local, zone.ok_or(without_zone)?)?
     } else {
-        offset(written_offset).ok_or("has a malformed offset: write an offset such as +09:00")?
+        offset(written_offset).ok_or("has a malformed offset: use a format such as +09:00")?
     };
     offset.to_timestamp(local).map_err(|_| OUT_OF_RANGE.to_owned())
 }
@@ -246,7 +247,7 @@ mod tests {
             assert!(in_seoul(written, order).is_err(), "{written}");
         }
         let local = read("2026-12-24", Order::Ymd, None, Origin::File);
-        assert_eq!(local, Err("`2026-12-24` has no offset from UTC: name its time zone with --time-zone".into()));
+        assert_eq!(local, Err("`2026-12-24` has no UTC offset: specify the time zone with --time-zone".into()));
     }
 
     fn in_zone(written: &str, zone: &str) -> Result<String, String> {

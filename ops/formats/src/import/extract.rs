@@ -364,7 +364,9 @@ impl Extract {
         self.account_ledgers.entry(id).or_insert(ledger);
         let first = self.account_keys.entry(id).or_insert_with(|| key.to_string()).as_str();
         if first != key {
-            return Err(format!("`{key}` and `{first}` are the same number, so one account: write it in one way"));
+            return Err(format!(
+                "`{key}` and `{first}` are the same number and therefore the same account: use one form consistently"
+            ));
         }
         Ok(())
     }
@@ -464,14 +466,14 @@ impl Extract {
             let expected = text::decimal_text(expected, scale);
             let key = &self.account_keys[&account];
             let reason =
-                format!("the balance of account {key} is recorded as {recorded}, but the rows give {expected}");
+                format!("the balance of account {key} is recorded as {recorded}, but the rows add up to {expected}");
             self.unbalanced.push(row.problem(ProblemKind::BalanceAfter, reason));
         }
     }
 
     /// Notes a problem if the last row of a table has the flag `linked`, which leaves its chain without an end.
     fn check_chain_ends(&mut self) -> io::Result<()> {
-        let reason = "flags: `linked`, but no row follows";
+        let reason = "flags: `linked` is set on the last row";
         if let Some(last) = self.accounts.last()
             && last.account.flags.contains(AccountFlags::LINKED)
         {
@@ -490,7 +492,7 @@ impl Extract {
         let entry = &self.entries[index];
         let mut encoded = vec![0; entry.bytes as usize];
         self.file.read_exact_at(&mut encoded, entry.offset)?;
-        decode(entry, &encoded).ok_or_else(|| io::Error::other("a row isn't as it was written"))
+        decode(entry, &encoded).ok_or_else(|| io::Error::other("a stored row is corrupt"))
     }
 }
 
@@ -535,12 +537,12 @@ fn duplicate_reason(key: &str, first_line: u64) -> String {
     if first_line == NO_LINE {
         "an earlier row has this id".into()
     } else {
-        format!("id {key} is already on line {first_line}")
+        format!("id {key} is already used on line {first_line}")
     }
 }
 
 fn temporary_file_failed() -> String {
-    format!("the rows can't be kept in a temporary file in {} (TMPDIR)", std::env::temp_dir().display())
+    format!("failed to store the rows in a temporary file in {} (TMPDIR)", std::env::temp_dir().display())
 }
 
 #[cfg(test)]

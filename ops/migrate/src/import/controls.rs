@@ -33,9 +33,9 @@ impl Controls {
         match client.create_transfers(std::slice::from_ref(&self.0)).await.map_err(Failure::from) {
             Err(failure) if failure.kind == Kind::Denied => {
                 let message =
-                    format!("nothing was imported: the files have freezes, limits or closings; {}", failure.message);
+                    format!("nothing was imported: the files contain freezes, limits or closings; {}", failure.message);
                 Err(Failure::new(Kind::Denied, message)
-                    .advise("use a credential with the roles writer and account-admin"))
+                    .advise("use a credential with the writer and account-admin roles"))
             }
             sent => sent.map(drop),
         }

@@ -48,10 +48,11 @@ const SECOND: u64 = 1_000_000_000;
 /// its transaction, and its place in the order the end.
 pub const DATES_SLACK: u64 = 60 * SECOND;
 
-pub const OTHER_LEDGERS: &str = "the credential isn't granted all ledgers, so it can't see whether others have used these ids \
-    or have later records; then a row is refused, and the rows that need its money burn their ids";
+pub const OTHER_LEDGERS: &str = "the credential doesn't have access to all ledgers, so the command can't check whether \
+    other ledgers use these ids or have newer records; if they do, a row will be refused, and the ids of rows that \
+    depend on its funds will become unusable";
 
-const TAKEN: &str = "exists_with_different_ledger: a record of another ledger has this id";
+const TAKEN: &str = "exists_with_different_ledger: a record in another ledger has this id";
 
 /// The rows that an import creates, and the problems that prevent it. Rows are named by their indexes in the extract.
 #[derive(Default)]
@@ -284,8 +285,8 @@ impl Plan {
             // A database's row keeps its id when its date is updated.
             None if extract.origin == Origin::Query || row.date == 0 => self.transfers_there += 1,
             None if is_of_a_later_date(row, found) => {
-                let reason = "exists_with_different_timestamp: if it is the same payment, leave the row out; \
-                              if it is another, give this row an id of its own";
+                let reason = "exists_with_different_timestamp: if this is the same payment, remove the row; if it is a \
+                    different payment, give the row its own id";
                 self.problems.push(row.problem(ProblemKind::Different, reason));
             }
             None => {
@@ -465,7 +466,7 @@ impl Plan {
     fn report_once(&mut self, extract: &Extract, account: AccountId, row: &TransferRow, status: Status) {
         if self.bad_accounts.insert(account) {
             let key = compare::account_key(extract, account);
-            let reason = format!("{status} (account {key}); its other rows aren't listed");
+            let reason = format!("{status} (account {key}); other rows for this account aren't listed");
             self.problems.push(row.problem(ProblemKind::Refused, reason));
         }
     }
@@ -514,8 +515,8 @@ impl Plan {
 }
 
 const BURNT: &str =
-    "id_already_failed: the ledger has refused this id before, and never takes it again; the row needs another id";
-const PART_OF_CHAIN: &str = "the id of another row of its linked chain is used already";
+    "id_already_failed: the ledger refused this id earlier and will never accept it; give the row a new id";
+const PART_OF_CHAIN: &str = "the id of another row in the same linked chain is already in use";
 
 /// These methods turn the rows' dates into timestamps.
 impl Plan {
@@ -546,7 +547,8 @@ impl Plan {
                 let timestamp = text::timestamp_text(timestamp);
                 let first = text::timestamp_text(first_date);
                 let message = format!(
-                    "dates can't be kept: the cluster has {record} {id} of {timestamp}, and the rows begin at {first}"
+                    "dates can't be kept: the cluster has {record} {id} dated {timestamp}, but the rows begin at \
+                     {first}"
                 );
                 return Err(Failure::new(Kind::Conflict, message).advise(RESET_TIMESTAMPS_ADVICE));
             }
@@ -565,7 +567,7 @@ impl Plan {
             if row.date > future {
                 self.problems.push(row.problem(ProblemKind::Refused, "timestamp: is in the future"));
             } else if row.transfer.timeout != 0 {
-                self.problems.push(row.problem(ProblemKind::Refused, "timeout: must be 0 where dates are kept"));
+                self.problems.push(row.problem(ProblemKind::Refused, "timeout: must be 0 when dates are kept"));
             }
         }
         Ok(())
@@ -589,8 +591,8 @@ impl Plan {
                 && let Some(original_id) = row.transfer.original_id()
                 && originals_timestamps.get(&original_id).is_some_and(|original| effective_at < *original)
             {
-                let reason = "effective_at_before_payment: the original gets a later timestamp; \
-                              give the original an effective_at too";
+                let reason = "effective_at_before_payment: the original payment will get a later timestamp; set \
+                    effective_at on the original too";
                 problems.push(row.problem(ProblemKind::Refused, reason));
             }
         }
@@ -620,8 +622,8 @@ impl Plan {
     }
 }
 
-pub const RESET_TIMESTAMPS_ADVICE: &str = "timestamps are ordered over the whole cluster: use a cluster that \
-    nothing else writes to, or add --reset-timestamps, which gives every row the time of its creation";
+pub const RESET_TIMESTAMPS_ADVICE: &str = "timestamps are ordered across the whole cluster: use a cluster that nothing \
+    else writes to, or add --reset-timestamps to timestamp each row with its import time";
 
 /// Returns whether a chain is dated more than `DATES_SLACK` before a chain that precedes it.
 fn are_dates_far_from_order(extract: &Extract, chains: &[Chain]) -> bool {
@@ -721,8 +723,8 @@ fn different(fields: Vec<Field>) -> Option<String> {
 }
 
 pub fn chain_too_long() -> Failure {
-    Failure::usage("a chain of linked events is longer than a request")
-        .advise(format!("a request holds at most {EVENTS_MAX}: leave out --batch"))
+    Failure::usage("a chain of linked events doesn't fit in one request")
+        .advise(format!("a request can hold at most {EVENTS_MAX} events: omit --batch"))
 }
 
 #[cfg(test)]
@@ -847,7 +849,7 @@ mod tests {
         let (_, plan) = plan(&["1,2,1,900,,", "2,2,1,5,,", "3,1,2,5,,", "4,1,9,5,,", "5,1,1,5,,"]).await;
         let expected = [
             ("1", "exceeds_credits (account 2)"),
-            ("4", "credit_account_not_found (account 9); its other rows aren't listed"),
+            ("4", "credit_account_not_found (account 9); other rows for this account aren't listed"),
             ("5", "accounts_must_be_different"),
         ];
         assert_eq!((refused(&plan), &plan.transfers[..]), (expected.to_vec(), &[2, 3, 1][..]));

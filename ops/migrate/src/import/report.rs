@@ -91,8 +91,9 @@ impl Report {
         self.problems.extend(plan.problems.iter().cloned());
         if let Some(line) = plan.unconfirmed_lines.first() {
             self.warnings.push(format!(
-                "{} row(s), such as line {line}, count as already there by their ids and fields, but the ledger doesn't have \
-                 their dates. If the source uses an id for several payments, give each new payment an id of its own",
+                "{} row(s), such as line {line}, were treated as already imported because their ids and fields match, \
+                 but their dates aren't in the ledger. If the source reuses an id for several payments, give each new \
+                 payment its own id",
                 text::grouped(plan.unconfirmed_lines.len() as u64)
             ));
         }
@@ -141,7 +142,7 @@ impl Report {
         match self.differing().len() {
             0 => Ok(()),
             count => Err(Failure::new(Kind::Unhealthy, format!("{count} end balance(s) differ; {created}"))
-                .advise("a row is missing, or the recorded balance is wrong; an opening balance is a row of its own")),
+                .advise("a row is missing, or the recorded balance is wrong; an opening balance needs its own row")),
         }
     }
 
@@ -168,7 +169,7 @@ impl Report {
         });
 
         let counted =
-            |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
+            |created: u64, there: u64| format!("{} ({} already existed)", text::grouped(created), text::grouped(there));
         match &self.loaded {
             Some(loaded) => pairs.extend([
                 ("accounts created", counted(loaded.accounts_created, loaded.accounts_existing)),
@@ -194,13 +195,13 @@ impl Report {
             by_cause.entry((problem.record, problem.reason.split(' ').next())).or_default().push(problem);
         }
         for problems in by_cause.into_values() {
-            lines.extend(first_lines(problems.into_iter().map(Problem::to_string), "-o json shows all"));
+            lines.extend(first_lines(problems.into_iter().map(Problem::to_string), "use -o json for the full list"));
         }
 
         let balance = |EndBalance { key, recorded, balance, .. }: &EndBalance| {
             format!("account {key}: the source records {recorded}, but its transfers add up to {balance}")
         };
-        lines.extend(first_lines(self.differing().iter().map(balance), "-o json shows all"));
+        lines.extend(first_lines(self.differing().iter().map(balance), "use -o json for the full list"));
         lines.join("\n")
     }
 }
@@ -209,42 +210,55 @@ impl Report {
 pub fn dates_text(dates: Dates, moved: u64) -> String {
     match dates {
         Dates::NotKept => {
-            "not kept (that needs a column `timestamp`, and no later records): new rows get the time of their creation"
+            "not kept (requires a `timestamp` column and no newer records): new rows are timestamped with their import \
+             time"
                 .into()
         }
         Dates::Kept if moved == 0 => "kept".into(),
-        Dates::Kept => format!("kept, but {} row(s) are dated later, to stay in order", text::grouped(moved)),
+        Dates::Kept => {
+            format!("kept, but {} row(s) were given a later date to preserve their order", text::grouped(moved))
+        }
     }
 }
 
 /// Fails if there are problems, with the exit code of the most basic kind.
 pub fn check(problems: &[Problem]) -> Result<(), Failure> {
     let kinds = [
-        (ProblemKind::Invalid, Kind::Usage, "are invalid", "correct them, or the options that say how to read them"),
+        (
+            ProblemKind::Invalid,
+            Kind::Usage,
+            "are invalid",
+            "correct the rows, or the options that control how they are parsed",
+        ),
         (
             ProblemKind::BalanceAfter,
             Kind::Unhealthy,
-            "don't add up to their balance",
-            "check the direction and --newest-first; to load them all the same, leave the balance column out",
+            "don't match their recorded balance",
+            "check the direction and --newest-first; to import the rows anyway, omit the balance column",
         ),
         (
             ProblemKind::Journal,
             Kind::Unhealthy,
-            "end journals that don't balance",
-            "correct their lines, or leave the column `journal` out",
+            "are the last line of an unbalanced journal",
+            "correct the journals' lines, or omit the `journal` column",
         ),
-        (ProblemKind::Taken, Kind::Conflict, "have ids that another ledger has", "give them other ids"),
+        (
+            ProblemKind::Taken,
+            Kind::Conflict,
+            "have ids that are already used in another ledger",
+            "give the rows different ids",
+        ),
         (
             ProblemKind::Different,
             Kind::Conflict,
-            "are in the ledger with other fields",
-            "a record never changes: correct the source",
+            "already exist in the ledger with different fields",
+            "records are immutable: correct the source",
         ),
         (
             ProblemKind::Refused,
             Kind::Conflict,
             "would be refused",
-            "correct them, or add the accounts and rows that they lack",
+            "correct the rows, or add the accounts and rows that they depend on",
         ),
     ];
     for (problem_kind, kind, what, advice) in kinds {

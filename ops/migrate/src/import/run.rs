@@ -85,7 +85,7 @@ async fn wait_until_effective(transfer: &Transfer, target: Target<'_>) -> Result
         let log_time = results.first().map_or(0, |result| result.timestamp);
         let Some(lead) = transfer.effective_at().checked_sub(log_time) else { return Ok(()) };
         if lead > EFFECTIVE_TIME_LEAD_MAX {
-            let message = format!("the effective time of transfer {} is in the cluster's future", transfer.id);
+            let message = format!("the effective time of transfer {} is ahead of the cluster's clock", transfer.id);
             return Err(Failure::new(Kind::Conflict, message).advise(CLOCK_IS_BEHIND));
         }
         tokio::time::sleep(Duration::from_nanos(lead)).await;
@@ -194,9 +194,9 @@ fn refused(problem: Problem) -> Failure {
     Failure::new(Kind::Conflict, format!("the ledger refused {problem}"))
 }
 
-const CLOCK_IS_BEHIND: &str = "the cluster's clock is behind this machine's: compare them";
-const OTHER_WRITER: &str =
-    "another client has written to these accounts or used this id; what was created stays: run the command again";
+const CLOCK_IS_BEHIND: &str = "the cluster's clock is behind this machine's: check both clocks";
+const OTHER_WRITER: &str = "another client has written to these accounts or used this id; records already created are \
+    kept: run the command again";
 
 fn advice_for_account(status: CreateAccountStatus) -> &'static str {
     match status {
@@ -210,16 +210,17 @@ fn advice_for_transfer(status: CreateTransferStatus) -> &'static str {
     match status {
         CreateTransferStatus::ImportedEventTimestampMustNotRegress => RESET_TIMESTAMPS_ADVICE,
         CreateTransferStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
-        CreateTransferStatus::ClosedUntilMustAdvance => "that period is closed already: leave the row out",
+        CreateTransferStatus::ClosedUntilMustAdvance => "that period is already closed: remove the row",
         CreateTransferStatus::PeriodClosed => "give the row an effective_at after the ledger's closed period",
         CreateTransferStatus::EffectiveAtBeforePayment => {
-            "the refund's original counts at the time of its copy: give the refund a later effective_at, or none"
+            "the original payment is effective from the time it was copied: give the refund a later effective_at, or \
+             omit it"
         }
         CreateTransferStatus::PendingTransferExpired => {
             "the row's hold expired during the import; records already created are kept"
         }
         CreateTransferStatus::IdAlreadyFailed => {
-            "the row needs another id; only a credential for all ledgers can see such ids beforehand"
+            "give the row a new id; such ids can be detected in advance only with a credential for all ledgers"
         }
         _ => OTHER_WRITER,
     }

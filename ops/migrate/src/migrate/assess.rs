@@ -28,11 +28,12 @@ use crate::{
   jangbu migrate assess migrate.toml
   jangbu migrate assess migrate.toml -o json > assessment.json
 
-Names each row that is invalid, has a duplicate id, is in the future, would be refused or doesn't add up to
-its balance; each journal that doesn't balance; and each account whose recorded balance isn't the sum of its
-rows. Then the exit code is 3. It needs no cluster; if one is named, it also says whether dates can be kept there.")]
+Reports rows that are invalid, have a duplicate id, are in the future, would be refused or don't match their
+recorded balance. Also reports unbalanced journals, and accounts whose recorded balance isn't the sum of their
+rows. Exits with code 3 if it finds any of these problems. No cluster is required. If you specify one, the
+command also checks whether the original dates can be kept in that cluster.")]
 pub struct Arguments {
-    /// The migration's file.
+    /// The migration file.
     config: PathBuf,
 }
 
@@ -44,7 +45,7 @@ impl Arguments {
         if let Some(problem) = &extract.header_problem {
             return Err(Failure::usage(format!("{}: {problem}", self.config.display())));
         }
-        let spinner = progress::spinner("trying the rows");
+        let spinner = progress::spinner("validating rows");
         let mut plan = Plan::of(&extract, None).await?;
         let mut report = Report::of(&extract, self.config.display().to_string(), true);
         report.warnings.extend(warnings_of_columns(&extract));
@@ -63,10 +64,10 @@ impl Arguments {
         let target = client.as_ref().map(|client| Target { client });
         match plan.keep_dates(&extract, target).await {
             Err(failure) if failure.kind == Kind::Conflict => {
-                report.warnings.push(format!("{failure}; `run` needs --reset-timestamps, or another cluster"));
+                report.warnings.push(format!("{failure}; use `run` with --reset-timestamps, or use another cluster"));
             }
             Err(failure) => {
-                report.warnings.push(format!("whether the cluster can keep the dates is unknown: {failure}"))
+                report.warnings.push(format!("failed to check whether the cluster can keep the dates: {failure}"))
             }
             Ok(()) => {}
         }
@@ -91,15 +92,15 @@ fn advice(problems: &[Problem]) -> &'static str {
     let has_refused_row = problems.iter().any(|problem| problem.kind == ProblemKind::Refused);
     if has_refused_row && problems.len() > 1 {
         "correct the invalid rows and the first refused row, in the source or in the queries, and assess again: later \
-         rows may only lack the money of these rows"
+         rows may be refused only because they depend on funds from these rows"
     } else {
-        "correct them in the source, or in the queries"
+        "correct them in the source or in the queries"
     }
 }
 
 fn in_future((key, position): (String, String)) -> Problem {
     let reason =
-        format!("position: {position} is in the future, so this row is ordered after rows that are yet to come");
+        format!("position: {position} is in the future, so this row would sort after rows that are added later");
     Problem { kind: ProblemKind::Position, record: Record::Transfer, line: 0, key, reason }
 }
 
@@ -113,7 +114,8 @@ fn warning_of_order(extract: &Extract) -> Result<Option<String>, Failure> {
         return Ok(None);
     }
     Ok(Some(format!(
-        "transfers: row {} has the highest `position`, but row {} is dated later. If new rows get lower positions, `run` misses them",
+        "transfers: row {} has the highest `position`, but row {} is dated later. If new rows get lower positions, \
+         `run` will miss them",
         highest.key, newest.key
     )))
 }
@@ -126,9 +128,9 @@ fn warning_of_running_balances(extract: &Extract) -> Option<String> {
         return None;
     }
     Some(format!(
-        "transfers: {count} recorded balances don't follow from the rows before them. The likely cause is that \
-         `position` isn't the order in which the rows changed the balances: `now()` is the start of a transaction, so \
-         use a sequence that is drawn while the accounts are locked, or leave the balance columns out"
+        "transfers: {count} recorded balances don't match the preceding rows. Most likely, `position` doesn't reflect \
+         the order in which the rows changed the balances, because `now()` returns the transaction's start time. Use a \
+         sequence value that is assigned while the accounts are locked, or omit the balance columns"
     ))
 }
 
@@ -138,21 +140,23 @@ fn warnings_of_columns(extract: &Extract) -> Vec<String> {
     for (table, fields) in [("accounts", &extract.account_fields), ("transfers", &extract.transfer_fields)] {
         for text in ["reference", "memo"].into_iter().filter(|text| fields.contains(text)) {
             warnings.push(format!(
-                "{table}: the text of `{text}` can never be erased from the ledger: copy no personal data"
+                "{table}: text in `{text}` can never be erased from the ledger: don't copy personal data"
             ));
         }
     }
     let unrecorded = extract.accounts.iter().filter(|row| row.balance.is_none()).count();
     if unrecorded > 0 {
-        warnings.push(format!("accounts: {unrecorded} have no `balance`, which the cutover needs"));
+        warnings.push(format!("accounts: {unrecorded} have no `balance`, which the cutover requires"));
     }
     if extract.transfer_fields.contains("pending_id") && !extract.account_fields.contains("debits_pending") {
-        warnings.push("accounts: without `debits_pending`, the cutover doesn't compare what holds reserve".into());
+        warnings.push(
+            "accounts: without `debits_pending`, the cutover doesn't compare the amounts reserved by holds".into(),
+        );
     }
     if !extract.has_refunds && !extract.is_empty() {
         warnings.push(
-            "transfers: no row is a refund, so Jangbu can refund a payment that the source has refunded already: give the \
-             source's refunds the flag `refund`, and their payment as `original_id`"
+            "transfers: no row is a refund, so Jangbu could refund a payment that the source has already refunded: set \
+             the `refund` flag on the source's refunds, and set `original_id` to the refunded payment"
                 .into(),
         );
     }
@@ -163,8 +167,8 @@ fn warnings_of_columns(extract: &Extract) -> Vec<String> {
 async fn warning_of_encoding(source: &Connection<'_>) -> Result<Option<String>, Failure> {
     let Some(encoding) = source.limited_encoding().await? else { return Ok(None) };
     Ok(Some(format!(
-        "the database's encoding {encoding} lacks characters such as emoji, at which a statement of `failback` fails \
-         if it reads the event's JSON: keep them out of the new application's text"
+        "the database encoding {encoding} can't represent characters such as emoji, so a `failback` statement that \
+         reads the event's JSON will fail on them: don't allow these characters in the new application's text"
     )))
 }
 
@@ -177,14 +181,15 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
         let poll = source.transfers("1", &format!("WHERE source.position >= {}", literal(&highest)));
         let plan = source.column::<String>(&format!("EXPLAIN {poll}")).await?.concat();
         if plan.contains("Seq Scan") || !plan.contains("Index Cond") {
-            warnings.push("transfers: `position` has no index, so each poll reads all rows: create one".into());
+            warnings.push("transfers: `position` has no index, so each poll reads all rows: create an index".into());
         }
     }
 
     let query = source.client.prepare(&source.transfers("source.id", "")).await.map_err(postgres::failure)?;
     if [Type::INT4, Type::INT8].contains(query.columns()[0].type_()) {
-        let advice = "for `failback`, make the id columns numeric(39), or choose ids that fit in the new application";
-        warnings.push(format!("transfers: `id` is too narrow for Jangbu's generated ids of 128 bits: {advice}"));
+        let advice =
+            "for `failback`, change the id columns to numeric(39), or have the new application choose ids that fit";
+        warnings.push(format!("transfers: `id` is too narrow for the 128-bit ids that Jangbu generates: {advice}"));
     }
     if source.position_type().await? == PositionType::LocalTime {
         warnings.push(
@@ -193,7 +198,8 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
     }
     if let Some(outlier) = source.outlying_position().await? {
         warnings.push(format!(
-            "transfers: the `position` {outlier} is far above most others. If new rows get lower positions, `run` misses them"
+            "transfers: the `position` {outlier} is far above most others. If new rows get lower positions, `run` will \
+             miss them"
         ));
     }
 
@@ -205,7 +211,8 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
     let cached = source.column::<String>("SELECT seqrelid::regclass::text FROM pg_sequence WHERE seqcache > 1").await?;
     let cached = cached.iter().map(|name| {
         format!(
-            "sequence {name} is cached: if `position` comes from it, `run` misses rows; ALTER SEQUENCE {name} CACHE 1"
+            "sequence {name} is cached: if `position` comes from it, `run` will miss rows; ALTER SEQUENCE {name} CACHE \
+             1"
         )
     });
     Ok(warnings.into_iter().chain(cached).collect())

@@ -47,23 +47,23 @@ use crate::{
   jangbu migrate cutover migrate.toml --dry-run
   jangbu migrate cutover migrate.toml --pause-max 2s
 
-Run it beside `jangbu migrate run`. It reconciles both sides first. Then, in one transaction, it creates
-triggers that refuse writes to the tables of `write_block`, copies the last rows and compares all balances.
+Run this command while `jangbu migrate run` is running. It first reconciles both sides. Then, in one transaction,
+it creates triggers that block writes to the tables in `write_block`, copies the last rows and compares all balances.
 
-Exit code 0: the write block exists; switch the application to Jangbu. 6: it may exist; run it again until it
-ends with 0, or says that there is no write block. With any other code this run has changed nothing in
-the source: 3 after a difference, 4 if the time didn't suffice.")]
+Exit code 0 means that the write block is in place: switch the application to Jangbu. Exit code 6 means that it
+may be in place: run the command again until it exits with code 0 or reports that there is no write block.
+With any other code, this run changed nothing in the source: 3 means a difference was found, and 4 a timeout.")]
 pub struct Arguments {
-    /// The migration's file.
+    /// The migration file.
     config: PathBuf,
-    /// The longest that an INSERT, UPDATE or DELETE waits, 100ms to 1h. PostgreSQL enforces it, except while the commit
-    /// waits for a synchronous standby.
+    /// The maximum time that an INSERT, UPDATE or DELETE has to wait, from 100ms to 1h. PostgreSQL enforces this limit,
+    /// except while the commit is waiting for a synchronous standby.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = pause)]
     pause_max: Duration,
-    /// Known differences: a file of `jangbu reconcile`, with a reason in each row.
+    /// A file of known differences from `jangbu reconcile`, with a reason in each row.
     #[arg(long, value_name = "FILE")]
     accept: Option<PathBuf>,
-    /// Only print the SQL.
+    /// Print the SQL without running it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -71,7 +71,7 @@ pub struct Arguments {
 fn pause(text: &str) -> Result<Duration, String> {
     let bounds = Duration::from_millis(100)..=Duration::from_secs(3_600);
     let pause = text::duration(text)?;
-    if bounds.contains(&pause) { Ok(pause) } else { Err("must be 100ms to 1h".into()) }
+    if bounds.contains(&pause) { Ok(pause) } else { Err("must be between 100ms and 1h".into()) }
 }
 
 #[derive(Default, Serialize)]
@@ -102,7 +102,7 @@ impl Arguments {
             if !migration.failback.is_empty() && !migration.failback.contains_key(&change) {
                 let name = change.name();
                 output::note(format!(
-                    "warning: [failback] has no statement `{name}`: `failback` stops at the first new {name}"
+                    "warning: [failback] has no statement `{name}`: `failback` will stop at the first new {name}"
                 ));
             }
         }
@@ -134,7 +134,7 @@ impl Arguments {
                 Report { write_blocked: true, already: true, cursor: position.cursor.to_string(), ..Report::default() }
             }
             None if was_write_blocked => {
-                return Err(Failure::new(Kind::Conflict, "the write block was dropped meanwhile")
+                return Err(Failure::new(Kind::Conflict, "the write block was dropped in the meantime")
                     .advise("run the command again"));
             }
             None => {
@@ -176,7 +176,8 @@ impl Arguments {
         let compared = timeout(self.pause_max, async {
             writer.execute(&creation.raise).await.map_err(|failure| match failure.kind {
                 Kind::Unavailable => failure.advise(
-                    "a long transaction is writing, or `write_block` doesn't list the tables in the order in which they are written; try again",
+                    "a long-running transaction is writing, or `write_block` doesn't list the tables in the order in \
+                     which they are written; try again",
                 ),
                 _ => failure,
             })?;
@@ -190,17 +191,17 @@ impl Arguments {
             _ => {
                 let message = format!("catching up and comparing took more than {:?}", self.pause_max);
                 Err(Failure::new(Kind::Unavailable, message)
-                    .advise("try again when no long transaction is open, or with a longer --pause-max"))
+                    .advise("try again when no long-running transaction is open, or use a longer --pause-max"))
             }
         };
         // Dropping the connection rolls its transaction back.
         let (position, report) = compared.map_err(|failure| Failure {
-            message: format!("there is no write block, and the source takes writes: {failure}"),
+            message: format!("there is no write block, and the source still accepts writes: {failure}"),
             kind: if failure.kind == Kind::OutcomeUnknown { Kind::Unavailable } else { failure.kind },
             ..failure
         })?;
 
-        interruption::progress("the balances were equal");
+        interruption::progress("the balances matched");
         let commit = format!("{}; COMMIT", position.update());
         let committed = timeout(self.pause_max, interruption::track("the write block", writer.execute(&commit))).await;
         committed.unwrap_or_else(|_| Err(Failure::general("no response"))).map_err(|failure| {
@@ -220,7 +221,7 @@ async fn compare_accounts(
 ) -> Result<Report, Failure> {
     if extract.accounts.iter().any(|row| row.balance.is_none()) {
         return Err(Failure::usage("accounts: the query has no column `balance` to compare")
-            .advise("add one, if need be as the sum of the account's rows"));
+            .advise("add the column, if necessary as the sum of the account's rows"));
     }
 
     let listed = source_comparison::rows_by_id(extract);
@@ -256,7 +257,10 @@ async fn compare_accounts(
 impl Report {
     fn text(&self) -> String {
         if self.already {
-            return format!("the write block exists already; the source has the ledger's events up to {}", self.cursor);
+            return format!(
+                "the write block is already in place; the source has the ledger's events up to {}",
+                self.cursor
+            );
         }
         let accounts = text::grouped(self.accounts_compared);
         let pause = self.pause_ms as f64 / 1e3;
@@ -267,8 +271,8 @@ impl Report {
             ),
         };
         format!(
-            "the write block exists: {accounts} balances were compared, and writes paused for {pause:.2} s\n{holds}\
-             next: start `jangbu migrate failback`, and switch the application to Jangbu"
+            "the write block is in place: {accounts} balances were compared, and writes paused for {pause:.2} \
+             s\n{holds}next: start `jangbu migrate failback`, and switch the application to Jangbu"
         )
     }
 }

@@ -49,41 +49,43 @@ use crate::{
 /// How many events a transaction applies, unless one chain has more. The transaction holds the locks of their rows.
 const PAGE: u32 = 500;
 
-const BOOK_BY_HAND: &str = "revoke the application's credential, then record in the source the extra \
-    transfers that `jangbu reconcile` lists, or the hold's expiry";
+const BOOK_BY_HAND: &str = "revoke the application's credential, then update the source with the extra transfers that \
+    `jangbu reconcile` lists, or with the hold's expiry";
 
-const REPAIR: &str = "the write block exists: correct [failback], and the rows after `SET jangbu.back = on` as the role that ran `cutover`; or use --accept";
+const REPAIR: &str = "the write block is still in place: correct [failback], then run `SET jangbu.back = on` as the \
+    role that ran `cutover` and correct the rows; or use --accept";
 
-const NOT_APPLIED: &str = "it was rolled back: correct the statement or the source, and run the command again. If the source \
-    can't take the record, see --accept in docs/reference/migration.md";
+const NOT_APPLIED: &str = "the change was rolled back: correct the statement or the source, and run the command again. \
+    If the source can't store the record, see --accept in docs/reference/migration.md";
 
-const PARTIAL_CHAIN: &str = "nothing of the chain was applied, and the write block exists. Let the source take the \
-    whole chain, or reverse it and list all of it in --accept: see this message in docs/reference/migration.md";
+const PARTIAL_CHAIN: &str = "no part of the chain was applied, and the write block is still in place. Make the source \
+    accept the whole chain, or reverse the chain and list all of it in --accept: see this message in \
+    docs/reference/migration.md";
 
 #[derive(Debug, Args)]
 #[group(id = "failback")]
 #[command(after_help = "Examples:
-  # from the cutover on
+  # run continuously after the cutover
   jangbu migrate failback migrate.toml
-  # to return: revoke the application's credential, then
+  # to switch back: revoke the application's credential, then run
   jangbu migrate failback migrate.toml --finish
 
 [failback] in migrate.toml has a statement for each kind of change that the application makes: transfer, refund,
-pending, post, void, expiry, control. Its parameters are text: $1 id, $2 debit account, $3 credit account,
+pending, post, void, expiry, control. All parameters are text: $1 id, $2 debit account, $3 credit account,
 $4 amount, $5 pending id, $6 the change event as JSON. For `account`: $1 id, $2 the new account as JSON.
-A change without a statement stops it with exit code 7, and so does a restore that lost events.
-So does a linked chain or group of which only a part would come back. The credential must cover all ledgers.")]
+The command exits with code 7 if a change has no statement, if a restore has lost events, or if only part of
+a linked chain or group would be copied back. The credential must have access to all ledgers.")]
 pub struct Arguments {
-    /// The migration's file.
+    /// The migration file.
     config: PathBuf,
-    /// Catch up, reconcile, and drop the write block. Nothing may write to the ledger any more.
+    /// Catch up, reconcile, and drop the write block. Stop all writes to the ledger first.
     #[arg(long)]
     finish: bool,
-    /// Known differences: a file of `jangbu reconcile`, with a reason in each row. A record that it lists as extra
-    /// isn't applied.
+    /// A file of known differences from `jangbu reconcile`, with a reason in each row. Records that the file lists as
+    /// extra aren't applied.
     #[arg(long, value_name = "FILE")]
     accept: Option<PathBuf>,
-    /// Only print the SQL.
+    /// Print the SQL without running it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -129,9 +131,9 @@ impl Arguments {
         });
 
         let Some(failback) = caught_up.await? else {
-            output::note("there is no write block: the source takes writes");
+            output::note("there is no write block: the source accepts writes");
             if !self.finish && !has_seen_write_block {
-                return Err(Failure::new(Kind::Conflict, "failback begins at the cutover")
+                return Err(Failure::new(Kind::Conflict, "failback can only start after the cutover")
                     .advise("run `jangbu migrate cutover` first"));
             }
             warn_of_sequences(
@@ -174,7 +176,8 @@ impl Arguments {
             let ledgers: Vec<String> = failback.ledgers.iter().map(u32::to_string).collect();
             let ledgers = ledgers.join(", ");
             format!(
-                "both sides agree, and the write block is dropped: the source takes writes\nledgers compared: {ledgers}"
+                "both sides match, and the write block was dropped: the source accepts writes\nledgers compared: \
+                 {ledgers}"
             )
         })
     }
@@ -191,7 +194,7 @@ fn warn_of_holds(accounts_count: u64) {
 fn warn_of_sequences(statements: &[String]) {
     if !statements.is_empty() {
         output::note(format!(
-            "warning: if [failback] has inserted ids that a sequence draws, run this before the application \
+            "warning: if [failback] inserted ids into a column that uses a sequence, run this before the application \
              starts:\n{}",
             statements.join("\n")
         ));
@@ -298,9 +301,10 @@ impl<'a> Failback<'a> {
         loop {
             let page =
                 self.events.next_page().await.map_err(connection::failure).map_err(|failure| match failure.kind {
-                    Kind::Conflict => {
-                        failure.advise("the source has payments that this cluster lacks: `jangbu reconcile` names them")
-                    }
+                    Kind::Conflict => failure.advise(
+                        "the source has payments that are missing from this cluster: run `jangbu reconcile` to list \
+                         them",
+                    ),
                     _ => failure,
                 })?;
             events.extend(page.events);
@@ -335,12 +339,12 @@ impl<'a> Failback<'a> {
 
         let ledger = left_out.transfer.ledger;
         let cause = if self.ledgers.contains(&ledger) {
-            "which --accept leaves out".to_owned()
+            "which --accept excludes".to_owned()
         } else {
-            format!("of ledger {ledger}, in which the source has no account")
+            format!("which belongs to ledger {ledger}, where the source has no accounts")
         };
         let message = format!(
-            "only a part of a chain would come back: transfer {} is linked to transfer {}, {cause}",
+            "only part of a chain would be copied back: transfer {} is linked to transfer {}, {cause}",
             applied.transfer.id, left_out.transfer.id
         );
         Err(Failure::new(Kind::Conflict, message).advise(PARTIAL_CHAIN))
@@ -469,18 +473,25 @@ impl<'a> Failback<'a> {
     /// Drops the write block, unless the ledger has changed by the time that the locks are taken.
     async fn drop_write_block(&self) -> Result<(), Failure> {
         let begin_and_drop = format!("BEGIN;\n{}", write_block::DROP);
-        if let Err(failure) = self.writer.execute(&begin_and_drop).await.map_err(within("the write block exists")) {
+        if let Err(failure) =
+            self.writer.execute(&begin_and_drop).await.map_err(within("the write block is still in place"))
+        {
             return Err(match failure.kind {
-                Kind::Unavailable => failure.advise("run the command again when no long transaction reads the tables"),
+                Kind::Unavailable => {
+                    failure.advise("run the command again when no long-running transaction is reading the tables")
+                }
                 Kind::General => failure.advise("drop or move your own objects that depend on jangbu_migration"),
                 _ => failure,
             });
         }
 
         // The transaction is still open. After an error the connection is dropped, which rolls the transaction back.
-        if self.has_changes().await.map_err(within("the write block exists"))? {
-            return Err(Failure::new(Kind::Conflict, "the ledger is still written to; the write block exists")
-                .advise("revoke the application's credential, and run the command again"));
+        if self.has_changes().await.map_err(within("the write block is still in place"))? {
+            return Err(Failure::new(
+                Kind::Conflict,
+                "the ledger is still receiving writes; the write block is still in place",
+            )
+            .advise("revoke the application's credential, and run the command again"));
         }
 
         // The ledger is checked again, because it may have been written to just before the commit.
@@ -490,10 +501,11 @@ impl<'a> Failback<'a> {
         };
         match interruption::track("dropping the write block", commit_and_check).await {
             Ok(false) => Ok(()),
-            Ok(true) => {
-                Err(Failure::new(Kind::Unhealthy, "the write block is dropped, but the ledger is still written to")
-                    .advise(BOOK_BY_HAND))
-            }
+            Ok(true) => Err(Failure::new(
+                Kind::Unhealthy,
+                "the write block was dropped, but the ledger is still receiving writes",
+            )
+            .advise(BOOK_BY_HAND)),
             Err(failure) => {
                 Err(Failure::new(Kind::OutcomeUnknown, format!("the write block may or may not exist: {failure}"))
                     .advise("run the command again"))
@@ -529,7 +541,7 @@ impl<'a> Failback<'a> {
             Err(failure) if failure.kind != Kind::Usage => Err(within("jangbu_migration.state")(failure)),
             _ => Err(Failure::new(
                 Kind::Unavailable,
-                "another `jangbu migrate failback` has moved the position, or has finished",
+                "another `jangbu migrate failback` has advanced the position or has finished",
             )),
         }
     }
@@ -561,11 +573,12 @@ impl<'a> Failback<'a> {
             let name = change_of(event).name();
             let id = event.transfer.id;
             let message = format!(
-                "failback.{name}: afterwards the query doesn't return transfer {id} with its accounts and amount, and \
-                 with its effective time if the query has `effective_at`"
+                "failback.{name}: after the statement ran, the query didn't return transfer {id} with the expected \
+                 accounts and amount (and effective time, if the query has `effective_at`)"
             );
             return Err(Failure::new(Kind::Conflict, message).advise(
-                "it was rolled back; the statement must store $1 as the id, the query must return that id, and no other row may have it",
+                "the change was rolled back; the statement must store $1 as the id, the query must return that id, and \
+                 the id must be unique",
             ));
         }
         if let Some(highest) = self.writer.highest_position(self.highest.as_deref()).await? {
@@ -584,8 +597,11 @@ impl<'a> Failback<'a> {
         let transfer = &event.transfer;
         let amount = i128::try_from(transfer.amount.0);
         let amount = amount.map_err(|_| {
-            Failure::new(Kind::Conflict, format!("transfer {}: its amount is beyond 127 bits", transfer.id))
-                .advise("reverse it in the ledger, and pass the rows of both from `jangbu reconcile` as --accept")
+            Failure::new(Kind::Conflict, format!("transfer {}: the amount doesn't fit in 127 bits", transfer.id))
+                .advise(
+                    "reverse the transfer in the ledger, and pass the `jangbu reconcile` rows for both transfers to \
+                     --accept",
+                )
         })?;
         let named_id = transfer.named_id();
         let parameters = [
@@ -645,13 +661,14 @@ fn change_of(event: &ChangeEvent) -> Change {
 
 fn no_statement(change: Change, id: u128) -> Failure {
     let name = change.name();
-    Failure::new(Kind::Conflict, format!("[failback] has no statement `{name}`, which id {id} needs"))
-        .advise(format!("add `{name} = \"…\"`, and run the command again: it continues here"))
+    Failure::new(Kind::Conflict, format!("[failback] has no statement `{name}`, which is required for id {id}"))
+        .advise(format!("add `{name} = \"…\"`, and run the command again: it resumes from this change"))
 }
 
 fn hidden_ledgers() -> Failure {
-    let message = "the credential doesn't cover all ledgers, so it can't see whether a linked chain comes back whole";
-    Failure::new(Kind::Denied, message).advise("use a credential with the role reader for all ledgers")
+    let message = "the credential doesn't cover all ledgers, so the command can't check that linked chains are copied \
+        back in full";
+    Failure::new(Kind::Denied, message).advise("use a credential with the reader role for all ledgers")
 }
 
 fn id_text(id: u128, is_uuid: bool) -> String {

@@ -66,28 +66,28 @@ const QUIET_MAX: Duration = Duration::from_secs(5);
 #[group(id = "follow")]
 #[command(after_help = "Examples:
   jangbu migrate run migrate.toml
-  # adds rows that `jangbu reconcile` names as missing
+  # add rows that `jangbu reconcile` reports as missing
   jangbu migrate run migrate.toml --rescan --once
 
-It only reads the source, waits while the source or the cluster is unavailable, and ends after the cutover.
-A row that is invalid or would be refused stops it before that row is sent. Its watermark is in
-migrate.toml.state; without that file it reads all rows again. Files are copied once.")]
+This command never writes to the source. It waits while the source or the cluster is unavailable, and exits after
+the cutover. If a row is invalid or would be refused, it stops before sending that row. The watermark is stored
+in migrate.toml.state; without that file, all rows are read again. A file source is copied only once.")]
 pub struct Arguments {
-    /// The migration's file.
+    /// The migration file.
     config: PathBuf,
-    /// End when the rows that are there now are in the ledger.
+    /// Exit once the rows that exist now have been copied to the ledger.
     #[arg(long)]
     once: bool,
-    /// Give every row the time of its creation. Needed if the cluster has records that are later than the rows.
+    /// Timestamp each row with its import time. Required if the cluster has records that are newer than the rows.
     #[arg(long)]
     reset_timestamps: bool,
-    /// Read all rows again, and add those that are missing.
+    /// Read all rows again, and add any that are missing.
     #[arg(long)]
     rescan: bool,
-    /// Copy rows although their accounts have transfers that the source lacks, such as rows that it has deleted.
+    /// Copy rows even if their accounts have transfers that aren't in the source, such as rows that were deleted there.
     #[arg(long)]
     allow_extra: bool,
-    /// The pause between polls.
+    /// The interval between polls.
     #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = text::duration)]
     interval: Duration,
 }
@@ -127,8 +127,11 @@ impl Arguments {
         }
         match loader.different.len() {
             0 => Ok(()),
-            count => Err(Failure::new(Kind::Unhealthy, format!("{count} row(s) are in the ledger with other fields"))
-                .advise("the other rows were copied; `jangbu reconcile` shows the differences")),
+            count => Err(Failure::new(
+                Kind::Unhealthy,
+                format!("{count} row(s) already exist in the ledger with different fields"),
+            )
+            .advise("the other rows were copied; `jangbu reconcile` shows the differences")),
         }
     }
 
@@ -139,8 +142,11 @@ impl Arguments {
         if let Some(holder) = poller.try_lock(POLLER_LOCK, Duration::from_secs(3)).await? {
             // After a lost connection the lock may still be this command's own.
             let kind = if loader.first_load.is_some() { Kind::Conflict } else { Kind::Unavailable };
-            return Err(Failure::new(kind, format!("another `jangbu migrate run` follows this database: {holder}"))
-                .advise("stop the other process first; a disconnected process's session times out within 30 s"));
+            return Err(Failure::new(
+                kind,
+                format!("another `jangbu migrate run` is following this database: {holder}"),
+            )
+            .advise("stop the other process first; if it has disconnected, its session times out within 30 s"));
         }
 
         let mut began = Instant::now();
@@ -154,9 +160,11 @@ impl Arguments {
                 if rescan {
                     return Err(Failure::new(
                         Kind::Conflict,
-                        "the source is write-blocked, so nothing is copied any more",
+                        "the source is write-blocked, so rows are no longer copied",
                     )
-                    .advise("book a missing row in the ledger, with the id that `jangbu reconcile` names"));
+                    .advise(
+                        "book any missing row directly in the ledger, with the id that `jangbu reconcile` reports",
+                    ));
                 }
                 output::note("the source is write-blocked: there is nothing more to follow");
                 return Ok(());
@@ -267,12 +275,12 @@ impl<'a> Loader<'a> {
         let first_load = if is_all { self.first_load } else { None };
         if first_load.is_some() {
             let unbalanced = extract.unbalanced.iter().map(Problem::to_string);
-            for line in first_lines(unbalanced, "`jangbu migrate assess` names all") {
+            for line in first_lines(unbalanced, "run `jangbu migrate assess` for the full list") {
                 output::note(format!("warning: {line}"));
             }
         }
 
-        let spinner = is_all.then(|| progress::spinner("trying the rows"));
+        let spinner = is_all.then(|| progress::spinner("validating rows"));
         let mut plan = Plan::of(extract, Some(self.target)).await?;
         if let Some(first_load) = first_load {
             first_load.check_ids(extract, &plan, self.target).await?;
@@ -319,7 +327,8 @@ impl FirstLoad {
     async fn check_ids(self, extract: &Extract, plan: &Plan, target: Target<'_>) -> Result<(), Failure> {
         let has_used_id = |problem: &Problem| matches!(problem.kind, ProblemKind::Different | ProblemKind::Taken);
         if !self.allows_different && plan.problems.iter().any(has_used_id) {
-            let advice = "give the rows ids that the cluster doesn't have; or, if they were copied and then updated, pass --rescan";
+            let advice = "give the rows ids that aren't used in the cluster; or, if they were updated after being \
+                copied, pass --rescan";
             stop_at(&plan.problems).map_err(|failure| failure.advise(advice))?;
         }
         if self.allows_extra || plan.transfers.is_empty() {
@@ -329,11 +338,11 @@ impl FirstLoad {
         let key = &extract.account_keys[&id];
         let count = plan.transfers.len();
         let message = format!(
-            "account {key} has transfers that the source lacks, so the {count} new row(s) may be booked already \
+            "account {key} has transfers that aren't in the source, so the {count} new row(s) may already be booked \
              under other ids"
         );
-        let advice = "keep the ids of the first copy. `jangbu reconcile` names these transfers as extra; if they are \
-                      rightly so, pass --allow-extra";
+        let advice = "keep the ids from the first copy. `jangbu reconcile` reports these transfers as extra; if that \
+            is expected, pass --allow-extra";
         Err(Failure::new(Kind::Conflict, message).advise(advice))
     }
 }
@@ -341,7 +350,8 @@ impl FirstLoad {
 /// Fails if there are problems, and lists the first of them in the message.
 fn stop_at(problems: &[Problem]) -> Result<(), Failure> {
     report::check(problems).map_err(|failure| {
-        let lines = first_lines(problems.iter().map(Problem::to_string), "`jangbu migrate assess` names all");
+        let lines =
+            first_lines(problems.iter().map(Problem::to_string), "run `jangbu migrate assess` for the full list");
         let message = [failure.message].into_iter().chain(lines).collect::<Vec<_>>().join("\n  ");
         Failure::new(failure.kind, message).advise("correct the source or the queries, and run the command again")
     })
@@ -383,8 +393,8 @@ impl<'a> SourcePoller<'a> {
     /// Waits for the pass of another process to end, and keeps out the next.
     pub async fn lock(&self) -> Result<(), Failure> {
         let Some(holder) = self.try_lock(PASS_LOCK, Duration::from_secs(10)).await? else { return Ok(()) };
-        Err(Failure::new(Kind::Unavailable, format!("the migration's lock is held by {holder}"))
-            .advise("wait for that copy or cutover to end, or end its session with pg_terminate_backend"))
+        Err(Failure::new(Kind::Unavailable, format!("the migration lock is held by {holder}"))
+            .advise("wait for that copy or cutover to finish, or terminate its session with pg_terminate_backend"))
     }
 
     /// Takes an advisory lock and returns `None`. If the lock isn't free within `wait`, describes its holder instead.
@@ -516,7 +526,7 @@ impl<'a> SourcePoller<'a> {
         let has_older_rows = self.watermark.is_none() || self.stored_watermark(target).await?.is_some();
         if !(has_older_rows && lacking.accounts.is_empty() && lacking.transfers.is_empty()) {
             return Err(Failure::new(Kind::Unavailable, "the cluster has lost rows that were copied")
-                .advise("run the command again: it copies them"));
+                .advise("run the command again to copy them"));
         }
 
         let stored = Stored { source: self.source.source.fingerprint(), watermark, cursor };

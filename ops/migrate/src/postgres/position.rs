@@ -10,7 +10,7 @@ use tokio_postgres::types::Type;
 use super::{Connection, failure, literal, within};
 
 pub(super) const ADVICE: &str =
-    "map a column that the database fills from a sequence, or a timestamptz from now(), as in `seq AS position`";
+    "map a column that is populated from a sequence, or a timestamptz populated from now(), as in `seq AS position`";
 
 /// The SQL types that can order transfers.
 #[derive(Clone, Copy, PartialEq)]
@@ -59,8 +59,10 @@ impl Connection<'_> {
             Type::TIMESTAMPTZ => Ok(PositionType::Time),
             Type::TIMESTAMP => Ok(PositionType::LocalTime),
             ref other => {
-                let message =
-                    format!("transfers: `position` has the type {other}, which can't tell new rows from old ones");
+                let message = format!(
+                    "transfers: `position` is of type {other}, which can't be used to distinguish new rows from old \
+                     ones"
+                );
                 Err(Failure::usage(message).advise(ADVICE))
             }
         }

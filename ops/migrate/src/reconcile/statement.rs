@@ -56,11 +56,11 @@ const INVALID_ROWS_SHOWN_MAX: usize = 20;
 #[derive(Debug, Args)]
 #[group(id = "statement")]
 pub struct Options {
-    /// Compares this account with a bank's statement. Rows match transfers by --map id=COLUMN or --id-from, else by
-    /// --map reference=COLUMN, else by amount and day.
+    /// Compare this account with a bank statement. Rows are matched to transfers by id (--map id=COLUMN or --id-from),
+    /// otherwise by reference (--map reference=COLUMN), and otherwise by amount and day.
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     pub account: Option<u128>,
-    /// The day to compare, such as 2026-12-24, in the time zone of --time-zone.
+    /// The day to compare, such as 2026-12-24, in the time zone set by --time-zone.
     #[arg(long, value_name = "DAY", value_parser = parse_day, requires = "account")]
     #[arg(conflicts_with_all = ["since", "until"])]
     pub day: Option<Date>,
@@ -70,12 +70,13 @@ pub struct Options {
     /// The last day of that period.
     #[arg(long, value_name = "DAY", value_parser = parse_day, requires = "account")]
     pub until: Option<Date>,
-    /// How much earlier or later the bank may book, in whole days: 2d. An unmatched item that is at most this old at
-    /// the end of the period is `in_transit`, which is not an error. To find an item that stays in transit, compare a
-    /// period longer than the grace.
+    /// How much earlier or later the bank may book an item, in whole days, such as 2d. An unmatched item that is no
+    /// older than this at the end of the period is reported as `in_transit`, which is not an error. To find items that
+    /// are stuck in transit, compare a period longer than the grace period.
     #[arg(long, value_name = "DURATION", value_parser = whole_days, default_value = "0d", requires = "account")]
     pub grace: Duration,
-    /// Money that the bank receives is a debit of the account in the ledger, as for an asset. Without it, a credit.
+    /// Treat money that the bank receives as a debit to the ledger account, as for an asset. By default, it is a
+    /// credit.
     #[arg(long, requires = "account")]
     pub debit_normal: bool,
 }
@@ -84,7 +85,7 @@ pub struct Options {
 fn whole_days(written: &str) -> Result<Duration, String> {
     let duration = text::duration(written)?;
     if !duration.as_millis().is_multiple_of(DAY.as_millis()) {
-        return Err("write whole days, such as 2d".into());
+        return Err("must be a whole number of days, such as 2d".into());
     }
     Ok(duration)
 }
@@ -113,7 +114,7 @@ impl Summary {
     pub fn pairs(&self) -> Vec<(&'static str, String)> {
         let unused = if self.unused_columns.is_empty() { "none".into() } else { self.unused_columns.join(", ") };
         vec![
-            ("rows of the statement", self.rows.to_string()),
+            ("rows in the statement", self.rows.to_string()),
             ("rows outside the period", self.rows_outside_period.to_string()),
             ("transfers in the period", self.transfers.to_string()),
             ("matched", self.matched.to_string()),
@@ -130,7 +131,7 @@ pub async fn compare(
     mut csv_options: csv::CsvOptions,
     client: &Client,
 ) -> Result<Compared, Failure> {
-    let account = AccountId(options.account.ok_or_else(|| Failure::usage("a statement needs --account"))?);
+    let account = AccountId(options.account.ok_or_else(|| Failure::usage("a statement requires --account"))?);
     let period = Period::of(options, &csv_options)?;
     let match_by = MatchBy::of(&csv_options);
     add_defaults(&mut csv_options, account, match_by);
@@ -209,16 +210,18 @@ fn has_balances(extract: &Extract) -> bool {
 fn check_columns(extract: &Extract, account: AccountId, period: &Period) -> Result<(), Failure> {
     let needs_dates = period.first_day != period.last_day || !period.grace.is_zero();
     if needs_dates && !extract.transfer_fields.contains("timestamp") {
-        return Err(Failure::usage("a grace or several days need the rows' dates").advise("--map timestamp=COLUMN"));
+        return Err(Failure::usage("--grace and multi-day periods require a date for each row")
+            .advise("--map timestamp=COLUMN"));
     }
     let is_side = |name: &&String| matches!(name.to_lowercase().as_str(), "debit_account_id" | "credit_account_id");
     if let Some(name) = extract.unused_columns.iter().find(is_side) {
-        return Err(Failure::usage(format!("column `{name}` gives the direction, but isn't read"))
+        return Err(Failure::usage(format!("column `{name}` specifies the direction, but isn't mapped"))
             .advise("--map debit_account_id=COLUMN --map credit_account_id=COLUMN"));
     }
     if has_balances(extract) && !extract.closing_balances.contains_key(&account) && !extract.is_empty() {
-        return Err(Failure::usage(format!("the statement's last row has no balance of account {account}")).advise(
-            "repeat the import's options, including --set: they decide the direction and the balance's account",
+        return Err(Failure::usage(format!("the statement's last row has no balance for account {account}")).advise(
+            "use the same options as for the import, including --set: they determine the direction and which account \
+             the balance belongs to",
         ));
     }
     Ok(())
@@ -270,7 +273,7 @@ fn transfer_items(transfers: &[Transfer], account: AccountId, match_by: MatchBy)
 fn check_dates(rows: &[Item], extract: &Extract, period: &Period) -> Result<(), Failure> {
     let reach = period.with_graces(1);
     if !rows.is_empty() && !rows.iter().any(|row| reach.contains(&row.time)) {
-        return Err(Failure::usage("all rows of the statement lie outside the period and its grace")
+        return Err(Failure::usage("all rows in the statement are outside the period, including the grace period")
             .advise("check the period, --date-order and --time-zone"));
     }
     let returns_into_period = |pair: &&[Item]| pair[0].time >= period.end && pair[1].time < period.end;
@@ -327,11 +330,11 @@ fn check_row(transfer: &Transfer, line: u64, account: AccountId) -> Result<(), F
         return Err(Failure::usage(format!("line {line}: both sides are account {account}")));
     }
     if transfer.backdated_to().is_some() {
-        return Err(Failure::usage(format!("line {line}: a statement's row can't have effective_at"))
+        return Err(Failure::usage(format!("line {line}: a statement row can't have effective_at"))
             .advise("ignore the column: --set effective_at="));
     }
     if transfer.flags != TransferFlags::default() {
-        return Err(Failure::usage(format!("line {line}: a statement's row can't have flags"))
+        return Err(Failure::usage(format!("line {line}: a statement row can't have flags"))
             .advise("ignore the column: --set flags="));
     }
     Ok(())
@@ -399,7 +402,7 @@ struct AccountHistory {
 async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Result<AccountHistory, Failure> {
     let client = client.with_retry_timeout(RETRY_TIMEOUT);
     if client.lookup_accounts(&[account]).await?.value.is_empty() {
-        return Err(Failure::general(format!("there is no account {account}")));
+        return Err(Failure::general(format!("account {account} not found")));
     }
 
     let reach = period.with_graces(2);
@@ -427,9 +430,8 @@ async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Re
     }
 
     if transfers.iter().map(posted).fold(credits.abs_diff(debits), u128::saturating_add) >= i128::MAX as u128 {
-        let why =
-            format!("the amounts of account {account} are too large to be compared: they add up to 2^127 or more");
-        return Err(Failure::new(Kind::Unhealthy, why).advise("look for them in the account's history"));
+        let why = format!("the amounts in account {account} are too large to compare: they add up to 2^127 or more");
+        return Err(Failure::new(Kind::Unhealthy, why).advise("check the account's history for these amounts"));
     }
     Ok(AccountHistory { opening_balance: credits.wrapping_sub(debits) as i128, transfers })
 }
@@ -452,9 +454,10 @@ impl Period {
         let days = options.day.or(options.since).zip(options.day.or(options.until));
         let (first, last) = days
             .filter(|(first, last)| first <= last)
-            .ok_or_else(|| Failure::usage("name the period: --day DAY, or --since FIRST_DAY --until LAST_DAY"))?;
+            .ok_or_else(|| Failure::usage("specify the period: --day DAY, or --since FIRST_DAY --until LAST_DAY"))?;
         let zone = csv_options.time_zone.clone().ok_or_else(|| {
-            Failure::usage("the time zone of the statement's days is unknown").advise("name it: --time-zone Asia/Seoul")
+            Failure::usage("the statement's time zone is unknown")
+                .advise("specify it, for example: --time-zone Asia/Seoul")
         })?;
         Ok(Period::new(first, last, options.grace, zone))
     }

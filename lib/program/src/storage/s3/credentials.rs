@@ -32,6 +32,6 @@ impl CredentialProvider for CheckedCredentials {
 }
 
 fn malformed() -> object_store::Error {
-    let why = "the response of the endpoint for credentials, or the token file for that endpoint, is malformed";
+    let why = "the credentials endpoint returned a malformed response, or its token file is malformed";
     object_store::Error::Generic { store: "S3", source: why.into() }
 }

@@ -26,7 +26,7 @@ pub(super) struct Variable {
 /// Returns the variables that are set. Fails if one is malformed.
 pub(super) fn read() -> Result<Vec<Variable>, Failure> {
     if !in_lower_case("AWS_PROXY_URL").is_empty() {
-        return Err(invalid("AWS_PROXY_URL", "isn't supported: name the proxy in HTTPS_PROXY"));
+        return Err(invalid("AWS_PROXY_URL", "isn't supported: specify the proxy in HTTPS_PROXY"));
     }
     let allows_http = allows_http()?;
     let mut variables = Vec::new();
@@ -73,19 +73,21 @@ impl Variable {
         }
         let is_file = matches!(self.key, Key::WebIdentityTokenFile | Key::ContainerAuthorizationTokenFile);
         if value != value.trim() || !(is_file || is_printable_ascii(value.as_bytes())) {
-            return Err("has a line break, a character that isn't printable ASCII, or a space at its start or end");
+            return Err(
+                "contains a line break, a character that isn't printable ASCII, or a leading or trailing space",
+            );
         }
 
         match self.key {
             Key::Endpoint | Key::S3Endpoint if is_plain_text(value)? && !allows_http => {
-                Err("would be reached in plain text (http): set AWS_ALLOW_HTTP=true to allow that")
+                Err("uses unencrypted HTTP: set AWS_ALLOW_HTTP=true to allow this")
             }
             Key::StsEndpoint if is_plain_text(value)? => Err("must begin with https://"),
             Key::MetadataEndpoint | Key::ContainerCredentialsFullUri if parse_url(value).is_none() => Err(NOT_A_URL),
-            Key::ContainerCredentialsRelativeUri if !is_path(value) => Err("is not the path of a URL"),
+            Key::ContainerCredentialsRelativeUri if !is_path(value) => Err("is not a valid URL path"),
             Key::ContainerAuthorizationTokenFile => check_token_file(value),
             Key::Region | Key::DefaultRegion if !fits_in_host_name(value) => {
-                Err("is not the name of a region, such as eu-central-1")
+                Err("is not a valid region name, such as eu-central-1")
             }
             _ => Ok(()),
         }
@@ -110,7 +112,7 @@ fn is_path(text: &str) -> bool {
 fn check_token_file(path: &str) -> Result<(), &'static str> {
     match fs::read(path) {
         Ok(token) if !is_printable_ascii(&token) => {
-            Err("names a file with a line break, or with a character that isn't printable ASCII")
+            Err("points to a file that contains a line break or a character that isn't printable ASCII")
         }
         // If the file is needed and can't be read, `object_store` reports that.
         _ => Ok(()),

@@ -98,7 +98,7 @@ impl<R: Row> Sink<R> for Writer<R> {
             let number = self.rows_count + self.group.len() as u64 + 1;
             let amount = (column.get)(row);
             return Err(Failure::general(format!(
-                "row {number} of {}: {} is {amount}, which no Parquet decimal holds (38 digits)",
+                "row {number} of {}: {} is {amount}, which doesn't fit in a Parquet decimal (38 digits)",
                 R::TABLE,
                 column.name
             ))

@@ -112,7 +112,7 @@ impl Search<'_> {
 
         for (field, name) in &reading.map {
             let Some(&field) = self.known_fields().iter().find(|known| *known == field) else {
-                return Err(format!("there is no field `{field}`"));
+                return Err(format!("unknown field `{field}`"));
             };
             if let Some(column) = find_column(self.header, name)? {
                 self.fields.insert(field, column);
@@ -148,12 +148,12 @@ impl Search<'_> {
                 continue;
             };
             if self.is_derived(field) {
-                return Err("id is a column of the file: leave --id-from out, or rename the column".into());
+                return Err("the file already has an id column: omit --id-from, or rename the column".into());
             }
             if !self.is_made_for_import() && NEVER_GUESSED.contains(&field) {
                 let name = &self.header[column];
                 return Err(format!(
-                    "column `{name}` may or may not be a transfer's `{field}`: read it with --map {field}={name}, or \
+                    "column `{name}` is ambiguous: read it as the transfer's `{field}` with --map {field}={name}, or \
                      ignore it with --set {field}="
                 ));
             }
@@ -178,7 +178,8 @@ impl Search<'_> {
             present.contains("signed_amount") || present.contains("reverse_amount") || self.direction.is_some();
         if present.contains("journal") && !has_both_directions {
             return Err(
-                "`journal` needs `signed_amount`: the signed amounts of a journal's lines must add up to zero".into()
+                "`journal` requires `signed_amount`: the signed amounts of a journal's lines must add up to zero"
+                    .into(),
             );
         }
 
@@ -190,7 +191,7 @@ impl Search<'_> {
             && !is_exported
             && let Some(misspelt) = unused.first()
         {
-            return Err(format!("column `{misspelt}` is unknown; there are: {}", self.known_fields().join(", ")));
+            return Err(format!("column `{misspelt}` is unknown; valid columns: {}", self.known_fields().join(", ")));
         }
 
         let reading = self.table.reading;
@@ -281,12 +282,12 @@ fn missing_columns(table: Table, missing: &[&str], header: &[String]) -> String 
     let missing = quoted(missing);
     let found = quoted(header);
     match (table.origin, table.record) {
-        (Origin::Query, _) => format!("the query has no column {missing}, only {found}: name a column with AS"),
-        (Origin::File, Record::Account) => format!("there is no column {missing}; the header has {found}"),
+        (Origin::Query, _) => format!("the query has no column {missing}, only {found}: rename a column with AS"),
+        (Origin::File, Record::Account) => format!("missing column {missing}; the header has {found}"),
         (Origin::File, Record::Transfer) => format!(
-            "there is no column {missing}; the header has {found}. To name a column: --map id=COLUMN; a value for all rows: \
-             --set ledger=700; the columns that make an id: --id-from COLUMN; if the first line is not a header: --skip-lines N \
-             or --no-header. `jangbu import --help` shows how to load a bank's statement"
+            "missing column {missing}; the header has {found}. Use --map id=COLUMN to map a column, --set ledger=700 \
+             to set a value for all rows, or --id-from COLUMN to derive ids. If the first line is not a header, use \
+             --skip-lines N or --no-header. See `jangbu import --help` for how to import a bank statement"
         ),
     }
 }

@@ -163,11 +163,11 @@ impl<R: Read> Records<R> {
     fn defect(&self, scan: &Scan) -> Option<String> {
         if self.is_abandoned {
             return Some(
-                "the row is longer than 1 MiB, so the rest isn't read: look for a quote that is never closed".into(),
+                "the row is longer than 1 MiB, so the rest of the file wasn't read: check for an unclosed quote".into(),
             );
         }
         if scan.state == CellState::Quoted {
-            return Some("a quote opens a cell and is never closed: remove it, or close it".into());
+            return Some("a quoted cell is never closed: remove the opening quote, or add a closing quote".into());
         }
 
         // Stray quotes within one line can't hide another row.
@@ -180,7 +180,7 @@ impl<R: Read> Records<R> {
         } else if self.multiline {
             return None;
         } else {
-            ": remove the stray quotes; if the file has such cells, confirm it with --multiline"
+            ": remove the stray quotes, or pass --multiline if the file has multi-line cells"
         };
         Some(format!("a quoted cell spans lines {first_line} to {}{advice}", scan.last_line))
     }
@@ -194,8 +194,9 @@ impl<R: Read> Records<R> {
             cells.not_utf8 = Some(column);
             text = text.iter().map(|byte| if byte.is_ascii() { *byte } else { b'?' }).collect();
         }
-        cells.text = String::from_utf8(text)
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("line {} isn't UTF-8", cells.line)))?;
+        cells.text = String::from_utf8(text).map_err(|_| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("line {} isn't valid UTF-8", cells.line))
+        })?;
         Ok(())
     }
 }

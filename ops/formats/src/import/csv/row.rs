@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// What is wrong with text whose letters aren't composed, as the end of a sentence.
-pub const NOT_NFC: &str = "isn't in Unicode's normal form NFC, so it differs from text that looks the same";
+pub const NOT_NFC: &str = "isn't in Unicode normalization form NFC, so it differs from text that looks the same";
 
 /// One row of a table, with what is needed to find and parse its fields.
 pub(crate) struct Row<'a> {
@@ -89,7 +89,8 @@ impl Row<'_> {
     /// Returns a warning if a text by which the record is found isn't normalized.
     pub(crate) fn not_normalized(&self) -> Option<Problem> {
         let field = [Field::Id, Field::Reference].into_iter().find(|field| !is_nfc(self.text(*field)))?;
-        let reason = format!("{}: `{}` {NOT_NFC}; other such rows aren't listed", field.name(), self.text(field));
+        let reason =
+            format!("{}: `{}` {NOT_NFC}; other rows with this problem aren't listed", field.name(), self.text(field));
         Some(Problem::invalid(self.table.record, self.line(), self.key(), reason))
     }
 
@@ -98,7 +99,7 @@ impl Row<'_> {
         let column = self.cells.not_utf8?;
         let field = self.columns.places.iter().position(|place| matches!(place, Place::Column(at) if *at == column));
         Some(format!(
-            "{}: isn't UTF-8; convert this row's text from its encoding, as in \
+            "{}: isn't valid UTF-8; convert this row's text from its original encoding, for example with \
              convert_from(convert(convert_to(COLUMN, 'SQL_ASCII'), 'LATIN1', 'UTF8'), 'SQL_ASCII')",
             field.map_or("a column", |field| FIELDS[field])
         ))
@@ -118,7 +119,10 @@ impl Row<'_> {
             ..Account::default()
         };
         if account.flags.contains(AccountFlags::FROZEN) {
-            return Err("flags: an account can't be created `frozen`; add a transfer with the flag `freezing`".into());
+            return Err(
+                "flags: an account can't be created as `frozen`; add a transfer with the `freezing` flag instead"
+                    .into(),
+            );
         }
         Ok(ParsedAccount {
             account,
@@ -157,7 +161,7 @@ impl Row<'_> {
         // These columns are optional, but a table that has one must fill it in every row.
         for field in [Field::Timestamp, Field::Position] {
             if self.has(field) && self.text(field).is_empty() {
-                return Err(format!("{}: this row has none", field.name()));
+                return Err(format!("{}: missing in this row", field.name()));
             }
         }
         Ok(ParsedTransfer {
@@ -177,11 +181,13 @@ impl Row<'_> {
     fn transfer_flags(&self) -> Result<TransferFlags, String> {
         let flags = self.parsed(Field::Flags, text::transfer_flags)?.unwrap_or_default();
         if flags.contains(TransferFlags::LINKED) && self.table.origin == Origin::Query {
-            return Err("flags: leave `linked` out: the next row can be of another transaction".into());
+            return Err("flags: omit `linked`, because the next row may belong to another transaction".into());
         }
         // What a balancing transfer moves would depend on when it arrives, and on which holds have expired by then.
         if flags.intersects(TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT)) {
-            return Err("flags: a row can't be balancing: leave the flag out, and write the amount that moved".into());
+            return Err(
+                "flags: balancing transfers can't be imported: omit the flag, and specify the amount that moved".into(),
+            );
         }
         Ok(flags)
     }
@@ -231,7 +237,7 @@ impl Row<'_> {
         }
         let Some(effective_at) = self.time(Field::EffectiveAt)? else { return Ok(None) };
         if flags.intersects(TransferFlags::NOT_POSTING) {
-            return Err("effective_at: must be empty in a pending transfer, a void or a control transfer".into());
+            return Err("effective_at: must be empty for a pending transfer, a void or a control transfer".into());
         }
         // Rows are tried without their dates, so only this check keeps the ledger from burning the row's id.
         let date = self.time(Field::Timestamp)?.unwrap_or(u64::MAX);
@@ -301,7 +307,8 @@ impl Row<'_> {
         // White space may be part of the key, or padding that the application doesn't have.
         if key != key.trim() {
             return Err(format!(
-                "`{key}` has white space at an end: `::text` drops the padding of char(n); else map it to another key"
+                "`{key}` has leading or trailing whitespace: cast a char(n) column with `::text` to drop the padding, \
+                 or map the value to another key"
             ));
         }
         if self.table.reading.text_ids {
@@ -318,7 +325,7 @@ impl Row<'_> {
             Origin::Query => "`text_ids = true`",
         };
         let ids = "a decimal number without leading zeros or a lower-case UUID";
-        Err(format!("`{key}` is not an id: write {ids}; ids that are text need {option}"))
+        Err(format!("`{key}` is not an id: use {ids}; text ids require {option}"))
     }
 
     /// Parses an id that is required.
@@ -328,7 +335,7 @@ impl Row<'_> {
                 Origin::File => Err(format!("{}: is empty", field.name())),
                 Origin::Query => Err(format!("{}: is NULL", field.name())),
             },
-            0 | u128::MAX => Err(format!("{}: must lie between 1 and 2^128 - 2", field.name())),
+            0 | u128::MAX => Err(format!("{}: must be between 1 and 2^128 - 2", field.name())),
             id => Ok(id),
         }
     }
@@ -349,7 +356,7 @@ impl Row<'_> {
         // fills only one of two amount columns.
         for (part, name) in parts.iter().zip(&self.table.reading.id_from) {
             if !part.is_amount && self.text_at(&part.place).is_empty() {
-                return Err(format!("`{name}` is empty, and --id-from needs it"));
+                return Err(format!("`{name}` is empty, but --id-from requires a value"));
             }
         }
         Ok(hash(parts.iter().map(|part| self.text_at(&part.place))))
@@ -361,7 +368,9 @@ impl Row<'_> {
     /// database keeps its keys as they are.
     fn check_hashable(&self, text: &str) -> Result<(), String> {
         if self.table.origin == Origin::File && !is_nfc(text) {
-            return Err(format!("`{text}` {NOT_NFC}, and would get another id: convert the file with `uconv -x nfc`"));
+            return Err(format!(
+                "`{text}` {NOT_NFC} and would get a different id: convert the file with `uconv -x nfc`"
+            ));
         }
         Ok(())
     }
@@ -397,8 +406,8 @@ impl Row<'_> {
         }
         let (field, amount) = match amounts[..] {
             [only] => only,
-            [] => return Err("amount: this row has none".into()),
-            _ => return Err("amount: this row has more than one".into()),
+            [] => return Err("amount: missing in this row".into()),
+            _ => return Err("amount: this row has more than one amount".into()),
         };
 
         if amount < 0 && field != Field::SignedAmount {
@@ -413,11 +422,11 @@ impl Row<'_> {
         let name = field.name();
         if self.has(Field::ReverseAmount) && self.table.origin == Origin::File {
             format!(
-                "{name}: must not be negative. If what was paid out has a minus: --map signed_amount=OUT \
+                "{name}: must not be negative. If outgoing amounts have a minus sign, use --map signed_amount=OUT \
                  --map amount=IN, with the statement's account as credit_account_id"
             )
         } else {
-            format!("{name}: must not be negative; only a `signed_amount` can be")
+            format!("{name}: must not be negative; only `signed_amount` can be negative")
         }
     }
 
@@ -425,7 +434,7 @@ impl Row<'_> {
     fn direction(&self, direction_of_amount: Direction) -> Result<Direction, String> {
         let Some(column) = self.columns.direction else { return Ok(direction_of_amount) };
         if direction_of_amount == Direction::Reverse {
-            return Err("amount: it has a direction of its own: leave --reverse-if and --forward-if out".into());
+            return Err("amount: already specifies a direction: omit --reverse-if and --forward-if".into());
         }
 
         let reading = self.table.reading;
@@ -435,7 +444,7 @@ impl Row<'_> {
         match (is_reverse, is_forward) {
             (true, false) => Ok(Direction::Reverse),
             (false, true) => Ok(Direction::Forward),
-            _ => Err(format!("the direction `{cell}` must be a value of either --reverse-if or --forward-if")),
+            _ => Err(format!("the direction `{cell}` must be listed in exactly one of --reverse-if and --forward-if")),
         }
     }
 
@@ -445,8 +454,8 @@ impl Row<'_> {
         text.map_err(|Invalid { field, reason }| {
             let value = self.text(if field == Field::Memo.name() { Field::Memo } else { Field::Reference });
             match value.chars().find(|character| Text::refuses(*character)) {
-                Some(character) => format!("{field}: {reason}, and has U+{:04X}", u32::from(character)),
-                None => format!("{field}: {reason}, and has {}", value.len()),
+                Some(character) => format!("{field}: {reason}, but contains U+{:04X}", u32::from(character)),
+                None => format!("{field}: {reason}, but has {}", value.len()),
             }
         })
     }
@@ -455,11 +464,12 @@ impl Row<'_> {
 /// Returns the advice for a query's amount that can't be read. The text shows the column's type.
 fn advice_for_amount(text: &str) -> &'static str {
     match text.parse::<f64>() {
-        Err(_) => "if the column has the type money, cast it with `::numeric`",
+        Err(_) => "if the column is of type money, cast it with `::numeric`",
         Ok(_) if text.contains('e') => {
-            "a floating-point column may have lost digits, and a cast would lose more: map an exact column"
+            "a floating-point column may have lost precision, and a cast would lose more: map a column with an exact \
+             numeric type"
         }
-        Ok(_) => "an amount is a number with at most `scale = N` decimal places",
+        Ok(_) => "an amount must be a number with at most `scale = N` decimal places",
     }
 }
 

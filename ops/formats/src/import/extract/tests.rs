@@ -56,12 +56,12 @@ fn a_foreign_column_of_flags_is_refused_unless_it_is_mapped_or_set() {
 #[test]
 fn each_row_that_cannot_be_loaded_is_named_with_its_reason() {
     for (row, reason) in [
-        ("0,10,20,1,1,1", "id: must lie between 1 and 2^128 - 2"),
+        ("0,10,20,1,1,1", "id: must be between 1 and 2^128 - 2"),
         ("1,10,20,0.5,1,1", "amount: `0.5` has more than 0 decimal places"),
-        ("1,10,20,-5,1,1", "amount: must not be negative; only a `signed_amount` can be"),
-        ("1,10,20,,1,1", "amount: this row has none"),
-        ("1,10,20,12,500,1,1", "7 cells under 6 columns; a cell that contains the separator needs quotes: \"12,500\""),
-        ("1,10,20,5,1,1,", "7 cells under 6 columns; a cell that contains the separator needs quotes: \"12,500\""),
+        ("1,10,20,-5,1,1", "amount: must not be negative; only `signed_amount` can be negative"),
+        ("1,10,20,,1,1", "amount: missing in this row"),
+        ("1,10,20,12,500,1,1", "7 cells, but 6 columns; a cell that contains the separator must be quoted: \"12,500\""),
+        ("1,10,20,5,1,1,", "7 cells, but 6 columns; a cell that contains the separator must be quoted: \"12,500\""),
         ("1,10,20,5,0,1", "ledger: must not be zero"),
         ("1,10,20,5,1,65536", "code: 65536 is out of range"),
     ] {
@@ -73,7 +73,7 @@ fn each_row_that_cannot_be_loaded_is_named_with_its_reason() {
 #[test]
 fn a_missing_or_a_misspelt_column_is_refused() {
     let missing = from_files("id,amount\n1,2\n", None, &CsvOptions::default());
-    assert!(missing.problems[0].reason.contains("no column `debit_account_id`"));
+    assert!(missing.problems[0].reason.contains("missing column `debit_account_id`"));
     let misspelt =
         from_files("id,debit_account_id,credit_account_id,amount,ledger,code,flag\n", None, &CsvOptions::default());
     assert!(misspelt.problems[0].reason.contains("column `flag` is unknown"));
@@ -106,7 +106,7 @@ fn text_is_read_by_name_but_from_a_statement_only_by_a_map() {
     let file = HEADER.replace("code", "code,reference,memo") + "1,2,3,4,1,1,A-17,\"a, b\"\n";
     assert_eq!(text(&file, CsvOptions::default()), Text::new("A-17", "a, b").unwrap());
     let long = from_files(&file.replace("A-17", &"r".repeat(65)), None, &CsvOptions::default());
-    assert_eq!(reasons(&long), [(2, "reference: must not be longer than 64 bytes of UTF-8, and has 65")]);
+    assert_eq!(reasons(&long), [(2, "reference: must not be longer than 64 bytes of UTF-8, but has 65")]);
     let statement = STATEMENT.replace("적요", "Memo");
     let mut reading = statement_reading();
     assert_eq!(text(&statement, reading.clone()), Text::NONE);
@@ -224,7 +224,7 @@ fn ambiguous_columns_are_refused() {
     let capitals = from_files(&HEADER.replace("code", "code,Amount"), None, &CsvOptions::default());
     assert!(capitals.problems[0].reason.contains("columns 4 and 7 are both called `amount`"));
     let derived = from_files(HEADER, None, &CsvOptions { id_from: vec!["amount".into()], ..CsvOptions::default() });
-    assert!(derived.problems[0].reason.contains("id is a column of the file"));
+    assert!(derived.problems[0].reason.contains("the file already has an id column"));
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn an_incomplete_file_or_header_is_reported() {
     assert_eq!(refused(HEADER), "no row follows the header");
     assert_eq!(refused(&format!("{HEADER},,,,,\n,,\n")), "no row follows the header");
     let linked = HEADER.replace("code", "code,flags") + "1,2,3,4,1,1,linked\n";
-    assert_eq!(refused(&linked), "flags: `linked`, but no row follows");
+    assert_eq!(refused(&linked), "flags: `linked` is set on the last row");
     let statement = refused(STATEMENT);
     assert!(
         statement.contains("`id`, `debit_account_id`") && statement.contains("has `거래일자`, `적요`"),
@@ -332,9 +332,9 @@ fn of_two_rows_with_one_id_the_later_is_invalid_and_left_out() {
     assert_eq!(
         texts(&extract.problems),
         [
-            "accounts, line 3: id 7 is already on line 2",
-            "line 4: id 9 is already on line 2",
-            "line 5: id: must lie between 1 and 2^128 - 2"
+            "accounts, line 3: id 7 is already used on line 2",
+            "line 4: id 9 is already used on line 2",
+            "line 5: id: must be between 1 and 2^128 - 2"
         ]
     );
     assert_eq!(debits(&extract), [(10, 1), (10, 2), (10, 5)]);
@@ -354,7 +354,7 @@ fn a_bank_statement_is_loaded_from_the_view_of_its_account() {
     let longer = read(&STATEMENT.replace("잔액\n", "잔액\n2026-12-03;rent;100;;\"7,900\"\n"));
     assert_eq!(ids(&longer)[1..], ids(&extract), "a row keeps its id in the next statement");
     let totals = read(&STATEMENT.replace(";;;;", "total;;\"4,500\";;"));
-    assert_eq!(reasons(&totals), [(4, "`잔액` is empty, and --id-from needs it")]);
+    assert_eq!(reasons(&totals), [(4, "`잔액` is empty, but --id-from requires a value")]);
     let both = read(&STATEMENT.replace(";0;", ";1;"));
     assert_eq!(reasons(&both), [(2, "amount: this row has more than one")]);
     let negative = read(&STATEMENT.replace("4,500", "-4,500"));
@@ -403,7 +403,7 @@ fn a_wrong_balance_is_named_and_the_check_continues_from_it() {
     let extract = read(rows, false);
     let key = extract.row(3).unwrap().key;
     let wrong =
-        format!("line 5, transfer {key}: the balance of account 41 is recorded as 73.50, but the rows give 74.00");
+        format!("line 5, transfer {key}: the balance of account 41 is recorded as 73.50, but the rows add up to 74.00");
     assert_eq!(texts(&extract.unbalanced), [wrong]);
     assert_eq!(extract.closing_balances, BTreeMap::from([(AccountId(41), 7_550)]));
     assert_eq!(read(rows, true).unbalanced.iter().map(|problem| problem.line).collect::<Vec<_>>(), [2, 5]);
@@ -421,8 +421,8 @@ fn a_direction_column_has_only_the_named_values() {
     assert_eq!(
         reasons(&extract),
         [
-            (4, "the direction `` must be a value of either --reverse-if or --forward-if"),
-            (5, "amount: it has a direction of its own: leave --reverse-if and --forward-if out")
+            (4, "the direction `` must be listed in exactly one of --reverse-if and --forward-if"),
+            (5, "amount: already specifies a direction: omit --reverse-if and --forward-if")
         ]
     );
     let half = CsvOptions { forward_if: Vec::new(), ..reading };
@@ -488,7 +488,7 @@ fn another_encoding_is_refused_with_its_line() {
     let failure =
         |file: &[u8]| Extract::read(file, None::<&[u8]>, &CsvOptions::default(), Origin::File, false).err().unwrap();
     let korean = failure(&[HEADER.as_bytes(), b"1,2,3,4,1,1\n\xb0\xa1\n".as_slice()].concat());
-    assert_eq!(korean.message, "the transfers can't be read: line 3 isn't UTF-8");
+    assert_eq!(korean.message, "failed to read the transfers: line 3 isn't valid UTF-8");
     assert!(failure(b"\xff\xfei\0d\0").advice.unwrap().contains("iconv -f utf-16"));
 }
 
@@ -525,10 +525,10 @@ fn the_rows_of_a_query_are_named_by_their_keys() {
     assert_eq!(
         texts(&extract.problems),
         [
-            "transfer 2: position: this row has none",
-            "transfer 3: timestamp: this row has none",
-            "transfer 4: timestamp: `2026-12-24` has no offset from UTC: add AT TIME ZONE 'ZONE' to the column",
-            "transfers: amount: this row has none",
+            "transfer 2: position: missing in this row",
+            "transfer 3: timestamp: missing in this row",
+            "transfer 4: timestamp: `2026-12-24` has no UTC offset: add AT TIME ZONE 'ZONE' to the column",
+            "transfers: amount: missing in this row",
             "transfer 1: an earlier row has this id"
         ]
     );
