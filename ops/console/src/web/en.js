@@ -110,7 +110,7 @@ export default {
   "problem.node_down.title": "Node {node} is unreachable",
   "problem.node_down.title_many": "Nodes {node} are unreachable",
   "problem.node_down.effect": "The other nodes take over as long as a majority of the nodes are running.",
-  "problem.node_down.do": "Check the node's machine and the last line of its log. If that line contains `damaged data`, `its disk is failing`, `has lost its data directory`, `fenced` or `was removed`, don't restart the node: replace it with `jangbu node replace`. Otherwise, restart it.",
+  "problem.node_down.do": "Check the node's machine and the last line of its log. If that line contains `damaged data`, `its disk is failing`, `has lost its data directory`, `has lost entry`, `fenced` or `was removed`, don't restart the node: replace it with `jangbu node replace`. Otherwise, restart it.",
   "problem.margin_zero.title": "The cluster can't tolerate a node failure",
   "problem.margin_zero.effect": "Payments are available, but will stop if one more node fails.",
   "problem.margin_zero.do": "Bring the missing node back online soon. Don't restart any other node until then.",

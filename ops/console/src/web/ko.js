@@ -110,7 +110,7 @@ export default {
   "problem.node_down.title": "노드 {node}: 응답이 없습니다",
   "problem.node_down.title_many": "노드 {node}: 응답이 없습니다",
   "problem.node_down.effect": "과반수 노드가 실행 중이면 다른 노드가 대신 처리합니다.",
-  "problem.node_down.do": "그 서버와 로그의 마지막 줄을 확인하고 다시 시작하세요. 단, 그 줄에 `damaged data`, `its disk is failing`, `has lost its data directory`, `fenced`, `was removed`가 있으면 다시 시작하지 말고 `jangbu node replace`로 교체하세요.",
+  "problem.node_down.do": "그 서버와 로그의 마지막 줄을 확인하고 다시 시작하세요. 단, 그 줄에 `damaged data`, `its disk is failing`, `has lost its data directory`, `has lost entry`, `fenced`, `was removed`가 있으면 다시 시작하지 말고 `jangbu node replace`로 교체하세요.",
   "problem.margin_zero.title": "더 멈춰도 되는 노드가 없습니다",
   "problem.margin_zero.effect": "지금은 결제가 되지만, 노드가 하나 더 멈추면 중단됩니다.",
   "problem.margin_zero.do": "멈춘 노드를 빨리 되살리세요. 그때까지 다른 노드를 다시 시작하지 마세요.",
