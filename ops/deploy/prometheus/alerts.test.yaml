@@ -1,4 +1,4 @@
-# What each alert fires on, and what it doesn't: promtool test rules alerts.test.yaml
+# Tests when each alert fires and when it doesn't. Run: promtool test rules alerts.test.yaml
 rule_files: [alerts.yaml]
 evaluation_interval: 30s
 tests:
@@ -15,7 +15,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, instance: "a:7402" }
             exp_annotations:
-              summary: "a:7402 of jangbu doesn't answer"
+              summary: "a:7402 of jangbu isn't responding"
               runbook_url: docs/operating/runbook/JangbuNodeDown.md
       - { alertname: JangbuNodeDown, eval_time: 3m, exp_alerts: [] }
 
@@ -35,7 +35,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
-              summary: "jangbu has no leader confirmed by a quorum: no payments are possible"
+              summary: "jangbu has no leader confirmed by a quorum; all payments are failing"
               runbook_url: docs/operating/runbook/JangbuNoLeader.md
       - { alertname: JangbuNoLeader, eval_time: 3m30s, exp_alerts: [] }
 
@@ -54,7 +54,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
-              summary: "jangbu has no leader confirmed by a quorum: no payments are possible"
+              summary: "jangbu has no leader confirmed by a quorum; all payments are failing"
               runbook_url: docs/operating/runbook/JangbuNoLeader.md
 
   - name: payments that wait under a leader that is heard fire after half a minute
@@ -71,7 +71,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
-              summary: "jangbu has a leader that completes no writes: no payments are possible, balances can be read"
+              summary: "jangbu has a leader, but writes are stalled: payments are failing, although balances can still be read"
               runbook_url: docs/operating/runbook/JangbuPaymentsStalled.md
 
   - name: a disk that hangs fires, one that pauses doesn't
@@ -85,7 +85,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "the disk of node 1 of jangbu has synced nothing for 51s"
+              summary: "the disk of node 1 of jangbu hasn't completed a sync for 51s"
               runbook_url: docs/operating/runbook/JangbuDiskStalled.md
 
   - name: a cluster whose nodes are all gone has no leader either
@@ -100,7 +100,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
-              summary: "jangbu has no leader confirmed by a quorum: no payments are possible"
+              summary: "jangbu has no leader confirmed by a quorum; all payments are failing"
               runbook_url: docs/operating/runbook/JangbuNoLeader.md
 
   - name: one of three lost leaves no margin, two of five lost as well, one of five does not
@@ -126,18 +126,18 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
-              summary: "jangbu stops if it loses another node"
+              summary: "jangbu can't tolerate another node failure"
               runbook_url: docs/operating/runbook/JangbuQuorumMarginZero.md
       - alertname: JangbuQuorumMarginZero
         eval_time: 4m
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
-              summary: "jangbu stops if it loses another node"
+              summary: "jangbu can't tolerate another node failure"
               runbook_url: docs/operating/runbook/JangbuQuorumMarginZero.md
           - exp_labels: { severity: warning, job: jangbu-five }
             exp_annotations:
-              summary: "jangbu-five stops if it loses another node"
+              summary: "jangbu-five can't tolerate another node failure"
               runbook_url: docs/operating/runbook/JangbuQuorumMarginZero.md
 
   - name: a node that runs but does not serve fires with its id
@@ -152,7 +152,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "2" }
             exp_annotations:
-              summary: "node 2 of jangbu runs but doesn't serve"
+              summary: "node 2 of jangbu is running but not ready"
               runbook_url: docs/operating/runbook/JangbuNodeNotReady.md
       - { alertname: JangbuNodeNotReady, eval_time: 4m, exp_alerts: [] }
 
@@ -167,7 +167,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu-restless }
             exp_annotations:
-              summary: "jangbu-restless has changed its leader 30 times in 15 minutes"
+              summary: "the leader of jangbu-restless has changed 30 times in 15 minutes"
               runbook_url: docs/operating/runbook/JangbuLeaderChanges.md
 
   - name: one restart does not fire, three in half an hour do
@@ -182,7 +182,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "2" }
             exp_annotations:
-              summary: "node 2 of jangbu restarts repeatedly"
+              summary: "node 2 of jangbu is restarting repeatedly"
               runbook_url: docs/operating/runbook/JangbuRestarts.md
 
   - name: JangbuReplicasDiverged fires at the first one, and for an hour
@@ -197,7 +197,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "2" }
             exp_annotations:
-              summary: "replicas of jangbu differ, reported by node 2"
+              summary: "replicas of jangbu have diverged, as reported by node 2"
               runbook_url: docs/operating/runbook/JangbuReplicasDiverged.md
       - { alertname: JangbuReplicasDiverged, eval_time: 70m, exp_alerts: [] }
 
@@ -213,7 +213,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "2" }
             exp_annotations:
-              summary: "node 2 of jangbu received a snapshot that can't be opened"
+              summary: "node 2 of jangbu failed to open a snapshot that it received"
               runbook_url: docs/operating/runbook/JangbuSnapshotRefused.md
       - { alertname: JangbuSnapshotRefused, eval_time: 70m, exp_alerts: [] }
 
@@ -230,7 +230,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "2" }
             exp_annotations:
-              summary: "the state of node 2 of jangbu is damaged, and not repaired yet"
+              summary: "the state of node 2 of jangbu is damaged and hasn't been repaired yet"
               runbook_url: docs/operating/runbook/JangbuStateDamaged.md
       - { alertname: JangbuStateDamaged, eval_time: 25m, exp_alerts: [] }
       - alertname: JangbuDamageRepaired
@@ -254,7 +254,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "node 1 of jangbu has internal errors of its storage or Raft core"
+              summary: "node 1 of jangbu is reporting internal errors in its storage or Raft core"
               runbook_url: docs/operating/runbook/JangbuInternalErrors.md
       - { alertname: JangbuInternalErrors, eval_time: 8m, exp_alerts: [] }
 
@@ -270,7 +270,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "the clock of node 1 of jangbu is wrong; it doesn't lead"
+              summary: "the clock of node 1 of jangbu is wrong, so the node can't be the leader"
               runbook_url: docs/operating/runbook/JangbuClockSkewExceeded.md
       - { alertname: JangbuClockSkewExceeded, eval_time: 3m, exp_alerts: [] }
 
@@ -288,7 +288,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, peer: "3" }
             exp_annotations:
-              summary: "the clock of node 3 of jangbu drifts"
+              summary: "the clock of node 3 of jangbu is drifting"
               runbook_url: docs/operating/runbook/JangbuClockDrift.md
 
   - name: log time that is ahead fires while most nodes see it
@@ -304,7 +304,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
-              summary: "log time of jangbu is 10m 0s ahead of the clocks"
+              summary: "log time in jangbu is 10m 0s ahead of the nodes' clocks"
               runbook_url: docs/operating/runbook/JangbuLogTimeAhead.md
       - { alertname: JangbuLogTimeAhead, eval_time: 8m, exp_alerts: [] }
 
@@ -323,7 +323,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1", listener: peers }
             exp_annotations:
-              summary: "node 1 of jangbu uses a certificate for peers that expires in 6d 22h 0m 0s"
+              summary: "the certificate for peers on node 1 of jangbu expires in 6d 22h 0m 0s"
               runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
   - name: keys that were never fetched, or are no longer fetched, fire until the next fetch
@@ -338,7 +338,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "2", provider: corp }
             exp_annotations:
-              summary: "node 2 of jangbu has no fresh keys of the OIDC provider corp"
+              summary: "node 2 of jangbu has no up-to-date keys for OIDC provider corp"
               runbook_url: docs/operating/runbook/JangbuOidcKeysStale.md
       - { alertname: JangbuOidcKeysStale, eval_time: 34m, exp_alerts: [] }
       - alertname: JangbuOidcKeysStale
@@ -346,7 +346,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1", provider: corp }
             exp_annotations:
-              summary: "node 1 of jangbu has no fresh keys of the OIDC provider corp"
+              summary: "node 1 of jangbu has no up-to-date keys for OIDC provider corp"
               runbook_url: docs/operating/runbook/JangbuOidcKeysStale.md
       - { alertname: JangbuOidcKeysStale, eval_time: 41m, exp_alerts: [] }
 
@@ -362,7 +362,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, provider: corp }
             exp_annotations:
-              summary: "jangbu has used 90% of the authors of the OIDC provider corp"
+              summary: "OIDC provider corp has used 90% of its author limit in jangbu"
               runbook_url: docs/operating/runbook/JangbuOidcAuthorsFilling.md
       - { alertname: JangbuOidcAuthorsFilling, eval_time: 5m, exp_alerts: [] }
 
@@ -387,7 +387,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
-              summary: "jangbu has changes that are in no backup, the oldest from 1d 3h 15m 0s ago"
+              summary: "jangbu has changes that haven't been backed up; the oldest is from 1d 3h 15m 0s ago"
               runbook_url: docs/operating/runbook/JangbuBackupStale.md
 
   - name: a cluster that never had a backup fires after an hour, unless it is empty
@@ -404,7 +404,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
-              summary: "jangbu has changes that are in no backup, the oldest from 1h 15m 0s ago"
+              summary: "jangbu has changes that haven't been backed up; the oldest is from 1h 15m 0s ago"
               runbook_url: docs/operating/runbook/JangbuBackupStale.md
 
   - name: a continuous backup that stops fires, one that changes its node and a nightly one do not
@@ -421,7 +421,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
-              summary: "the continuous backup of jangbu no longer follows the log"
+              summary: "the continuous backup of jangbu has stopped following the log"
               runbook_url: docs/operating/runbook/JangbuBackupStopped.md
 
   - name: lasting unknown outcomes fire, a few of a failover do not
@@ -435,7 +435,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu-slow }
             exp_annotations:
-              summary: "1 calls a second to jangbu-slow have an unknown outcome"
+              summary: "1 calls per second to jangbu-slow have an unknown outcome"
               runbook_url: docs/operating/runbook/JangbuUnknownOutcomes.md
 
   - name: a node is near its capacity when one kind of its threads is
@@ -467,7 +467,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
-              summary: "jangbu rejects 1 payments per second"
+              summary: "jangbu is rejecting 1 payments per second"
               runbook_url: docs/operating/runbook/JangbuSheddingPayments.md
 
   - name: lasting rejections of imports fire, payments have their own alert
@@ -482,7 +482,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu-nightly, class: import }
             exp_annotations:
-              summary: "jangbu-nightly rejects 1 requests of class import per second"
+              summary: "jangbu-nightly is rejecting 1 import requests per second"
               runbook_url: docs/operating/runbook/JangbuSheddingReadsOrImports.md
 
   - name: slow payments fire after five minutes, slow reads do not
@@ -501,7 +501,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
-              summary: "p99 payment latency at jangbu is 811.5ms"
+              summary: "p99 payment latency in jangbu is 811.5ms"
               runbook_url: docs/operating/runbook/JangbuPaymentsSlow.md
 
   - name: fast payments do not fire
@@ -528,7 +528,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "the disk of node 1 of jangbu takes 811.5ms for a sync"
+              summary: "p99 disk sync latency on node 1 of jangbu is 811.5ms"
               runbook_url: docs/operating/runbook/JangbuDiskSlow.md
 
   - name: a replica that catches up in time does not fire, one that stays behind does
@@ -563,11 +563,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "the disk of node 1 of jangbu fills up"
+              summary: "the disk of node 1 of jangbu is filling up"
               runbook_url: docs/operating/runbook/JangbuDiskFilling.md
           - exp_labels: { severity: warning, job: jangbu, node: "2" }
             exp_annotations:
-              summary: "the disk of node 2 of jangbu fills up"
+              summary: "the disk of node 2 of jangbu is filling up"
               runbook_url: docs/operating/runbook/JangbuDiskFilling.md
 
   - name: the last twentieth of a disk is critical
@@ -583,7 +583,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "node 1 of jangbu has 4% of its disk left, and stops when it is full"
+              summary: "node 1 of jangbu has 4% of its disk space left, and will stop when the disk is full"
               runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
 
   - name: space that is reserved for open pending transfers does not count as free
@@ -598,7 +598,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "node 1 of jangbu has 4% of its disk left, and stops when it is full"
+              summary: "node 1 of jangbu has 4% of its disk space left, and will stop when the disk is full"
               runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
 
   - name: a small disk is critical before the least default margin is reached
@@ -613,7 +613,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "node 1 of jangbu has 30% of its disk left, and stops when it is full"
+              summary: "node 1 of jangbu has 30% of its disk space left, and will stop when the disk is full"
               runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
 
   - name: a node without space for another node's snapshot fires
@@ -630,7 +630,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "2" }
             exp_annotations:
-              summary: "node 2 of jangbu has 8GiB free, too little to receive a snapshot"
+              summary: "node 2 of jangbu has 8GiB free, which isn't enough to receive a snapshot"
               runbook_url: docs/operating/runbook/JangbuNoSpaceForSnapshot.md
 
   - name: a snapshot with more than half of the most files fires
@@ -659,7 +659,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "node 1 of jangbu keeps 8GiB of log"
+              summary: "node 1 of jangbu is retaining 8GiB of log"
               runbook_url: docs/operating/runbook/JangbuLogNotPurged.md
 
   - name: a lack of file descriptors fires
@@ -675,7 +675,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "node 1 of jangbu has used 90% of its open files"
+              summary: "node 1 of jangbu is using 90% of its file descriptor limit"
               runbook_url: docs/operating/runbook/JangbuFileDescriptorsHigh.md
 
   - name: lost log lines fire for a quarter of an hour
@@ -689,7 +689,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "node 1 of jangbu loses log lines"
+              summary: "node 1 of jangbu is dropping log lines"
               runbook_url: docs/operating/runbook/JangbuLogLinesLost.md
       - { alertname: JangbuLogLinesLost, eval_time: 20m, exp_alerts: [] }
 
@@ -707,7 +707,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, resource: accounts, scope: ledger }
             exp_annotations:
-              summary: "jangbu has used 90% of a ledger quota of accounts"
+              summary: "jangbu has used 90% of a ledger quota for accounts"
               runbook_url: docs/operating/runbook/JangbuQuotaFilling.md
       - { alertname: JangbuLimitReached, eval_time: 2m, exp_alerts: [] }
       - alertname: JangbuLimitReached
@@ -715,7 +715,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, reason: QUOTA_EXCEEDED }
             exp_annotations:
-              summary: "jangbu refuses new accounts or transfers: QUOTA_EXCEEDED"
+              summary: "jangbu is refusing new accounts or transfers: QUOTA_EXCEEDED"
               runbook_url: docs/operating/runbook/JangbuLimitReached.md
       - { alertname: JangbuLimitReached, eval_time: 10m, exp_alerts: [] }
 
@@ -735,7 +735,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "the id filters of node 1 of jangbu are near or above their memory limit"
+              summary: "the id filters on node 1 of jangbu are near or above their memory limit"
               runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
 
   - name: id filters beyond their limit fire while pages are read, also if none is in memory
@@ -768,11 +768,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "the id filters of node 1 of jangbu are near or above their memory limit"
+              summary: "the id filters on node 1 of jangbu are near or above their memory limit"
               runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
           - exp_labels: { severity: warning, job: jangbu, node: "2" }
             exp_annotations:
-              summary: "the id filters of node 2 of jangbu are near or above their memory limit"
+              summary: "the id filters on node 2 of jangbu are near or above their memory limit"
               runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
 
   - name: memory above 80 % of a known limit fires
@@ -790,7 +790,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "node 1 of jangbu uses 90% of its memory"
+              summary: "node 1 of jangbu is using 90% of its memory"
               runbook_url: docs/operating/runbook/JangbuMemoryHigh.md
 
   - name: a publisher that stays behind or is down fires, and is not taken for a cluster
@@ -807,11 +807,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: publish, instance: stuck }
             exp_annotations:
-              summary: "the publisher stuck of publish is more than a minute behind, or down"
+              summary: "publisher stuck of publish is down or more than a minute behind"
               runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
           - exp_labels: { severity: warning, job: publish-shop, instance: exited }
             exp_annotations:
-              summary: "the publisher exited of publish-shop is more than a minute behind, or down"
+              summary: "publisher exited of publish-shop is down or more than a minute behind"
               runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
       - { alertname: JangbuNoLeader, eval_time: 4m, exp_alerts: [] }
 
@@ -828,11 +828,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: tlog-write, instance: stuck }
             exp_annotations:
-              summary: "jangbu-tlog on stuck of tlog-write is more than a minute behind, or down"
+              summary: "jangbu-tlog on stuck of tlog-write is down or more than a minute behind"
               runbook_url: docs/operating/runbook/JangbuTlogBehind.md
           - exp_labels: { severity: warning, job: tlog-audit, instance: exited }
             exp_annotations:
-              summary: "jangbu-tlog on exited of tlog-audit is more than a minute behind, or down"
+              summary: "jangbu-tlog on exited of tlog-audit is down or more than a minute behind"
               runbook_url: docs/operating/runbook/JangbuTlogBehind.md
 
   - name: fraud detection that stays behind or is down fires, and a short replay does not
@@ -848,11 +848,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: fraud, instance: stuck }
             exp_annotations:
-              summary: "fraud detection on stuck is behind, or down"
+              summary: "fraud detection on stuck is down or behind"
               runbook_url: docs/operating/runbook/JangbuFraudBehind.md
           - exp_labels: { severity: warning, job: fraud, instance: exited }
             exp_annotations:
-              summary: "fraud detection on exited is behind, or down"
+              summary: "fraud detection on exited is down or behind"
               runbook_url: docs/operating/runbook/JangbuFraudBehind.md
 
   - name: a freeze that stays overdue fires once for all instances
@@ -867,7 +867,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: fraud }
             exp_annotations:
-              summary: "an automatic freeze of fraud should have ended"
+              summary: "an automatic freeze by fraud is overdue to be lifted"
               runbook_url: docs/operating/runbook/JangbuFraudFreezeOverdue.md
       - { alertname: JangbuFraudFreezeOverdue, eval_time: 4m, exp_alerts: [] }
 
@@ -882,14 +882,14 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: fraud-new }
             exp_annotations:
-              summary: "fraud-new has left accounts unfrozen, as the hour's budget of freezes was used up"
+              summary: "fraud-new has exhausted its hourly freeze budget, so some accounts weren't frozen"
               runbook_url: docs/operating/runbook/JangbuFraudBudgetExhausted.md
       - alertname: JangbuFraudBudgetExhausted
         eval_time: 80m
         exp_alerts:
           - exp_labels: { severity: warning, job: fraud }
             exp_annotations:
-              summary: "fraud has left accounts unfrozen, as the hour's budget of freezes was used up"
+              summary: "fraud has exhausted its hourly freeze budget, so some accounts weren't frozen"
               runbook_url: docs/operating/runbook/JangbuFraudBudgetExhausted.md
       - { alertname: JangbuFraudBudgetExhausted, eval_time: 150m, exp_alerts: [] }
 
@@ -906,14 +906,14 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: controller-jangbu, reason: EmptyVolume }
             exp_annotations:
-              summary: "controller-jangbu finds no quorum, and repairs nothing: EmptyVolume"
+              summary: "controller-jangbu can't find a quorum, and has suspended repairs: EmptyVolume"
               runbook_url: docs/operating/runbook/JangbuClusterLost.md
       - alertname: JangbuControllerProblem
         eval_time: 6m
         exp_alerts:
           - exp_labels: { severity: warning, job: controller-jangbu, reason: VoterDown }
             exp_annotations:
-              summary: "controller-jangbu needs an operator: VoterDown"
+              summary: "controller-jangbu needs manual intervention: VoterDown"
               runbook_url: docs/operating/runbook/JangbuControllerProblem.md
       - { alertname: JangbuClusterLost, eval_time: 8m, exp_alerts: [] }
 
@@ -930,14 +930,14 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: controller-jangbu }
             exp_annotations:
-              summary: "controller-jangbu doesn't answer: nothing is renewed or repaired"
+              summary: "controller-jangbu isn't responding; certificate renewals and repairs have stopped"
               runbook_url: docs/operating/runbook/JangbuControllerDown.md
       - alertname: JangbuControllerDown
         eval_time: 8m
         exp_alerts:
           - exp_labels: { severity: warning, job: controller-jangbu }
             exp_annotations:
-              summary: "controller-jangbu doesn't answer: nothing is renewed or repaired"
+              summary: "controller-jangbu isn't responding; certificate renewals and repairs have stopped"
               runbook_url: docs/operating/runbook/JangbuControllerDown.md
       - { alertname: JangbuControllerDown, eval_time: 9m, exp_alerts: [] }
 
@@ -952,7 +952,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: controller-jangbu }
             exp_annotations:
-              summary: "controller-jangbu has had voters to upgrade for an hour"
+              summary: "controller-jangbu hasn't finished upgrading the voters after an hour"
               runbook_url: docs/operating/runbook/JangbuUpgradeStalled.md
       - { alertname: JangbuUpgradeStalled, eval_time: 63m, exp_alerts: [] }
 
@@ -973,7 +973,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, instance: jangbu-replica-a }
             exp_annotations:
-              summary: "jangbu-replica-a of jangbu doesn't answer"
+              summary: "jangbu-replica-a of jangbu isn't responding"
               runbook_url: docs/operating/runbook/JangbuNodeDown.md
 
   - name: the clock and the disk of a read replica page nobody

@@ -1,14 +1,14 @@
 # Alert rules.
 #
-#   critical   clients are affected or data is at risk: act now, also at night
-#   warning    one more failure and it is critical, or it will be by tomorrow
+#   critical   clients are affected or data is at risk; act immediately, even at night
+#   warning    the problem will become critical after one more failure, or by tomorrow
 #
-# Each alert links to its runbook page. The rules treat each `job` as one
-# cluster: scrape two clusters as two jobs. Thresholds fit nodes in one metropolis; for a continent raise the two latencies.
-# The names of clusters' jobs begin with `jangbu`, those of publishers' jobs with `publish`, those of fraud detection
-# with `fraud`, and those of a transparency log's writers and auditors with `tlog`. On Kubernetes, the name of
-# the controller's job begins with `controller-jangbu`, and read replicas belong to their cluster's job.
-# The critical alerts about one node leave out read replicas.
+# Each alert links to its runbook page. The rules treat each `job` as one cluster, so scrape each cluster as a separate job.
+# The thresholds assume that all nodes are in one metropolitan area. If they span a continent, raise the two latency thresholds.
+# Job names must start with `jangbu` for clusters, `publish` for publishers, `fraud` for fraud detection, and `tlog` for
+# the writers and auditors of a transparency log. On Kubernetes, the controller's job name starts with
+# `controller-jangbu`, and read replicas belong to their cluster's job.
+# Critical alerts about a single node exclude read replicas.
 #
 #   promtool check rules alerts.yaml && promtool test rules alerts.test.yaml
 groups:
@@ -19,7 +19,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} doesn't answer"
+          summary: "{{ $labels.instance }} of {{ $labels.job }} isn't responding"
           runbook_url: docs/operating/runbook/JangbuNodeDown.md
 
       - alert: JangbuNoLeader
@@ -30,25 +30,25 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} has no leader confirmed by a quorum: no payments are possible"
+          summary: "{{ $labels.job }} has no leader confirmed by a quorum; all payments are failing"
           runbook_url: docs/operating/runbook/JangbuNoLeader.md
 
       - alert: JangbuPaymentsStalled
-        # The leader is heard, so JangbuNoLeader doesn't see it.
+        # Heartbeats still succeed in this case, so JangbuNoLeader doesn't fire.
         expr: max by (job) (jangbu_writes_available) == 0 and max by (job) (jangbu_ready) == 1
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} has a leader that completes no writes: no payments are possible, balances can be read"
+          summary: "{{ $labels.job }} has a leader, but writes are stalled: payments are failing, although balances can still be read"
           runbook_url: docs/operating/runbook/JangbuPaymentsStalled.md
 
       - alert: JangbuQuorumMarginZero
-        # The voters that confirm entries, beyond the majority that is needed.
+        # The number of voters that acknowledge entries, minus the required majority.
         expr: sum by (job) (jangbu_raft_is_healthy_voter) - floor(max by (job) (jangbu_raft_voters) / 2) - 1 == 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} stops if it loses another node"
+          summary: "{{ $labels.job }} can't tolerate another node failure"
           runbook_url: docs/operating/runbook/JangbuQuorumMarginZero.md
 
       - alert: JangbuNodeNotReady
@@ -56,21 +56,21 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} runs but doesn't serve"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} is running but not ready"
           runbook_url: docs/operating/runbook/JangbuNodeNotReady.md
 
       - alert: JangbuLeaderChanges
         expr: max by (job) (increase(jangbu_raft_leader_changes_total[15m])) > 4
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has changed its leader {{ $value | humanize }} times in 15 minutes"
+          summary: "the leader of {{ $labels.job }} has changed {{ $value | humanize }} times in 15 minutes"
           runbook_url: docs/operating/runbook/JangbuLeaderChanges.md
 
       - alert: JangbuRestarts
         expr: changes(process_start_time_seconds{job=~"jangbu.*"}[30m]) > 2
         labels: { severity: warning }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} restarts repeatedly"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} is restarting repeatedly"
           runbook_url: docs/operating/runbook/JangbuRestarts.md
 
   - name: jangbu-money
@@ -79,7 +79,7 @@ groups:
         expr: increase(jangbu_digest_mismatches_total[1h]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "replicas of {{ $labels.job }} differ, reported by node {{ $labels.node }}"
+          summary: "replicas of {{ $labels.job }} have diverged, as reported by node {{ $labels.node }}"
           runbook_url: docs/operating/runbook/JangbuReplicasDiverged.md
 
       - alert: JangbuSnapshotRefused
@@ -88,7 +88,7 @@ groups:
           unless on (job, node) jangbu_raft_is_read_replica == 1
         labels: { severity: critical }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} received a snapshot that can't be opened"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} failed to open a snapshot that it received"
           runbook_url: docs/operating/runbook/JangbuSnapshotRefused.md
 
       - alert: JangbuStateDamaged
@@ -96,7 +96,7 @@ groups:
         for: 15m
         labels: { severity: critical }
         annotations:
-          summary: "the state of node {{ $labels.node }} of {{ $labels.job }} is damaged, and not repaired yet"
+          summary: "the state of node {{ $labels.node }} of {{ $labels.job }} is damaged and hasn't been repaired yet"
           runbook_url: docs/operating/runbook/JangbuStateDamaged.md
 
       - alert: JangbuDamageRepaired
@@ -112,7 +112,7 @@ groups:
           unless on (job, node) jangbu_raft_is_read_replica == 1
         labels: { severity: critical }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} has internal errors of its storage or Raft core"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} is reporting internal errors in its storage or Raft core"
           runbook_url: docs/operating/runbook/JangbuInternalErrors.md
 
       - alert: JangbuClockSkewExceeded
@@ -122,25 +122,25 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "the clock of node {{ $labels.node }} of {{ $labels.job }} is wrong; it doesn't lead"
+          summary: "the clock of node {{ $labels.node }} of {{ $labels.job }} is wrong, so the node can't be the leader"
           runbook_url: docs/operating/runbook/JangbuClockSkewExceeded.md
 
       - alert: JangbuClockDrift
-        # Seen by one node only, it is network latency; seen by two, it is that peer's clock.
+        # An offset measured by only one node is network latency. If two nodes measure it, the peer's clock is off.
         expr: count by (job, peer) (abs(jangbu_clock_offset_seconds) > 0.25) > 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "the clock of node {{ $labels.peer }} of {{ $labels.job }} drifts"
+          summary: "the clock of node {{ $labels.peer }} of {{ $labels.job }} is drifting"
           runbook_url: docs/operating/runbook/JangbuClockDrift.md
 
       - alert: JangbuLogTimeAhead
-        # Two good clocks may differ by a second. The median: one node whose own clock is wrong doesn't decide.
+        # Two good clocks may differ by a second. The median keeps a single node with a wrong clock from triggering the alert.
         expr: quantile by (job) (0.5, jangbu_log_time_ahead_seconds) > 2
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "log time of {{ $labels.job }} is {{ $value | humanizeDuration }} ahead of the clocks"
+          summary: "log time in {{ $labels.job }} is {{ $value | humanizeDuration }} ahead of the nodes' clocks"
           runbook_url: docs/operating/runbook/JangbuLogTimeAhead.md
 
       - alert: JangbuCertificateExpires
@@ -148,7 +148,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} uses a certificate for {{ $labels.listener }} that expires in {{ $value | humanizeDuration }}"
+          summary: "the certificate for {{ $labels.listener }} on node {{ $labels.node }} of {{ $labels.job }} expires in {{ $value | humanizeDuration }}"
           runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
       - alert: JangbuOidcKeysStale
@@ -157,66 +157,66 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} has no fresh keys of the OIDC provider {{ $labels.provider }}"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} has no up-to-date keys for OIDC provider {{ $labels.provider }}"
           runbook_url: docs/operating/runbook/JangbuOidcKeysStale.md
 
       - alert: JangbuOidcAuthorsFilling
         expr: max by (job, provider) (jangbu_oidc_authors_usage_ratio) > 0.8
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of the authors of the OIDC provider {{ $labels.provider }}"
+          summary: "OIDC provider {{ $labels.provider }} has used {{ $value | humanizePercentage }} of its author limit in {{ $labels.job }}"
           runbook_url: docs/operating/runbook/JangbuOidcAuthorsFilling.md
 
       - alert: JangbuBackupStale
-        # The first line allows for a nightly backup that takes two hours longer than the night before. With
+        # The first line allows a nightly backup to take two hours longer than the previous one. With
         # `backup run --follow`, lower it to 10 * 60, and `for` to 3m, as the Helm chart does (templates/monitoring.yaml).
-        # A node that isn't ready may have missed the newest report.
-        # The second line is for a cluster that has changes and never had a backup.
+        # A node that isn't ready may have missed the latest backup report.
+        # The second line covers a cluster that has changes but has never been backed up.
         expr: |
           max by (job) (jangbu_backup_lag_seconds and jangbu_ready == 1) > 26 * 3600
             or (max by (job) (jangbu_backup_lag_seconds) > 0 and max by (job) (jangbu_backup_newest_timestamp_seconds) == 0)
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has changes that are in no backup, the oldest from {{ $value | humanizeDuration }} ago"
+          summary: "{{ $labels.job }} has changes that haven't been backed up; the oldest is from {{ $value | humanizeDuration }} ago"
           runbook_url: docs/operating/runbook/JangbuBackupStale.md
 
       - alert: JangbuBackupStopped
-        # The second line leaves out a cluster that has only nightly backups. After 28 hours, JangbuBackupStale fires.
+        # The second line excludes clusters that have only nightly backups. After 28 hours, JangbuBackupStale fires.
         expr: |
           max by (job) (jangbu_backups_following) == 0
             and max by (job) (max_over_time(jangbu_backups_following[28h])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "the continuous backup of {{ $labels.job }} no longer follows the log"
+          summary: "the continuous backup of {{ $labels.job }} has stopped following the log"
           runbook_url: docs/operating/runbook/JangbuBackupStopped.md
 
       - alert: JangbuPublisherBehind
-        # A publisher that has exited, as after a restore, exports no lag.
+        # A publisher that has exited, for example after a restore, doesn't export its lag.
         expr: jangbu_publish_lag_seconds > 60 or up{job=~"publish.*"} == 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "the publisher {{ $labels.instance }} of {{ $labels.job }} is more than a minute behind, or down"
+          summary: "publisher {{ $labels.instance }} of {{ $labels.job }} is down or more than a minute behind"
           runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
 
       - alert: JangbuTlogBehind
-        # A writer or an auditor that has exited, as after an alarm, exports no lag.
+        # A writer or an auditor that has exited, for example after an alarm, doesn't export its lag.
         expr: jangbu_tlog_lag_seconds > 60 or up{job=~"tlog.*"} == 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "jangbu-tlog on {{ $labels.instance }} of {{ $labels.job }} is more than a minute behind, or down"
+          summary: "jangbu-tlog on {{ $labels.instance }} of {{ $labels.job }} is down or more than a minute behind"
           runbook_url: docs/operating/runbook/JangbuTlogBehind.md
 
       - alert: JangbuFraudBehind
-        # The timestamp is 0 during the replay at a start.
+        # The timestamp is 0 during the replay at startup.
         expr: time() - jangbu_fraud_caught_up_timestamp_seconds > 60 or up{job=~"fraud.*"} == 0
         for: 4m
         labels: { severity: warning }
         annotations:
-          summary: "fraud detection on {{ $labels.instance }} is behind, or down"
+          summary: "fraud detection on {{ $labels.instance }} is down or behind"
           runbook_url: docs/operating/runbook/JangbuFraudBehind.md
 
       - alert: JangbuFraudFreezeOverdue
@@ -224,17 +224,17 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "an automatic freeze of {{ $labels.job }} should have ended"
+          summary: "an automatic freeze by {{ $labels.job }} is overdue to be lifted"
           runbook_url: docs/operating/runbook/JangbuFraudFreezeOverdue.md
 
       - alert: JangbuFraudBudgetExhausted
-        # An instance that catches up can use up the budget before its first scrape, which `increase` misses.
+        # An instance that is catching up can exhaust the budget before its first scrape, which `increase` would miss.
         expr: >-
           count by (job) (increase(jangbu_fraud_over_budget_total[1h]) > 0
           or (jangbu_fraud_over_budget_total > 0 unless last_over_time(jangbu_fraud_over_budget_total[1h] offset 1h)))
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has left accounts unfrozen, as the hour's budget of freezes was used up"
+          summary: "{{ $labels.job }} has exhausted its hourly freeze budget, so some accounts weren't frozen"
           runbook_url: docs/operating/runbook/JangbuFraudBudgetExhausted.md
 
   - name: jangbu-load
@@ -244,7 +244,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value | humanize }} calls a second to {{ $labels.job }} have an unknown outcome"
+          summary: "{{ $value | humanize }} calls per second to {{ $labels.job }} have an unknown outcome"
           runbook_url: docs/operating/runbook/JangbuUnknownOutcomes.md
 
       - alert: JangbuNearCapacity
@@ -260,7 +260,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} rejects {{ $value | humanize }} payments per second"
+          summary: "{{ $labels.job }} is rejecting {{ $value | humanize }} payments per second"
           runbook_url: docs/operating/runbook/JangbuSheddingPayments.md
 
       - alert: JangbuSheddingReadsOrImports
@@ -268,7 +268,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} rejects {{ $value | humanize }} requests of class {{ $labels.class }} per second"
+          summary: "{{ $labels.job }} is rejecting {{ $value | humanize }} {{ $labels.class }} requests per second"
           runbook_url: docs/operating/runbook/JangbuSheddingReadsOrImports.md
 
       - alert: JangbuPaymentsSlow
@@ -278,7 +278,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "p99 payment latency at {{ $labels.job }} is {{ $value | humanizeDuration }}"
+          summary: "p99 payment latency in {{ $labels.job }} is {{ $value | humanizeDuration }}"
           runbook_url: docs/operating/runbook/JangbuPaymentsSlow.md
 
       - alert: JangbuDiskSlow
@@ -287,7 +287,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} takes {{ $value | humanizeDuration }} for a sync"
+          summary: "p99 disk sync latency on node {{ $labels.node }} of {{ $labels.job }} is {{ $value | humanizeDuration }}"
           runbook_url: docs/operating/runbook/JangbuDiskSlow.md
 
       - alert: JangbuDiskStalled
@@ -297,7 +297,7 @@ groups:
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} has synced nothing for {{ $value | humanizeDuration }}"
+          summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} hasn't completed a sync for {{ $value | humanizeDuration }}"
           runbook_url: docs/operating/runbook/JangbuDiskStalled.md
 
       - alert: JangbuReplicaBehind
@@ -317,11 +317,11 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} fills up"
+          summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} is filling up"
           runbook_url: docs/operating/runbook/JangbuDiskFilling.md
 
       - alert: JangbuDiskAlmostFull
-        # 5 %, and on a small disk 320 MiB: the alert comes before the default margin is reached.
+        # The threshold is 5 %, or 320 MiB on a small disk, so that the alert fires before the default margin is reached.
         expr: |
           (jangbu_disk_free_bytes - jangbu_disk_reserved_bytes) / jangbu_disk_size_bytes
             < clamp_min(320 * 2^20 / jangbu_disk_size_bytes, 0.05)
@@ -329,18 +329,18 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} has {{ $value | humanizePercentage }} of its disk left, and stops when it is full"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} has {{ $value | humanizePercentage }} of its disk space left, and will stop when the disk is full"
           runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
 
       - alert: JangbuNoSpaceForSnapshot
-        # The cluster's largest snapshot counts, because a new node has none. A receiver needs 256 MiB of headroom.
+        # Uses the cluster's largest snapshot, because a new node has none of its own. A receiver needs 256 MiB of headroom.
         expr: |
           jangbu_disk_free_bytes
             < on (job) group_left () (max by (job) (jangbu_snapshot_size_bytes) + 256 * 2^20)
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} has {{ $value | humanize1024 }}B free, too little to receive a snapshot"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} has {{ $value | humanize1024 }}B free, which isn't enough to receive a snapshot"
           runbook_url: docs/operating/runbook/JangbuNoSpaceForSnapshot.md
 
       - alert: JangbuSnapshotFilesHigh
@@ -353,29 +353,29 @@ groups:
           runbook_url: docs/operating/runbook/JangbuSnapshotFilesHigh.md
 
       - alert: JangbuQuotaFilling
-        # Without `for`: one client can fill a quota within a minute.
+        # There is no `for`, because one client can fill a quota within a minute.
         expr: max by (job, resource, scope) (jangbu_quota_usage_ratio) > 0.8
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of a {{ $labels.scope }} quota of {{ $labels.resource }}"
+          summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of a {{ $labels.scope }} quota for {{ $labels.resource }}"
           runbook_url: docs/operating/runbook/JangbuQuotaFilling.md
 
       - alert: JangbuLimitReached
         expr: sum by (job, reason) (rate(jangbu_limit_refusals_total[5m])) > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} refuses new accounts or transfers: {{ $labels.reason }}"
+          summary: "{{ $labels.job }} is refusing new accounts or transfers: {{ $labels.reason }}"
           runbook_url: docs/operating/runbook/JangbuLimitReached.md
 
       - alert: JangbuMemoryHigh
-        # 0: the limit isn't known.
+        # A limit of 0 means that the limit is unknown.
         expr: |
           process_resident_memory_bytes{job=~"jangbu.*"} / (jangbu_memory_limit_bytes > 0) > 0.8
           unless on (job, node) jangbu_raft_is_read_replica == 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its memory"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} is using {{ $value | humanizePercentage }} of its memory"
           runbook_url: docs/operating/runbook/JangbuMemoryHigh.md
 
       - alert: JangbuIdFiltersFilling
@@ -386,16 +386,17 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "the id filters of node {{ $labels.node }} of {{ $labels.job }} are near or above their memory limit"
+          summary: "the id filters on node {{ $labels.node }} of {{ $labels.job }} are near or above their memory limit"
           runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
 
       - alert: JangbuLogNotPurged
-        # Half of what a leader may keep for a new node; otherwise it is 192 MiB (storage.snapshot_after_log_bytes, log_retention_bytes).
+        # Half of what a leader may retain for a new node. The log is normally at most 192 MiB
+        # (storage.snapshot_after_log_bytes plus log_retention_bytes).
         expr: jangbu_log_unpurged_bytes > 4 * 1024 * 1024 * 1024
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} keeps {{ $value | humanize1024 }}B of log"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} is retaining {{ $value | humanize1024 }}B of log"
           runbook_url: docs/operating/runbook/JangbuLogNotPurged.md
 
       - alert: JangbuFileDescriptorsHigh
@@ -403,14 +404,14 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of its open files"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} is using {{ $value | humanizePercentage }} of its file descriptor limit"
           runbook_url: docs/operating/runbook/JangbuFileDescriptorsHigh.md
 
       - alert: JangbuLogLinesLost
         expr: increase(jangbu_log_lines_lost_total[15m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "node {{ $labels.node }} of {{ $labels.job }} loses log lines"
+          summary: "node {{ $labels.node }} of {{ $labels.job }} is dropping log lines"
           runbook_url: docs/operating/runbook/JangbuLogLinesLost.md
 
   - name: jangbu-kubernetes
@@ -420,7 +421,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} finds no quorum, and repairs nothing: {{ $labels.reason }}"
+          summary: "{{ $labels.job }} can't find a quorum, and has suspended repairs: {{ $labels.reason }}"
           runbook_url: docs/operating/runbook/JangbuClusterLost.md
 
       - alert: JangbuControllerProblem
@@ -428,18 +429,18 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} needs an operator: {{ $labels.reason }}"
+          summary: "{{ $labels.job }} needs manual intervention: {{ $labels.reason }}"
           runbook_url: docs/operating/runbook/JangbuControllerProblem.md
 
       - alert: JangbuControllerDown
-        # A pod that is gone has no series `up`, so the rule remembers the controllers of the last day.
+        # A deleted pod has no `up` series, so the rule considers every controller that was scraped in the last day.
         expr: |
           max by (job) (max_over_time(up{job=~"controller-jangbu.*"}[1d]))
             unless on (job) up{job=~"controller-jangbu.*"} == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} doesn't answer: nothing is renewed or repaired"
+          summary: "{{ $labels.job }} isn't responding; certificate renewals and repairs have stopped"
           runbook_url: docs/operating/runbook/JangbuControllerDown.md
 
       - alert: JangbuUpgradeStalled
@@ -447,5 +448,5 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has had voters to upgrade for an hour"
+          summary: "{{ $labels.job }} hasn't finished upgrading the voters after an hour"
           runbook_url: docs/operating/runbook/JangbuUpgradeStalled.md
