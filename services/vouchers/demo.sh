@@ -2,10 +2,10 @@
 # Starts the voucher service with sample data on this machine: three nodes, the simulated bank, shops, wallets and paper
 # notes.
 #
-#   services/vouchers/demo.sh            builds what is missing, then prints the pages' addresses and what to try
-#   services/vouchers/demo.sh --built    uses the binaries in $CARGO_TARGET_DIR/release as they are
+#   services/vouchers/demo.sh            builds the binaries if needed, then prints the page URLs and things to try
+#   services/vouchers/demo.sh --built    uses the binaries in $CARGO_TARGET_DIR/release without rebuilding them
 #
-# Ctrl-C stops it, and removes its data.
+# Press Ctrl-C to stop the demo and remove its data.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../.." && pwd)
@@ -40,7 +40,7 @@ trap 'exit 130' INT
 # address LOG PREFIX: waits until the last background process prints its address, and returns that.
 address() {
     until grep -soP "^$2listening on \K.*" "$1"; do
-        kill -0 $! 2>/dev/null || fail "a process of the demo has ended: $(cat "$1")"
+        kill -0 $! 2>/dev/null || fail "a demo process exited: $(cat "$1")"
         sleep 0.1
     done
 }
@@ -91,29 +91,29 @@ vouchers() { jangbu-vouchers "\$@" ${options[*]}; }
 END
 cat <<END
 
-A person's page   $url/           wallet 7 or 8
-A shop's page     $url/merchant   shop 12, 13 or 14
+Customer page     $url/           wallet 7 or 8
+Shop page         $url/merchant   shop 12, 13 or 14
 
-To pay, enter an amount on the shop's page, and open the link below its QR code. While the nodes are stopped, the shop
-can accept the sale provisionally, and the person can pay when the service is back.
+To pay, enter an amount on the shop page, then open the link below its QR code. While the nodes are stopped, the shop
+can accept the sale provisionally, and the customer can pay when the service is back.
 
-Notes of 10,000 won. Open a link as a camera would, or type its short code on the shop's page:
+Sample 10,000-won notes. Open a link to simulate scanning the note, or enter its short code on the shop page:
   valid      $(note 3 3)   $(note 3 4)
   valid      $(note 4 3)   $(note 4 4)
   redeemed   $(note 1 3)   $(note 1 4)
   unsold     $(note 11 3)   $(note 11 4)
 
-To try, in another bash:
+Commands to try in another bash shell:
   . $work/env.sh
   jangbu dev stop       # both pages show the outage, and the shop accepts a valid link provisionally
   printf '[[notices]]\nat = %s\nko = "복구 중입니다."\nen = "We are working on it."\n' \\
     \$(date -u +%FT%TZ) >> notice.toml
-  jangbu dev start      # both pages send their queues
-  vouchers settle       # today is settled, so this prints payout.csv again
+  jangbu dev start      # both pages send their queued requests
+  vouchers settle       # today is already settled, so this prints payout.csv again
   curl --data-binary @payout.csv http://\$bank/payouts > answer.csv
   vouchers settle --result answer.csv
   vouchers audit --bank \$bank
 
 Ctrl-C stops the demo.
 END
-wait -n || fail "a process of the demo has ended: $(tail -n 5 bank.log service.log)"
+wait -n || fail "a demo process exited: $(tail -n 5 bank.log service.log)"

@@ -102,7 +102,7 @@ async fn only_a_full_audit_finds_an_altered_old_event() {
     assert!(errors.contains(&named), "{errors}");
     for options in ["--out cosigned --full", "--out cosigned"] {
         let (_, errors) = deceived.run(UNHEALTHY, &format!("{AUDIT} rewritten {options}"));
-        assert!(errors.contains("the first 610 events don't have the root"), "{errors}");
+        assert!(errors.contains("the first 610 events don't match the root"), "{errors}");
     }
     assert_eq!(cosigned(), before);
 
@@ -125,7 +125,7 @@ async fn a_backdated_event_and_a_withheld_one_are_alarms() {
             reply.has_more = true;
         }
     };
-    for (lie, message) in [(backdate, "event 1 is dated before"), (withhold, "withholds event 0")] {
+    for (lie, message) in [(backdate, "event 1 has a timestamp"), (withhold, "withholding event 0")] {
         let deceived = honest.deceived(&cluster, lie).await;
         let (_, errors) = deceived.run(UNHEALTHY, &format!("{AUDIT} log --out cosigned --init"));
         assert!(errors.contains(message), "{errors}");

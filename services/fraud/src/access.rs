@@ -7,14 +7,14 @@ use clap::Args;
 use jangbu_client::Client;
 use jangbu_program::{Failure, connection::Cluster, credentials::Credentials, small_file};
 
-/// The cluster, and the credentials and the secret for both ledgers.
+/// The cluster connection, and the credentials and secret for both ledgers.
 #[derive(Args)]
 pub(crate) struct Access {
-    /// A file with at least 32 random characters, as from `openssl rand -hex 32`. The ids of alerts and freezes are
-    /// derived from it: back it up.
+    /// A file containing at least 32 random characters, such as the output of `openssl rand -hex 32`. Back it up,
+    /// because the ids of alerts and freezes are derived from it.
     #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_SECRET_FILE")]
     secret_file: Option<PathBuf>,
-    /// A file with the token for the alerts' ledger. Default: the credential for the watched ledger.
+    /// A file containing the token for the alerts ledger. Default: the credential for the watched ledger.
     #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_ALERTS_TOKEN_FILE")]
     alerts_token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -33,10 +33,10 @@ impl Access {
     /// Reads the secret from which the ids of records and freezes are derived.
     pub(crate) fn key(&self) -> Result<hmac::Key, Failure> {
         let path =
-            self.secret_file.as_ref().ok_or_else(|| Failure::usage("--secret-file is needed to read the alerts"))?;
+            self.secret_file.as_ref().ok_or_else(|| Failure::usage("--secret-file is required to read the alerts"))?;
         small_file::read_secret(path, |secret| match secret.len() {
             32.. => Ok(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
-            _ => Err("a secret has at least 32 characters"),
+            _ => Err("the secret must be at least 32 characters long"),
         })
     }
 }

@@ -22,13 +22,13 @@ use crate::{
 
 #[derive(Args)]
 pub(crate) struct Backtest {
-    /// A model from `train`.
+    /// A model file created by `train`.
     #[arg(long, value_name = "FILE")]
     model: Option<PathBuf>,
-    /// Writes `id,score` for each payment that is judged.
+    /// Write `id,score` to this file for each evaluated payment.
     #[arg(long, value_name = "FILE", requires = "model")]
     scores: Option<PathBuf>,
-    /// Prints only the summary, and on standard output.
+    /// Print only the summary, to standard output.
     #[arg(long)]
     summary: bool,
     #[command(flatten)]
@@ -37,7 +37,7 @@ pub(crate) struct Backtest {
 
 #[derive(Args)]
 pub(crate) struct Train {
-    /// It learns from the payments before this day, and is tested on the others: a date, or a duration back from now.
+    /// Train on the payments before this day, and test on the rest. Specify a date, or a duration before now.
     #[arg(long, value_name = "DAY")]
     until: String,
     /// Where to write the model, as JSON.
@@ -74,8 +74,8 @@ impl Backtest {
         });
         replay.await?;
         if summary.accounts.is_empty() {
-            return Err(Failure::usage("no customer's payment was judged")
-                .advise("check --since, and `ledger`, `payments` and `customers` in the rules"));
+            return Err(Failure::usage("no customer payments were evaluated")
+                .advise("check --since, and the `ledger`, `payments` and `customers` settings in the rules file"));
         }
 
         if let Some(path) = &self.scores {
@@ -160,8 +160,8 @@ impl Train {
         });
         replay.await?;
         if training_set.is_empty() {
-            return Err(Failure::usage("no payment was made between --since and --until")
-                .advise("a model needs days to learn from and later days to be tested on, both with verdicts"));
+            return Err(Failure::usage("no payments were made between --since and --until")
+                .advise("a model needs a training period and a later test period, both with verdicts"));
         }
 
         eprintln!("training on {} payments", training_set.len());
@@ -171,7 +171,7 @@ impl Train {
         let frauds_count = training_set.iter().filter(|sample| sample.is_fraud).count();
         let trained = json!({"payments": training_set.len(), "frauds": frauds_count});
         if !test_set.iter().any(|sample| sample.is_fraud) {
-            eprintln!("warning: the model is untested: no payment from --until on is a fraud");
+            eprintln!("warning: the model is untested: there are no fraudulent payments on or after --until");
         }
         let scored = test_set.iter().map(|sample| (model.score(&sample.features), sample.is_fraud)).collect();
         let tested = Quality::of(scored);

@@ -229,11 +229,11 @@ impl Cases {
             return Ok(());
         }
         let message = format!(
-            "ledger {} has other accounts than those of this secret and ledger {}",
+            "ledger {} contains accounts that don't belong to this secret and watched ledger {}",
             self.alerts_ledger, self.watched_ledger
         );
-        let advice = "use the secret that `watch` was first started with, and for each watched ledger an \
-                      alerts_ledger of its own";
+        let advice =
+            "use the secret that `watch` was first started with, and a separate alerts_ledger for each watched ledger";
         Err(Failure::new(Kind::Conflict, message).advise(advice))
     }
 
@@ -244,7 +244,7 @@ impl Cases {
         let results = self.client.create_accounts(&accounts).await.map_err(connection::failure)?.results;
         for result in results {
             if !matches!(result.status, CreateAccountStatus::Created | CreateAccountStatus::Exists) {
-                let message = format!("the alerts' accounts are refused: {}", result.status);
+                let message = format!("failed to create the accounts in the alerts ledger: {}", result.status);
                 return Err(Failure::new(Kind::Conflict, message));
             }
         }
@@ -271,7 +271,7 @@ impl Cases {
             let memo: String = parts.iter().map(|part| part.text.memo()).collect();
             let is_understood = self.apply(first, memo);
             if !is_understood {
-                warn!(transfer = %first.id, "a record is ignored: it is of another version, or its alert isn't whole");
+                warn!(transfer = %first.id, "ignoring a record from another version or with an incomplete alert");
             }
         }
         Ok(())
@@ -408,7 +408,7 @@ impl Cases {
             self.create(chain).await?;
             let has_progressed = self.cases.contains_key(&id) || self.taken_slots.len() > slots_count;
             if !has_progressed {
-                let message = format!("an id of alert {id} is taken by something that is not a record");
+                let message = format!("an id for alert {id} is already used by a transfer that is not an alert record");
                 return Err(Failure::new(Kind::Conflict, message));
             }
         }
@@ -476,8 +476,8 @@ impl Cases {
         self.create(Vec::new()).await?;
         let ledger_now = self.read_to;
         if host_now > ledger_now + SKEW_MAX_NS {
-            let failure = Failure::general("this host's clock is more than a minute ahead of the cluster's");
-            return Err(failure.advise("correct it"));
+            let failure = Failure::general("this host's clock is more than a minute ahead of the cluster's clock");
+            return Err(failure.advise("correct the clock"));
         }
         Ok(!self.cases[&id].expires_after(ledger_now))
     }
@@ -517,7 +517,8 @@ impl Cases {
     /// Returns a record without its id and its reference, which `create` adds.
     fn record(&self, code: u16, alert_id: u128, memo: &str) -> Result<Transfer, Failure> {
         // A reviewer's note is the only memo that can be invalid.
-        let text = Text::new("", memo).map_err(|invalid| Failure::usage(format!("--note: it {}", invalid.reason)))?;
+        let text =
+            Text::new("", memo).map_err(|invalid| Failure::usage(format!("--note: the text {}", invalid.reason)))?;
         Ok(Transfer {
             debit_account_id: self.debit_account_id,
             credit_account_id: self.credit_account_id,
@@ -566,9 +567,9 @@ impl Cases {
 
         let status = create_chain(&self.client, chain).await?;
         if !is_there(status) {
-            let message = format!("the alerts' ledger refuses a record: {status}");
-            let advice =
-                "if another client has closed or frozen one of its two accounts, revoke its token, and undo that";
+            let message = format!("the alerts ledger refused a record: {status}");
+            let advice = "if another client has closed or frozen either of the ledger's two accounts, revoke that \
+                 client's token and undo the change";
             return Err(Failure::new(Kind::Conflict, message).advise(advice));
         }
         self.refresh().await

@@ -32,7 +32,7 @@ impl Condition {
     /// Compiles a condition on the features with these names, and evaluates it once to check its types.
     pub(crate) fn parse(text: &str, features: &[String]) -> Result<Condition, String> {
         if text.len() > BYTES_MAX {
-            return Err("it is longer than 2,000 bytes".into());
+            return Err("the condition is longer than 2,000 bytes".into());
         }
         let mut expression = Program::compile(text).map_err(|errors| errors.to_string())?.expression().clone();
         let mut condition = Condition { expression: IdedExpr::default(), reads: Vec::new() };
@@ -45,7 +45,7 @@ impl Condition {
     pub(crate) fn holds(&self, features: &[f64]) -> Result<bool, String> {
         match self.evaluate(&self.expression, features)? {
             Value::Bool(holds) => Ok(holds),
-            other => Err(format!("it must be true or false, and is {other:?}")),
+            other => Err(format!("the condition must evaluate to true or false, not {other:?}")),
         }
     }
 
@@ -91,7 +91,7 @@ impl Condition {
     /// Records that the condition reads a feature. Fails if no feature has this name.
     fn record_read(&mut self, name: &str, features: &[String]) -> Result<(), String> {
         let Some(index) = features.iter().position(|feature| feature == name) else {
-            return Err(format!("there is no feature {name}: docs/reference/fraud.md lists them"));
+            return Err(format!("unknown feature {name}: see docs/reference/fraud.md for the list of features"));
         };
         if !self.reads.iter().any(|(read, _)| *read == index) {
             self.reads.push((index, name.to_owned()));
@@ -106,7 +106,10 @@ impl Condition {
                 scope.add_variable_from_value(name.as_str(), features[*index]);
             }
             scope.resolve(part).map_err(|error| {
-                format!("{error} (every feature is a double: calculate with 5.0, not 5, and write int(amount) % 5)")
+                format!(
+                    "{error} (every feature is a double: use 5.0 instead of 5 in arithmetic, and write int(amount) % \
+                     5)"
+                )
             })
         })
     }

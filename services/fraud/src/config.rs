@@ -179,7 +179,8 @@ impl Config {
             let day_feature = format!("payee.{}_1d", name.get_ref());
             let week_feature = format!("payee.{}_7d", name.get_ref());
             if !is_valid_name(name.get_ref(), '_') || config.features.contains(&day_feature) {
-                let error = "name: must be 1 to 48 of a-z, 0-9 and _, and give no feature that exists";
+                let error = "name: must be 1 to 48 characters from a-z, 0-9 and _, and must not conflict with an \
+                     existing feature";
                 return Err(with_line(&name, error));
             }
             let when = Condition::parse(when.get_ref(), built_in_features).map_err(|error| with_line(&when, &error))?;
@@ -189,7 +190,10 @@ impl Config {
 
         for RuleText { name, when, on, action } in std::mem::take(&mut config.rule) {
             if !is_valid_name(name.get_ref(), '-') || config.is_rule_name_taken(name.get_ref()) {
-                let error = format!("name: must be 1 to 48 of a-z, 0-9 and -, unique, and not {MODEL} or {OVERDUE}");
+                let error = format!(
+                    "name: must be 1 to 48 characters from a-z, 0-9 and -, must be unique, and can't be {MODEL} or \
+                     {OVERDUE}"
+                );
                 return Err(with_line(&name, &error));
             }
             let when = Condition::parse(when.get_ref(), &config.features).map_err(|error| with_line(&when, &error))?;
@@ -208,27 +212,33 @@ impl Config {
     fn check(&self) -> Result<(), &'static str> {
         let freeze = &self.freeze;
         let require = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
-        require(self.ledger != 0 && self.alerts_ledger != 0, "ledger and alerts_ledger: must be above 0")?;
+        require(self.ledger != 0 && self.alerts_ledger != 0, "ledger and alerts_ledger: must be greater than 0")?;
         require(self.ledger != self.alerts_ledger, "alerts_ledger: must not be the watched ledger")?;
-        require(!self.payments.is_empty() && !self.customers.is_empty(), "payments and customers: must name a code")?;
+        require(
+            !self.payments.is_empty() && !self.customers.is_empty(),
+            "payments and customers: must each contain at least one code",
+        )?;
         require(
             freeze.codes.iter().all(|code| self.customers.contains(code)),
-            "freeze.codes: must be among customers",
+            "freeze.codes: must be a subset of customers",
         )?;
         require(
             !self.cancels.iter().any(|code| self.payments.contains(code) || self.fundings.contains(code)),
-            "cancels: must have no code of payments or fundings",
+            "cancels: must not contain a code that is in payments or fundings",
         )?;
         let freezes = self.rule.iter().any(|rule| rule.action == Action::Freeze);
-        require(!freezes || !freeze.codes.is_empty(), "freeze.codes: a rule freezes, so it must name a code")?;
-        require(freeze.transfer_code != 0, "freeze.transfer_code: must be above 0")?;
-        require((1..=90 * DAY).contains(&freeze.duration.as_secs()), "freeze.duration: must be 1s to 90d")?;
+        require(
+            !freezes || !freeze.codes.is_empty(),
+            "freeze.codes: must not be empty if a rule has the freeze action",
+        )?;
+        require(freeze.transfer_code != 0, "freeze.transfer_code: must be greater than 0")?;
+        require((1..=90 * DAY).contains(&freeze.duration.as_secs()), "freeze.duration: must be between 1s and 90d")?;
         require(freeze.overdue_after.as_secs() <= DAY, "freeze.overdue_after: must be at most 1d")?;
         require(
             self.model.threshold > 0.0 && self.model.threshold <= 1.0,
-            "model.threshold: must be above 0, and at most 1",
+            "model.threshold: must be greater than 0 and at most 1",
         )?;
-        require(self.signal.len() <= SIGNALS_MAX, "signal: there can be four, so replace one")
+        require(self.signal.len() <= SIGNALS_MAX, "signal: at most four signals are allowed")
     }
 
     pub(crate) fn is_customer(&self, account: &Account) -> bool {
@@ -288,7 +298,7 @@ mod tests {
     fn a_mistake_is_refused_with_its_line() {
         for (rest, line, why) in [
             (rule("a", "amount >"), "line 7:", ""),
-            (rule("a", "false && payee.sum_2d > 1"), "line 7:", "no feature payee.sum_2d"),
+            (rule("a", "false && payee.sum_2d > 1"), "line 7:", "unknown feature payee.sum_2d"),
             (rule("a", "false && amount * 2 > 1"), "line 7:", "5.0"),
             (rule("a", "amount"), "line 7:", "true or false"),
             (rule("model", "true"), "line 6:", "name"),

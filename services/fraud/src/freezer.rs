@@ -241,7 +241,7 @@ impl<'a> Freezer<'a> {
             | Status::AccountNotFreezable
             | Status::IdAlreadyFailed => Ok(false),
             status => {
-                Err(Failure::new(Kind::Conflict, format!("the watched ledger refuses a control transfer: {status}")))
+                Err(Failure::new(Kind::Conflict, format!("the watched ledger refused a control transfer: {status}")))
             }
         }
     }

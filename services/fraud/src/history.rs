@@ -25,22 +25,22 @@ use crate::{
 
 #[derive(Args)]
 pub(crate) struct History {
-    /// From which day on payments are judged: a date, or a duration back from now, as 30d. Earlier ones only fill the
-    /// windows. Default: 30d; with --csv, all.
+    /// Evaluate payments starting from this day: a date, or a duration before now, such as 30d. Earlier payments are
+    /// only used to fill the windows. Default: 30d, or all payments with --csv.
     #[arg(long, value_name = "DAY")]
     since: Option<String>,
-    /// Reads transfers from this file instead of a cluster: columns as for `jangbu import`, in order of time. May be
-    /// repeated.
+    /// Read transfers from this file instead of a cluster. The file has the same columns as for `jangbu import`, and
+    /// must be in chronological order. May be repeated.
     #[arg(long, value_name = "FILE", requires = "accounts")]
     csv: Vec<PathBuf>,
-    /// Their accounts: id, code, and optionally user_data_32 and timestamp.
+    /// A CSV file of the accounts that those transfers use: id, code, and optionally user_data_32 and timestamp.
     #[arg(long, value_name = "FILE", requires = "csv")]
     accounts: Option<PathBuf>,
-    /// The transfers' column with their time, if it is another than `timestamp` and has seconds since 1970.
+    /// Read each transfer's time from this column, in seconds since 1970, instead of from `timestamp`.
     #[arg(long, value_name = "COLUMN", requires = "csv")]
     seconds_column: Option<String>,
-    /// A CSV file whose column `id` has the fraudulent transfers. Default: the payments of each account and day with
-    /// the verdict fraud.
+    /// A CSV file that lists the fraudulent transfers in its `id` column. Default: the payments of each account and day
+    /// that has a fraud verdict.
     #[arg(long, value_name = "FILE")]
     labels: Option<PathBuf>,
     #[command(flatten)]
@@ -93,7 +93,7 @@ impl History {
         bar.finish_and_clear();
 
         if replayed.is_ok() && !unseen_labels.is_empty() {
-            eprintln!("warning: {} id(s) of --labels are of no transfer that was read", unseen_labels.len());
+            eprintln!("warning: {} id(s) in --labels don't match any transfer that was read", unseen_labels.len());
         }
         replayed
     }
@@ -149,11 +149,11 @@ impl History {
         for path in &self.csv {
             read_csv(path, |row| {
                 if row.optional("ledger", parse_integer)?.is_some_and(|ledger: u32| ledger != config.ledger) {
-                    return Err(row.invalid("ledger", "it isn't the ledger of the rules"));
+                    return Err(row.invalid("ledger", "doesn't match the ledger in the rules file"));
                 }
                 let timestamp = row.get(time_column, parse_time)?;
                 if timestamp < previous_timestamp {
-                    return Err(row.invalid(time_column, "it is earlier than the row before"));
+                    return Err(row.invalid(time_column, "is earlier than in the previous row"));
                 }
                 previous_timestamp = timestamp;
 
@@ -166,24 +166,27 @@ impl History {
                     ..Transfer::default()
                 };
                 if !seen_ids.insert(transfer.id) {
-                    return Err(row.invalid("id", "an earlier row has it"));
+                    return Err(row.invalid("id", "duplicates an earlier row"));
                 }
                 if transfer.code == 0 {
-                    return Err(row.invalid("code", "must not be 0: a post has the code of its hold"));
+                    return Err(row.invalid("code", "must not be 0: a post must have the same code as its hold"));
                 }
                 let mut fields = transfer.shared_fields();
                 fields.original_id = TransferId(row.optional("original_id", text::id)?.unwrap_or_default());
                 transfer.set_shared_fields(fields).map_err(|invalid| row.invalid(invalid.field, invalid.reason))?;
                 if transfer.flags.contains(TransferFlags::REFUND) && fields.original_id == TransferId::ZERO {
-                    return Err(row.invalid("original_id", "a refund needs the id of its payment"));
+                    return Err(row.invalid("original_id", "a refund must specify the id of the original payment"));
                 }
                 if transfer.amount.0 == u128::MAX {
-                    return Err(row.invalid("amount", "write the amount that was posted, not the one that means all"));
+                    return Err(row.invalid(
+                        "amount",
+                        "specify the amount that was actually posted, not the special value for the full amount",
+                    ));
                 }
 
                 let account = |column| {
                     let id = row.get(column, text::id)?;
-                    accounts.get(&id).ok_or_else(|| row.invalid(column, "--accounts lacks it"))
+                    accounts.get(&id).ok_or_else(|| row.invalid(column, "account not found in --accounts"))
                 };
                 observe(Event { transfer, payer: account("debit_account_id")?, payee: account("credit_account_id")? })
             })?;
@@ -214,7 +217,7 @@ fn read_accounts(path: &Path) -> Result<HashMap<u128, Account>, Failure> {
             ..Account::default()
         };
         if accounts.insert(account.id.0, account).is_some() {
-            return Err(row.invalid("id", "an earlier row has it"));
+            return Err(row.invalid("id", "duplicates an earlier row"));
         }
         Ok(())
     })?;
@@ -254,7 +257,7 @@ pub(crate) fn parse_day(option: &str, value: &str, config: &Config) -> Result<u6
             let now = config.time_zone.rules().to_datetime(time_zone::instant(system_clock()()));
             Ok(config.time_zone.start_of_day(now.saturating_sub(duration).date()))
         }
-        _ => Err(Failure::usage(format!("{option}: must be a date, as 2026-11-30, or a duration, as 30d"))),
+        _ => Err(Failure::usage(format!("{option}: must be a date such as 2026-11-30, or a duration such as 30d"))),
     }
 }
 
@@ -262,7 +265,10 @@ pub(crate) fn parse_day(option: &str, value: &str, config: &Config) -> Result<u6
 fn parse_timestamp(cell: &str) -> Result<u64, String> {
     let timestamp = text::timestamp(cell)?;
     if timestamp < 365 * DAY * SECOND_NS {
-        return Err("it is in 1970: a number is nanoseconds, except in the transfers' --seconds-column".into());
+        return Err(
+            "the time is in 1970: numbers are read as nanoseconds, except in the --seconds-column of a transfers file"
+                .into(),
+        );
     }
     Ok(timestamp)
 }
@@ -274,7 +280,7 @@ fn parse_seconds(cell: &str) -> Result<u64, String> {
 }
 
 fn parse_integer<T: TryFrom<u128>>(cell: &str) -> Result<T, String> {
-    T::try_from(text::number(cell)?).map_err(|_| "it is too large".into())
+    T::try_from(text::number(cell)?).map_err(|_| "the value is too large".into())
 }
 
 struct Row<'a> {
@@ -297,7 +303,7 @@ fn read_csv(path: &Path, mut visit: impl FnMut(Row<'_>) -> Result<(), Failure>) 
 
 impl Row<'_> {
     fn get<T>(&self, name: &str, parse: fn(&str) -> Result<T, String>) -> Result<T, Failure> {
-        self.optional(name, parse)?.ok_or_else(|| self.invalid(name, "the column is missing, or its cell is empty"))
+        self.optional(name, parse)?.ok_or_else(|| self.invalid(name, "the column is missing or the cell is empty"))
     }
 
     /// Parses the cell of a column. Returns `None` if the column is missing or the cell is empty.

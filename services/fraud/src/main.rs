@@ -47,12 +47,12 @@ Examples:
   jangbu-fraud train --since 180d --until 30d --out model.json
   jangbu-fraud backtest --model model.json --csv transfers.csv --accounts accounts.csv --scores scores.csv";
 
-/// Finds abnormal payments in a Jangbu ledger by rules and a trained model, and freezes accounts before they are paid
-/// out.
+/// Detects abnormal payments in a Jangbu ledger using rules and a trained model, and freezes accounts before they are
+/// paid out.
 #[derive(Parser)]
 #[command(version, after_help = AFTER_HELP)]
 struct Cli {
-    /// The rules, and what the ledger's codes mean (TOML).
+    /// The rules file (TOML), which also defines what the ledger's codes mean.
     #[arg(long, global = true, value_name = "FILE", env = "JANGBU_FRAUD_RULES", default_value = "rules.toml")]
     rules: PathBuf,
     #[command(subcommand)]
@@ -61,19 +61,20 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Print the alerts that the rules and a model would have raised, as JSON lines, and a summary.
+    /// Print the alerts that the rules and a model would have raised, as JSON lines, followed by a summary.
     #[command(mut_arg("endpoints", unless_csv))]
     Backtest(backtest::Backtest),
-    /// Follow the ledger, and record and print each new alert. Any number of instances may run, with the same rules and
-    /// options.
+    /// Follow the ledger, and record and print each new alert. You can run any number of instances, provided that they
+    /// use the same rules and options.
     Watch(watch::Watch),
-    /// List the alerts without a verdict, the largest amount at risk first.
+    /// List the alerts that have no verdict, ordered by amount at risk, largest first.
     Alerts(review::Alerts),
-    /// Record the verdict on an alert, and keep or lift its account's automatic freeze.
+    /// Record the verdict on an alert, and keep or lift the automatic freeze on its account.
     Resolve(review::Resolve),
-    /// Keep an account frozen without a verdict: atomically replace its automatic freeze by one without an end.
+    /// Keep an account frozen without recording a verdict, by atomically replacing its automatic freeze with an
+    /// indefinite freeze.
     TakeOver(review::TakeOver),
-    /// Train a model on the verdicts, or on labels, and test it on later days.
+    /// Train a model on verdicts or labels, and test it on later days.
     #[command(mut_arg("endpoints", unless_csv))]
     Train(backtest::Train),
 }

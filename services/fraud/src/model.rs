@@ -36,10 +36,11 @@ impl Model {
         let frauds_count = samples.iter().filter(|sample| sample.is_fraud).count();
         if frauds_count == 0 || frauds_count == samples.len() {
             let message = format!(
-                "{frauds_count} of the {} payments before --until are frauds: training needs both kinds",
+                "{frauds_count} of the {} payments before --until are fraudulent: training needs both fraudulent and \
+                 legitimate payments",
                 samples.len()
             );
-            return Err(Failure::usage(message).advise("give verdicts with `resolve`, or choose other days"));
+            return Err(Failure::usage(message).advise("record verdicts with `resolve`, or choose a different period"));
         }
 
         // The matrix is column-major. An excluded feature becomes a constant, on which no tree can split.
@@ -60,7 +61,7 @@ impl Model {
             .set_colsample_bytree(0.5)
             .set_parallel(false);
         let fitted = booster.fit_unweighted(&matrix, &labels, None);
-        fitted.map_err(|error| Failure::general(format!("training has failed: {error}")))?;
+        fitted.map_err(|error| Failure::general(format!("training failed: {error}")))?;
         booster.insert_metadata(FEATURES.into(), config.features.join(" "));
         Ok(Model(booster))
     }
@@ -68,10 +69,10 @@ impl Model {
     /// Reads a model from a file. Fails if the model was trained on other features than `config` has.
     pub(crate) fn read(path: &Path, config: &Config) -> Result<Model, Failure> {
         let json = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
-        let invalid = |why: String| Failure::usage(format!("{}: {why}", path.display())).advise("train it again");
+        let invalid = |why: String| Failure::usage(format!("{}: {why}", path.display())).advise("retrain the model");
         let booster = GradientBooster::from_json(&json).map_err(|error| invalid(error.to_string()))?;
         if booster.get_metadata(&FEATURES.into()) != Some(config.features.join(" ")) {
-            return Err(invalid("it was trained with other signals, or by another version".into()));
+            return Err(invalid("the model was trained with different signals, or by a different version".into()));
         }
         Ok(Model(booster))
     }

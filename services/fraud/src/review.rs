@@ -22,7 +22,7 @@ use crate::{
 
 #[derive(Args)]
 pub(crate) struct Alerts {
-    /// Also those that have a verdict.
+    /// Include alerts that already have a verdict.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -35,14 +35,15 @@ pub(crate) struct Resolve {
     /// The alert's id.
     #[arg(value_parser = text::id)]
     alert: u128,
-    /// It is a fraud. The account's automatic freeze becomes yours, and has no end.
+    /// Mark the alert as fraud. You take over the account's automatic freeze, which then no longer expires.
     #[arg(long, group = "verdict")]
     fraud: bool,
-    /// It is not a fraud. The freeze is lifted when all alerts that asked for it are clear, and for 30 days this rule
-    /// doesn't freeze the account.
+    /// Mark the alert as not fraud. The freeze is lifted once all alerts that requested it are cleared, and this rule
+    /// won't freeze the account again for 30 days.
     #[arg(long, group = "verdict")]
     clear: bool,
-    /// Who decided, and why; at most 255 bytes. It can never be erased, so name no customer.
+    /// Who made the decision and why, in at most 255 bytes. The note can never be erased, so don't identify customers
+    /// in it.
     #[arg(long, default_value = "")]
     note: String,
     #[command(flatten)]
@@ -50,8 +51,9 @@ pub(crate) struct Resolve {
 }
 
 const TAKE_OVER_HELP: &str = "\
-The account can't be debited at any moment of the takeover, and stays frozen until `jangbu account unfreeze`. The
-command is safe to repeat. It exits with 7 if the account has no automatic freeze, such as after that freeze has ended.
+The account can't be debited at any point during the takeover, and stays frozen until you run
+`jangbu account unfreeze`. The command is safe to repeat. It exits with code 7 if the account has no automatic freeze,
+for example because the freeze has already ended.
 
 Examples:
   jangbu-fraud take-over 17
@@ -60,7 +62,7 @@ Examples:
 #[derive(Args)]
 #[command(after_help = TAKE_OVER_HELP)]
 pub(crate) struct TakeOver {
-    /// The account's id, as `jangbu-fraud alerts` shows it.
+    /// The account's id, as shown by `jangbu-fraud alerts`.
     #[arg(value_parser = text::id)]
     account: u128,
     #[command(flatten)]
@@ -81,7 +83,7 @@ impl Alerts {
         match cases.all().filter(|case| is_overdue(case, config, system_clock()())).count() {
             0 => Ok(()),
             count => Err(Failure::new(Kind::Unhealthy, format!("{count} automatic freeze(s) should have ended"))
-                .advise("start `jangbu-fraud watch --enforce`, which lifts them")),
+                .advise("start `jangbu-fraud watch --enforce` to lift them")),
         }
     }
 }
@@ -101,13 +103,17 @@ impl Resolve {
         let verdict = if self.fraud { Verdict::Fraud } else { Verdict::Clear };
         cases.resolve(self.alert, verdict, &self.note).await?;
         if self.case(&cases)?.verdict() != Some(verdict) {
-            return Err(Failure::new(Kind::Conflict, "the alert has the other verdict, which can't be changed")
-                .advise("freeze or unfreeze the account with `jangbu account freeze` or `unfreeze`"));
+            return Err(Failure::new(
+                Kind::Conflict,
+                "the alert already has the opposite verdict, which can't be changed",
+            )
+            .advise("freeze or unfreeze the account with `jangbu account freeze` or `unfreeze`"));
         }
 
         let state = match &freezer {
             Some(freezer) => self.enforce(freezer, &mut cases, account).await.map_err(|failure| {
-                let message = format!("the verdict is recorded, and the freeze may not follow it yet: {failure}");
+                let message =
+                    format!("the verdict was recorded, but may not have been applied to the freeze yet: {failure}");
                 Failure::new(Kind::OutcomeUnknown, message).advise("run the command again")
             })?,
             None => AccountState::NoFreezeOrdered,
@@ -120,7 +126,8 @@ impl Resolve {
     /// Returns the case of the alert that the command line names.
     fn case<'a>(&self, cases: &'a Cases) -> Result<&'a Case, Failure> {
         cases.get(self.alert).ok_or_else(|| {
-            Failure::usage(format!("there is no alert {}", self.alert)).advise("`jangbu-fraud alerts` lists them")
+            Failure::usage(format!("alert {} not found", self.alert))
+                .advise("run `jangbu-fraud alerts` to list the alerts")
         })
     }
 
@@ -150,20 +157,23 @@ impl Resolve {
         let open_freezes: Vec<&Case> =
             cases.of_account(account).filter(|case| cases.open_freezes.contains(&case.id)).collect();
         let description = match state {
-            AccountState::Frozen if open_freezes.is_empty() => "is frozen, until `jangbu account unfreeze`",
-            AccountState::Frozen => "is frozen, and that automatic freeze will end",
-            AccountState::NotFrozen if self.fraud => "isn't frozen; `jangbu account freeze` freezes it",
+            AccountState::Frozen if open_freezes.is_empty() => "is frozen until you run `jangbu account unfreeze`",
+            AccountState::Frozen => "is frozen by an automatic freeze, which will expire",
+            AccountState::NotFrozen if self.fraud => "isn't frozen; run `jangbu account freeze` to freeze it",
             AccountState::NotFrozen => "isn't frozen",
-            AccountState::NoFreezeOrdered => "had no automatic freeze; `jangbu account freeze` freezes it",
+            AccountState::NoFreezeOrdered => "had no automatic freeze; run `jangbu account freeze` to freeze it",
         };
         eprintln!("account {account} {description}");
 
         let asking: Vec<&Case> = open_freezes.iter().flat_map(|case| cases.asking_for_freeze(case)).collect();
         for unresolved in cases.of_account(account).filter(|case| case.verdict().is_none()) {
             if asking.iter().any(|case| case.id == unresolved.id) {
-                eprintln!("alert {} asks for the freeze, and has no verdict", unresolved.id);
+                eprintln!("alert {} requests the freeze and has no verdict yet", unresolved.id);
             } else {
-                eprintln!("alert {} of this account has no verdict, and keeps no freeze in place", unresolved.id);
+                eprintln!(
+                    "alert {} on this account has no verdict yet, but isn't keeping a freeze in place",
+                    unresolved.id
+                );
             }
         }
     }
@@ -189,14 +199,17 @@ impl TakeOver {
         for case in cases.of_account(account).filter(|case| case.has_order()) {
             if freezer.is_kept(&cases, case).await? {
                 let json = json!({"account": account.to_string(), "alert": case.id.to_string()});
-                return program::print(&json, &format!("account {account} is frozen, until `jangbu account unfreeze`"));
+                return program::print(
+                    &json,
+                    &format!("account {account} is frozen until you run `jangbu account unfreeze`"),
+                );
             }
         }
 
         let (state, advice) = if freezer.is_frozen(account).await? {
-            ("is frozen", "`jangbu account history --debits --control` shows what has frozen it")
+            ("is frozen", "run `jangbu account history --debits --control` to see what froze it")
         } else {
-            ("isn't frozen", "`jangbu account freeze` freezes it")
+            ("isn't frozen", "run `jangbu account freeze` to freeze it")
         };
         let message = format!("there was no automatic freeze to take over, and account {account} {state}");
         Err(Failure::new(Kind::Conflict, message).advise(advice))
@@ -236,8 +249,8 @@ fn show(case: &Case) -> Result<(), Failure> {
     let freeze = match (case.expires_at, case.end) {
         (Some(_), Some(end)) => end.name().replace('_', " "),
         (Some(until), None) => format!("until {}", text::timestamp_text(until / SECOND_NS * SECOND_NS)),
-        (None, _) if alert.action == Action::Freeze => "asked for, but not ordered by this alert".into(),
-        (None, _) => "none by this alert".into(),
+        (None, _) if alert.action == Action::Freeze => "requested, but not applied by this alert".into(),
+        (None, _) => "none from this alert".into(),
     };
     let reasons: Vec<String> = alert.reasons.iter().map(|(name, value)| format!("{name} = {value}")).collect();
     let verdict = match case.verdict() {

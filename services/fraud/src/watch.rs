@@ -54,17 +54,17 @@ use crate::{
 
 #[derive(Args)]
 pub(crate) struct Watch {
-    /// A model from `train`. It only alerts.
+    /// A model file created by `train`. The model only raises alerts, and never freezes accounts.
     #[arg(long, value_name = "FILE")]
     model: Option<PathBuf>,
-    /// Freezes accounts as the rules ask, and lifts those freezes. Without it no account is changed.
+    /// Freeze accounts as the rules specify, and lift those freezes. Without this option, no accounts are changed.
     #[arg(long)]
     enforce: bool,
-    /// At the start, payments from this day on are judged, to make up for a time without an instance: a date, or a
-    /// duration back from now.
+    /// At startup, evaluate payments starting from this day, to cover a period when no instance was running. Specify a
+    /// date, or a duration before now.
     #[arg(long, value_name = "DAY", default_value = "3d")]
     since: String,
-    /// Ends when all events so far are judged.
+    /// Exit once all existing events have been evaluated.
     #[arg(long)]
     pub(crate) once: bool,
     #[command(flatten)]
@@ -108,7 +108,7 @@ impl Watch {
         let model = self.model.as_deref().map(|path| Model::read(path, config)).transpose()?;
         let since = history::parse_day("--since", &self.since, config)?;
         if since > system_clock()() {
-            return Err(Failure::usage("--since: is in the future, so no payment would be judged until then"));
+            return Err(Failure::usage("--since: is in the future, so no payments would be evaluated until then"));
         }
         if self.enforce {
             check_enforceable(config)?;
@@ -168,10 +168,10 @@ impl Watch {
 /// Checks the rules for `--enforce`. Without a rule that freezes, the option still serves to end earlier freezes.
 fn check_enforceable(config: &Config) -> Result<(), Failure> {
     if config.rules.iter().all(|rule| rule.action == Action::Alert) {
-        warn!("--enforce will freeze no further account: no rule has the action freeze");
+        warn!("--enforce won't freeze any more accounts: no rule has the freeze action");
     } else if config.freeze.at_risk_min.is_none() {
         return Err(Failure::usage("freeze.at_risk_min: is missing, so tiny payments could freeze an account")
-            .advise("set it in the rules, to the least amount that is worth a freeze"));
+            .advise("set it in the rules file to the smallest amount that justifies a freeze"));
     }
     Ok(())
 }
@@ -184,7 +184,8 @@ async fn refuse_writer(client: &Client, config: &Config) -> Result<(), Failure> 
         Err(ClientError::NotAllowed { reason, .. }) if [ROLE_MISSING, LEDGER_NOT_GRANTED].contains(&&*reason) => Ok(()),
         Err(error) => Err(connection::failure(error)),
         Ok(_) => Err(Failure::usage(format!("a credential can move money in ledger {}", config.ledger)).advise(format!(
-            "give --token-file the role freezer or reader for it, and --alerts-token-file the role writer for ledger {} only",
+            "use a token with the freezer or reader role on that ledger for --token-file, and a token with the writer \
+             role on only ledger {} for --alerts-token-file",
             config.alerts_ledger
         ))),
     }
@@ -236,7 +237,7 @@ impl Watcher<'_> {
         self.metrics.caught_up_at.set((system_clock()() / SECOND_NS) as i64);
         if is_first_time {
             match self.metrics.payments.get() {
-                0 => warn!("caught up, and no payment was judged: are `ledger` and `payments` right?"),
+                0 => warn!("caught up, but no payments were evaluated: check the `ledger` and `payments` settings"),
                 payments => info!(payments, "caught up"),
             }
         }
@@ -266,7 +267,7 @@ impl Watcher<'_> {
         self.metrics.alerts.get_or_create(&[("rule", alert.rule.clone())]).inc();
         // A freeze that continues one that was just lifted needs no slot of the budget, and is ordered next.
         if needs_freeze && !case.has_order() && !self.cases.has_missed_freeze(alert.account) {
-            warn!(alert = %id, "the account isn't frozen: the hour's budget of freezes is used up");
+            warn!(alert = %id, "the account was not frozen: the hourly freeze budget is exhausted");
             self.metrics.over_budget.inc();
         }
         Ok(writeln!(Stdout, "{}", review::json(case))?)
@@ -329,21 +330,21 @@ impl Metrics {
     fn registry(&self) -> Registry {
         let mut registry = Registry::with_prefix("jangbu_fraud");
         let all = self.clone();
-        registry.register("events", "Transfers that were read, also in the replay", all.events);
-        registry.register("payments", "Those of them that were judged", all.payments);
+        registry.register("events", "Transfers read, including during the replay", all.events);
+        registry.register("payments", "Transfers evaluated as payments", all.payments);
         registry.register("alerts", "Alerts that were new to this instance, by rule", all.alerts);
         registry.register(
             "over_budget",
-            "Freezes that weren't ordered, as their hour's budget was used up",
+            "Freezes skipped because the hourly freeze budget was exhausted",
             all.over_budget,
         );
-        registry.register("failures", "Calls to the cluster that failed and were tried again", all.failures);
-        registry.register("accounts", "Payers and payees that have windows", all.accounts);
-        registry.register("freezes", "Automatic freezes that haven't ended", all.freezes);
-        registry.register("overdue_freezes", "Those of them that should have ended", all.overdue);
+        registry.register("failures", "Calls to the cluster that failed and were retried", all.failures);
+        registry.register("accounts", "Payers and payees with active windows", all.accounts);
+        registry.register("freezes", "Active automatic freezes", all.freezes);
+        registry.register("overdue_freezes", "Active automatic freezes that should have ended", all.overdue);
         registry.register(
             "caught_up_timestamp_seconds",
-            "When all events were last judged; 0 during the replay",
+            "Last time at which all events had been evaluated; 0 during the replay",
             all.caught_up_at,
         );
         registry

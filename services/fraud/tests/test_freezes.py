@@ -137,7 +137,7 @@ class Ends(unittest.TestCase):
             (later,) = ledger.once("--enforce")
             self.assertEqual((later["rule"], later["freeze"]), ("failing", None))
             self.assertGreater(until(), first["freeze"]["until"])
-            self.assertIn(f"alert {later['id']} asks for the freeze", ledger.resolve(first, "clear").stderr)
+            self.assertIn(f"alert {later['id']} requests the freeze", ledger.resolve(first, "clear").stderr)
 
     def test_a_verdict_names_the_accounts_older_open_alerts_and_which_of_them_keep_it_frozen(self):
         with Ledger(rules(rule(), rule("small", "amount == 1"), rule("later", "amount == 2"))) as ledger:
@@ -146,9 +146,9 @@ class Ends(unittest.TestCase):
             ledger.pay_each(shops)
             ledger.pay_each(shops, 2)
             first, later = ledger.once("--enforce")
-            self.assertIn(f"alert {first['id']} asks for the freeze", ledger.resolve(later, "clear").stderr)
+            self.assertIn(f"alert {first['id']} requests the freeze", ledger.resolve(later, "clear").stderr)
             self.assertIn(
-                f"alert {unenforced['id']} of this account has no verdict", ledger.resolve(first, "clear").stderr
+                f"alert {unenforced['id']} on this account has no verdict", ledger.resolve(first, "clear").stderr
             )
             self.assertEqual(ledger.frozen(shops), [])
 
@@ -224,7 +224,7 @@ class Ends(unittest.TestCase):
             ledger.resolve(alert, "fraud")
             ledger.pay_each(shops)
             ledger.once("--enforce")
-            self.assertIn("will end", ledger.resolve(alert, "fraud").stderr)
+            self.assertIn("will expire", ledger.resolve(alert, "fraud").stderr)
 
     def test_a_host_whose_clock_is_ahead_lifts_nothing(self):
         with Ledger(rules()) as ledger:
@@ -363,7 +363,7 @@ class Takeovers(unittest.TestCase):
             ends = {int(it["account"]): it["freeze"]["end"] for it in ledger.alerts()}
             self.assertEqual(ends, {shop: "kept", other: None})
 
-            self.assertIn("is frozen, until", ledger.resolve(alert, "clear").stderr)
+            self.assertIn("is frozen until", ledger.resolve(alert, "clear").stderr)
             ledger.once("--enforce")
             self.assertEqual(steps(ledger, shop), self.KEPT)
             ledger.by_hand(shop, "unfreezing")
@@ -502,7 +502,7 @@ class Access(unittest.TestCase):
         with Ledger(rules()) as ledger:
             ledger.once()
             ledger.put("rules.toml", rules().replace("ledger = 410", "ledger = 420"))
-            self.assertIn("of its own", ledger.fraud("alerts", code=7).stderr)
+            self.assertIn("a separate alerts_ledger", ledger.fraud("alerts", code=7).stderr)
 
 
 class Faults(unittest.TestCase):

@@ -59,7 +59,7 @@ class Models(unittest.TestCase):
     def test_labels_train_a_model_whose_scores_use_no_later_payment(self):
         with Files(rules(SUSPECT)) as files:
             payments, frauds = write_payments(files)
-            self.assertIn("training needs both kinds", files.fraud(*TRAIN, *FILES, code=2).stderr)
+            self.assertIn("training needs both", files.fraud(*TRAIN, *FILES, code=2).stderr)
             report = json.loads(files.fraud(*TRAIN, *FILES, "--labels", "frauds.csv").stdout)
 
             def score():
@@ -80,7 +80,7 @@ class Models(unittest.TestCase):
             self.assertEqual(score()[0], dict(list(scores.items())[:1_000]))
 
             files.put("rules.toml", rules('[[signal]]\nname = "new"\nwhen = "amount > 1"\n'))
-            self.assertIn("other signals", files.fraud("backtest", *FILES, "--model", "model.json", code=2).stderr)
+            self.assertIn("different signals", files.fraud("backtest", *FILES, "--model", "model.json", code=2).stderr)
 
     def test_an_interrupted_pipeline_trains_no_model(self):
         with Files(rules(SUSPECT)) as files:
@@ -120,7 +120,7 @@ class BadInput(unittest.TestCase):
     def test_a_bad_rule_is_refused_with_its_line(self):
         for bad, marker, why in [
             (rule("bad", "amount >= (1"), "(1", "Syntax error"),
-            (rule("bad", "payee.sum_2d > 1"), "sum_2d", "no feature payee.sum_2d"),
+            (rule("bad", "payee.sum_2d > 1"), "sum_2d", "unknown feature payee.sum_2d"),
             (rule("bad", "amount < 0 && 5 * amount > 1"), "5 *", "5.0"),
             (rule("bad", "amount + 1.0"), "+ 1.0", "true or false"),
             (rule("bad", "[1.0].all(x, x < amount)"), ".all", "only features"),

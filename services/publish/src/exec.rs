@@ -38,7 +38,7 @@ impl Exec {
     pub(crate) fn new(command: Vec<OsString>, time_limit: Duration, file: CursorFile) -> Result<Exec, Failure> {
         // The binary is checked now, because the first batch may be hours away.
         if !is_executable(&command[0]) {
-            return Err(Failure::usage(format!("{} can't be started: no such executable file", command[0].display())));
+            return Err(Failure::usage(format!("failed to start {}: no such executable file", command[0].display())));
         }
         Ok(Exec { command, has_started: false, time_limit, file })
     }
@@ -52,14 +52,14 @@ impl Sink for Exec {
     /// Runs the command with a batch as its input, and waits for its exit. Kills it at the time limit.
     async fn send(&mut self, batch: &[Message]) -> Result<Sent, SinkError> {
         let name = self.command[0].display();
-        let input =
-            input_file(batch).map_err(|error| SinkError::Transient(format!("writing a temporary file: {error}")))?;
+        let input = input_file(batch)
+            .map_err(|error| SinkError::Transient(format!("failed to write a temporary file: {error}")))?;
         let mut command = Command::new(&self.command[0]);
         // The command gets a process group of its own, so that the time limit also ends the children of a script.
         command.args(&self.command[1..]).stdin(input).process_group(0);
         kill_with_publisher(&mut command);
         let mut child = command.spawn().map_err(|error| {
-            let cause = format!("{name} can't be started: {error}");
+            let cause = format!("failed to start {name}: {error}");
             if self.has_started { SinkError::Transient(cause) } else { SinkError::Fatal(Failure::usage(cause)) }
         })?;
         self.has_started = true;

@@ -39,13 +39,13 @@ Examples:
   jangbu-publish postgres postgres://publisher@db1/reports --names names.toml
   jangbu-publish postgres postgres://auditor@db1/reports --verify
 
-A sink or a cluster that is unavailable is retried for ever.";
+If the sink or the cluster is unavailable, the publisher retries indefinitely.";
 
-/// Sends the change events of a Jangbu cluster to another system: at least once, in order, never skipping.
+/// Sends the change events of a Jangbu cluster to another system: at least once, in order, and without gaps.
 ///
-/// A message is an event's JSON and `previous`, the cursor of the event that was sent before it. By these two cursors a
-/// consumer recognizes duplicates and gaps. A batch ends between linked chains, unless one chain is too large for it:
-/// its last message then has `continues: true`.
+/// Each message contains an event as JSON, plus `previous`, the cursor of the event that was sent before it. Consumers
+/// use these two cursors to detect duplicates and gaps. A linked chain is never split across batches unless it is too
+/// large for one batch. In that case, the last message of the batch has `continues: true`.
 #[derive(Parser)]
 #[command(name = "jangbu-publish", version, after_help = AFTER_HELP)]
 struct Cli {
@@ -57,15 +57,16 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// POST up to 100 events and 100 KB at a time, signed as Standard Webhooks specifies. Status 2xx acknowledges them.
+    /// POST batches of up to 100 events and 100 KB, signed according to Standard Webhooks. A 2xx status acknowledges
+    /// the batch.
     Webhook {
         /// The https URL of the receiver. Redirects are not followed. HTTPS_PROXY and NO_PROXY apply.
         url: String,
-        /// A file with the signing secret: whsec_ and the base64 of at least 24 bytes. Give two while the secret is
-        /// rotated.
+        /// A file containing the signing secret: whsec_ followed by at least 24 bytes in base64. Specify two files
+        /// while you rotate the secret.
         #[arg(long = "secret-file", value_name = "FILE", required = true)]
         secret_files: Vec<PathBuf>,
-        /// Allow an http URL. Events, with both accounts' balances, then travel in plain text.
+        /// Allow an http URL. Events, which include the balances of both accounts, are then sent in plain text.
         #[arg(long)]
         allow_plaintext: bool,
         #[command(flatten)]
@@ -73,30 +74,30 @@ enum Command {
         #[command(flatten)]
         options: Options,
     },
-    /// Store each event once, as one message of a NATS JetStream stream, even if several publishers run.
+    /// Store each event exactly once as a message in a NATS JetStream stream, even if several publishers are running.
     Nats {
-        /// The servers, tls://HOST:PORT, separated by commas.
+        /// A comma-separated list of servers, each as tls://HOST:PORT.
         servers: String,
-        /// Allow nats://HOST:PORT. The credentials and the events, with both accounts' balances, may then travel in
-        /// plain text.
+        /// Allow nats://HOST:PORT. Credentials and events, which include the balances of both accounts, may then be
+        /// sent in plain text.
         #[arg(long)]
         allow_plaintext: bool,
-        /// An existing stream with retention by limits, to which nothing else is published.
+        /// An existing stream with limits-based retention. Nothing else may publish to it.
         #[arg(long, value_name = "NAME", value_parser = nats::stream_name)]
         stream: String,
-        /// The subject of the messages: one of the stream's.
+        /// The subject to publish to. It must be one of the stream's subjects.
         #[arg(long, value_parser = nats::subject)]
         subject: String,
-        /// A file with a NATS token, or with USER:PASSWORD.
+        /// A file containing a NATS token or USER:PASSWORD.
         #[arg(long, value_name = "FILE")]
         nats_auth_file: Option<PathBuf>,
         #[command(flatten)]
         options: Options,
     },
-    /// Run a command for each batch of events, with one JSON line for each on its standard input. Exit code 0
-    /// acknowledges them.
+    /// Run a command for each batch, and pass the events to its standard input as JSON lines. Exit code 0 acknowledges
+    /// the batch.
     Exec {
-        /// The command and its arguments. No shell interprets them.
+        /// The command and its arguments. They are not interpreted by a shell.
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
         #[command(flatten)]
@@ -104,20 +105,22 @@ enum Command {
         #[command(flatten)]
         options: Options,
     },
-    /// Keep a copy of the books in PostgreSQL, for reports in SQL: each event and account once, and only whole chains.
+    /// Maintain a copy of the books in PostgreSQL for SQL reporting. Each event and account is stored once, and chains
+    /// are copied atomically.
     ///
-    /// A second publisher for the same schema waits, and takes over when the first ends.
+    /// A second publisher for the same schema waits, and takes over when the first one exits.
     Postgres(postgres::Options),
 }
 
-/// The options of the sinks that don't store the position themselves.
+/// Options for sinks that don't store the position themselves.
 #[derive(Args)]
 struct Delivery {
-    /// The file in which the position is stored. Each publisher needs its own; FILE.lock is created beside it.
+    /// The file that stores the position. Each publisher needs its own file. FILE.lock is created in the same
+    /// directory.
     #[arg(long, value_name = "FILE")]
     cursor_file: PathBuf,
-    /// Time limit for one batch. After it, the request is cancelled or the command is killed, and the batch is sent
-    /// again.
+    /// Timeout for one batch. When it expires, the request is cancelled or the command is killed, and the batch is
+    /// resent.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = text::duration)]
     sink_timeout: Duration,
 }
@@ -132,7 +135,7 @@ fn main() -> ExitCode {
 
 /// Opens the sink that the command line names, and publishes to it.
 async fn run(Cli { command, cluster }: Cli) -> Result<(), Failure> {
-    let _shutdown = interruption::graceful_shutdown("finishing the batch in flight");
+    let _shutdown = interruption::graceful_shutdown("finishing the in-flight batch");
     let source = source::Source { client: cluster.client()?, token_file: cluster.credentials.renewable_token_file() };
     match command {
         Command::Webhook { url, secret_files, allow_plaintext, delivery, options } => {

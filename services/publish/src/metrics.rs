@@ -54,11 +54,11 @@ impl Metrics {
         let behind = self.caught_up_at.lock().expect("no holder panics").elapsed();
         self.lag.set(behind.saturating_sub(LAG_ALLOWANCE).as_secs() as i64);
         let mut registry = Registry::with_prefix("jangbu_publish");
-        registry.register("events", "Events in the batches that the sink has acknowledged", self.events.clone());
+        registry.register("events", "Events in batches acknowledged by the sink", self.events.clone());
         registry.register("failures", "Failed attempts, by side: sink, cluster or token", self.failures.clone());
         registry.register(
             "lag_seconds",
-            "Time since the publisher was last known to be caught up, less 3 s",
+            "Time since the publisher was last known to be caught up, minus 3 s",
             self.lag.clone(),
         );
         registry

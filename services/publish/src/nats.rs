@@ -74,12 +74,12 @@ impl Nats {
         ledger: u32,
     ) -> Result<Nats, Failure> {
         let servers = servers.split(',').map(parse_server).collect::<Option<Vec<_>>>().ok_or_else(|| {
-            Failure::usage("the address of a NATS server is invalid")
-                .advise("write nats://HOST:PORT or tls://HOST:PORT; credentials go in --nats-auth-file")
+            Failure::usage("invalid NATS server address")
+                .advise("use nats://HOST:PORT or tls://HOST:PORT, and put credentials in --nats-auth-file")
         })?;
         if !allow_plaintext && !servers.iter().all(ServerAddr::tls_required) {
-            return Err(Failure::usage("the credentials and the events could be sent in plain text (nats://)")
-                .advise("use tls://, or allow it with --allow-plaintext"));
+            return Err(Failure::usage("credentials and events could be sent in plain text (nats://)")
+                .advise("use tls://, or pass --allow-plaintext"));
         }
 
         let read = |path: &Path| small_file::read_secret(path, str::parse::<String>);
@@ -105,8 +105,8 @@ impl Nats {
         match self.connect_options().connect(self.servers.clone()).await {
             Ok(client) => Ok(jetstream::new(client)),
             Err(error) if error.kind() == ConnectErrorKind::AuthorizationViolation => {
-                let failure = Failure::new(Kind::Denied, "the NATS server refuses the credentials")
-                    .advise("put a valid token, or USER:PASSWORD, in the file that --nats-auth-file names");
+                let failure = Failure::new(Kind::Denied, "the NATS server refused the credentials")
+                    .advise("put a valid token or USER:PASSWORD in the file specified by --nats-auth-file");
                 Err(SinkError::Fatal(failure))
             }
             Err(error) => Err(self.failed(error)),
@@ -148,9 +148,11 @@ impl Nats {
         let stream = connection.get_stream(&self.stream).await.map_err(|error| self.failed(error))?;
         let info = stream.cached_info();
         if !matches!(info.config.retention, RetentionPolicy::Limits) {
-            let message =
-                format!("stream {} has work-queue or interest retention, which deletes the position", self.stream);
-            return Err(Failure::usage(message).advise("use a stream with retention by limits").into());
+            let message = format!(
+                "stream {} uses work-queue or interest retention, which would delete the stored position",
+                self.stream
+            );
+            return Err(Failure::usage(message).advise("use a stream with limits-based retention").into());
         }
 
         self.last_sequence = info.state.last_sequence;
@@ -171,11 +173,11 @@ impl Nats {
             }
             _ => {
                 let message = format!(
-                    "the last message of stream {} (sequence {}) is not from jangbu-publish with subject {}",
+                    "the last message in stream {} (sequence {}) was not published by jangbu-publish to subject {}",
                     self.stream, self.last_sequence, self.subject
                 );
-                let advice = "check --stream and --subject; or delete that message, and start with --from CURSOR: the stream's \
-                              last event";
+                let advice = "check --stream and --subject; or delete that message and start with --from CURSOR, \
+                     using the cursor of the last event in the stream";
                 Err(Failure::usage(message).advise(advice).into())
             }
         }
@@ -225,7 +227,7 @@ impl Nats {
         );
         async move {
             let report = violation.wait_for(Option::is_some).await.expect("the sink keeps the sender");
-            let message = format!("the NATS user lacks a permission: {}", report.as_deref().unwrap_or_default());
+            let message = format!("the NATS user is missing a permission: {}", report.as_deref().unwrap_or_default());
             SinkError::Fatal(Failure::new(Kind::Denied, message).advise(advice))
         }
     }
@@ -277,14 +279,14 @@ fn parse_server(address: &str) -> Option<ServerAddr> {
 
 pub(crate) fn stream_name(text: &str) -> Result<String, &'static str> {
     if !is_token(text) {
-        return Err("a stream's name has no spaces, dots or wildcards");
+        return Err("a stream name must not contain spaces, dots or wildcards");
     }
     Ok(text.to_owned())
 }
 
 pub(crate) fn subject(text: &str) -> Result<String, &'static str> {
     if !text.split('.').all(is_token) {
-        return Err("a subject is words with dots between them, without wildcards");
+        return Err("a subject must consist of dot-separated tokens, without wildcards");
     }
     Ok(text.to_owned())
 }

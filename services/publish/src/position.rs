@@ -51,7 +51,7 @@ impl Position {
             return Ok(self);
         }
         Err(Failure::usage(format!("the stored position is for {}, not for {}", name(self.ledger), name(ledger)))
-            .advise("give the same --ledger as before, or use another cursor file or stream"))
+            .advise("use the same --ledger as before, or a different cursor file or stream"))
     }
 
     fn to_line(self) -> String {
@@ -78,7 +78,7 @@ impl CursorFile {
     pub(crate) fn lock(path: PathBuf) -> Result<CursorFile, Failure> {
         let lock_path = path.with_added_extension("lock");
         let lock = atomic_file::open(&lock_path, File::options().create(true).append(true));
-        let lock = lock.map_err(|error| Failure::usage(format!("{} can't be opened: {error}", lock_path.display())))?;
+        let lock = lock.map_err(|error| Failure::usage(format!("failed to open {}: {error}", lock_path.display())))?;
         match lock.try_lock() {
             Ok(()) => Ok(CursorFile { path, _lock: lock }),
             Err(TryLockError::WouldBlock) => {
@@ -86,7 +86,7 @@ impl CursorFile {
                     .advise("give each publisher its own --cursor-file"))
             }
             Err(TryLockError::Error(error)) => {
-                Err(Failure::general(format!("{} can't be locked: {error}", lock_path.display())))
+                Err(Failure::general(format!("failed to lock {}: {error}", lock_path.display())))
             }
         }
     }
@@ -95,7 +95,8 @@ impl CursorFile {
         match fs::read_to_string(&self.path) {
             Ok(line) => Position::from_line(&line).map(Stored::At).ok_or_else(|| {
                 Failure::usage(format!("{} is not a cursor file", self.path.display())).advise(
-                    "name another; or remove it, and start with --from CURSOR: the last event that the consumer has applied",
+                    "specify a different file; or remove it and start with --from CURSOR, using the cursor of the \
+                     last event that the consumer applied",
                 )
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Stored::Nothing),

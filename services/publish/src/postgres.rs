@@ -26,28 +26,33 @@ use crate::source::Source;
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// The database: postgres://USER@HOST:PORT/DATABASE. PGPASSWORD, PGSSLROOTCERT, PGSSLCERT and PGSSLKEY apply.
+    /// The database URL: postgres://USER@HOST:PORT/DATABASE. PGPASSWORD, PGSSLROOTCERT, PGSSLCERT and PGSSLKEY apply.
     url: String,
-    /// The schema of the copy. At the first start it must be empty, or not exist.
+    /// The schema that holds the copy. On the first run, it must be empty or not exist.
     #[arg(long, value_name = "NAME", default_value = "jangbu")]
     schema: Schema,
-    /// Copy only this ledger. It is stored with the position, and can't be changed later. --verify needs it too.
+    /// Copy only this ledger. The value is stored with the position and can't be changed later. Pass it with --verify
+    /// too.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     ledger: Option<u32>,
-    /// The console's names file. It replaces the copy's names, currencies and time zone; --verify compares them.
+    /// The console's names file. It replaces the names, currencies and time zone in the copy. With --verify, they are
+    /// compared instead.
     #[arg(long, value_name = "FILE")]
     names: Option<PathBuf>,
-    /// Create the copy although logical replication may send its tables to a subscriber, which stops if it lacks them.
+    /// Create the copy even if logical replication may send its tables to a subscriber. A subscriber that doesn't have
+    /// those tables stops replicating.
     #[arg(long)]
     allow_subscribers: bool,
-    /// Time limit for one transaction. After it, the session is ended, and a new session repeats the transaction.
+    /// Timeout for one transaction. When it expires, the session is terminated and the transaction is retried in a new
+    /// session.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = text::duration)]
     sink_timeout: Duration,
-    /// After a restore has removed events or accounts (exit code 7): delete the copy's events after this cursor, and
-    /// the lost accounts.
+    /// After a restore has removed events or accounts (exit code 7), delete the lost accounts and all events after this
+    /// cursor from the copy.
     ///
-    /// It is the event that the error named, or an earlier one that ends a chain. Remove the option then: it has no
-    /// effect while the history is unchanged, but would apply at a start after the next restore.
+    /// Specify the event that the error reported, or an earlier event that ends a chain. Remove the option afterwards.
+    /// It has no effect while the history is unchanged, but would apply again if the publisher started after another
+    /// restore.
     #[arg(long, value_name = "CURSOR")]
     rewind_to: Option<Cursor>,
     #[command(flatten)]
@@ -55,8 +60,8 @@ pub(crate) struct Options {
     /// Exit when caught up, instead of waiting for more events.
     #[arg(long)]
     once: bool,
-    /// Write nothing: compare a snapshot of the copy with the cluster, print each difference, and exit with 3 if there
-    /// is any.
+    /// Compare a snapshot of the copy with the cluster, without writing anything. Prints each difference, and exits
+    /// with code 3 if there are any.
     #[arg(long, conflicts_with_all = ["allow_subscribers", "sink_timeout", "rewind_to", "metrics_listen", "once"])]
     verify: bool,
 }
@@ -64,7 +69,7 @@ pub(crate) struct Options {
 /// Writes or verifies the copy. A signal ends either at once, because the database rolls back an unfinished write.
 pub(crate) async fn run(source: Source, options: Options) -> Result<(), Failure> {
     let servers = Servers::parse(&options.url)
-        .map_err(|advice| Failure::usage("the database's URL or TLS settings are invalid").advise(advice))?;
+        .map_err(|advice| Failure::usage("the database URL or TLS settings are invalid").advise(advice))?;
     let names = options.names.as_deref().map(Names::read).transpose()?;
     if options.verify {
         return interruptible(verify::run(source.client, &servers, names, &options)).await?;

@@ -47,23 +47,24 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after another publisher was faster, which lets that publisher finish its batch.
 const OVERTAKEN_PAUSE: Duration = Duration::from_millis(10);
 
-/// The options of all sinks.
+/// Options common to all sinks.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Send only the events of this ledger. It is stored with the position, and can't be changed later.
+    /// Send only events from this ledger. The value is stored with the position and can't be changed later.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     ledger: Option<u32>,
-    /// Where to begin if no position is stored: start, or after a cursor. Ignored once there is a position.
+    /// Where to begin if no position is stored: `start`, or a cursor to continue after. Ignored once a position is
+    /// stored.
     ///
-    /// Give the consumer and all its publishers the same. A NATS stream that has lost its last message takes only a
-    /// cursor.
+    /// Use the same value for the consumer and all of its publishers. If a NATS stream has lost its last message, you
+    /// must specify a cursor.
     #[arg(long, value_name = "start|CURSOR")]
     from: Option<Start>,
-    /// After a restore has removed events (exit code 7): continue after this cursor.
+    /// After a restore has removed events (exit code 7), continue after this cursor.
     ///
-    /// It is the event that the error named, or an earlier one. The next new message's `previous` tells consumers to
-    /// undo all later events. Remove the option then: it has no effect while the history is unchanged, but would apply
-    /// at a start after the next restore.
+    /// Specify the event that the error reported, or an earlier event. The `previous` field of the next new message
+    /// tells consumers to undo all later events. Remove the option afterwards. It has no effect while the history is
+    /// unchanged, but would apply again if the publisher started after another restore.
     #[arg(long, value_name = "CURSOR")]
     rewind_to: Option<Cursor>,
     #[command(flatten)]
@@ -92,7 +93,7 @@ impl FromStr for Start {
     fn from_str(text: &str) -> Result<Start, Self::Err> {
         match text {
             "start" => Ok(Start::Beginning),
-            _ => text.parse().map(Start::After).map_err(|_| "write start, or a cursor: NUMBER-TIMESTAMP"),
+            _ => text.parse().map(Start::After).map_err(|_| "must be start, or a cursor in the form NUMBER-TIMESTAMP"),
         }
     }
 }
@@ -204,7 +205,7 @@ impl<S: Sink> Publisher<S> {
             (Stored::Nothing, Some(Start::Beginning)) => Cursor::START,
             (Stored::Nothing, None) => {
                 return Err(Failure::usage("no position is stored yet")
-                    .advise("say where to begin: --from start, or --from CURSOR"));
+                    .advise("specify where to begin with --from start or --from CURSOR"));
             }
         };
         Ok(Position::after(cursor, self.options.ledger()))
@@ -229,9 +230,12 @@ impl<S: Sink> Publisher<S> {
         }
 
         let advice = if may_be_common(&last_common) {
-            format!("--rewind-to {last_common}, or an earlier event of the cluster")
+            format!("--rewind-to {last_common}, or an earlier event in the cluster")
         } else {
-            format!("--rewind-to the last event that cluster and consumer both have; {last_common} is not common")
+            format!(
+                "--rewind-to set to the last event that both the cluster and the consumer have; {last_common} is not \
+                 common to both"
+            )
         };
         Err(Failure::new(Kind::Conflict, format!("the history has changed: the cluster doesn't have event {from}"))
             .advise(format!("check that this is the right cluster; after a restore, start again with {advice}")))
@@ -385,7 +389,8 @@ fn first_batch<S: Sink>(messages: &[Message]) -> &[Message] {
 
 fn position_lost() -> Failure {
     Failure::usage(
-        "the stream has lost its last message, and so the position: it was purged, has expired, or was replaced",
+        "the stream has lost its last message, which held the position: the stream was purged or replaced, or the \
+         message expired",
     )
-    .advise("start with --from CURSOR: the last event that all consumers have applied")
+    .advise("start with --from CURSOR, using the cursor of the last event that all consumers have applied")
 }

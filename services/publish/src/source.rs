@@ -76,9 +76,9 @@ pub(crate) fn check_complete(page: &ChangeEvents, read_after: Cursor, ledger: u3
     if ledger != ALL_LEDGERS || !has_gaps(page, read_after.next_number()) {
         return Ok(());
     }
-    Err(Failure::new(Kind::Denied, "the events have gaps: the credential may not read all ledgers").advise(
-        "use one that may, or run a publisher with --ledger for each of its ledgers, and one consumer state for each \
-         filter",
+    Err(Failure::new(Kind::Denied, "the events have gaps: the credential isn't allowed to read all ledgers").advise(
+        "use a credential that can read all ledgers, or run one publisher with --ledger for each permitted ledger, \
+         and keep separate consumer state for each",
     ))
 }
 

@@ -163,18 +163,21 @@ fn date_header(headers: &HeaderMap, name: &str) -> Option<SystemTime> {
 /// Parses the webhook's URL. This isn't left to clap, whose errors would repeat a URL that may hold a secret.
 fn parse_url(url: &str, allow_plaintext: bool) -> Result<Url, Failure> {
     let invalid =
-        || Failure::usage("the URL is invalid").advise("write https://HOST[:PORT]/PATH, without a user or password");
+        || Failure::usage("the URL is invalid").advise("use https://HOST[:PORT]/PATH, without a user name or password");
     let url = http_client::parse_url(url).ok_or_else(invalid)?;
     if url.scheme() == "http" && !allow_plaintext {
         return Err(Failure::usage("the events would be sent in plain text (http)")
-            .advise("use https, or allow it with --allow-plaintext"));
+            .advise("use https, or pass --allow-plaintext"));
     }
     Ok(url)
 }
 
 fn read_key(path: &Path) -> Result<hmac::Key, Failure> {
     let example = r#"echo "whsec_$(head -c 32 /dev/urandom | base64)""#;
-    let invalid = format!("a secret is whsec_ and the base64 of at least {SECRET_BYTES_MIN} bytes, as from: {example}");
+    let invalid = format!(
+        "the secret must be whsec_ followed by at least {SECRET_BYTES_MIN} bytes in base64; generate one with: \
+         {example}"
+    );
     small_file::read_secret(path, |text| parse_key(text).ok_or(invalid))
 }
 

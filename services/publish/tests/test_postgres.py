@@ -431,7 +431,7 @@ class Schemas(Case):
         before = self.dump()
 
         self.assertIn("postings", books.copy("--schema", "finance", code=2))
-        self.assertIn("has no copy", books.start("--verify").finish(2))
+        self.assertIn("doesn't contain a copy", books.start("--verify").finish(2))
         books.copy(url=books.url("remote"), code=5)
         self.assertEqual(self.dump(), before)
 
@@ -504,7 +504,7 @@ class Schemas(Case):
         for other in (int(current) - 1, int(current) + 1):
             books.sql(f"UPDATE publisher_state SET format = {other}")
             self.assertIn(f"the copy has format {other}", books.copy(code=2))
-            self.assertIn("make a new copy", books.verify(code=2))
+            self.assertIn("create a new copy", books.verify(code=2))
 
 
 class Publications(Case):
@@ -985,6 +985,6 @@ class Restores(Case):
         books.restore("backup", node=2)
 
         first_leg = books.events()[0]["cursor"]
-        self.assertIn("half of a chain", books.copy("--rewind-to", first_leg, code=7))
+        self.assertIn("a partial chain", books.copy("--rewind-to", first_leg, code=7))
         books.copy("--rewind-to", "0-0")
         self.assert_balances_are_the_ledgers()

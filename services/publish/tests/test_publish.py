@@ -252,7 +252,7 @@ class Sinks(Case):
             return world.publisher(*nats.sink("--nats-auth-file", "auth", "--once"))
 
         for subject in subjects:
-            self.assertRegex(publish(subject).finish(5), f'lacks a permission: .* "{re.escape(subject.rstrip(">"))}')
+            self.assertRegex(publish(subject).finish(5), f'missing a permission: .* "{re.escape(subject.rstrip(">"))}')
         publish("all").finish()
 
     def test_the_log_of_a_full_stream_ends_with_the_failure(self):

@@ -22,9 +22,9 @@ use crate::{
 const CHECKPOINT: &str = "checkpoint";
 const SIGHTING: &str = "sighting";
 
-const ALARM_ADVICE: &str = "check that cluster, key and salt file are those of this log. If they are, a restore has \
-                            lost events, or the history or the log was tampered with: keep all files, and see \
-                            \"After exit code 3\" in docs/guides/transparency-log.md";
+const ALARM_ADVICE: &str = "check that the cluster, key and salt file belong to this log. If they do, either a \
+     restore has lost events, or the history or the log was tampered with. Keep all files, and see \
+     \"After exit code 3\" in docs/guides/transparency-log.md";
 
 /// Returns the failure for evidence that the ledger's history, or the log, isn't what was signed.
 pub(crate) fn alarm(message: impl Into<String>) -> Failure {
@@ -153,9 +153,11 @@ impl Log {
     /// Returns the failure for a log that has only `size` events, which is fewer than were cosigned.
     pub(crate) fn behind(&self, size: u64, cosigned_size: u64) -> Failure {
         let location = &self.location;
-        let message =
-            format!("{location} has {size} of the {cosigned_size} cosigned events, as after a restore of its files");
-        Failure::new(Kind::Unavailable, message).advise("repeat this when `write` has appended the other events again")
+        let message = format!(
+            "{location} has only {size} of the {cosigned_size} cosigned events, possibly because its files were \
+                 restored"
+        );
+        Failure::new(Kind::Unavailable, message).advise("try again after `write` has appended the missing events")
     }
 
     /// Reads a tile, or the beginning of a wider form of it.

@@ -61,7 +61,7 @@ static ALLOCATOR: MeteredAllocator = MeteredAllocator;
 /// How many receipts of an account are made at the same time. Each receipt waits for several reads.
 const RECEIPTS_AT_ONCE: usize = 8;
 
-/// A tamper-evident log of Jangbu's change events, and receipts that prove a transfer offline.
+/// Maintains a tamper-evident log of Jangbu's change events, and issues transfer receipts that can be verified offline.
 #[derive(Parser)]
 #[command(
     version,
@@ -86,23 +86,23 @@ struct Cli {
 enum Command {
     /// Create a signing key, and print its verifier key.
     Keygen {
-        /// The key's name; that of a log's key is the log's origin. Like ledger.example/1.
+        /// The key's name, such as ledger.example/1. The name of a log's key is also the log's origin.
         #[arg(value_parser = note::key_name)]
         name: String,
-        /// The private key is written to FILE, the verifier key to FILE.pub. Neither may exist.
+        /// Write the private key to FILE and the verifier key to FILE.pub. Neither file may already exist.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
-        /// Create an auditor's key instead of a log's.
+        /// Create an auditor key instead of a log key.
         #[arg(long)]
         cosigner: bool,
     },
-    /// Create the secret that salts the log's records. Back it up: audits and receipts need it.
+    /// Create the secret that is used to salt the log's records. Back it up, because audits and receipts require it.
     Saltgen {
-        /// It must not exist.
+        /// The file to create. It must not already exist.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Append the cluster's events to the log, and sign checkpoints. Prints the size and root of each.
+    /// Append the cluster's events to the log, and sign checkpoints. Prints the size and root of each checkpoint.
     Write {
         /// The log's private key.
         #[arg(long, value_name = "FILE")]
@@ -112,16 +112,18 @@ enum Command {
         #[command(flatten)]
         source: SourceArgs,
     },
-    /// Check the log against the cluster's events, and cosign its checkpoint. Prints the size and root of each.
+    /// Check the log against the cluster's events, and cosign its checkpoint. Prints the size and root of each
+    /// checkpoint.
     Audit(AuditArgs),
-    /// Write the receipt of a transfer, or of each transfer of an account. Prints the files' paths.
+    /// Write a receipt for a transfer, or for each transfer on an account. Prints the paths of the files.
     Receipt(ReceiptArgs),
-    /// Check receipts offline, and print what each proves.
+    /// Verify receipts offline, and print what each receipt proves.
     Verify {
-        /// A file with the verifier keys of the log and of auditors, one on each line. All must have signed.
+        /// A file containing the verifier keys of the log and its auditors, one per line. A signature from every key is
+        /// required.
         #[arg(long, value_name = "FILE")]
         policy: PathBuf,
-        /// Files that `receipt` has written.
+        /// Receipt files created by `receipt`.
         #[arg(required = true)]
         receipts: Vec<PathBuf>,
         #[arg(from_global)]
@@ -131,25 +133,26 @@ enum Command {
 
 #[derive(Args)]
 struct AuditArgs {
-    /// A file with verifier keys. The log must have signed; with --checkpoint, the other auditors too.
+    /// A file containing verifier keys. The log's signature is required. With --checkpoint, the signatures of the other
+    /// auditors are also required.
     #[arg(long, value_name = "FILE")]
     policy: PathBuf,
     /// The auditor's private key.
     #[arg(long, value_name = "FILE")]
     signing_key: PathBuf,
-    /// Where the cosigned checkpoint is kept. It is the auditor's memory: the operator may only read it.
+    /// Where to store the cosigned checkpoint. This is the auditor's state, so the operator must have only read access.
     #[arg(long, value_name = "LOCATION")]
     out: String,
-    /// This is the first audit: --out has no cosigned checkpoint yet.
+    /// Run the first audit, when --out doesn't contain a cosigned checkpoint yet.
     #[arg(long, conflicts_with = "interval")]
     init: bool,
-    /// Cosign the checkpoint in another auditor's --out, keeping the cosignatures that the policy names.
+    /// Cosign the checkpoint in another auditor's --out, and keep the cosignatures of the auditors in the policy.
     #[arg(long, value_name = "LOCATION")]
     checkpoint: Option<String>,
-    /// Check all events, not only the new ones. Only this finds an old event that was altered.
+    /// Check all events, not just the new ones. This is the only way to detect that an old event was altered.
     #[arg(long)]
     full: bool,
-    /// The maximum merge delay: exit with code 3 if an event has stayed outside the log for longer.
+    /// The maximum merge delay. Exit with code 3 if an event has been missing from the log for longer than this.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = text::duration)]
     delay_max: Duration,
     #[command(flatten)]
@@ -160,17 +163,17 @@ struct AuditArgs {
 
 #[derive(Args)]
 struct SourceArgs {
-    /// The log: a directory, or s3://BUCKET/PREFIX.
+    /// The location of the log: a directory, or s3://BUCKET/PREFIX.
     location: String,
-    /// The file that `saltgen` has written.
+    /// The salt file created by `saltgen`.
     #[arg(long, value_name = "FILE")]
     salt_file: PathBuf,
 }
 
 #[derive(Args)]
 struct Repeat {
-    /// Go on for ever, with this pause between rounds, as 500ms or 2s, and wait out outages. Default: exit when caught
-    /// up.
+    /// Run continuously with this interval between rounds, such as 500ms or 2s, and keep retrying during outages.
+    /// Default: exit when caught up.
     #[arg(long, value_name = "DURATION", value_parser = text::duration)]
     interval: Option<Duration>,
     #[command(flatten)]
@@ -179,25 +182,25 @@ struct Repeat {
 
 #[derive(Args)]
 struct ReceiptArgs {
-    /// A file with the verifier keys that must have signed the receipts.
+    /// A file containing the verifier keys whose signatures the receipts must have.
     #[arg(long, value_name = "FILE")]
     policy: PathBuf,
-    /// Take the checkpoint from an auditor's --out. Default: the log's, which has no cosignature.
+    /// Use the checkpoint from an auditor's --out. Default: the log's own checkpoint, which has no cosignature.
     #[arg(long, value_name = "LOCATION")]
     checkpoint: Option<String>,
     /// The transfer's id.
     #[arg(long, value_name = "ID", value_parser = text::id, required_unless_present = "account")]
     transfer: Option<u128>,
-    /// The account's id: a receipt for each row of its statement.
+    /// The account's id. Writes a receipt for each row of the account's statement.
     #[arg(long, value_name = "ID", value_parser = text::id, conflicts_with = "transfer")]
     account: Option<u128>,
-    /// The statement's first time (RFC 3339, or nanoseconds since 1970).
+    /// The start of the statement period (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, conflicts_with = "transfer")]
     since: Option<u64>,
-    /// The statement's last time.
+    /// The end of the statement period, inclusive.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, conflicts_with = "transfer")]
     until: Option<u64>,
-    /// The directory for the receipts, each named ID.tlog-proof.
+    /// The directory to write the receipts to. Each file is named ID.tlog-proof.
     #[arg(long, value_name = "DIRECTORY", default_value = ".")]
     out: PathBuf,
     /// How long to wait for a checkpoint that covers a transfer.
@@ -336,8 +339,8 @@ impl ReceiptArgs {
             Issuer { source: self.source.open(cluster)?, policy: Policy::read(&self.policy)?, signed, wait: self.wait };
         if self.checkpoint.is_none() && issuer.policy.has_cosigners() {
             let failure =
-                Failure::usage("the policy names an auditor, and the log's own checkpoint has no cosignature");
-            return Err(failure.advise("add --checkpoint with the auditor's --out"));
+                Failure::usage("the policy includes an auditor, but the log's own checkpoint has no cosignature");
+            return Err(failure.advise("set --checkpoint to the auditor's --out location"));
         }
 
         match self.account {
@@ -351,7 +354,7 @@ impl ReceiptArgs {
         let client = &issuer.source.client;
         let found = client.lookup_accounts(&[account_id]).await.map_err(connection::failure)?;
         if found.value.is_empty() {
-            return Err(Failure::general(format!("there is no account {account_id}")));
+            return Err(Failure::general(format!("account {account_id} not found")));
         }
 
         let first = AccountFilter {
@@ -377,7 +380,7 @@ impl ReceiptArgs {
             count += page.items.len();
             next = page.next_account_filter(&filter);
         }
-        eprintln!("receipts of account {account_id}: {count}");
+        eprintln!("receipts for account {account_id}: {count}");
         Ok(())
     }
 
@@ -441,7 +444,7 @@ fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(
 
     let mut cosigned = Vec::from_iter(cosignatures().map(|(name, time)| format!("{name} at {time}"))).join(", ");
     if cosigned.is_empty() {
-        cosigned = "not checked: the policy names no auditor".to_owned();
+        cosigned = "not checked: the policy doesn't include an auditor".to_owned();
     }
     let TransferView { id, amount, debit_account_id: from, credit_account_id: to, ledger, code, .. } = &transfer;
     let leg = record.transfer.text.leg();
@@ -485,7 +488,7 @@ fn leg_text(leg: &Leg) -> String {
 fn meaning(record: &record::Record) -> &'static str {
     use jangbu_client::EventKind::*;
     match record.kind {
-        SinglePhase | Posted => "the amount has moved",
+        SinglePhase | Posted => "the amount was transferred",
         Pending => "the amount was reserved, NOT paid",
         Voided | Expired => "the amount was released, NOT paid",
     }

@@ -38,7 +38,7 @@ impl Metrics {
         lag.set(covered_until.elapsed().unwrap_or_default().as_secs() as i64);
         let mut registry = Registry::with_prefix("jangbu_tlog");
         registry.register("lag_seconds", "Time since the checkpoint was last known to cover all events", lag);
-        registry.register("failures", "Rounds that failed and are retried", self.failures.clone());
+        registry.register("failures", "Rounds that failed and were retried", self.failures.clone());
         registry
     }
 }

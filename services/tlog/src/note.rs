@@ -83,7 +83,7 @@ impl fmt::Display for Verifier {
 pub(crate) fn key_name(name: &str) -> Result<String, &'static str> {
     let is_valid = (1..=200).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'+');
     if !is_valid {
-        return Err("a name is up to 200 ASCII characters without space and `+`, like ledger.example/1");
+        return Err("a name must be at most 200 ASCII characters, without spaces or `+`, such as ledger.example/1");
     }
     Ok(name.to_owned())
 }
@@ -113,7 +113,7 @@ impl Signer {
         let command = if role == Role::Log { "keygen" } else { "keygen --cosigner" };
         small_file::read_secret(path, |text| match Signer::parse(text) {
             Some(signer) if signer.verifier.role == role => Ok(signer),
-            _ => Err(format!("not a private key as `{command}` writes it")),
+            _ => Err(format!("not a private key created by `{command}`")),
         })
     }
 
@@ -243,8 +243,8 @@ impl Policy {
         }
 
         if keys.iter().filter(|key| key.role == Role::Log).count() != 1 {
-            let failure = Failure::usage(format!("{}: a policy has the key of exactly one log", path.display()));
-            return Err(failure.advise("join the keys that `keygen` wrote: cat log.key.pub auditor.key.pub"));
+            let failure = Failure::usage(format!("{}: a policy must contain exactly one log key", path.display()));
+            return Err(failure.advise("concatenate the keys that `keygen` created: cat log.key.pub auditor.key.pub"));
         }
         keys.sort_by_key(|key| key.role as u8);
         Ok(Policy::of(keys))
@@ -277,7 +277,7 @@ impl Policy {
         let (mut checkpoint, lines) = parsed.ok_or("the checkpoint is malformed")?;
         if checkpoint.origin != self.log_key().name {
             return Err(format!(
-                "the checkpoint is of the log {:?}, not of {}",
+                "the checkpoint belongs to the log {:?}, not to {}",
                 checkpoint.origin,
                 self.log_key().name
             ));
@@ -290,12 +290,12 @@ impl Policy {
             for line in lines.iter().filter(|line| line.name == key.name) {
                 let Some(bytes) = line.bytes.strip_prefix(key_id.as_slice()) else { continue };
                 let Some(verified) = key.verify(&body, bytes) else {
-                    return Err(format!("the checkpoint's signature by {} is wrong", key.name));
+                    return Err(format!("the checkpoint's signature by {} is invalid", key.name));
                 };
                 signature = Some(verified);
             }
             let Some(signature) = signature else {
-                return Err(format!("the checkpoint has no signature by the key {}+{}", key.name, hex(&key_id)));
+                return Err(format!("the checkpoint is not signed by the key {}+{}", key.name, hex(&key_id)));
             };
             checkpoint.signatures.push(signature);
         }

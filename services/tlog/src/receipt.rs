@@ -39,7 +39,9 @@ pub(crate) fn verify(receipt: &[u8], policy: &Policy) -> Result<Proven, String> 
     let (head, note) = text.split_once("\n\n").ok_or(MALFORMED)?;
     let extra = parse_extra(head).ok_or(MALFORMED)?;
     if Record::has_other_text(&extra) {
-        return Err("it was altered: its reference, memo or leg doesn't match the hash in its record".to_owned());
+        return Err(
+            "the receipt was altered: its reference, memo or leg doesn't match the hash in its record".to_owned()
+        );
     }
     let Head { record, number, proof } = Head::parse(head, &extra).ok_or(MALFORMED)?;
 
@@ -50,9 +52,9 @@ pub(crate) fn verify(receipt: &[u8], policy: &Policy) -> Result<Proven, String> 
     Ok(Proven { number, record, checkpoint })
 }
 
-const MALFORMED: &str = "it isn't a receipt, or is damaged";
-const NOT_INCLUDED: &str = "it was altered or damaged: this transfer is not the one that the log signed \
-                            (the inclusion proof doesn't lead to the signed root)";
+const MALFORMED: &str = "the file isn't a receipt, or is damaged";
+const NOT_INCLUDED: &str = "the receipt was altered or damaged: this transfer is not the one that the log signed \
+     (the inclusion proof doesn't match the signed root)";
 
 /// The part of a receipt before its checkpoint.
 struct Head {
@@ -109,7 +111,7 @@ impl Issuer {
             // The page also has the rest of the transfer's chain.
             page => page.map_err(connection::failure)?.value.events.into_iter().next(),
         };
-        let event = event.ok_or_else(|| Failure::general(format!("there is no transfer {id}")))?;
+        let event = event.ok_or_else(|| Failure::general(format!("transfer {id} not found")))?;
 
         let Stored { checkpoint: Signed { size, .. }, note } = self.checkpoint_with(event.number).await?;
         if let Some(own) = log.checkpoint_below(&self.policy, size).await? {
@@ -137,7 +139,7 @@ impl Issuer {
             }
             if Instant::now() >= deadline {
                 let message = format!("{} has no checkpoint that covers event {number} yet", self.signed.location);
-                let advice = "check that `write` and `audit` are running; then repeat this, or set a longer --wait";
+                let advice = "check that `write` and `audit` are running; then try again, or increase --wait";
                 return Err(Failure::new(Kind::Unavailable, message).advise(advice));
             }
             sleep(POLL_INTERVAL).await;

@@ -28,7 +28,7 @@ pub(crate) struct Salts(hmac::Key);
 impl Salts {
     pub(crate) fn read(path: &Path) -> Result<Salts, Failure> {
         small_file::read_secret(path, |text| {
-            Salts::parse(text).ok_or("not 32 bytes in base64, as `saltgen` writes them")
+            Salts::parse(text).ok_or("not a salt file created by `saltgen`: expected 32 bytes in base64")
         })
     }
 

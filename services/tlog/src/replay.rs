@@ -74,13 +74,13 @@ impl<'a> Replay<'a> {
         self.advance(size, |file| log.compare(file)).await?;
         if self.tree.size() < size {
             let count = self.tree.size();
-            return Err(alarm(format!("the cluster has {count} events, and a checkpoint was signed for {size}")));
+            return Err(alarm(format!("the cluster has {count} events, but a checkpoint was signed for {size}")));
         }
         for file in self.tree.partial_tiles() {
             log.compare(file).await?;
         }
         if self.tree.root() != checkpoint.root {
-            return Err(alarm(format!("the first {size} events don't have the root that was signed for them")));
+            return Err(alarm(format!("the first {size} events don't match the root that was signed for them")));
         }
         Ok(())
     }
@@ -122,7 +122,10 @@ impl<'a> Replay<'a> {
             // A page may exceed its limit, to complete a chain.
             for event in page.events.iter().take_while(|event| event.number < size_max) {
                 if matches!(self.start, EventsStart::After(last) if event.timestamp <= last.timestamp) {
-                    return Err(alarm(format!("event {} is dated before the one that it follows", event.number)));
+                    return Err(alarm(format!(
+                        "event {} has a timestamp that isn't later than that of the previous event",
+                        event.number
+                    )));
                 }
                 self.tree.append(&self.source.salts.record(event).entry(), &mut filled);
                 self.start = EventsStart::After(event.cursor());
@@ -139,11 +142,11 @@ impl<'a> Replay<'a> {
     /// Fails if the page that follows the tree leaves out an event.
     fn check_complete(&self, page: &ChangeEvents) -> Result<(), Failure> {
         if has_gaps(page, self.tree.size()) {
-            let failure = Failure::new(Kind::Denied, "the events have gaps: the log covers all ledgers");
-            return Err(failure.advise("use a credential that may read all ledgers"));
+            let failure = Failure::new(Kind::Denied, "the events have gaps, but the log must cover all ledgers");
+            return Err(failure.advise("use a credential that can read all ledgers"));
         }
         if page.has_more && page.events.is_empty() {
-            return Err(alarm(format!("the cluster withholds event {}", self.tree.size())));
+            return Err(alarm(format!("the cluster is withholding event {}", self.tree.size())));
         }
         Ok(())
     }
@@ -187,7 +190,7 @@ pub(crate) async fn unchanged_count(source: &Source, checkpoint: &Signed) -> Res
     }
 
     if tree.root() != checkpoint.root {
-        return Err(alarm("the log's files were rewritten or damaged, and don't have the cosigned root"));
+        return Err(alarm("the log's files were rewritten or damaged, and don't match the cosigned root"));
     }
     Ok(count)
 }
@@ -204,7 +207,7 @@ where
 fn failure(error: ClientError) -> Failure {
     match error {
         ClientError::HistoryChanged { last_common } => alarm(format!(
-            "the cluster has lost events: its history ends or differs from event {}",
+            "the cluster has lost events: its history ends before or differs at event {}",
             last_common.next_number()
         )),
         error => connection::failure(error),

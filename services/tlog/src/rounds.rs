@@ -166,7 +166,7 @@ impl Auditor {
         }
         let proven = match shutdown.or(self.what_is_proven(source, depth)).await {
             Ok(Proof::NothingCosigned) => return alarm,
-            Ok(Proof::NeedsFullAudit) => "no event is proven unchanged without --full".to_owned(),
+            Ok(Proof::NeedsFullAudit) => "no events can be proven unchanged without --full".to_owned(),
             Ok(Proof::Unchanged { count, cosigned_size }) => {
                 format!("the first {count} of the {cosigned_size} cosigned events are proven unchanged")
             }
@@ -176,7 +176,7 @@ impl Auditor {
                      see \"Repair the log's files\" in docs/guides/transparency-log.md"
                 ));
             }
-            Err(failure) => format!("no event is proven unchanged: {failure}"),
+            Err(failure) => format!("no events can be proven unchanged: {failure}"),
         };
         let advice = format!("{proven}; {}", alarm.advice.as_deref().unwrap_or_default());
         alarm.advise(advice)
@@ -223,13 +223,13 @@ impl Auditor {
         let offered = self.offered.checkpoint(&self.policy).await?;
         if cosigned.is_none() && !self.is_new {
             return Err(Failure::usage(format!("{} has no cosigned checkpoint", self.cosigned.location))
-                .advise("check --out, or restore it from its backup; for a log's first audit, add --init"));
+                .advise("check --out, or restore it from a backup; if this is the log's first audit, add --init"));
         }
         let location = &self.offered.location;
         match offered {
             Some(offered) => Ok(offered.checkpoint),
             None if cosigned.is_some() => {
-                Err(alarm(format!("{location}: the checkpoint is missing, and one was cosigned")))
+                Err(alarm(format!("{location}: the checkpoint is missing, although one was cosigned earlier")))
             }
             None => Err(Failure::new(Kind::Unavailable, format!("{location} has no checkpoint yet"))),
         }
@@ -258,8 +258,8 @@ impl Auditor {
             for checkpoint in checkpoints {
                 if !replay.reaches(checkpoint).await? {
                     return Err(alarm(format!(
-                        "the log's checkpoint is older than the cosigned one, and the cluster's events don't give the \
-                         root that was signed for size {}",
+                        "the log's checkpoint is older than the cosigned checkpoint, and the cluster's events don't \
+                         match the root that was signed for size {}",
                         checkpoint.size
                     )));
                 }
@@ -293,7 +293,7 @@ impl Auditor {
         let known_for = started_at.duration_since(seen_at).unwrap_or_default();
 
         let evidence = if age > self.delay_max {
-            format!("is dated {age:.0?} ago")
+            format!("was recorded {age:.0?} ago")
         } else if lead > self.delay_max {
             format!("is dated {lead:.0?} in the future")
         } else if known_for > self.delay_max {
@@ -302,12 +302,12 @@ impl Auditor {
             return Ok(recorded_at.min(seen_at).min(started_at));
         };
         let message = format!(
-            "the maximum merge delay of {:?} is exceeded: the checkpoint in {} lacks event {}, which {evidence}",
+            "the maximum merge delay of {:?} was exceeded: the checkpoint in {} is missing event {}, which {evidence}",
             self.delay_max, self.offered.location, event.number
         );
         Err(Failure::new(Kind::Unhealthy, message).advise(
-            "the events from this one on can still be changed unnoticed. Check this machine's clock, and that `write` \
-             runs; see docs/operating/runbook/JangbuTlogBehind.md",
+            "this event and all later events can still be changed without detection. Check this machine's clock, and \
+             check that `write` is running; see docs/operating/runbook/JangbuTlogBehind.md",
         ))
     }
 

@@ -157,7 +157,7 @@ class Receipts(WithCluster):
         self.assertEqual(self.log.receipts("--account", 3, *period), receipts[1:4])
         for account, count in [(3, 7), (11, 0)]:
             self.assertIn(
-                f"receipts of account {account}: {count}\n", self.log.run("receipt", "--account", account).stderr
+                f"receipts for account {account}: {count}\n", self.log.run("receipt", "--account", account).stderr
             )
         self.log.run("receipt", "--account", 99, code=NOT_FOUND)
         self.log.run("receipt", "--transfer", 9999, code=NOT_FOUND)
@@ -277,7 +277,7 @@ class Receipts(WithCluster):
                 receipt.read_bytes().replace(base64.b64encode(extra(receipt)), forged)
             )
             refused = self.world.tlog("verify", "--policy", "policy", "forged", code=TAMPERED)
-            self.assertIn("INVALID: it was altered", refused.stderr)
+            self.assertIn("INVALID: the receipt was altered", refused.stderr)
             self.assertEqual(refused.stdout, "")
 
     def test_a_receipt_with_another_amount_is_reported_as_altered_in_json(self):
@@ -288,7 +288,7 @@ class Receipts(WithCluster):
         (self.world.path / "forged").write_bytes(receipt.read_bytes().replace(base64.b64encode(extra(receipt)), forged))
         lines = self.world.tlog("verify", "--policy", "policy", "-o", "json", "forged", receipt, code=TAMPERED).stdout
         invalid, valid = map(json.loads, lines.splitlines())
-        self.assertRegex(invalid.pop("reason"), "^it was altered or damaged: .*inclusion proof")
+        self.assertRegex(invalid.pop("reason"), "^the receipt was altered or damaged: .*inclusion proof")
         self.assertEqual((invalid, valid["valid"]), ({"file": "forged", "valid": False}, True))
 
     def test_no_receipt_with_a_flipped_bit_is_valid(self):
@@ -335,7 +335,7 @@ class Tampering(WithCluster):
             self.cluster.pay(count)
             for log in logs:
                 self.assert_refuses(log, "write")
-                self.assertIn("no event is proven unchanged without --full", self.assert_refuses(log, "audit"))
+                self.assertIn("no events can be proven unchanged without --full", self.assert_refuses(log, "audit"))
                 self.assertRegex(
                     self.assert_refuses(log, "audit", "--full"),
                     "the first 250 of the (256|263) cosigned events are proven",
@@ -363,7 +363,7 @@ class Tampering(WithCluster):
 
         errors = self.assert_refuses(rewritten, "audit", "--full")
         self.assertIn("the cluster has 297 events", errors)
-        self.assertIn("no event is proven unchanged: the log's files were rewritten", errors)
+        self.assertIn("no events can be proven unchanged: the log's files were rewritten", errors)
         self.assertIn(
             "the first 5 of the 300 cosigned events are proven", self.assert_refuses(self.log, "audit", "--full")
         )
@@ -382,7 +382,7 @@ class Tampering(WithCluster):
             self.addCleanup(auditor.stop)
             wait_for("the alarm", lambda: "alarm: log: the checkpoint is missing" in auditor.output())
             auditor.child.terminate()
-            self.assertIn("no event is proven unchanged: terminated", auditor.finish(TAMPERED))
+            self.assertIn("no events can be proven unchanged: terminated", auditor.finish(TAMPERED))
 
     def test_a_repeated_full_audit_is_full_in_every_round(self):
         self.cluster.pay(600)
@@ -506,7 +506,7 @@ class Operations(WithCluster):
             as_second_auditor = ["audit", "--checkpoint", "cosigned"]
             for command in [["audit"], ["audit", "--full"], as_second_auditor, ["receipt", "--transfer", id]]:
                 errors = self.assert_refuses(self.log, *command, code=UNAVAILABLE)
-                self.assertIn("has 2 of the 302 cosigned events", errors)
+                self.assertIn("has only 2 of the 302 cosigned events", errors)
         for _ in ["from the backup", "from nothing"]:
             self.cluster.pay(300)
             self.log.run("write")
@@ -537,7 +537,7 @@ class Operations(WithCluster):
         self.cluster.pay(5)
         for words in [[], ["--full"], ["--interval", "1s"]]:
             errors = self.assert_refuses(self.log, "audit", "--delay-max", "0s", *words)
-            self.assertRegex(errors, "maximum merge delay .* lacks event 2,")
+            self.assertRegex(errors, "maximum merge delay .* is missing event 2,")
             self.assertNotRegex(errors, "tampered|proven")
         self.log.run("audit")  # within the default delay
         self.log.run("write")
@@ -556,7 +556,7 @@ class Operations(WithCluster):
         sighting.write_text(f"{count} {at_ns - 86_400 * 10**9}\n")
         self.cluster.restore(backup)
         self.cluster.pay()
-        self.assertIn("lacks event 1, which the cluster already had", self.assert_refuses(self.log, "audit"))
+        self.assertIn("is missing event 1, which the cluster already had", self.assert_refuses(self.log, "audit"))
         self.log.run("write")
         self.cluster.pay()
         self.log.run("audit")

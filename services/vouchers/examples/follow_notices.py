@@ -1,9 +1,9 @@
-"""Follows the voucher service's feed of notices, and passes each notice to an SMS or push gateway once.
+"""Follows the voucher service's notice feed, and sends each notice to an SMS or push gateway once.
 
     follow_notices.py FEED_URL SENT_FILE COMMAND...
 
-COMMAND gets the text on standard input, and the notice's id as its last argument. SENT_FILE lists the ids that were
-sent. Run this from a timer, one run at a time. If a run fails, the next run continues where it stopped.
+COMMAND receives the text on standard input, and the notice's id as its last argument. SENT_FILE lists the ids already
+sent. Run this script from a timer, one run at a time. If a run fails, the next run continues where it stopped.
 """
 
 import subprocess

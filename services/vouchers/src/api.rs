@@ -212,7 +212,7 @@ pub async fn serve(
         .route("/v1/merchants/{number}/transactions", get(shops::history))
         .route("/v1/merchants/{number}/sales/{id}", get(shops::sale))
         .route("/v1/notes/check", post(shops::check))
-        .fallback(|| async { Problem::not_found("this listener has no such route") });
+        .fallback(|| async { Problem::not_found("route not found on this listener") });
     let router = if access.is_for_operator {
         common.route("/v1/compensations/{id}", post(compensate)).route("/v1/paper-sales/{id}", put(shops::sell))
     } else {
@@ -249,7 +249,7 @@ async fn serve_and_drain(
     tokio::select! {
         served = server.into_future() => served,
         () = deadline => {
-            tracing::warn!("the shutdown cuts off requests that are still in progress");
+            tracing::warn!("shutting down with requests still in progress; aborting them");
             Ok(())
         }
     }
@@ -458,7 +458,7 @@ async fn balance(State(Listener { api, .. }): State<Listener>, Path(wallet): Pat
     let wallet = number("wallet", &wallet)?;
     let actor = call.without_input()?;
     let found = api.run(Function::Inquiry, api.inquirer.balance(actor, wallet)).await?;
-    let balance = found.value.ok_or_else(|| Problem::not_found("there is no such wallet"))?;
+    let balance = found.value.ok_or_else(|| Problem::not_found("wallet not found"))?;
     Ok(json_response(
         StatusCode::OK,
         json!({

@@ -153,7 +153,7 @@ impl<'a> Audit<'a> {
             rule(!is_own, "a control transfer acts on one of the service's own accounts")?;
             rule(!is_wallet(transfer.credit_account_id), "a control transfer credits a wallet")?;
             let referenced = transfer.text.reference().parse().map(AccountId);
-            return rule(!referenced.is_ok_and(is_wallet), "a control transfer has a wallet's reference");
+            return rule(!referenced.is_ok_and(is_wallet), "a control transfer has a wallet as its reference");
         }
 
         let hold = self.holds.remove(&transfer.pending_id);
@@ -166,7 +166,7 @@ impl<'a> Audit<'a> {
         }
         // No sum could hold larger amounts.
         if u64::try_from(transfer.amount.0).is_err() {
-            return form.and(Err("it is too large"));
+            return form.and(Err("the amount is too large"));
         }
 
         // The model also follows a transfer that breaks a rule, so that later transfers aren't reported for it.
@@ -210,7 +210,7 @@ impl<'a> Audit<'a> {
                 let budget =
                     self.scheme.budgets.iter().find(|budget| self.chart.budget_id(&budget.name) == id_of(transfer));
                 let is_listed = budget.is_some_and(|budget| u128::from(budget.amount) == amount);
-                rule(is_listed, "the terms list no budget with this id and amount")
+                rule(is_listed, "the terms don't list a budget with this id and amount")
             }
             (Phase::Single, code::OPENING) => {
                 self.report.opening_balances += amount;
@@ -219,11 +219,11 @@ impl<'a> Audit<'a> {
             (Phase::Pending, code::PURCHASE | code::PAPER_SALE) => {
                 let discount = previous.filter(|leg| leg.code == code::DISCOUNT && id_of(leg) == id_of(transfer));
                 let is_paid = discount.is_some_and(|leg| leg.amount.0 == Memo::of(transfer).subsidy);
-                rule(is_paid, "the discount isn't the subsidy of its purchase")
+                rule(is_paid, "the discount doesn't match the subsidy of its purchase")
             }
             (Phase::Single, code::COMPENSATION) => {
                 let is_first = self.gifts.insert((transfer.credit_account_id, number_of(transfer)));
-                rule(is_first, "the recipient of a compensation is credited twice")
+                rule(is_first, "a compensation recipient was credited twice")
             }
             (Phase::Single, code::REFUND) => {
                 let owed = self.chart.id(operation::OWED, number_of(transfer), &[transfer.debit_account_id]);
@@ -263,21 +263,23 @@ impl<'a> Audit<'a> {
 
         let owed = [people, merchants, refunds, budgets, notes, payouts];
         if owed.iter().any(|owed| *owed < 0) || owed.iter().sum::<i128>() != in_trust + debts {
-            self.breach(format!("the trust account holds {in_trust}, merchants owe {debts}, and {owed:?} is owed"));
+            self.breach(format!(
+                "the trust account holds {in_trust} and merchants owe {debts}, but liabilities are {owed:?}"
+            ));
         }
         let in_circulation = self.shops.in_circulation();
         if in_circulation as i128 != notes {
-            self.breach(format!("the notes add up to {in_circulation}, and the paper account holds {notes}"));
+            self.breach(format!("the notes add up to {in_circulation}, but the paper account holds {notes}"));
         }
         let lots: i128 = self.wallets.values().map(Wallet::balance).sum();
         if lots != people {
-            self.breach(format!("the lots in all wallets add up to {lots}, and the balances to {people}"));
+            self.breach(format!("the lots in all wallets add up to {lots}, but the balances add up to {people}"));
         }
         if let Some(bank) = bank {
             let paid_in = self.budgets_paid_in + self.report.opening_balances;
             let at_bank = (paid_in + bank.taken) as i128 - bank.paid_out as i128;
             if at_bank != in_trust {
-                self.breach(format!("the bank has {at_bank} in the trust account, and the ledger {in_trust}"));
+                self.breach(format!("the bank has {at_bank} in the trust account, but the ledger has {in_trust}"));
             }
         }
 

@@ -22,7 +22,7 @@ use crate::json::{number, read_number};
 /// The bank hasn't answered in time, or hasn't confirmed a movement that is owed. It may or may not have done what it
 /// was asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the bank hasn't answered")]
+#[error("the bank didn't respond")]
 pub struct NoResponse;
 
 pub trait Bank {

@@ -24,32 +24,33 @@ use crate::{Cluster, Error, Files, parse};
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:
-  jangbu-vouchers paper new-key sign.key          # add what it prints to terms.toml: paper_keys = [\"…\"]
+  jangbu-vouchers paper new-key sign.key          # add the output to terms.toml: paper_keys = [\"…\"]
   jangbu-vouchers paper print --terms terms.toml --signing-key sign.key --url https://vouchers.example \\
     --series 2026-A --amount 10000 --count 10000 > notes.csv
   jangbu-vouchers paper cancel --terms terms.toml 2026-A-10000-0000017
   jangbu-vouchers paper expire --terms terms.toml")]
 pub(crate) enum Paper {
-    /// Write a new signing key to a file that only its owner can read, and print its public key.
+    /// Write a new signing key to a file that only its owner can read, and print the public key.
     NewKey {
-        /// It must not exist yet. Keep it from the hosts that serve.
+        /// The file to create. It must not already exist. Don't store it on the hosts that run `serve`.
         file: PathBuf,
     },
-    /// Print notes as CSV, for the printer. Needs no cluster, and records nothing: a note is worthless until it is
-    /// sold. From then on its codes are money.
+    /// Output notes as CSV for the printer. Doesn't need a cluster or record anything, because a note has no value
+    /// until it is sold. Once it is sold, its codes are as valuable as cash.
     Print(Print),
-    /// Cancel stolen notes for ever. The money of a sold one goes to the budget. Exit code 7 if one was redeemed.
+    /// Permanently cancel stolen notes. The value of a sold note goes to the budget. Exits with code 7 if a note was
+    /// already redeemed.
     Cancel {
         #[command(flatten)]
         cluster: Cluster,
-        /// Also cancels notes that were never sold, such as stolen stock. Without it they are taken for mistyped
-        /// serials, and nothing is cancelled.
+        /// Also cancel notes that were never sold, such as stolen stock. Without this option, such serials are treated
+        /// as typing errors, and nothing is cancelled.
         #[arg(long)]
         unsold: bool,
         #[arg(required = true)]
         serials: Vec<Serial>,
     },
-    /// Move the money of expired notes to the budget. No extension revives them afterwards.
+    /// Move the value of expired notes to the budget. Afterwards, an extension can no longer make them valid again.
     Expire {
         #[command(flatten)]
         cluster: Cluster,
@@ -60,21 +61,21 @@ pub(crate) enum Paper {
 pub(crate) struct Print {
     #[command(flatten)]
     files: Files,
-    /// The signing key's file.
+    /// The file containing the signing key.
     #[arg(long)]
     signing_key: PathBuf,
-    /// Where merchants reach the service. A QR code opens its page /merchant.
+    /// The URL at which merchants access the service. Each QR code opens the /merchant page at this URL.
     #[arg(long)]
     url: String,
     /// 1 to 8 capital letters, digits and hyphens.
     #[arg(long)]
     series: String,
-    /// Of each note, in won.
+    /// The face value of each note, in won.
     #[arg(long)]
     amount: u32,
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(NUMBER_MAX)))]
     count: u32,
-    /// The number of the first note. A series, amount and number that are printed again give the same note.
+    /// The number of the first note. Printing the same series, amount and number again produces the same note.
     #[arg(long, default_value_t = 1)]
     first: u32,
 }
@@ -85,15 +86,16 @@ pub(crate) struct Print {
   jangbu-vouchers settle --terms terms.toml --day 2026-12-29 > payout.csv    # the same file again
   jangbu-vouchers settle --terms terms.toml --result answer.csv
 
-Each may be killed, repeated, or run twice at once. A day has one file.
-Send it only after exit code 0, and after a later `jangbu backup run` has succeeded.")]
+These commands are safe to kill, repeat or run concurrently. There is one payout file per day.
+Send the file only after the command exits with code 0 and a subsequent `jangbu backup run` has succeeded.")]
 pub(crate) struct Settle {
     #[command(flatten)]
     cluster: Cluster,
-    /// The day of the payout. Default: today in Korea. An earlier day is finished or printed again, never begun.
+    /// The payout day. Default: today in Korea. For an earlier day, the command only finishes or reprints an existing
+    /// settlement.
     #[arg(long)]
     day: Option<Day>,
-    /// Books the bank's answer: the payout file, with `paid` or `rejected` in the place of each `payout`.
+    /// Book the bank's response: the payout file, with each `payout` replaced by `paid` or `rejected`.
     #[arg(long, value_name = "FILE", conflicts_with = "day")]
     result: Option<PathBuf>,
 }
@@ -102,8 +104,8 @@ pub(crate) struct Settle {
 #[command(after_help = "Examples:
   jangbu-vouchers expire --terms terms.toml
 
-Use the same terms as the instances: no extension revives a voucher afterwards.
-The command may be killed, repeated, or run twice at the same time.")]
+Use the same terms as the running instances. After this command has expired a voucher, no extension can restore it.
+The command is safe to kill, repeat or run concurrently.")]
 pub(crate) struct Expire {
     #[command(flatten)]
     cluster: Cluster,
@@ -159,7 +161,7 @@ async fn cancel_notes(cluster: &Cluster, serials: Vec<Serial>, may_be_unsold: bo
     if !may_be_unsold {
         for serial in &serials {
             if vouchers.read_note(*serial).await?.state == NoteState::Unsold {
-                let message = format!("note {serial} was never sold, and nothing was cancelled");
+                let message = format!("note {serial} was never sold, so nothing was cancelled");
                 return Err(Failure::new(Kind::Conflict, message)
                     .advise("check the serial; for stolen stock, pass --unsold")
                     .into());
@@ -179,7 +181,7 @@ async fn cancel_notes(cluster: &Cluster, serials: Vec<Serial>, may_be_unsold: bo
         }
     }
     if redeemed_count > 0 {
-        let message = format!("{redeemed_count} note(s) were redeemed before; the others are cancelled");
+        let message = format!("{redeemed_count} note(s) had already been redeemed; the others were cancelled");
         return Err(Failure::new(Kind::Conflict, message).into());
     }
     Ok(())
@@ -193,15 +195,17 @@ impl Print {
         let chart = Chart::new(scheme.ledger, &self.files.secret()?);
         let url = self.url.trim_end_matches('/');
         if !scheme.paper_keys.contains(&key.public_key()) {
-            let advice = format!("add \"{}\" to paper_keys, on every instance", key.public_key());
-            return Err(Failure::usage("--signing-key: the terms don't list it, so its notes would be refused")
-                .advise(advice)
-                .into());
+            let advice = format!("add \"{}\" to paper_keys on every instance", key.public_key());
+            return Err(Failure::usage(
+                "--signing-key: the key isn't listed in the terms, so its notes would be refused",
+            )
+            .advise(advice)
+            .into());
         }
         let is_host_character = |character: char| character.is_ascii_alphanumeric() || ".-:[]".contains(character);
         let is_plain = |host: &str| !host.is_empty() && host.chars().all(is_host_character);
         if !matches!(url.split_once("://"), Some(("https" | "http", host)) if is_plain(host)) {
-            return Err(Failure::usage("--url: must be like https://vouchers.example, without a path").into());
+            return Err(Failure::usage("--url: must be a URL without a path, such as https://vouchers.example").into());
         }
         // If the last serial is valid, all are. So an invalid option fails before the first row.
         let last = self.first.saturating_add(self.count - 1);
@@ -229,7 +233,7 @@ impl Settle {
             writeln!(output, "{}", json!(vouchers.book_answer(&answer).await?))?;
             output.flush()?;
             let open = vouchers.unanswered().await.map_err(unfinished)?;
-            eprintln!("Of all days' files, {open} won await the bank's answer");
+            eprintln!("Across all payout files, {open} won is awaiting the bank's response");
             return Ok(());
         }
 
@@ -252,13 +256,17 @@ impl Settle {
         let day = file.day;
         let count = file.rows.len();
         let sum = file.sum();
-        eprintln!("{day}: {count} payout(s), {sum} won. Of all days' files, {open} won await the bank's answer");
+        eprintln!(
+            "{day}: {count} payout(s), {sum} won. Across all payout files, {open} won is awaiting the bank's response"
+        );
         if was_finished {
-            eprintln!("{day} was settled before: this is the same file again, and later sales wait for a later day");
+            eprintln!(
+                "{day} was already settled: this is the same file, and newer sales will be paid out on a later day"
+            );
         }
         if !withheld.is_empty() {
             let count = withheld.len();
-            eprintln!("This run has withheld the sales of {count} frozen, closed or busy merchant(s): {withheld:?}");
+            eprintln!("This run withheld the sales of {count} frozen, closed or busy merchant(s): {withheld:?}");
         }
         Ok(())
     }
@@ -270,7 +278,7 @@ fn unfinished(failure: service::Failure) -> Error {
     use jangbu_client::ClientError::{Overloaded, Unavailable};
     match failure {
         service::Failure::Ledger(error @ (Unavailable { .. } | Overloaded { .. })) => {
-            Failure::new(Kind::OutcomeUnknown, format!("it isn't finished: {error}"))
+            Failure::new(Kind::OutcomeUnknown, format!("the command didn't finish: {error}"))
                 .advise("run the command again")
                 .into()
         }

@@ -16,7 +16,7 @@ pub fn read_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u128, D
 /// Parses the id of an operation, which is neither 0 nor 2^128 - 1.
 pub fn id(text: &str) -> Result<u128, String> {
     match parse_id(text)? {
-        0 | u128::MAX => Err("is not an id".into()),
+        0 | u128::MAX => Err("is not a valid id".into()),
         id => Ok(id),
     }
 }

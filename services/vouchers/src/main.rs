@@ -68,7 +68,7 @@ const BUSY_IO_EVENTS_MAX: usize = 8;
 const RECOVER_EVERY: Duration = Duration::from_secs(5);
 const CHECK_SECRET_EVERY: Duration = Duration::from_millis(500);
 
-/// A service for gift vouchers on top of Jangbu.
+/// A gift voucher service built on Jangbu.
 #[derive(Parser)]
 #[command(version)]
 struct Cli {
@@ -78,22 +78,21 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Write a new secret to a file that only its owner can read: the service's secret, or the token of a gateway.
+    /// Write a new secret to a file that only its owner can read. Use it as the service's secret or as a gateway token.
     NewSecret {
-        /// It must not exist yet.
+        /// The file to create. It must not already exist.
         file: PathBuf,
     },
-    /// Record the secret's check value, open the accounts of the service and of merchants, and pay the budgets in. May
-    /// be repeated.
+    /// Record the secret's check value, open the service and merchant accounts, and fund the budgets. Safe to repeat.
     Setup {
         #[command(flatten)]
         cluster: Cluster,
-        /// A file with a merchant on each line, as `12`, `12,Name of the shop`, or with the number of its trade
-        /// `12/5,Name`; `-`: standard input. Name and trade can't be changed.
+        /// A file with one merchant per line, or `-` for standard input. Each line has the form `12`, `12,Shop name`,
+        /// or `12/5,Shop name`, where 5 is the trade number. The name and trade can't be changed later.
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
-    /// Serve the HTTP API and the web pages. Any number of instances may run.
+    /// Serve the HTTP API and the web pages. You can run any number of instances.
     #[command(mut_arg("timeout", payment_deadline))]
     Serve {
         #[command(flatten)]
@@ -104,46 +103,48 @@ enum Command {
     /// Print, cancel and expire paper notes.
     #[command(subcommand)]
     Paper(commands::Paper),
-    /// Move the money of expired digital vouchers to the budget. Run it daily. Exit code 7 if a wallet was skipped.
+    /// Move the value of expired digital vouchers to the budget. Run this daily. Exits with code 7 if a wallet was
+    /// skipped.
     Expire(commands::Expire),
-    /// Pay the merchants what is due, and print the file for the bank; or book the bank's answer.
+    /// Pay merchants the amounts due and print the payout file for the bank, or book the bank's response.
     Settle(commands::Settle),
-    /// Convert the lots of another operator to accounts.csv and transfers.csv for `jangbu import`, and count those that
-    /// aren't refundable. Changes nothing in the ledger.
+    /// Convert lots from another operator to accounts.csv and transfers.csv for `jangbu import`, and count the lots
+    /// that aren't refundable. Doesn't modify the ledger.
     PrepareImport {
         #[command(flatten)]
         cluster: Cluster,
-        /// CSV with the header wallet,lot,remaining,purchase_amount,subsidy,purchase_day; `-`: standard input. A lot
-        /// whose last three cells are empty isn't refundable.
+        /// A CSV file with the header wallet,lot,remaining,purchase_amount,subsidy,purchase_day, or `-` for standard
+        /// input. A lot whose last three cells are empty isn't refundable.
         lots: PathBuf,
-        /// The directory for the two files. It must not exist yet.
+        /// The directory to write the two files to. It must not already exist.
         #[arg(long)]
         out: PathBuf,
     },
-    /// Print the ledger's ids of wallets or merchants as CSV, for imports and freezes.
+    /// Print the ledger ids of wallets or merchants as CSV, for imports and freezes.
     ///
-    /// The output for wallets is as valuable as money: with an unused opening_transfer_id, a writer of the ledger can
-    /// credit that wallet up to the holding cap. The audit then reports no breach, only higher opening_balances, which
-    /// must stay constant after the imports.
+    /// Protect the output for wallets as you would cash. Anyone who has an unused opening_transfer_id and write access
+    /// to the ledger can credit that wallet up to the holding cap. The audit doesn't report this as a breach. It only
+    /// shows a higher opening_balances total, which must stay constant after the imports.
     Ids {
         #[command(flatten)]
         cluster: Cluster,
-        /// A file with the number of a wallet on each line; `-`: standard input.
+        /// A file with one wallet number per line, or `-` for standard input.
         #[arg(long, required_unless_present = "merchants", conflicts_with = "merchants")]
         wallets: Option<PathBuf>,
-        /// A file of merchants, as for `setup`.
+        /// A file of merchants, in the same format as for `setup`.
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
-    /// Check the rules over the whole ledger. Exit code 3 if one is violated.
+    /// Check the entire ledger against the rules. Exits with code 3 if a rule is violated.
     Audit {
         #[command(flatten)]
         cluster: Cluster,
-        /// Compares with what this (simulated) bank has moved; only while nothing is in progress.
+        /// Compare the ledger with the records of this (simulated) bank. Use this only while no operations are in
+        /// progress.
         #[arg(long)]
         bank: Option<String>,
     },
-    /// Simulate the bank. Its state is in memory only.
+    /// Simulate the bank. Its state is kept only in memory.
     Bank {
         #[arg(long, default_value = "127.0.0.1:7500")]
         listen: String,
@@ -151,54 +152,57 @@ enum Command {
 }
 
 fn payment_deadline(timeout: Arg) -> Arg {
-    timeout.default_value("1s").help("Deadline of a call; inquiries have 2s. Under overload it bounds payment latency")
+    timeout.default_value("1s").help("Deadline for each call (inquiries use 2s). Limits payment latency under overload")
 }
 
 #[derive(Args)]
 struct ServeOptions {
-    /// host:port for users and merchants; behind the gateway that authenticates them and ends TLS.
+    /// The host:port for users and merchants. Put it behind a gateway that authenticates them and terminates TLS.
     #[arg(long, default_value = "127.0.0.1:7600")]
     listen: String,
-    /// A file with the bearer token of that gateway, from `new-secret`.
+    /// A file containing that gateway's bearer token, created by `new-secret`.
     #[arg(long, required_unless_present = "dev")]
     gateway_token_file: Option<PathBuf>,
-    /// host:port for the operator. Default: the operator's routes aren't served.
+    /// The host:port for the operator. By default, the operator routes aren't served.
     #[arg(long)]
     operator_listen: Option<String>,
-    /// A file with the bearer token for that listener, from `new-secret`.
+    /// A file containing the bearer token for the operator listener, created by `new-secret`.
     #[arg(long, requires = "operator_listen")]
     operator_token_file: Option<PathBuf>,
-    /// A host name, without port, by which callers reach the service. May be repeated; names of loopback are always
+    /// A host name, without a port, that callers use to reach the service. May be repeated. Loopback names are always
     /// accepted.
     #[arg(long)]
     host: Vec<String>,
-    /// Development mode: no gateway and no tokens; any caller, and the page, chooses its actor. On loopback only.
+    /// Development mode, without a gateway or tokens. Callers, including the web pages, can act as any actor. Allowed
+    /// only on loopback addresses.
     #[arg(long, conflicts_with_all = ["gateway_token_file", "operator_token_file", "host"])]
     dev: bool,
     /// The address of the (simulated) bank.
     #[arg(long, default_value = "127.0.0.1:7500")]
     bank: String,
-    /// A TOML file with the operator's notices: a `[[notices]]` section for each, with `at`, `ko`, `en`, and optionally
-    /// `resolved = true`. The file is read every three seconds. If it doesn't exist, there are no notices.
+    /// A TOML file containing the operator's notices. Each notice is a `[[notices]]` section with `at`, `ko`, `en`, and
+    /// optionally `resolved = true`. The file is reloaded every three seconds. If it doesn't exist, no notices are
+    /// shown.
     #[arg(long)]
     notice_file: Option<PathBuf>,
-    /// Concurrency limit of payments and redemptions; further ones are refused.
+    /// Concurrency limit for payments and redemptions. Requests over the limit are refused.
     #[arg(long, default_value_t = 256)]
     payments_max: usize,
-    /// Concurrency limit of purchases, refunds and compensations. Low, as each takes several calls to the
-    /// ledger, and one that fails half-way must be reversed. Raise it for a slow bank.
+    /// Concurrency limit for purchases, refunds and compensations. The default is low because each of these requires
+    /// several calls to the ledger, and must be reversed if it fails partway. Increase the limit if the bank is slow.
     #[arg(long, default_value_t = PURCHASES_MAX)]
     purchases_max: usize,
-    /// Concurrency limit of inquiries, and apart from them of checks of notes; further ones are refused.
+    /// Concurrency limit for inquiries and, separately, for note checks. Requests over the limit are refused.
     #[arg(long, default_value_t = 256)]
     inquiries_max: usize,
     #[command(flatten)]
     replicas: ReadReplicas,
-    /// End each connection with a response at about this age, as 30s, so that a load balancer of connections can use
-    /// new instances. Default: no limit.
+    /// Close each connection after a response once it reaches about this age, such as 30s, so that a connection-level
+    /// load balancer can use new instances. Default: no limit.
     #[arg(long, value_name = "DURATION", value_parser = text::duration)]
     connection_age_max: Option<Duration>,
-    /// After a signal, fail /readyz and keep serving for so long, while the load balancer removes this instance.
+    /// After a shutdown signal, fail /readyz but keep serving for this long, while the load balancer removes this
+    /// instance.
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = text::duration)]
     shutdown_delay: Duration,
     #[command(flatten)]
@@ -207,12 +211,12 @@ struct ServeOptions {
 
 #[derive(Args, Default)]
 struct ReadReplicas {
-    /// Client addresses of read replicas, host:port, separated by commas. They answer inquiries of balances and
-    /// histories; if they fail, --endpoints do.
+    /// A comma-separated list of read replica client addresses (host:port). The replicas serve balance and history
+    /// inquiries. If they fail, the service falls back to --endpoints.
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_READ_ENDPOINTS")]
     read_endpoints: Vec<String>,
-    /// A file with a reader's token for --read-endpoints. They never get the token of --token-file, because a replica
-    /// could replay it at a voter.
+    /// A file containing a reader token for --read-endpoints. Read replicas never receive the token from --token-file,
+    /// because a replica could replay it against a voter.
     #[arg(long, value_name = "FILE", env = "JANGBU_READ_TOKEN_FILE")]
     read_token_file: Option<PathBuf>,
 }
@@ -222,7 +226,7 @@ struct ReadReplicas {
 struct Cluster {
     #[command(flatten)]
     nodes: connection::Cluster,
-    /// Disables client-side batching of calls to the ledger. For experiments.
+    /// Disable client-side batching of calls to the ledger. Intended for experiments.
     #[arg(long)]
     no_batching: bool,
     #[command(flatten)]
@@ -235,8 +239,8 @@ struct Files {
     /// The terms of the scheme (TOML).
     #[arg(long)]
     terms: PathBuf,
-    /// The file with the secret from which all ids in the ledger are derived. Back it up: without it no wallet can be
-    /// found.
+    /// The file containing the secret from which all ledger ids are derived. Back it up, because wallets can't be found
+    /// without it.
     #[arg(long, env = "JANGBU_VOUCHERS_SECRET_FILE")]
     secret_file: PathBuf,
 }
@@ -308,7 +312,7 @@ async fn run(command: Command) -> Result<(), Error> {
             let vouchers = cluster.vouchers(cluster.connect(&ReadReplicas::default())?, "")?;
             vouchers.set_up(&[]).await?;
             vouchers.open_merchants(&merchants).await?;
-            let text = format!("{} merchants and the accounts of the service are open", merchants.len());
+            let text = format!("the service accounts and {} merchants are set up", merchants.len());
             print(&json!({"merchants": merchants.len()}), &text)?;
         }
         Command::Serve { cluster, options } => serve(cluster, *options).await?,
@@ -387,12 +391,16 @@ impl ServeOptions {
             let address = resolve(address).await?;
             let token = token_file.as_deref().map(|path| read_secret(path, Secret::parse)).transpose()?;
             match &token {
-                None if !self.dev => return usage("--operator-listen needs --operator-token-file"),
+                None if !self.dev => return usage("--operator-listen requires --operator-token-file"),
                 None if !address.ip().is_loopback() => {
-                    return usage(&format!("--dev lets any caller choose its actor, and {address} isn't on loopback"));
+                    return usage(&format!(
+                        "--dev lets any caller choose its actor, but {address} isn't a loopback address"
+                    ));
                 }
                 None => {}
-                Some(token) if secrets.contains(token) => return usage("the secret and the tokens must all differ"),
+                Some(token) if secrets.contains(token) => {
+                    return usage("the secret and the tokens must all be different");
+                }
                 Some(token) => secrets.push(token.clone()),
             }
             listeners.push((address, Access { is_for_operator, token, hosts: self.host.clone() }));
@@ -407,7 +415,7 @@ async fn check_secret(api: &Api) -> Result<bool, Failure> {
     match api.vouchers.check_secret().await {
         Ok(()) => _ = api.secret_checked.set(()),
         Err(Failure::Ledger(error @ (ClientError::Unavailable { .. } | ClientError::Overloaded { .. }))) => {
-            tracing::warn!(%error, "the check of the secret will be tried again");
+            tracing::warn!(%error, "failed to verify the secret; will retry");
         }
         Err(failure) => return Err(failure),
     }
@@ -456,7 +464,7 @@ async fn recover(api: &Api) -> Failure {
         match api.vouchers.recover(ABANDONED_AFTER).await {
             Ok(recovered) if recovered != Default::default() => tracing::info!(?recovered, "recovery"),
             Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "recovery will be tried again"),
+            Err(error) => tracing::warn!(%error, "recovery failed; will retry"),
         }
     }
 }
@@ -466,7 +474,7 @@ async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<()
     let vouchers = cluster.checked().await?;
     let invalid = |problems: Vec<String>| {
         failure::Failure::usage(format!(
-            "{} is invalid, and nothing was written:\n{}",
+            "{} is invalid, so nothing was written:\n{}",
             lots.display(),
             problems.join("\n")
         ))
@@ -539,14 +547,16 @@ async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<(), Error> {
 
     let found = failure::Failure::new(Kind::Unhealthy, format!("{} breach(es) of the rules", report.breaches.len()));
     let owed = report.owed_by_payouts;
-    let advice =
-        format!("{owed} won of payouts await the bank's answer: book it with `settle --result`, and audit again");
+    let advice = format!(
+        "{owed} won in payouts is awaiting the bank's response: book the response with `settle --result`, then \
+             run the audit again"
+    );
     Err(Error::from(if is_compared && owed > 0 { found.advise(advice) } else { found }))
 }
 
 async fn resolve(address: &str) -> Result<SocketAddr, Error> {
     let mut found = lookup_host(address).await.map_err(|error| format!("{address}: {error}"))?;
-    Ok(found.next().ok_or_else(|| format!("{address}: the name has no address"))?)
+    Ok(found.next().ok_or_else(|| format!("{address}: the host name didn't resolve to any address"))?)
 }
 
 /// Listens, and prints the address.
@@ -570,7 +580,7 @@ fn parse_merchant(line: &str) -> Result<Shop, String> {
     let (number, trade) = number.split_once('/').unwrap_or((number, "0"));
     Ok(Shop {
         number: parse_number(number)?,
-        trade: trade.parse().map_err(|_| "the trade must be a number below 2^32")?,
+        trade: trade.parse().map_err(|_| "the trade must be a number less than 2^32")?,
         name: Text::new("", name.trim()).map_err(|invalid| format!("the name {}", invalid.reason))?,
     })
 }

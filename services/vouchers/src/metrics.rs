@@ -62,7 +62,7 @@ impl Metrics {
 
         let mut registry = Registry::with_prefix("jangbu_vouchers");
         registry.register("requests", "Requests, by function and outcome", self.requests.clone());
-        registry.register("request_seconds", "Duration of the requests that were admitted", self.durations.clone());
+        registry.register("request_seconds", "Duration of admitted requests", self.durations.clone());
         registry.register("healthy", "Whether the status of a function is ok", healthy);
         registry
     }

@@ -75,7 +75,8 @@ impl FromStr for Code {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Code, &'static str> {
-        const FORM: &str = "a code is a serial, a full stop, and 8 digits or the signature of the QR code";
+        const FORM: &str =
+            "a code must be a serial, a full stop, and either 8 digits or the signature from the QR code";
         let (serial, proof) = text.split_once('.').ok_or(FORM)?;
         let is_short = proof.len() == SHORT_CODE_DIGITS && proof.bytes().all(|byte| byte.is_ascii_digit());
         let proof = if is_short { proof.parse().ok().map(Proof::Short) } else { decode(proof).map(Proof::Signature) };
@@ -92,7 +93,7 @@ impl TryFrom<String> for PublicKey {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<PublicKey, &'static str> {
-        decode(&text).map(PublicKey).ok_or("must be a key as `jangbu-vouchers paper new-key` prints it")
+        decode(&text).map(PublicKey).ok_or("must be a key printed by `jangbu-vouchers paper new-key`")
     }
 }
 

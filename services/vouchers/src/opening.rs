@@ -88,14 +88,14 @@ impl Import {
                 }
             };
             if line_numbers.insert(transfer.id, number).is_some() {
-                problems.push(format!("line {number}, lot: an earlier row has this wallet and lot"));
+                problems.push(format!("line {number}, lot: an earlier row has the same wallet and lot"));
                 continue;
             }
             let holding = holdings.entry(wallet).or_default();
             *holding += transfer.amount.0;
             if *holding > cap {
                 problems.push(format!(
-                    "line {number}, remaining: the wallet would hold {holding}, and the holding cap is {cap}"
+                    "line {number}, remaining: the wallet would hold {holding}, but the holding cap is {cap}"
                 ));
                 continue;
             }
@@ -119,8 +119,8 @@ impl Import {
         let wallets = self.accounts.len();
         let lots = self.transfers.len();
         let text = format!(
-            "wallets: {wallets}\nlots: {lots} ({total} won)\n\
-             not refundable, for lack of purchase_amount, subsidy and purchase_day: {plain_count} ({plain_total} won)"
+            "wallets: {wallets}\nlots: {lots} ({total} won)\nnot refundable (no purchase_amount, subsidy or \
+             purchase_day): {plain_count} ({plain_total} won)"
         );
         let plain = json!({"lots": plain_count, "amount": plain_total.to_string()});
         (json!({"wallets": wallets, "lots": lots, "amount": total.to_string(), "not_refundable": plain}), text)
@@ -152,7 +152,7 @@ impl Import {
 fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(u128, Transfer), String> {
     let cells: Vec<&str> = line.split(',').collect();
     let [wallet, lot, remaining, amount, subsidy, day] = cells[..] else {
-        return Err(format!("cells: there are {}, and the header has 6", cells.len()));
+        return Err(format!("cells: the row has {}, but the header has 6", cells.len()));
     };
     let wallet: u128 = cell("wallet", wallet)?;
     // A refund names the lot by this id.
@@ -177,16 +177,16 @@ fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(
     let amount: u32 = cell("purchase_amount", amount)?;
     let subsidy: u32 = cell("subsidy", subsidy)?;
     let day = day.parse::<Day>().ok().filter(|day| *day <= today);
-    let day = day.ok_or("purchase_day: must be a date such as 2025-03-01, and not in the future")?;
+    let day = day.ok_or("purchase_day: must be a date such as 2025-03-01, and must not be in the future")?;
     let valid_years = scheme.on(day).valid_years;
     if scheme.valid_until(Form::Digital, day, today) < today {
         return Err(format!("purchase_day: the voucher has expired; it was valid for {valid_years} years"));
     }
     if amount < remaining.max(1) {
-        return Err("purchase_amount: must be above 0, and at least the remaining amount".into());
+        return Err("purchase_amount: must be greater than 0 and at least the remaining amount".into());
     }
     if subsidy > amount {
-        return Err("subsidy: must be at most the purchase's amount".into());
+        return Err("subsidy: must not exceed the purchase amount".into());
     }
 
     let user_data_64 = (u64::from(amount) << 32) | u64::from(subsidy);

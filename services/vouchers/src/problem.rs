@@ -53,7 +53,7 @@ impl Problem {
 
     /// Reports a body that hasn't arrived. The status isn't 400, which a caller takes as final: a retry may succeed.
     pub fn incomplete_body() -> Self {
-        let detail = "the body was cut off, or hasn't arrived in time";
+        let detail = "the request body was truncated or didn't arrive in time";
         Self::new(StatusCode::REQUEST_TIMEOUT, "INCOMPLETE_BODY", detail, Done::No).retry_after(RETRY)
     }
 
@@ -87,7 +87,7 @@ impl Problem {
 
     /// Reports that no node has answered since the service's start.
     pub fn starting() -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", "the ledger hasn't answered yet", Done::No)
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", "the ledger hasn't responded yet", Done::No)
             .retry_after(RETRY)
     }
 
@@ -101,12 +101,12 @@ impl From<Failure> for Problem {
     fn from(failure: Failure) -> Self {
         let detail = match &failure {
             // The client library's messages name nodes and credentials.
-            Failure::Ledger(_) => "the ledger hasn't completed the call".into(),
+            Failure::Ledger(_) => "the call to the ledger didn't complete".into(),
             Failure::PartlyDone(_) => "the operation is partially complete; its next step failed".into(),
             other => other.to_string(),
         };
         if let Failure::Ledger(ClientError::NotAllowed { message, .. }) = &failure {
-            tracing::warn!(cause = %message, "the ledger has refused a call");
+            tracing::warn!(cause = %message, "the ledger refused a call");
         }
 
         let new = |status, reason: &str, done| Self::new(status, reason, &detail, done);
@@ -130,7 +130,7 @@ impl From<Failure> for Problem {
                 Self::new(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     reason::INTERNAL,
-                    "see the log of the service",
+                    "see the service log for details",
                     Done::Perhaps,
                 )
             }

@@ -29,9 +29,9 @@ pub(crate) const fn refusal(reason: &'static str, detail: &'static str) -> Refus
 pub const HOLDING_CAP: Refusal = refusal("holding_cap", "the wallet would exceed the holding cap");
 pub const PURCHASE_LIMIT: Refusal = refusal("purchase_limit", "the purchase would exceed the monthly limit");
 pub const IN_PROGRESS: Refusal =
-    refusal("in_progress", "a purchase or a card payment of this wallet is in progress: try again when it is over");
+    refusal("in_progress", "a purchase or card payment is in progress for this wallet: try again when it completes");
 pub const OVERDRAFT_LIMIT: Refusal =
-    refusal("overdraft_limit", "nothing is refunded while the wallet has an overdraft limit");
+    refusal("overdraft_limit", "refunds aren't allowed while the wallet has an overdraft limit");
 pub const NOT_REFUNDABLE: Refusal = refusal(
     "not_refundable",
     "the purchase must be unused and within the refund period, or meet the \

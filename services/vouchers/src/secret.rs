@@ -42,7 +42,8 @@ impl Secret {
 pub(crate) fn bytes(text: &str) -> Result<[u8; BYTES], String> {
     let digits: Option<Vec<u32>> = text.trim().chars().map(|digit| digit.to_digit(16)).collect();
     let digits = digits.filter(|digits| digits.len() == 2 * BYTES);
-    let digits = digits.ok_or("a secret is 64 hexadecimal digits: create one with `jangbu-vouchers new-secret`")?;
+    let digits =
+        digits.ok_or("a secret must be 64 hexadecimal digits: create one with `jangbu-vouchers new-secret`")?;
     Ok(std::array::from_fn(|index| (digits[2 * index] * 16 + digits[2 * index + 1]) as u8))
 }
 

@@ -14,10 +14,10 @@ impl Serial {
     pub fn new(series: &str, amount: u32, number: u32) -> Result<Serial, &'static str> {
         let is_allowed = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'-';
         if !(1..=8).contains(&series.len()) || !series.bytes().all(is_allowed) || series.starts_with('-') {
-            return Err("a series is 1 to 8 capital letters and digits, with hyphens between them");
+            return Err("a series must be 1 to 8 capital letters and digits, optionally separated by hyphens");
         }
         if amount == 0 || number > NUMBER_MAX {
-            return Err("a note has an amount above 0, and a number of at most 7 digits");
+            return Err("a note must have an amount greater than 0 and a number of at most 7 digits");
         }
         let series = series.bytes().fold(0, |packed, byte| (packed << 8) | u128::from(byte));
         Ok(Serial((series << 64) | (u128::from(amount) << 32) | u128::from(number)))
@@ -48,6 +48,6 @@ impl FromStr for Serial {
             Serial::new(series, amount.parse().ok()?, number.parse().ok()?).ok()
         };
         // Only the printed spelling is accepted.
-        read().filter(|serial| serial.to_string() == text).ok_or("a serial looks like 2026-A-10000-0000017")
+        read().filter(|serial| serial.to_string() == text).ok_or("a serial must have the form 2026-A-10000-0000017")
     }
 }

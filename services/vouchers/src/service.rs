@@ -71,24 +71,24 @@ pub enum Failure {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The id was used before, with another body.
-    #[error("the id was used before: {0}")]
+    #[error("the id has already been used: {0}")]
     Conflict(&'static str),
     /// A command doesn't fit the ledger or the calendar. It moved no money, unless the text says so.
     #[error("{0}")]
     Declined(String),
-    #[error("there is no such operation, wallet or merchant")]
+    #[error("operation, wallet or merchant not found")]
     NotFound,
     /// The actor has sent too many wrong short codes, and this call did nothing.
-    #[error("too many wrong short codes in this hour: scan the QR code")]
+    #[error("too many incorrect short codes this hour: scan the QR code")]
     TooManyAttempts,
     /// The wallet has too many open card holds, and this call did nothing.
     #[error("the wallet has too many open card payments: wait until one is captured or cancelled")]
     TooManyHolds,
     /// Many calls change this wallet at once, and this call did nothing.
-    #[error("too many changes of this wallet at once")]
+    #[error("too many concurrent changes to this wallet")]
     Contended,
     /// The operation depends on the day, which this instance doesn't know. This call did nothing.
-    #[error("the clocks of this instance and of the ledger differ by more than a minute: correct the wrong one")]
+    #[error("this instance's clock differs from the ledger's clock by more than a minute: correct whichever is wrong")]
     WrongClock,
     /// A call to the ledger has failed. The client's error says whether that call may have had an effect.
     #[error(transparent)]
@@ -99,9 +99,9 @@ pub enum Failure {
     #[error("the operation is partially complete; its next step failed: {0}")]
     PartlyDone(String),
     /// The ledger's records are inexplicable. The cause is a bug, a wrong import, or another writer of this ledger.
-    #[error("the ledger differs from what the service has written: {0}; run `jangbu-vouchers audit`")]
+    #[error("the ledger differs from what the service wrote: {0}; run `jangbu-vouchers audit`")]
     Unexpected(String),
-    #[error("the ledger was set up with another secret: restore that secret's file from its backup")]
+    #[error("the ledger was set up with a different secret: restore the original secret file from a backup")]
     WrongSecret,
     #[error("the ledger isn't set up for vouchers: run `jangbu-vouchers setup`")]
     NotSetUp,
@@ -169,6 +169,6 @@ pub(crate) fn authorize(is_allowed: bool, rule: &'static str) -> Result<(), Fail
 fn check_amount(amount: u128) -> Result<(), Failure> {
     match u64::try_from(amount) {
         Ok(1..) => Ok(()),
-        _ => Err(Failure::Invalid { field: "amount", reason: "must be above 0 and below 2^64" }),
+        _ => Err(Failure::Invalid { field: "amount", reason: "must be greater than 0 and less than 2^64" }),
     }
 }

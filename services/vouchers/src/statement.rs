@@ -154,10 +154,13 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         before: Option<u64>,
     ) -> Result<StaleRead<History>, Failure> {
         if !(1..=HISTORY_LIMIT_MAX).contains(&limit) {
-            return Err(Failure::Invalid { field: "limit", reason: "must be 1 to 1,000" });
+            return Err(Failure::Invalid { field: "limit", reason: "must be between 1 and 1,000" });
         }
         if before.is_some_and(|before| !(2..1 << 63).contains(&before)) {
-            return Err(Failure::Invalid { field: "before", reason: "must be the `earlier` of a response" });
+            return Err(Failure::Invalid {
+                field: "before",
+                reason: "must be the `earlier` value from a previous response",
+            });
         }
 
         let mut age_ms = 0;
@@ -236,7 +239,7 @@ impl Movement {
 
 fn authorize_reader(actor: Actor, wallet: u128) -> Result<(), Failure> {
     let is_allowed = actor == Actor::Person(wallet) || actor == Actor::Operator;
-    authorize(is_allowed, "only its holder or the operator reads a wallet")
+    authorize(is_allowed, "only the wallet's holder or the operator can read it")
 }
 
 /// Returns the name under which a history shows a posted transfer or an open hold.

@@ -114,17 +114,20 @@ impl Scheme {
     /// Fails at the first value that is out of range, out of order or duplicated.
     fn check(&self) -> Result<(), String> {
         if self.ledger == 0 || self.terms.is_empty() {
-            return Err("a scheme has a ledger above 0 and at least one section `terms`".into());
+            return Err("a scheme must have a ledger greater than 0 and at least one `terms` section".into());
         }
         for pair in self.terms.windows(2) {
             if pair[0].from >= pair[1].from {
-                return Err(format!("the terms from {} come after those from {}", pair[1].from.0, pair[0].from.0));
+                return Err(format!(
+                    "the terms from {} are listed after the terms from {}",
+                    pair[1].from.0, pair[0].from.0
+                ));
             }
         }
 
         for terms in &self.terms {
             if terms.valid_years == 0 {
-                return Err(format!("valid_years of the terms from {} is 0", terms.from.0));
+                return Err(format!("valid_years must not be 0 in the terms from {}", terms.from.0));
             }
             let percentages = [
                 terms.discount_percent,
@@ -133,26 +136,28 @@ impl Scheme {
                 terms.small_refund_used_percent,
             ];
             if percentages.iter().any(|percent| *percent > 100) {
-                return Err(format!("a percentage of the terms from {} is above 100", terms.from.0));
+                return Err(format!("a percentage in the terms from {} is greater than 100", terms.from.0));
             }
         }
 
         if self.settlement_days > 30 {
-            return Err("settlement_days is above 30".into());
+            return Err("settlement_days must be at most 30".into());
         }
         for Extension { from, days, bought_from, bought_until, .. } in &self.extensions {
             let last_day = bought_until.unwrap_or(*from);
             let is_period_empty = bought_from.is_some_and(|first_day| first_day > last_day);
             if *days == 0 || is_period_empty {
                 return Err(format!(
-                    "the extension from {from} extends nothing: see its days, bought_from and bought_until"
+                    "the extension from {from} has no effect: check its days, bought_from and bought_until"
                 ));
             }
         }
 
         for (index, Budget { name, .. }) in self.budgets.iter().enumerate() {
             if self.budgets[..index].iter().any(|earlier| earlier.name == *name) {
-                return Err(format!("two budgets are called {name}: each is paid in once, by its name"));
+                return Err(format!(
+                    "two budgets are named {name}: names must be unique, because each name is funded only once"
+                ));
             }
         }
         Ok(())

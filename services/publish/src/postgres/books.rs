@@ -136,6 +136,8 @@ impl Books {
 }
 
 pub(super) fn history_changed(lost: String) -> Failure {
-    Failure::new(Kind::Conflict, format!("the history has changed: the cluster doesn't have {lost}"))
-        .advise("check that this is the right cluster; after a restore, the publisher says how to rewind the copy")
+    Failure::new(Kind::Conflict, format!("the history has changed: the cluster doesn't have {lost}")).advise(
+        "check that this is the right cluster; after a restore, run the publisher for instructions on rewinding \
+             the copy",
+    )
 }

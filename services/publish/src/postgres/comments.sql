@@ -1,28 +1,28 @@
 -- The comments on the relations and columns of `schema.sql`, which reporting tools show to their users.
 
 COMMENT ON TABLE accounts IS 'Each account, with the fields that never change.';
-COMMENT ON TABLE transfers IS 'Each transfer, also holds, voids and refunds. For sums, use postings instead.';
+COMMENT ON TABLE transfers IS 'Each transfer, including holds, voids and refunds. For sums, use postings instead.';
 COMMENT ON TABLE expiries IS 'Each hold that has expired.';
-COMMENT ON TABLE publisher_state IS 'One row that says how far the copy has come.';
-COMMENT ON TABLE settings IS 'One row with the time zone of the names file.';
-COMMENT ON TABLE ledgers IS 'The ledgers of the names file.';
-COMMENT ON TABLE account_codes IS 'The kinds of accounts of the names file.';
-COMMENT ON TABLE transfer_codes IS 'The kinds of transfers of the names file.';
-COMMENT ON TABLE account_names IS 'The well-known accounts of the names file.';
-COMMENT ON VIEW postings IS 'One side of posted money. The sum of an account''s amounts is its balance.';
+COMMENT ON TABLE publisher_state IS 'A single row that records the progress of the copy.';
+COMMENT ON TABLE settings IS 'A single row with the time zone from the names file.';
+COMMENT ON TABLE ledgers IS 'The ledgers defined in the names file.';
+COMMENT ON TABLE account_codes IS 'The account types defined in the names file.';
+COMMENT ON TABLE transfer_codes IS 'The transfer types defined in the names file.';
+COMMENT ON TABLE account_names IS 'The well-known accounts defined in the names file.';
+COMMENT ON VIEW postings IS 'One side of a posted transfer. The amounts for an account sum to its balance.';
 COMMENT ON VIEW account_details IS 'Each account, with its names and its currency.';
 COMMENT ON VIEW posting_details IS 'Each posting, with its days, names and currency. Most reports start here.';
-COMMENT ON VIEW order_postings IS 'The postings of each order, with its posts and refunds. Choose one order_id.';
-COMMENT ON VIEW transactions IS 'Each transaction, with its present state and what it is worth.';
-COMMENT ON VIEW open_holds IS 'Each pending transfer that is neither posted, voided nor expired.';
+COMMENT ON VIEW order_postings IS 'The postings of each order, including posts and refunds. Filter by order_id.';
+COMMENT ON VIEW transactions IS 'Each transaction, with its current state and amounts.';
+COMMENT ON VIEW open_holds IS 'Each pending transfer that has not been posted or voided, and has not expired.';
 COMMENT ON VIEW balances IS 'The current balance of each account.';
 COMMENT ON VIEW trial_balance IS 'The current balances by ledger and account code. Each ledger adds up to 0.';
-COMMENT ON VIEW calendar IS 'Each day of each ledger, from the ledger''s beginning until today.';
-COMMENT ON VIEW daily_balances IS 'Each account at the end of each day, by booking time. Never add different days.';
+COMMENT ON VIEW calendar IS 'One row per ledger and day, from the first day of the ledger until today.';
+COMMENT ON VIEW daily_balances IS 'End-of-day account balances, by booking time. Never sum across days.';
 COMMENT ON VIEW daily_balances_effective IS
-    'Each account at the end of each day, by effective time. Never add different days.';
+    'End-of-day account balances, by effective time. Never sum across days.';
 COMMENT ON VIEW turnover IS
-    'The money moved by day and transfer code. A split moves a payment''s money again, so never add different codes.';
+    'The money moved by day and transfer code. A split moves a payment''s money again, so never sum across codes.';
 
 -- Each of these comments goes to every column with that name.
 DO $$
@@ -33,68 +33,68 @@ BEGIN
         SELECT table_name, column_name, description
         FROM information_schema.columns
         JOIN (VALUES
-            ('account_code', 'The kind of the account, as a number.'),
-            ('account_code_name', 'The name of the account''s code, or else the code itself.'),
+            ('account_code', 'The account type, as a numeric code.'),
+            ('account_code_name', 'The name of the account''s code, or the code itself if it has no name.'),
             ('account_id', 'The id of the account, in decimal.'),
-            ('account_name', 'The name of the account, or else its reference, or else its id. It need not be unique.'),
+            ('account_name', 'The account name, falling back to its reference, then its id. Not necessarily unique.'),
             ('account_timestamp_ns', 'The timestamp of the last account that was copied.'),
             ('accounts', 'The number of accounts.'),
             ('amount', 'The amount in the smallest unit. Credits are positive, and debits are negative.'),
             ('author', 'The authenticated name that created the account or transfer, such as token:shop.'),
-            ('balance', 'Posted credits less posted debits, in the smallest unit. Holds don''t count.'),
+            ('balance', 'Posted credits minus posted debits, in the smallest unit. Excludes holds.'),
             ('booked_at', 'When the transfer was booked, rounded down to microseconds.'),
             ('booked_at_ns', 'When the transfer was booked, in nanoseconds since 1970.'),
-            ('booked_day', 'The day of the booking time, in the time zone of the books.'),
-            ('caught_up_at', 'When the publisher last found that the copy had all events and accounts.'),
+            ('booked_day', 'The booking date, in the time zone of the books.'),
+            ('caught_up_at', 'When the publisher last confirmed that the copy had all events and accounts.'),
             ('closed_until_ns', 'The end of the period that the transfer closes, in nanoseconds since 1970.'),
-            ('code', 'The kind of the transfer, as a number.'),
-            ('code_name', 'The name of the transfer''s code, or else the code itself.'),
+            ('code', 'The transfer type, as a numeric code.'),
+            ('code_name', 'The name of the transfer''s code, or the code itself if it has no name.'),
             ('counter_account_id', 'The account on the other side of the transfer.'),
             ('created_at', 'When the account was created, rounded down to microseconds.'),
             ('created_at_ns', 'When the account was created, in nanoseconds since 1970.'),
             ('credit_account_id', 'The account that is credited.'),
             ('credits_pending', 'The sum of the open holds that would credit the account, in the smallest unit.'),
-            ('credits_posted', 'The sum of all credits since the beginning, in the smallest unit.'),
-            ('currency', 'What the ledger counts, such as EUR or points, if the names file says so.'),
+            ('credits_posted', 'The sum of all credits to date, in the smallest unit.'),
+            ('currency', 'The currency of the ledger, such as EUR or points, if set in the names file.'),
             ('day', 'A day in the time zone of the books.'),
             ('debit_account_id', 'The account that is debited.'),
             ('debits_pending', 'The sum of the open holds that would debit the account, in the smallest unit.'),
-            ('debits_posted', 'The sum of all debits since the beginning, in the smallest unit. It is not negative.'),
-            ('decimals', 'The digits after the decimal point. With 2, an amount of 1250 is 12.50.'),
-            ('effective_at', 'When the transfer counts in reports, rounded down to microseconds.'),
-            ('effective_at_ns', 'When the transfer counts in reports, in nanoseconds since 1970.'),
-            ('effective_day', 'The day of the effective time, in the time zone of the books.'),
-            ('event_number', 'The number of the change event that recorded this row. It gives the order of booking.'),
+            ('debits_posted', 'The sum of all debits to date, in the smallest unit. Never negative.'),
+            ('decimals', 'The number of decimal places. With 2, an amount of 1250 is 12.50.'),
+            ('effective_at', 'The effective time of the transfer in reports, rounded down to microseconds.'),
+            ('effective_at_ns', 'The effective time of the transfer in reports, in nanoseconds since 1970.'),
+            ('effective_day', 'The effective date, in the time zone of the books.'),
+            ('event_number', 'The number of the change event that recorded this row. Defines the booking order.'),
             ('event_timestamp_ns', 'The timestamp in the event''s cursor. For reports, use the booking time.'),
             ('expired_at', 'When the held money was released, rounded down to microseconds.'),
             ('expired_at_ns', 'When the held money was released, in nanoseconds since 1970.'),
             ('expires_at', 'When the hold expires, if it has a timeout.'),
-            ('flags', 'The names of the flags. An account''s flags closed and frozen can change, and are left out.'),
+            ('flags', 'The names of the flags. Omits the account flags closed and frozen, which can change.'),
             ('format', 'The version of this schema.'),
-            ('held', 'What a full capture would charge, in the smallest unit. It is 0 unless the state is held.'),
+            ('held', 'The amount a full capture would charge, in the smallest unit. 0 unless the state is held.'),
             ('id', 'The id in the ledger, in decimal.'),
-            ('is_debit_side', 'Whether such accounts are assets or expenses. It changes the sign of no column.'),
+            ('is_debit_side', 'Whether such accounts are assets or expenses. Does not affect the sign of any column.'),
             ('is_refund', 'Whether the transfer is a refund.'),
             ('item', 'The name of the transaction''s item, such as fare or tip.'),
-            ('kind', 'One of transfer, hold, post, void, refund and control.'),
-            ('ledger', 'The number of the ledger. Never add amounts of different ledgers.'),
-            ('memo', 'The application''s description for people.'),
-            ('name', 'The name that the names file gives.'),
-            ('net_amount', 'The amount less what was refunded, in the smallest unit.'),
-            ('order_id', 'A transaction''s id or a reference. A posting can be listed under several.'),
-            ('original_id', 'The id of the transfer that this refund returns.'),
+            ('kind', 'One of transfer, hold, post, void, refund or control.'),
+            ('ledger', 'The number of the ledger. Never sum amounts across ledgers.'),
+            ('memo', 'A human-readable description, set by the application.'),
+            ('name', 'The name defined in the names file.'),
+            ('net_amount', 'The amount minus refunds, in the smallest unit.'),
+            ('order_id', 'A transaction''s id or a reference. A posting can appear under several order ids.'),
+            ('original_id', 'The id of the transfer that this refund applies to.'),
             ('overdraft_limit', 'The limit that the transfer sets for its debit account, in the smallest unit.'),
             ('pending_id', 'The id of the hold that was posted, was voided or has expired.'),
-            ('reference', 'The application''s name for the record, such as an order number. It need not be unique.'),
+            ('reference', 'The application''s name for the record, such as an order number. Not necessarily unique.'),
             ('refund_id', 'The application''s id for the refund, within its transaction.'),
-            ('refunded', 'The sum of the refunds, in the smallest unit. It is not negative.'),
+            ('refunded', 'The sum of the refunds, in the smallest unit. Never negative.'),
             ('role', 'Either source, if the leg pays for its item, or split, if it passes a part of that money on.'),
-            ('state', 'One of held, posted, voided and expired. A refunded transaction stays posted.'),
+            ('state', 'One of held, posted, voided or expired. A refunded transaction stays posted.'),
             ('step', 'The step of the transaction: pay, hold, capture, void or refund.'),
             ('time_zone', 'The time zone in which the days of the books begin and end.'),
             ('transaction_id', 'The application''s id for the transaction, if any. It is unique within its ledger.'),
-            ('transfer_id', 'The id of the transfer that made this posting.'),
-            ('unit', 'Multiply amounts by this to get the currency: 0.01 for cents. It is 1 without a currency.'),
+            ('transfer_id', 'The id of the transfer that created this posting.'),
+            ('unit', 'The factor that converts amounts to the currency: 0.01 for cents, or 1 if there is no currency.'),
             ('user_data_128', '128 bits of the application''s own data, in decimal.'),
             ('user_data_32', '32 bits of the application''s own data.'),
             ('user_data_64', '64 bits of the application''s own data.')
@@ -107,18 +107,19 @@ END
 $$;
 
 -- These columns mean something else than the others of their name.
-COMMENT ON COLUMN accounts.code IS 'The kind of the account, as a number.';
-COMMENT ON COLUMN account_codes.code IS 'The kind of the account, as a number.';
-COMMENT ON COLUMN transfers.amount IS 'What was moved, held or released, in the smallest unit. Sum postings instead.';
-COMMENT ON COLUMN open_holds.amount IS 'What is reserved, in the smallest unit.';
-COMMENT ON COLUMN turnover.amount IS 'What was posted other than by refunds, in the smallest unit.';
+COMMENT ON COLUMN accounts.code IS 'The account type, as a numeric code.';
+COMMENT ON COLUMN account_codes.code IS 'The account type, as a numeric code.';
+COMMENT ON COLUMN transfers.amount IS
+    'The amount moved, held or released, in the smallest unit. For sums, use postings instead.';
+COMMENT ON COLUMN open_holds.amount IS 'The amount reserved, in the smallest unit.';
+COMMENT ON COLUMN turnover.amount IS 'The amount posted, excluding refunds, in the smallest unit.';
 COMMENT ON COLUMN transactions.amount IS
-    'What the payers paid, less what they received, in the smallest unit. It is 0 unless the state is posted.';
+    'The amount the payers paid minus the amount they received, in the smallest unit. 0 unless the state is posted.';
 COMMENT ON COLUMN transactions.refunded IS
-    'What refunds have returned to the payers, in the smallest unit. No payer counts with more than it paid.';
+    'The amount refunded to the payers, in the smallest unit. For each payer, it is capped at the amount paid.';
 COMMENT ON COLUMN transactions.created_at IS 'When the payment or the hold was booked.';
 COMMENT ON COLUMN transactions.booked_at IS 'When the payment or the capture was booked, if there is one.';
-COMMENT ON COLUMN transactions.effective_at IS 'When the payment or the capture counts in reports, if there is one.';
-COMMENT ON COLUMN publisher_state.ledger IS 'The one ledger that is copied, or NULL if all ledgers are.';
+COMMENT ON COLUMN transactions.effective_at IS 'The effective time of the payment or capture, if there is one.';
+COMMENT ON COLUMN publisher_state.ledger IS 'The ledger being copied, or NULL if all ledgers are copied.';
 COMMENT ON COLUMN publisher_state.event_number IS 'The event number in the cursor of the copy.';
 COMMENT ON COLUMN publisher_state.account_id IS 'The id of the last account that was copied.';

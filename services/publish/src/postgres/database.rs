@@ -49,10 +49,10 @@ impl FromStr for Schema {
 
     fn from_str(name: &str) -> Result<Schema, Self::Err> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            return Err("a schema's name has 1 to 63 bytes");
+            return Err("a schema name must be 1 to 63 bytes long");
         }
         if name.starts_with("pg_") || name == "$user" {
-            return Err("PostgreSQL reserves this name");
+            return Err("this name is reserved by PostgreSQL");
         }
         Ok(Schema(name.to_owned()))
     }
@@ -85,7 +85,7 @@ impl State {
             return Ok(());
         }
         let message = format!("the copy is for {}, not for {}", describe_ledger(self.ledger), describe_ledger(ledger));
-        Err(Failure::usage(message).advise("give the same --ledger as before, or another --schema"))
+        Err(Failure::usage(message).advise("use the same --ledger as before, or a different --schema"))
     }
 }
 
@@ -118,8 +118,10 @@ impl Database {
 
         let encoding: String = database.value("SHOW server_encoding", &[]).await?;
         if encoding != "UTF8" {
-            return Err(Failure::usage(format!("the database's encoding is {encoding}, which can't hold every text"))
-                .advise("use a database that was created with ENCODING 'UTF8'"));
+            return Err(Failure::usage(format!(
+                "the database's encoding is {encoding}, which can't represent all Unicode text"
+            ))
+            .advise("use a database that was created with ENCODING 'UTF8'"));
         }
         Ok(database)
     }
@@ -176,14 +178,21 @@ impl Database {
         let is_abbreviation = r#"SELECT upper($1 COLLATE "C") IN (
             SELECT abbrev FROM pg_timezone_abbrevs WHERE abbrev NOT IN ('UTC', 'GMT'))"#;
         if self.value(is_abbreviation, &[&time_zone]).await? {
-            return Err(Failure::usage(format!("time_zone: PostgreSQL reads {time_zone} without summer time"))
-                .advise("name the time zone by a city, such as Europe/Berlin"));
+            return Err(Failure::usage(format!(
+                "time_zone: PostgreSQL interprets {time_zone} as a fixed offset, without daylight saving time"
+            ))
+            .advise("use a city-based time zone name, such as Europe/Berlin"));
         }
         let is_unknown = r#"SELECT upper($1 COLLATE "C") NOT IN (
             SELECT upper(name COLLATE "C") FROM pg_timezone_names WHERE name NOT IN ('localtime', 'posixrules'))"#;
         if self.value(is_unknown, &[&time_zone]).await? {
-            return Err(Failure::usage(format!("time_zone: PostgreSQL has no IANA time zone {time_zone}"))
-                .advise("name a city of pg_timezone_names, such as Asia/Seoul, or update the server's time zones"));
+            return Err(Failure::usage(format!(
+                "time_zone: PostgreSQL doesn't recognise {time_zone} as an IANA time zone"
+            ))
+            .advise(
+                "use a city-based name from pg_timezone_names, such as Asia/Seoul, or update the server's time \
+                     zone data",
+            ));
         }
         Ok(())
     }
@@ -200,9 +209,9 @@ impl Database {
         };
         if format != FORMAT {
             return Err(Failure::usage(format!(
-                "the copy has format {format}, and this version requires format {FORMAT}"
+                "the copy has format {format}, but this version requires format {FORMAT}"
             ))
-            .advise("use the version that wrote the copy, or make a new copy with another --schema"));
+            .advise("use the version that wrote the copy, or create a new copy with a different --schema"));
         }
 
         let query = "SELECT *, extract(epoch FROM now() - caught_up_at)::float8 AS age FROM publisher_state";
@@ -282,8 +291,10 @@ impl Database {
             WHERE refclassid = 'pg_namespace'::regclass AND refobjid = to_regnamespace($1) AND deptype = 'n'";
         let foreign_object: Option<String> = self.value(query, &[&schema.to_string()]).await?;
         if let Some(object) = foreign_object {
-            return Err(Failure::usage(format!("the schema {schema} is neither empty nor a copy: it has {object}"))
-                .advise("name a new or empty schema with --schema"));
+            return Err(Failure::usage(format!(
+                "the schema {schema} is neither empty nor a copy: it contains {object}"
+            ))
+            .advise("specify a new or empty schema with --schema"));
         }
 
         self.run("BEGIN").await?;
@@ -315,12 +326,13 @@ impl Database {
         let slots: Option<String> = self.value(query, &[]).await?;
         let Some(slots) = slots else { return Ok(()) };
         Err(Failure::usage(format!(
-            "the copy wasn't created: its tables would be in the publication {publications}, and could stop the \
-             subscriber of the replication slot {slots}"
+            "the copy wasn't created: its tables would be included in the publication {publications}, which could \
+             stop the subscriber on replication slot {slots}"
         ))
         .advise(
-            "give the copy a database of its own. Or start with --allow-subscribers, and create the copy's tables in \
-             each subscribing PostgreSQL, as with `pg_dump --schema-only`: until then it receives no table's changes",
+            "use a separate database for the copy. Alternatively, start with --allow-subscribers and create the \
+             copy's tables on each subscriber, for example with `pg_dump --schema-only`. Until you do, the subscriber \
+             receives no changes for any table",
         ))
     }
 
@@ -384,7 +396,7 @@ fn event_cursor(row: &tokio_postgres::Row) -> Result<Cursor, Failure> {
 
 fn account_cursor(row: &tokio_postgres::Row) -> Result<AccountCursor, Failure> {
     let id: String = column(row, "account_id")?;
-    let id = id.parse().map_err(|_| damaged("the position's account_id is not an id".to_owned()))?;
+    let id = id.parse().map_err(|_| damaged("the position's account_id is not a valid id".to_owned()))?;
     Ok(AccountCursor { id: AccountId(id), timestamp: unsigned(row, "account_timestamp_ns")? })
 }
 
@@ -398,8 +410,9 @@ fn column<T: FromSqlOwned>(row: &tokio_postgres::Row, name: &str) -> Result<T, F
 }
 
 fn damaged(why: String) -> Failure {
-    Failure::new(Kind::Unhealthy, format!("the copy is damaged: {why}"))
-        .advise("something else has changed the copy; make a new copy with another --schema")
+    Failure::new(Kind::Unhealthy, format!("the copy is damaged: {why}")).advise(
+        "the copy was modified by something other than the publisher; create a new copy with a different --schema",
+    )
 }
 
 /// Converts an error of PostgreSQL. Whatever an operator can cure while the publisher waits is `Kind::Unavailable`.
@@ -410,7 +423,8 @@ fn failure(error: tokio_postgres::Error) -> Failure {
         // The disk or the memory is full, the disk fails, or the server has become read-only.
         [b'5', b'3' | b'8', ..] | b"25006" => Failure { kind: Kind::Unavailable, ..failure },
         // A key is taken.
-        b"23505" => failure.advise("something else has added a row to the copy: --verify names it"),
+        b"23505" => failure
+            .advise("something other than the publisher added a row to the copy: run with --verify to identify it"),
         _ => failure,
     }
 }

@@ -46,8 +46,8 @@ pub(super) async fn run(
     }
     database.run(BEGIN_SNAPSHOT).await?;
     let Some(state) = database.state().await? else {
-        return Err(Failure::usage(format!("the schema {} has no copy", options.schema))
-            .advise("check the database and --schema; without --verify, the command creates a copy"));
+        return Err(Failure::usage(format!("the schema {} doesn't contain a copy", options.schema))
+            .advise("check the database and --schema; to create a copy, run the command without --verify"));
     };
     // The caller sets the scope, because whoever has deleted a ledger's rows can also change the stored scope.
     state.check_ledger(options.ledger.unwrap_or(ALL_LEDGERS))?;
@@ -220,8 +220,10 @@ impl Verifier<'_> {
         if differences_count == 0 {
             return Ok(());
         }
-        Err(Failure::new(Kind::Unhealthy, "the copy differs from the cluster")
-            .advise("find out what has changed the copy; correct these rows, or make a new copy with another --schema"))
+        Err(Failure::new(Kind::Unhealthy, "the copy differs from the cluster").advise(
+            "find out what modified the copy; then correct these rows, or create a new copy with a different \
+                 --schema",
+        ))
     }
 }
 

@@ -168,7 +168,7 @@ impl Writer<'_> {
             None => in_time(self.options, database.create(self.ledger, self.options.allow_subscribers)).await?,
         };
         if let Some(publications) = in_time(self.options, database.publications()).await? {
-            warn!(%publications, "the copy's tables are published: a subscribing PostgreSQL stops unless it has them");
+            warn!(%publications, "the copy's tables are published: any subscriber without them will stop replicating");
         }
         info!(schema = %self.options.schema, cursor = %position.event, "publishing");
         Ok(Session { database, position, has_written_names: false })
@@ -178,7 +178,7 @@ impl Writer<'_> {
     async fn end_earlier_sessions(&mut self, database: &Database) -> Result<(), Failure> {
         let mut sessions = in_time(self.options, database.terminate_earlier_sessions()).await?;
         for session in &sessions {
-            warn!("{session}; ending that session");
+            warn!("{session}; terminating that session");
         }
         while let Some(session) = sessions.pop() {
             self.backoff.failed(&session.to_string()).await;
@@ -190,7 +190,7 @@ impl Writer<'_> {
     /// Waits until it has the lock. Meanwhile, the metrics show the lag of the other publisher.
     async fn stand_by(&mut self, database: &Database) -> Result<(), Failure> {
         let process_id = in_time(self.options, database.lock_holder()).await?;
-        info!(process_id, "another session has this copy's lock; waiting to take over");
+        info!(process_id, "another session holds the lock on this copy; waiting to take over");
         while !in_time(self.options, database.try_lock()).await? {
             if let Some(state) = in_time(self.options, database.state()).await? {
                 state.check_ledger(self.ledger)?;
@@ -305,8 +305,8 @@ impl Writer<'_> {
         let from = session.position;
         if let Some(cursor) = self.rewind_to {
             let objection = match self.common_event(books, session, cursor).await? {
-                None => "is not an event of both the cluster and the copy",
-                Some(event) if books.is_within_chain(event).await? => "would leave half of a chain in the copy",
+                None => "is not an event that both the cluster and the copy have",
+                Some(event) if books.is_within_chain(event).await? => "would leave a partial chain in the copy",
                 Some(event) => {
                     let to = Position { event, account: self.last_common_account(books, session).await? };
                     warn!(from = %from.event, to = %to.event, "the history has changed: rewinding");
@@ -322,9 +322,12 @@ impl Writer<'_> {
 
         let last = books.last_event_until(from.event).await?;
         let remedy = match self.common_event(books, session, last).await? {
-            Some(Cursor::START) => format!("--rewind-to {last}, which deletes ALL events of the copy"),
+            Some(Cursor::START) => format!("--rewind-to {last}, which deletes ALL events from the copy"),
             Some(_) => format!("--rewind-to {last}"),
-            None => format!("--rewind-to the last event that cluster and copy both have; {last} is not common"),
+            None => format!(
+                "--rewind-to set to the last event that both the cluster and the copy have; {last} is not common to \
+                 both"
+            ),
         };
         Err(changed.advise(format!("check that this is the right cluster; after a restore, start again with {remedy}")))
     }

@@ -45,10 +45,12 @@ impl Access {
         self.check_origin(headers)?;
         self.check_token(headers)?;
         let actor = header(headers, "voucher-actor")?;
-        let actor = actor.ok_or_else(|| Problem::unauthenticated("the header Voucher-Actor must name the actor"))?;
+        let actor = actor.ok_or_else(|| Problem::unauthenticated("the Voucher-Actor header is required"))?;
         let actor: Actor = actor.parse().map_err(|error: String| Problem::malformed("Voucher-Actor", error))?;
         if (actor == Actor::Operator) != self.is_for_operator {
-            return Err(Problem::forbidden("the operator, and only the operator, uses the operator's listener"));
+            return Err(Problem::forbidden(
+                "the operator must use the operator listener, and no other actor may use it",
+            ));
         }
         Ok(actor)
     }
@@ -57,12 +59,12 @@ impl Access {
     fn check_origin(&self, headers: &HeaderMap) -> Result<(), Problem> {
         let host = header(headers, "host")?.unwrap_or_default();
         if !host.parse::<Authority>().is_ok_and(|authority| self.is_own_host(authority.host())) {
-            return Err(Problem::forbidden("the service doesn't answer to this Host: see its option --host"));
+            return Err(Problem::forbidden("this Host header is not allowed: see the service's --host option"));
         }
         let is_same = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin == host);
         let is_same_site = matches!(header(headers, "sec-fetch-site")?, None | Some("same-origin" | "none"));
         if !is_same_site || !header(headers, "origin")?.is_none_or(is_same) {
-            return Err(Problem::forbidden("the request comes from another site"));
+            return Err(Problem::forbidden("cross-site requests are not allowed"));
         }
         Ok(())
     }
@@ -81,7 +83,7 @@ impl Access {
         {
             return Ok(());
         }
-        Err(Problem::unauthenticated("the request lacks the bearer token of this listener's gateway"))
+        Err(Problem::unauthenticated("the request is missing the gateway's bearer token for this listener"))
     }
 }
 
@@ -140,12 +142,12 @@ impl Call {
     fn refuse_query(&self) -> Result<(), Problem> {
         match self.head.uri.query() {
             None | Some("") => Ok(()),
-            Some(_) => Err(Problem::malformed("query", "this route takes no parameters")),
+            Some(_) => Err(Problem::malformed("query", "this route doesn't accept query parameters")),
         }
     }
 
     fn refuse_body(&self) -> Result<(), Problem> {
-        if self.body.is_empty() { Ok(()) } else { Err(Problem::malformed("body", "this route takes none")) }
+        if self.body.is_empty() { Ok(()) } else { Err(Problem::malformed("body", "this route doesn't accept a body")) }
     }
 }
 
@@ -155,6 +157,6 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Pro
     match (values.next(), values.next()) {
         (None, _) => Ok(None),
         (Some(value), None) => value.to_str().map(Some).map_err(|error| Problem::malformed(name, error)),
-        (Some(_), Some(_)) => Err(Problem::malformed(name, "must be sent once")),
+        (Some(_), Some(_)) => Err(Problem::malformed(name, "must be sent only once")),
     }
 }

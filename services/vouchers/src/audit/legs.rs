@@ -10,11 +10,11 @@ use crate::{
     transaction::{Memo, id_of, number_of, operation},
 };
 
-const UNKNOWN: &str = "the service makes no transfer with this id, code and accounts";
+const UNKNOWN: &str = "the service never creates a transfer with this id, code and accounts";
 
 /// Checks that the service makes such a transfer. `hold` is the valid hold that the transfer posts or voids, if any.
 pub(super) fn check_form(chart: &Chart, transfer: &Transfer, hold: Option<&Transfer>) -> Checked {
-    rule(Phase::of(transfer) != Phase::Refund, "a transfer was refunded past the service")?;
+    rule(Phase::of(transfer) != Phase::Refund, "a transfer was refunded outside the service")?;
     match transfer.text.leg().map(|leg| leg.step) {
         None => rule(is_opening_balance(chart, transfer) || is_closing(transfer), UNKNOWN)?,
         Some(StepKind::Pay | StepKind::Hold) => rule(is_derived(chart, transfer), UNKNOWN)?,
@@ -22,7 +22,7 @@ pub(super) fn check_form(chart: &Chart, transfer: &Transfer, hold: Option<&Trans
         Some(StepKind::Void) => check_void(hold.ok_or(UNKNOWN)?)?,
         Some(StepKind::Refund) => return Err(UNKNOWN),
     }
-    rule(transfer.code != code::RECORD || transfer.amount.is_zero(), "a record moves money")?;
+    rule(transfer.code != code::RECORD || transfer.amount.is_zero(), "a record transfer has a non-zero amount")?;
     check_reference(transfer)
 }
 
@@ -90,17 +90,20 @@ fn is_derived(chart: &Chart, leg: &Transfer) -> bool {
 
 /// Checks that a capture takes exactly what was held. Its id is that of its hold, which any reader can see.
 fn check_capture(capture: &Transfer, hold: &Transfer) -> Checked {
-    rule(hold.code != code::REVERSAL, "the hold of a reversal is captured")?;
+    rule(hold.code != code::REVERSAL, "the hold for a reversal was captured")?;
     // The ledger books the capture of 0 as a void, which has the amount of the hold.
     let captured = if Phase::of(capture) == Phase::Post { capture.amount.0 } else { 0 };
-    rule(captured == hold.amount.0, "the capture isn't of the amount that was held")?;
+    rule(captured == hold.amount.0, "the captured amount differs from the held amount")?;
     let is_purchase = matches!(hold.code, code::PURCHASE | code::PAPER_SALE);
-    rule(!is_purchase || Memo::of(capture) == Memo::of(hold), "the capture has another memo than its purchase")
+    rule(
+        !is_purchase || Memo::of(capture) == Memo::of(hold),
+        "the capture's memo differs from the memo of its purchase",
+    )
 }
 
 fn check_void(hold: &Transfer) -> Checked {
-    rule(hold.code != code::PAY_OUT, "the hold of an owed refund is voided")?;
-    rule(hold.code != code::RECORD, "the hold of a settlement is voided")
+    rule(hold.code != code::PAY_OUT, "the hold for an owed refund was voided")?;
+    rule(hold.code != code::RECORD, "the hold for a settlement was voided")
 }
 
 /// Checks that a transfer has its person's account as its reference exactly if it makes a lot or takes from one. The
@@ -114,9 +117,9 @@ fn check_reference(transfer: &Transfer) -> Checked {
     match (Phase::of(transfer), transfer.code) {
         (Phase::Post, code::PURCHASE | code::PAPER_SALE)
         | (Phase::Single, code::OPENING | code::COMPENSATION | code::REFUND | code::DISCOUNT | code::EXPIRY) => {
-            rule(has_reference, "a transfer that changes a lot lacks the wallet's reference")
+            rule(has_reference, "a transfer that changes a lot is missing the wallet's reference")
         }
-        _ => rule(!has_reference, "a transfer that changes no lot has the wallet's reference"),
+        _ => rule(!has_reference, "a transfer that doesn't change any lot has the wallet's reference"),
     }
 }
 
@@ -128,19 +131,20 @@ pub(super) fn check_chain(chart: &Chart, leg: &Transfer, next: &Transfer) -> Che
     match (Phase::of(leg), leg.code) {
         (Phase::Pending, code::DISCOUNT) => {
             let is_purchase = matches!(next.code, code::PURCHASE | code::PAPER_SALE);
-            rule(is_purchase && id_of(next) == id_of(leg), "the hold is in no chain of the service")
+            rule(is_purchase && id_of(next) == id_of(leg), "the hold isn't part of a chain that the service creates")
         }
         (Phase::Void, code::PURCHASE | code::PAPER_SALE) => {
             let price = leg.amount.0.saturating_sub(Memo::of(next).subsidy);
             let is_reversed = is_next(operation::REVERSAL, leg.credit_account_id, code::REVERSAL);
             rule(is_reversed && next.amount.0 == price, "a voided purchase has no reversal of its price")
         }
-        (Phase::Single, code::REFUND) => {
-            rule(is_next(operation::REFUND, leg.debit_account_id, code::DISCOUNT), "a refund lacks the state's share")
-        }
+        (Phase::Single, code::REFUND) => rule(
+            is_next(operation::REFUND, leg.debit_account_id, code::DISCOUNT),
+            "a refund is missing the government's share",
+        ),
         (Phase::Single, code::DISCOUNT) => {
             let is_owed = is_next(operation::OWED, leg.debit_account_id, code::PAY_OUT);
-            rule(is_owed && Phase::of(next) == Phase::Pending, "a refund lacks its owed hold")
+            rule(is_owed && Phase::of(next) == Phase::Pending, "a refund is missing the hold for the amount owed")
         }
         _ => Ok(()),
     }

@@ -79,10 +79,11 @@ impl Shops {
                 self.accounts.entry(from).or_default().take(transfer, scheme)
             }
             (Phase::Single, code::PAYOUT_PAID | code::PAYOUT_REJECTED) => {
-                let payout = self.payouts.remove(&number_of(transfer)).ok_or("the bank's answer has no payout")?;
+                let payout =
+                    self.payouts.remove(&number_of(transfer)).ok_or("the bank's response has no matching payout")?;
                 rule(
                     amount == payout.amount && [payout.merchant, chart.trust].contains(&to),
-                    "the bank's answer differs from its payout",
+                    "the bank's response doesn't match its payout",
                 )
             }
             _ => Ok(()),
@@ -97,31 +98,31 @@ impl Shops {
         let terms = scheme.on(memo.day());
         let bought = self.bought.entry((capture.credit_account_id, memo.day().month())).or_default();
         *bought += amount;
-        rule(unissued == 0, "the sale before this one lacks notes")?;
-        rule(*bought <= terms.paper_purchase_limit.into(), "the monthly limit for paper is exceeded")?;
-        rule(memo.subsidy == terms.paper_subsidy(amount), "the discount isn't that of the terms")
+        rule(unissued == 0, "the previous sale is missing notes")?;
+        rule(*bought <= terms.paper_purchase_limit.into(), "the monthly limit for paper was exceeded")?;
+        rule(memo.subsidy == terms.paper_subsidy(amount), "the discount doesn't match the terms")
     }
 
     /// Puts a note into circulation, and checks that the last sale has paid for it.
     fn issue(&mut self, issue: &Transfer) -> Checked {
         let serial = Serial(number_of(issue));
         let amount = serial.amount();
-        self.unissued = self.unissued.checked_sub(amount).ok_or("a note is issued that wasn't paid for")?;
+        self.unissued = self.unissued.checked_sub(amount).ok_or("a note was issued without being paid for")?;
         self.notes.insert(serial.0, SoldNote { amount, sold: Memo::of(issue).day() });
-        rule(issue.amount.0 == amount, "the amount isn't that of the note")
+        rule(issue.amount.0 == amount, "the amount doesn't match the note's face value")
     }
 
     /// Applies a note's redemption, cancellation or expiry, and checks its amount and its day.
     fn end_note(&mut self, end: &Transfer, scheme: &Scheme) -> Checked {
         let SoldNote { amount, sold } =
-            self.notes.remove(&number_of(end)).ok_or("the money of a note that isn't sold is moved")?;
-        rule(end.amount.0 == amount, "the amount isn't that of the note")?;
+            self.notes.remove(&number_of(end)).ok_or("money was moved for an unsold note")?;
+        rule(end.amount.0 == amount, "the amount doesn't match the note's face value")?;
         // Clocks differ, so near midnight either day counts.
         let days = [end.timestamp.saturating_sub(DECISION_MAX_NS), end.timestamp + DECISION_MAX_NS].map(Day::at);
         let is_valid = days.map(|day| day <= scheme.valid_until(Form::Paper, sold, day));
         match end.code {
-            code::REDEMPTION => rule(is_valid.contains(&true), "an expired note is redeemed"),
-            code::NOTE_EXPIRED => rule(is_valid.contains(&false), "a valid note is expired"),
+            code::REDEMPTION => rule(is_valid.contains(&true), "an expired note was redeemed"),
+            code::NOTE_EXPIRED => rule(is_valid.contains(&false), "a note was expired while still valid"),
             _ => Ok(()),
         }
     }
@@ -141,12 +142,12 @@ impl SalesAccount {
         *self.taken.entry(today.month()).or_default() += transfer.amount.0;
         let cap = scheme.on(day).paper_payout_cap.max(scheme.on(today).paper_payout_cap);
         let is_paper = Kind::of(transfer.debit_account_id) == Some(Kind::MerchantPaper);
-        rule(!is_paper || self.taken[&today.month()] <= cap.into(), "the monthly cap for paper is exceeded")?;
+        rule(!is_paper || self.taken[&today.month()] <= cap.into(), "the monthly cap for paper was exceeded")?;
 
         // Digital sales repay a debt before they are due.
         let may_be_early = !is_paper && transfer.code == code::REPAYMENT;
         let due: u128 = self.due.range(..=day).map(|(_, amount)| amount).sum();
         let is_covered = may_be_early || self.taken.values().sum::<u128>() <= due;
-        rule(day <= today && is_covered, "a sale is paid out before its payout day")
+        rule(day <= today && is_covered, "a sale was paid out before its payout day")
     }
 }

@@ -104,7 +104,10 @@ impl Wallet {
             (Phase::Single, code::REFUND) => self.refund(transfer, scheme),
             (Phase::Single, code::DISCOUNT) => {
                 let due = std::mem::take(&mut self.discount_due);
-                rule(transfer.amount.0 == due, "a refund and its discount aren't the rest of the purchase")
+                rule(
+                    transfer.amount.0 == due,
+                    "a refund and its discount don't add up to the remainder of the purchase",
+                )
             }
             (Phase::Single, code::EXPIRY) => self.expire(transfer, scheme),
             _ => self.pay(transfer),
@@ -128,15 +131,15 @@ impl Wallet {
         let bought = self.bought.get(&month).unwrap_or(&0) + reserved.map(|other| other.amount.0).sum::<u128>();
         let terms = scheme.on(memo.day());
         rule(hold.amount.0 >= terms.purchase_minimum.into(), "the purchase is below the minimum")?;
-        rule(bought <= terms.purchase_limit.into(), "the monthly limit is exceeded")?;
-        rule(memo.subsidy == terms.subsidy(hold.amount.0), "the discount isn't that of the terms")
+        rule(bought <= terms.purchase_limit.into(), "the monthly limit was exceeded")?;
+        rule(memo.subsidy == terms.subsidy(hold.amount.0), "the discount doesn't match the terms")
     }
 
     fn check_cap(&self, now: u64, scheme: &Scheme) -> Checked {
         let holding = self.balance() + self.reserved.iter().map(|hold| hold.amount.0 as i128).sum::<i128>();
         let cap_at = |at| scheme.on(Day::at(at)).holding_cap;
         let cap = cap_at(now).max(cap_at(now.saturating_sub(DECISION_MAX_NS)));
-        rule(holding <= i128::from(cap), "the holding cap is exceeded")
+        rule(holding <= i128::from(cap), "the holding cap was exceeded")
     }
 
     /// Applies a payment, which spends the oldest money. What the lots don't cover becomes the wallet's debt.
@@ -150,22 +153,25 @@ impl Wallet {
             amount -= used;
         }
         self.debt += amount;
-        rule(amount == 0, "more is paid than came in")
+        rule(amount == 0, "the wallet spent more than it received")
     }
 
     /// Applies a cancel, and checks that it returns exactly its payment, once. A merchant's cancel has further rules.
     fn cancel(&mut self, cancel: &Transfer, scheme: &Scheme) -> Checked {
         self.restore(cancel.amount.0);
         let key = (Kind::Merchant.beside(cancel.debit_account_id), number_of(cancel));
-        let payment = self.payments.get_mut(&key).ok_or("a merchant returns more than the wallet has paid it")?;
+        let payment = self.payments.get_mut(&key).ok_or("a merchant returned more than the wallet paid it")?;
         let paid = std::mem::take(&mut payment.amount);
-        rule(paid > 0, "the wallet is credited twice")?;
-        rule(cancel.amount.0 == paid, "a cancel isn't of its payment's amount")?;
+        rule(paid > 0, "the wallet was credited twice")?;
+        rule(cancel.amount.0 == paid, "the cancelled amount differs from the payment amount")?;
         if Memo::of(cancel).by_operator {
             return Ok(());
         }
 
-        rule(self.rest_refunded_at < payment.timestamp, "a merchant cancels a sale that has earned a refund")?;
+        rule(
+            self.rest_refunded_at < payment.timestamp,
+            "a merchant cancelled a sale that had counted towards a refund",
+        )?;
         self.check_cap(cancel.timestamp, scheme)
     }
 
@@ -189,7 +195,7 @@ impl Wallet {
     /// Empties the lot of a refunded purchase. Checks that the terms of the purchase's day allow the refund, and that
     /// the person gets the share that they paid.
     fn refund(&mut self, refund: &Transfer, scheme: &Scheme) -> Checked {
-        const MISSING: &str = "what is refunded isn't there";
+        const MISSING: &str = "the refunded purchase doesn't exist";
         let memo = Memo::of(refund);
         let lot = self.lots.iter_mut().find(|lot| lot.timestamp == memo.lot).ok_or(MISSING)?;
         let purchase = lot.purchase.take_if(|purchase| purchase.id == number_of(refund)).ok_or(MISSING)?;
@@ -204,18 +210,18 @@ impl Wallet {
         }
         let day = Day::at(refund.timestamp.saturating_sub(DECISION_MAX_NS));
         let is_new = used == 0 && day <= lot.day.plus_days(terms.full_refund_days);
-        rule(is_new || used >= terms.used_before_refund(purchase.amount), "the refund isn't by the terms")?;
-        rule(memo.used == used, "the refund's memo misstates what was used")?;
+        rule(is_new || used >= terms.used_before_refund(purchase.amount), "the terms don't allow the refund")?;
+        rule(memo.used == used, "the refund's memo misstates the amount used")?;
 
         let price = purchase.amount.saturating_sub(purchase.subsidy);
         let share = (rest * price).checked_div(purchase.amount);
-        rule(share == Some(refund.amount.0), "the refund isn't the person's share of the rest")
+        rule(share == Some(refund.amount.0), "the refund doesn't match the customer's share of the remainder")
     }
 
     /// Takes an expiry from its lot. The expiry may be less than the lot's rest, as it leaves what card payments hold.
     fn expire(&mut self, expiry: &Transfer, scheme: &Scheme) -> Checked {
         let timestamp = Memo::of(expiry).lot;
-        let lot = self.lots.iter_mut().find(|lot| lot.timestamp == timestamp).ok_or("what is expired isn't there")?;
+        let lot = self.lots.iter_mut().find(|lot| lot.timestamp == timestamp).ok_or("the expired lot doesn't exist")?;
         let taken = expiry.amount.0.min(lot.rest);
         lot.purchase = None;
         lot.amount -= taken;
@@ -223,7 +229,7 @@ impl Wallet {
 
         let today = Day::at(expiry.timestamp);
         let has_expired = lot.day.is_date() && scheme.valid_until(Form::Digital, lot.day, today) < today;
-        rule(has_expired, "a valid voucher is expired")?;
-        rule(taken == expiry.amount.0, "more is expired than is left of the lot")
+        rule(has_expired, "a voucher was expired while still valid")?;
+        rule(taken == expiry.amount.0, "the expired amount exceeds the remainder of the lot")
     }
 }

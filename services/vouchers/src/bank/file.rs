@@ -56,17 +56,18 @@ impl PayoutFile {
     pub fn parse(text: &str) -> Result<PayoutFile, String> {
         let lines: Vec<&str> = text.trim_start_matches('\u{feff}').trim_end().lines().collect();
         let [HEADER, rows @ .., total] = &lines[..] else {
-            return Err(format!("it must begin with the line {HEADER}, and end with its total"));
+            return Err(format!("the file must begin with the line {HEADER}, and end with the total"));
         };
         let day = total.strip_prefix("total,").and_then(|rest| rest.split(',').next()?.parse().ok());
-        let day = day.ok_or_else(|| format!("line {}: the last line must be the total, with the day", lines.len()))?;
+        let day =
+            day.ok_or_else(|| format!("line {}: the last line must contain the total and the day", lines.len()))?;
 
         let mut file = PayoutFile { day, rows: Vec::new() };
         let mut ids = BTreeSet::new();
         for (line, number) in rows.iter().zip(2..) {
             let row = parse_row(line, day).map_err(|error| format!("line {number}, {error}"))?;
             if !ids.insert(row.id) {
-                return Err(format!("line {number}, id: an earlier row has it"));
+                return Err(format!("line {number}, id: duplicates an earlier row"));
             }
             file.rows.push(row);
         }
@@ -89,10 +90,10 @@ impl PayoutFile {
 /// Parses a row of the file of `day`. An error begins with its field.
 fn parse_row(line: &str, day: Day) -> Result<Row, String> {
     let [record, row_day, id, merchant, "1", amount] = line.split(',').collect::<Vec<_>>()[..] else {
-        return Err("cells: a row has six, without quotes, and the count 1".into());
+        return Err("cells: a row must have six unquoted cells and a count of 1".into());
     };
     if row_day.parse() != Ok(day) {
-        return Err("day: it differs from that of the total".into());
+        return Err("day: doesn't match the day in the total line".into());
     }
     let record = [Record::Payout, Record::Paid, Record::Rejected].into_iter().find(|known| known.name() == record);
     let amount = parse_number(amount).ok().filter(|amount| u64::try_from(*amount).is_ok());
@@ -100,7 +101,7 @@ fn parse_row(line: &str, day: Day) -> Result<Row, String> {
         record: record.ok_or("record: must be payout, paid or rejected")?,
         id: json::id(id).map_err(|error| format!("id: {error}"))?,
         merchant: parse_number(merchant).map_err(|error| format!("merchant: {error}"))?,
-        amount: amount.ok_or("amount: must be a whole number below 2^64")?,
+        amount: amount.ok_or("amount: must be an integer less than 2^64")?,
     })
 }
 

@@ -127,7 +127,7 @@ async fn move_money(
             true
         }
         "pay_out" => server.books.pay_out(id, wallet, amount),
-        _ => return Err(bad_request("a movement is take, give_back or pay_out")),
+        _ => return Err(bad_request("a movement must be take, give_back or pay_out")),
     };
     if is_late {
         return pending().await;
@@ -166,7 +166,7 @@ impl HttpBank {
         if self.ask(id, what, wallet, amount).await? {
             return Ok(());
         }
-        tracing::warn!(%id, what, "the bank has refused a movement that is owed");
+        tracing::warn!(%id, what, "the bank refused to pay an amount that is owed");
         Err(NoResponse)
     }
 

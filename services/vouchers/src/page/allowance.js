@@ -11,7 +11,7 @@ export function limitObstacle(item) {
   if (sum([...unconfirmed(), item]) <= BigInt(cap)) return
   return t(
     `임시 접수 한도 ${won(cap)}을 넘습니다.`,
-    `It would exceed the limit of ${won(cap)} for provisional acceptance.`,
+    `This would exceed the ${won(cap)} limit for provisional acceptance.`,
   )
 }
 

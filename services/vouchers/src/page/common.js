@@ -60,7 +60,7 @@ export const moment = (at) => inKorea(new Date(at), { dateStyle: 'medium', timeS
 export const time = (ns) => moment(Number(BigInt(ns) / 1_000_000n))
 export const sum = (items) => items.reduce((total, { amount }) => total + BigInt(amount), 0n)
 export const signedOut = () => t('다시 로그인한 뒤 페이지를 새로 고쳐 주세요', 'Sign in again, then reload this page')
-export const notDone = () => t('처리되지 않았습니다', 'It was refused')
+export const notDone = () => t('처리되지 않았습니다', 'The request was refused')
 
 /** Formats an amount as `1,000원` or `₩1,000`. */
 export function won(amount) {
@@ -183,7 +183,7 @@ export const account = { balance: null, history: null, before: null, isRestored:
 export const asOf = (at) => t(`${moment(at)} 기준`, `As of ${moment(at)}`)
 
 function outdated() {
-  if (!account.balance) return t('지금은 잔액을 확인할 수 없습니다', 'The balance can’t be loaded now')
+  if (!account.balance) return t('지금은 잔액을 확인할 수 없습니다', 'The balance can’t be loaded right now')
   return `${asOf(account.balance.at)} · ${t('최신이 아닐 수 있습니다', 'may be out of date')}`
 }
 
@@ -290,9 +290,9 @@ export function drawHistory(describe) {
   const isEmpty = lines?.length === 0 && !earlier && !account.before
   fill(
     'history',
-    account.before && pageButton(t('최근 내역으로', 'Back to the newest'), null),
+    account.before && pageButton(t('최근 내역으로', 'Back to latest'), null),
     lines,
-    isEmpty && remark(t('내역이 없습니다', 'Nothing yet')),
+    isEmpty && remark(t('내역이 없습니다', 'No activity yet')),
     earlier && pageButton(t('이전 내역', 'Earlier'), earlier),
   )
 }
@@ -435,7 +435,7 @@ function drawStatus() {
       : h(
           'p',
           h('b', t(`${names[name]} 지연. `, `${names[name]}: disrupted. `)),
-          t('평소보다 오래 걸릴 수 있습니다.', 'It may take longer than usual.'),
+          t('평소보다 오래 걸릴 수 있습니다.', 'Requests may take longer than usual.'),
         )
 
   const notice = read('notice')
@@ -499,7 +499,7 @@ export function draw() {
       ? message(
           'held',
           t('결과를 확인하고 있습니다', 'Waiting for the outcome'),
-          t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It is done only once.'),
+          t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It will only be processed once.'),
         )
       : outcome(),
   )

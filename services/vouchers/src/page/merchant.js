@@ -44,7 +44,7 @@ async function cancel({ id, wallet, amount, at }) {
       'p',
       t(
         '금액이 고객의 지갑으로 돌아갑니다. 되돌릴 수 없습니다.',
-        'The amount returns to the customer’s wallet. This can’t be undone.',
+        'The amount will be returned to the customer’s wallet. This can’t be undone.',
       ),
     ),
   )
@@ -93,15 +93,15 @@ function outcomeMessage({ amount, payment, isCapture }, { status, reason }) {
   const cause = {
     merchant_balance: t(
       '정산 전 디지털 매출보다 큰 금액이거나, 미수금이 있고 정산일이 된 결제입니다.',
-      'It exceeds your digital sales that aren’t paid out yet, or you have a debt and its payout day has come.',
+      'The amount exceeds your digital sales awaiting payout, or you have a debt and the sale is due for payout.',
     ),
     account_frozen: t('가맹점 계좌가 동결되었습니다.', 'Your account is frozen.'),
-    holding_cap: t('고객의 지갑이 보유 한도를 넘게 됩니다.', 'The customer’s wallet would hold more than is allowed.'),
+    holding_cap: t('고객의 지갑이 보유 한도를 넘게 됩니다.', 'The customer’s wallet would exceed its balance limit.'),
     refunded_since: t(
       '이 결제 뒤에 고객이 상품권 잔액을 환불받았습니다.',
-      'The customer has had the rest of a voucher refunded since this sale.',
+      'Since this sale, the customer has received a refund for the rest of a voucher.',
     ),
-    cancel_period_over: t('취소 가능 기간이 지난 결제입니다.', 'The period for cancelling it is over.'),
+    cancel_period_over: t('취소 가능 기간이 지난 결제입니다.', 'The cancellation period has ended.'),
   }[reason]
   return message(
     'bad',
@@ -110,7 +110,7 @@ function outcomeMessage({ amount, payment, isCapture }, { status, reason }) {
     cause &&
       t(
         '운영기관에 취소를 요청하세요. 그 금액은 이후 정산에서 차감됩니다.',
-        'Ask the operator to cancel it. The amount is then deducted from later payouts.',
+        'Ask the operator to cancel it. The amount will then be deducted from later payouts.',
       ),
   )
 }
@@ -142,7 +142,7 @@ function describe(line) {
   if (kind === 'payment') return { title, action: act(t('취소', 'Cancel'), cancel) }
   const warning = t(
     '7일 안에 매입하지 않으면 고객에게 돌아갑니다.',
-    'Capture it within 7 days, or it returns to the customer.',
+    'Capture it within 7 days, or the amount will be returned to the customer.',
   )
   return {
     title,
@@ -181,7 +181,7 @@ function drawPage() {
         t('가맹점 계좌가 동결되었습니다', 'Your account is frozen'),
         t(
           '판매는 계속할 수 있지만 정산과 결제 취소는 되지 않습니다. 운영기관에 문의하세요.',
-          'You can go on selling, but get no payouts and can’t cancel payments. Contact the operator.',
+          'You can still make sales, but you can’t receive payouts or cancel payments. Contact the operator.',
         ),
       ),
   )
@@ -195,7 +195,7 @@ const advice = () => ({
   ),
   paper: t(
     'QR 코드를 찍어 사용 처리를 시도하거나 임시 접수하세요.',
-    'Scan the QR code, then try to redeem or accept provisionally.',
+    'Scan the QR code, then try to redeem the voucher or accept it provisionally.',
   ),
   purchase: t('고객이 상품권을 살 수 없습니다.', 'Customers can’t buy vouchers.'),
   inquiry: t('매출과 내역이 최신이 아닐 수 있습니다.', 'Your figures may be out of date.'),

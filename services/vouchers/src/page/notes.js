@@ -244,23 +244,23 @@ function obstacle() {
   if (refusal(note.check)) return why(refusal(note.check), note.check)
   if (note.signature === 'forged') return why('note_not_genuine')
   if (earlier.some(({ result }) => !result)) {
-    return t('이미 이 휴대전화에서 접수한 상품권입니다.', 'This voucher is already waiting on this phone.')
+    return t('이미 이 휴대전화에서 접수한 상품권입니다.', 'This voucher is already queued on this phone.')
   }
   if (earlier.some(({ result }) => result === 'paid')) {
-    return t('이 가맹점에서 이미 사용된 상품권입니다.', 'It was already redeemed in this shop.')
+    return t('이 가맹점에서 이미 사용된 상품권입니다.', 'This voucher has already been redeemed at this shop.')
   }
   const ended = earlier.find(({ result }) => ['note_redeemed', 'note_cancelled', 'note_expired'].includes(result))
   if (ended) return why(ended.result, ended.use)
   if (note.signature === 'short') {
     return t(
       '숫자 8자리 코드는 서비스 없이 확인할 수 없습니다. QR 코드를 찍으세요.',
-      'A short code can’t be verified without the service. Scan the QR code.',
+      'Short codes can’t be verified while the service is unavailable. Scan the QR code.',
     )
   }
   if (note.signature !== 'genuine') {
     return t(
       '이 휴대전화에서는 서비스 없이 진위를 확인할 수 없습니다.',
-      'This phone can’t verify it without the service.',
+      'This phone can’t verify the voucher while the service is unavailable.',
     )
   }
   return limitObstacle(note)
@@ -291,12 +291,12 @@ function why(reason, { redeemed_at: at, redeemed_here: isHere } = {}) {
   const where = isHere ? t('이 가맹점', 'this shop') : t('다른 가맹점', 'another shop')
   const texts = {
     note_redeemed: at
-      ? t(`${time(at)}에 ${where}에서 이미 사용되었습니다.`, `It was already used in ${where}, on ${time(at)}.`)
-      : t('이미 사용된 상품권입니다.', 'It was already used.'),
-    note_unsold: t('판매되지 않은 상품권입니다.', 'It hasn’t been sold.'),
-    note_cancelled: t('분실·도난 등으로 취소된 상품권입니다.', 'It was cancelled, for example as lost or stolen.'),
-    note_expired: t('유효기간이 지났습니다.', 'It has expired.'),
-    note_not_genuine: t('진품이 아니거나 코드가 틀립니다.', 'It isn’t genuine, or the code is wrong.'),
+      ? t(`${time(at)}에 ${where}에서 이미 사용되었습니다.`, `This voucher was already used at ${where} on ${time(at)}.`)
+      : t('이미 사용된 상품권입니다.', 'This voucher has already been used.'),
+    note_unsold: t('판매되지 않은 상품권입니다.', 'This voucher hasn’t been sold.'),
+    note_cancelled: t('분실·도난 등으로 취소된 상품권입니다.', 'This voucher was cancelled. It may be lost or stolen.'),
+    note_expired: t('유효기간이 지났습니다.', 'This voucher has expired.'),
+    note_not_genuine: t('진품이 아니거나 코드가 틀립니다.', 'This voucher isn’t genuine, or the code is wrong.'),
     no_such_merchant: noAccount(),
     account_closed: t('가맹점 계좌가 해지되었습니다.', 'Your shop’s account is closed.'),
   }
@@ -315,7 +315,7 @@ const noteButton = (label, onclick, className = 'primary') => button(label, oncl
 const acceptButton = () => noteButton(t('임시 접수', 'Accept provisionally'), acceptProvisionally)
 const genuineText = () => t('진품, 미확정', 'Genuine, not confirmed')
 const riskText = () =>
-  t('복사본이거나 이미 쓴 상품권이면 대금을 받지 못합니다.', 'If it is a copy or already used, you won’t be paid.')
+  t('복사본이거나 이미 쓴 상품권이면 대금을 받지 못합니다.', 'If it is a copy or has already been used, you won’t be paid.')
 
 function redeemButton(className) {
   const label = t(`${won(note.amount)} 사용 처리`, `Redeem ${won(note.amount)}`)
@@ -329,7 +329,7 @@ function verdict() {
     return message(
       'bad',
       t('코드 형식이 맞지 않습니다', 'This is not a voucher code'),
-      t('일련번호, 마침표, 숫자 8자리를 입력하세요.', 'Enter the serial, a full stop and the 8 digits.'),
+      t('일련번호, 마침표, 숫자 8자리를 입력하세요.', 'Enter the serial number, a full stop and the 8 digits.'),
     )
   }
 
@@ -345,7 +345,7 @@ function verdictOfRedemption({ result, use }) {
   if (note.isRepeated) {
     return noteMessage(
       'bad',
-      t('이미 접수한 상품권입니다', 'Already taken on this phone'),
+      t('이미 접수한 상품권입니다', 'Already accepted on this phone'),
       t('다시 받지 마세요.', 'Don’t accept it a second time.'),
     )
   }
@@ -353,7 +353,7 @@ function verdictOfRedemption({ result, use }) {
     return noteMessage(
       'well',
       t('사용 처리되었습니다', 'Redeemed'),
-      t('상품권은 가맹점에서 보관하세요.', 'The amount is yours. Keep the paper.'),
+      t('상품권은 가맹점에서 보관하세요.', 'The amount has been credited to you. Keep the voucher.'),
     )
   }
   if (result) return noteMessage('bad', t('거절되었습니다', 'Refused'), why(result, use))
@@ -362,7 +362,7 @@ function verdictOfRedemption({ result, use }) {
     t('임시 접수했습니다', 'Accepted provisionally'),
     t(
       '아직 확정되지 않았습니다. 복구되면 자동으로 전송합니다.',
-      'Not confirmed yet. It is sent when the service is back.',
+      'Not confirmed yet. It will be sent when the service is back.',
     ),
   )
 }
@@ -372,7 +372,7 @@ function verdictInDoubt() {
   const title = t('아직 결과를 알 수 없습니다', 'Outcome not known yet')
   const text = t(
     '사용 처리되었을 수 있으니 상품권을 돌려주지 마세요. 결과를 계속 확인합니다.',
-    'It may have been redeemed, so don’t hand it back. This page keeps asking.',
+    'It may have been redeemed, so don’t hand it back. This page will keep checking.',
   )
   if (obstacle()) return noteMessage('held', title, text)
   return noteMessage('held', title, `${text} ${genuineText()}. ${riskText()}`, acceptButton())
@@ -385,7 +385,7 @@ function verdictOfCheck() {
     return refusalMessage(
       t(
         '틀린 코드가 너무 많아 한동안 숫자 코드를 쓸 수 없습니다. QR 코드를 찍으세요.',
-        'Too many wrong short codes: they are blocked for a while. Scan the QR code.',
+        'Short codes are temporarily blocked after too many incorrect attempts. Scan the QR code.',
       ),
     )
   }
@@ -394,7 +394,7 @@ function verdictOfCheck() {
 
   const text = t(
     `${day(note.check.valid_until)}까지 유효합니다. 조회만으로는 대금을 받지 못합니다.`,
-    `Valid until ${day(note.check.valid_until)}. A check reserves nothing: redeem it to be paid.`,
+    `Valid until ${day(note.check.valid_until)}. Checking doesn’t reserve the voucher. Redeem it to get paid.`,
   )
   return noteMessage('', t('유효, 아직 사용 처리 전', 'Valid, not redeemed yet'), text, redeemButton())
 }
@@ -410,7 +410,7 @@ function verdictInOutage() {
   if (!mayRedeem || user.isDenied || isForged) return refusalMessage(obstacle(), retry)
   return noteMessage(
     'held',
-    t('사용 처리된 뒤에만 받으세요', 'Accept it only once it is redeemed'),
+    t('사용 처리된 뒤에만 받으세요', 'Don’t accept it until it is redeemed'),
     obstacle(),
     redeemButton(),
   )
@@ -430,7 +430,7 @@ function dismissButton(items) {
 
 function notPaidMessage(item) {
   const title = t(`대금을 받지 못했습니다: ${won(item.amount)}`, `Not paid: ${won(item.amount)}`)
-  const taken = h('small', t(`접수 ${time(item.at)}`, `Taken here on ${time(item.at)}`))
+  const taken = h('small', t(`접수 ${time(item.at)}`, `Accepted here on ${time(item.at)}`))
   return message('bad', title, why(item.result, item.use), h('small', item.serial), taken, dismissButton([item]))
 }
 

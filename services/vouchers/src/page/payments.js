@@ -189,7 +189,7 @@ const queue = ({ key }) => decide(key, 'isQueued')
 async function withdraw({ key, merchant, name, amount }) {
   const text = t(
     '아직 결제되지 않았다면 앞으로도 결제되지 않습니다. 물건을 받았다면 다른 방법으로 값을 치러야 합니다.',
-    'Unless it is paid already, it never will be. If you have the goods, you must pay the shop in another way.',
+    'This stops the payment unless it has already gone through. If you have the goods, pay the shop another way.',
   )
   const isConfirmed = await confirm(
     t('이 결제를 철회할까요?', 'Withdraw this payment?'),
@@ -217,7 +217,7 @@ function describe(payment) {
     case 'sending':
       return {
         title: t('결과 확인 중', 'Waiting for the outcome'),
-        text: t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It is done only once.'),
+        text: t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It will only be processed once.'),
         buttons: withdrawal,
       }
     case 'undecided':
@@ -225,7 +225,7 @@ function describe(payment) {
         title: t('결제 여부 미확인', 'Outcome not known'),
         text: t(
           '이미 결제되었을 수도 있습니다. 선택하기 전에는 다시 보내지 않습니다. 다른 방법으로 냈다면 철회하세요.',
-          'It may have been paid. It isn’t sent again unless you choose to pay. Withdraw it if you paid another way.',
+          'It may have gone through. It won’t be resent unless you choose to pay. Withdraw it if you paid another way.',
         ),
         buttons: [choice(isPaymentDown() ? payLaterLabel() : t('지금 결제', 'Pay now'), queue), withdrawal],
       }
@@ -234,7 +234,7 @@ function describe(payment) {
         title: t('전송 대기', 'Waiting to be sent'),
         text: t(
           '복구된 뒤 이 페이지가 열려 있을 때 결제됩니다. 다른 방법으로 냈다면 철회하세요.',
-          'It is paid when the service is back and this page is open. Withdraw it if you paid another way.',
+          'It will be sent when the service is back and this page is open. Withdraw it if you paid another way.',
         ),
         buttons: withdrawal,
       }
@@ -243,7 +243,7 @@ function describe(payment) {
         title: t('철회 확인 중', 'Withdrawal not confirmed yet'),
         text: t(
           '이 결제는 다시 보내지 않습니다. 이미 결제되었는지는 복구된 뒤 여기에 표시됩니다.',
-          'It won’t be sent again. When the service is back, this page shows whether it was paid already.',
+          'It won’t be sent again. When the service is back, this page will show whether it had already gone through.',
         ),
       }
     case 'finished':
@@ -261,14 +261,14 @@ function describeOutcome({ result, isWithdrawn, isQueued }) {
     return { tone: 'bad', title: t('이미 결제되어 철회되지 않았습니다', 'Already paid, not withdrawn'), text: advice }
   }
   if (isWithdrawn && result.status === 'cancelled') {
-    const text = t('이 금액은 지갑에서 빠져나가지 않습니다.', 'Your wallet isn’t charged for it.')
+    const text = t('이 금액은 지갑에서 빠져나가지 않습니다.', 'You won’t be charged.')
     return { tone: '', title: t('철회했습니다', 'Withdrawn'), text }
   }
   if (isBooked) return { tone: 'well', title: t('결제했습니다', 'Paid'), text: result.isFoundLate && advice }
   // A repetition reports the present state, which may be `cancelled`.
   const reason = result.code === 409 ? 'sale_used' : (result.reason ?? result.status)
   const isOwed = isQueued && !isWithdrawn && result.status !== 'cancelled'
-  const debt = t('가맹점에 다른 방법으로 값을 치러 주세요.', 'Settle with the shop in another way.')
+  const debt = t('가맹점에 다른 방법으로 값을 치러 주세요.', 'Pay the shop another way.')
   const text = `${why(reason) ?? notDone()}. ${isOwed ? debt : ''}`
   return { tone: 'bad', title: t('결제되지 않았습니다', 'Not paid'), text }
 }

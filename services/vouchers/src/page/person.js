@@ -84,13 +84,13 @@ function temporaryTerms(amount) {
   const lastKnown = balance ? [won(balance.balance), h('small', asOf(balance.at))] : t('알 수 없음', 'Unknown')
   const figures = facts(
     [t('마지막으로 확인한 잔액', 'Last known balance'), lastKnown],
-    waiting.length > 0 && [t('대기 중인 결제', 'Payments waiting'), won(sum(waiting))],
+    waiting.length > 0 && [t('대기 중인 결제', 'Pending payments'), won(sum(waiting))],
   )
   const terms = t(
     '지금은 결제할 수 없습니다. 복구된 뒤 이 페이지를 열면 다시 묻지 않고 결제합니다. ' +
       '금액이 확보되지 않아 위험은 가맹점이 부담하므로, 가맹점이 거절하거나 보증금을 요청할 수 있습니다.',
-    'Payments are down. When the service is back, open this page, and it pays without asking again. ' +
-      'Nothing is reserved, so the shop bears the risk, and may decline or ask for a deposit.',
+    'Payments are down. When the service is back, open this page and the payment will be sent automatically. ' +
+      'Nothing is reserved, so the shop bears the risk and may decline or ask for a deposit.',
   )
   return [
     h('dl', figures),
@@ -109,11 +109,11 @@ async function pay({ merchant, amount }) {
   const isTemporary = isPaymentDown()
   const noName = t(
     '지금은 가맹점 이름을 확인할 수 없습니다. 번호가 맞는지 확인하세요.',
-    'The shop’s name can’t be looked up now. Make sure of its number.',
+    'The shop’s name can’t be loaded right now. Double-check the shop number.',
   )
   const duplicate = t(
     '이 가맹점에 아직 끝나지 않은 결제가 있습니다. 같은 물건값을 두 번 내지 않도록 확인하세요.',
-    'Another payment to this shop is still open. Make sure that you don’t pay for the same goods twice.',
+    'Another payment to this shop is still pending. Make sure you don’t pay for the same goods twice.',
   )
   const isConfirmed = await confirm(
     shopName(merchant, name),
@@ -173,7 +173,7 @@ function quote(amount) {
 async function buy({ amount }) {
   await loadTerms()
   if (!service.terms) {
-    return tell(() => message('bad', t('지금은 가격을 확인할 수 없습니다', 'The price can’t be looked up now')))
+    return tell(() => message('bad', t('지금은 가격을 확인할 수 없습니다', 'The price can’t be loaded right now')))
   }
   if (BigInt(amount) < BigInt(service.terms.purchase_minimum)) {
     return tell(() => message('bad', why('purchase_minimum')))
@@ -249,7 +249,7 @@ function voucherLine(voucher) {
   const { purchase, refund: refundable, refund_refusal } = voucher
   const refusal = purchase
     ? (why(refund_refusal) ?? refundRule())
-    : t('구매한 상품권이 아니어서 환불되지 않습니다', 'Not refundable, as it isn’t a purchase')
+    : t('구매한 상품권이 아니어서 환불되지 않습니다', 'Not refundable, as it wasn’t purchased')
   return h(
     'li',
     h('div', voucherFacts(voucher), !refundable && h('small', refusal)),
@@ -292,7 +292,7 @@ function refundMessage({ code, reason, status, amount }) {
     return message(
       'well',
       `${t('환불이 접수되었습니다', 'Refund accepted')}: ${won(amount)}`,
-      t('은행 처리가 끝나면 입금됩니다.', 'It is paid as soon as your bank responds.'),
+      t('은행 처리가 끝나면 입금됩니다.', 'It will be paid as soon as your bank responds.'),
     )
   }
   return message('well', `${t('환불했습니다', 'Refunded')}: ${won(amount)}`)
@@ -351,12 +351,12 @@ function drawPage() {
     'vouchers',
     balance && vouchers.vouchers?.map(voucherLine),
     balance && (account.isRestored || vouchers.hasFailed) && lastKnownVouchers(),
-    isEmpty && remark(t('남은 상품권이 없습니다', 'You hold no vouchers')),
+    isEmpty && remark(t('남은 상품권이 없습니다', 'You have no vouchers')),
     balance &&
       vouchers.hasFailed &&
       h(
         'li',
-        h('small', t('지금은 목록을 불러올 수 없습니다', 'The list can’t be loaded now')),
+        h('small', t('지금은 목록을 불러올 수 없습니다', 'The list can’t be loaded right now')),
         button(t('다시 시도', 'Try again'), reloadVouchers),
       ),
   )
@@ -371,14 +371,14 @@ function otherWaysToPay() {
       : t('현금으로 결제하세요.', 'Pay in cash.')
   const later = t(
     '가맹점이 동의하면 가맹점의 QR 코드를 찍고 복구된 뒤에 결제할 수도 있습니다.',
-    'If the shop agrees, you can instead scan its QR code, and pay when the service is back.',
+    'If the shop agrees, you can also scan its QR code now and pay when the service is back.',
   )
   return `${now} ${later}`
 }
 
 const advice = () => ({
   payment: otherWaysToPay(),
-  paper: t('임시 접수 여부는 가맹점이 정합니다.', 'A shop decides whether it accepts them provisionally.'),
+  paper: t('임시 접수 여부는 가맹점이 정합니다.', 'Each shop decides whether to accept them provisionally.'),
   purchase: t('나중에 다시 시도하세요.', 'Try again later.'),
   inquiry: t('잔액과 내역이 최신이 아닐 수 있습니다.', 'Balance and history may be out of date.'),
   unreachable: `${t('인터넷 연결을 확인하세요.', 'Check your connection.')} ${otherWaysToPay()}`,

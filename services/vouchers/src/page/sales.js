@@ -162,11 +162,11 @@ const discardLabel = () => t('판매 취소', 'Discard')
 async function close({ key, amount }, result) {
   const question =
     result === 'cash'
-      ? t('보증금이 아닌 대금으로 현금을 받았나요?', 'Did you take cash as payment, not as a deposit?')
+      ? t('보증금이 아닌 대금으로 현금을 받았나요?', 'Did you take the cash as payment rather than as a deposit?')
       : t('이 판매를 취소할까요?', 'Discard this sale?')
   const text = t(
     '고객에게 대기 중인 결제를 철회하도록 안내하세요. 그래도 결제가 들어오면 이 페이지에서 취소할 수 있습니다.',
-    'Ask the customer to withdraw a waiting payment. If it arrives anyway, this page offers to cancel it.',
+    'Ask the customer to withdraw any pending payment. If it arrives anyway, you can cancel it on this page.',
   )
   const label = result === 'cash' ? cashLabel() : discardLabel()
   if (!(await confirm(question, label, h('p.sum', won(amount)), h('p', text)))) return
@@ -197,10 +197,10 @@ function qrCode({ merchant, amount, id }) {
 function describeOpen(sale) {
   const risk = t(
     '금액이 확보되지 않으므로 결제가 들어오지 않으면 가맹점의 손실입니다. 현금을 보증금으로 받아 둘 수 있습니다.',
-    'Nothing is reserved: if the payment never arrives, the loss is yours. You may take cash as a deposit.',
+    'Nothing is reserved, so you bear the loss if the payment never arrives. You can take a cash deposit.',
   )
   if (sale.isProvisional) return ['held', t('미확정', 'Not confirmed'), risk]
-  if (isPaymentDown()) return ['held', t('지금은 확인할 수 없음', 'Can’t be confirmed now'), limitObstacle(sale) ?? risk]
+  if (isPaymentDown()) return ['held', t('지금은 확인할 수 없음', 'Can’t be confirmed right now'), limitObstacle(sale) ?? risk]
   const warning = t('고객의 화면이 아니라 이 화면에서 결제를 확인하세요.', 'Trust this screen, not the customer’s.')
   return ['', t('결제 대기', 'Waiting for payment'), warning]
 }
@@ -208,7 +208,7 @@ function describeOpen(sale) {
 /** Returns the tone, the title and the text of the message about a closed sale. */
 function describeClosed(sale) {
   const advice = t('아래 결제를 취소해 고객에게 돌려주세요.', 'Cancel the payment below to return it to the customer.')
-  if (sale.result === 'cash') return ['bad', t('현금 정산 후 결제도 들어옴', 'Settled in cash, and paid too'), advice]
+  if (sale.result === 'cash') return ['bad', t('현금 정산 후 결제도 들어옴', 'Settled in cash, but also paid'), advice]
   if (sale.result === 'discarded') return ['bad', t('취소한 판매에 결제가 들어옴', 'Discarded, but paid'), advice]
   const payment = settlement(sale)
   if (!payment) return ['bad', t('결제 취소됨', 'Payment cancelled')]
@@ -230,7 +230,7 @@ function surplusLine(sale, payment, cancel) {
       'div',
       h('strong', won(amount)),
       status === 'held' && h('small', t('카드 승인, 아직 미결제', 'Card hold, not paid yet')),
-      isPartial && h('small', t('판매 금액보다 적음', 'Less than the sale’s amount')),
+      isPartial && h('small', t('판매 금액보다 적음', 'Less than the sale amount')),
       h('small', time(at)),
     ),
     button(t('취소', 'Cancel'), onclick, { value: `${wallet} ${sale.id}`, disabled: isBusy() }),
@@ -259,7 +259,7 @@ function saleMessage(sale, cancel) {
     sale.key === shownKey && !sale.result && qrCode(sale),
     ...texts,
     lines.length > 0 && h('ul.lines', lines),
-    sale.hasMore && t('나머지 결제는 최근 거래에서 확인하세요.', 'Further payments are in your recent sales.'),
+    sale.hasMore && t('나머지 결제는 최근 거래에서 확인하세요.', 'See your recent sales for more payments.'),
     h('div.actions', saleButtons(sale)),
   )
 }

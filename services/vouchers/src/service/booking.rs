@@ -28,14 +28,14 @@ const PUBLIC_ATTEMPT_MAX: u16 = 60_000;
 /// The refusals which mean that an account has changed since a plan read it.
 const CONFLICTS: [Status; 3] = [Status::AccountChanged, Status::AboveMaxDebits, Status::SourcesInsufficient];
 
-const NO_WALLET: Refusal = refusal("no_such_wallet", "there is no such wallet");
-const NO_MERCHANT: Refusal = refusal("no_such_merchant", "there is no such merchant");
+const NO_WALLET: Refusal = refusal("no_such_wallet", "wallet not found");
+const NO_MERCHANT: Refusal = refusal("no_such_merchant", "merchant not found");
 const NO_MONEY: Refusal = refusal("insufficient_balance", "the wallet's balance is too low");
 const BUDGET_USED_UP: Refusal = refusal("budget_used_up", "the subsidy budget is exhausted");
 pub(super) const CLOSED: Refusal = refusal("account_closed", "the wallet or the merchant's account is closed");
 pub(super) const FROZEN: Refusal = refusal("account_frozen", "the paying account is frozen");
 pub(super) const MERCHANT_SHORT: Refusal =
-    refusal("merchant_balance", "the merchant's unpaid sales are less than the payment: ask the operator");
+    refusal("merchant_balance", "the merchant's unpaid sales don't cover the payment: contact the operator");
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Books steps atomically, and returns the first step's result. Blocks on a quorum.
@@ -142,14 +142,17 @@ pub(super) fn require_paid(result: &StepResult, to: AccountId, amount: u128) -> 
     require_booked(result)?;
     match &result.legs[..] {
         [leg] if leg.credit_account_id == to && leg.amount.0 == amount => Ok(()),
-        legs => Err(Failure::Unexpected(format!("{} isn't what its id was derived for", id_of(&legs[0])))),
+        legs => Err(Failure::Unexpected(format!(
+            "{} doesn't match the operation that its id was derived from",
+            id_of(&legs[0])
+        ))),
     }
 }
 
 /// Translates the result of a step that isn't booked into the scheme's terms.
 pub(super) fn failure_of(result: &StepResult) -> Failure {
     let Some(refusal) = &result.refusal else {
-        return Failure::Unexpected(format!("a step got {}", result.status));
+        return Failure::Unexpected(format!("a step returned {}", result.status));
     };
     match (refusal.cause, refusal.account_id.and_then(Kind::of)) {
         (Status::AboveMaxBalance, _) => HOLDING_CAP.into(),
@@ -166,7 +169,7 @@ pub(super) fn failure_of(result: &StepResult) -> Failure {
         (Status::Skipped, _) => REFUSED_BEFORE,
         (cause, _) => {
             let account = refusal.account_id.map_or(String::new(), |account| format!(" for account {account}"));
-            Failure::Unexpected(format!("a step got {cause}{account}"))
+            Failure::Unexpected(format!("a step returned {cause}{account}"))
         }
     }
 }

@@ -26,12 +26,16 @@ use crate::{
     transaction::{Memo, item},
 };
 
-const IN_DEBT: Refusal =
-    refusal("merchant_balance", "a merchant with a debt can't cancel a sale that was due: ask the operator");
+const IN_DEBT: Refusal = refusal(
+    "merchant_balance",
+    "a merchant with a debt can't cancel a sale that was already due for payout: contact the operator",
+);
 const CANCEL_PERIOD_OVER: Refusal =
-    refusal("cancel_period_over", "the sale is too old for its merchant to cancel: ask the operator");
-const REFUNDED_SINCE: Refusal =
-    refusal("refunded_since", "the customer had the rest of a purchase refunded after this sale: ask the operator");
+    refusal("cancel_period_over", "the sale is too old for the merchant to cancel: contact the operator");
+const REFUNDED_SINCE: Refusal = refusal(
+    "refunded_since",
+    "the customer was refunded the remainder of a purchase after this sale: contact the operator",
+);
 
 /// A payment whose money has moved.
 struct Sale {
@@ -71,7 +75,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let Read { at, value } = self.read(&self.payment_id(key), Freshness::Linearizable).await?;
         let payment = value.ok_or(Failure::NotFound)?;
         if payment.items.iter().any(|item| !item.refunded.is_zero()) {
-            return Err(Failure::Unexpected(format!("{} was refunded past the service", self.payment_id(key))));
+            return Err(Failure::Unexpected(format!("{} was refunded outside the service", self.payment_id(key))));
         }
         let leg = payment.steps.into_iter().flat_map(|step| step.legs).rfind(|leg| leg.code == code::PAYMENT);
         // The void was a write, so the read's time is current, and an instance with a wrong clock can still cancel.

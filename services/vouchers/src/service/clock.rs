@@ -90,7 +90,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let clocks_agree = is_close || is_behind_within_day;
         if !clocks_agree {
             let ahead_s = (i128::from(instance_ns) - i128::from(cluster_ns)) / i128::from(SECOND_NS);
-            tracing::error!(%ahead_s, "operations that depend on the day are refused: {}", Failure::WrongClock);
+            tracing::error!(%ahead_s, "refusing operations that depend on the date: {}", Failure::WrongClock);
         }
 
         let comparison = Comparison { at: instance_ns, clocks_agree };

@@ -38,7 +38,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         recipients: &[Recipient],
         amount: u128,
     ) -> Result<Vec<(Recipient, Refusal)>, Failure> {
-        authorize(actor == Actor::Operator, "only the operator pays compensations")?;
+        authorize(actor == Actor::Operator, "only the operator can pay compensation")?;
         check_amount(amount)?;
         let digest = self.digest_campaign(recipients, amount)?;
         self.check_clock().await?;
@@ -81,12 +81,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     fn digest_campaign(&self, recipients: &[Recipient], amount: u128) -> Result<u128, Failure> {
         let invalid = |reason| Err(Failure::Invalid { field: "wallets and merchants", reason });
         if !(1..=RECIPIENTS_MAX).contains(&recipients.len()) {
-            return invalid("must name 1 to 10,000 recipients");
+            return invalid("must list 1 to 10,000 recipients");
         }
         let mut accounts: Vec<u128> = recipients.iter().map(|recipient| self.account_of(*recipient).0).collect();
         accounts.sort_unstable();
         if accounts.windows(2).any(|pair| pair[0] == pair[1]) {
-            return invalid("must not name a recipient twice");
+            return invalid("must not list a recipient twice");
         }
         let body: Vec<u8> = [amount].into_iter().chain(accounts).flat_map(u128::to_be_bytes).collect();
         Ok(self.chart.digest("recipients", &body))

@@ -43,14 +43,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let line = import.lines[&lot.id];
             let purchase = self.chart.id(operation::PURCHASE, lot.user_data_128, &[lot.credit_account_id]);
             if existing.contains(&lot.credit_account_id.0) && self.find(&purchase).await?.is_some() {
-                problems.push(format!("line {line}, lot: the wallet has a purchase with this id"));
+                problems.push(format!("line {line}, lot: the wallet already has a purchase with this id"));
             }
             let holding: &mut u128 = holdings.entry(lot.credit_account_id.0).or_default();
             *holding = holding.saturating_add(lot.amount.0);
             if *holding > cap {
                 problems.push(format!(
-                    "line {line}, remaining: with its balance the wallet would hold {holding}, \
-                     and the holding cap is {cap}"
+                    "line {line}, remaining: including its current balance, the wallet would hold {holding}, but the \
+                     holding cap is {cap}"
                 ));
             }
         }

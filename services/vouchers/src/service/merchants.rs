@@ -128,7 +128,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         match ids.map(|id| found.iter().find(|account| account.id == id).cloned()) {
             [Some(sales), Some(paper), Some(debt)] => Ok(Read { at, value: Merchant { sales, paper, debt } }),
             [None, ..] => Err(Failure::NotFound),
-            _ => Err(Failure::Unexpected(format!("merchant {number} lacks an account: repeat `setup`"))),
+            _ => Err(Failure::Unexpected(format!("merchant {number} is missing an account: run `setup` again"))),
         }
     }
 
@@ -216,5 +216,5 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
 pub(crate) fn authorize_merchant(actor: Actor, number: u128) -> Result<(), Failure> {
     let is_allowed = actor == Actor::Merchant(number) || actor == Actor::Operator;
-    authorize(is_allowed, "only the merchant or the operator reads a merchant's accounts")
+    authorize(is_allowed, "only the merchant or the operator can read a merchant's accounts")
 }

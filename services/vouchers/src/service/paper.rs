@@ -50,8 +50,8 @@ const WRONG_CODES_MAX: u32 = 10;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
 pub(super) const NOTE_UNAVAILABLE: Refusal =
-    refusal("note_unavailable", "one of the notes is sold already, or cancelled");
-const NOT_GENUINE: Refusal = refusal("note_not_genuine", "the code isn't that of a printed note");
+    refusal("note_unavailable", "one of the notes has already been sold or cancelled");
+const NOT_GENUINE: Refusal = refusal("note_not_genuine", "the code doesn't match any printed note");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoteState {
@@ -79,7 +79,10 @@ impl NoteState {
             code::REDEMPTION => Ok(NoteState::Redeemed),
             code::NOTE_CANCELLED => Ok(NoteState::Cancelled),
             code::NOTE_EXPIRED => Ok(NoteState::Expired),
-            _ => Err(Failure::Unexpected(format!("transfer {} isn't the end of a note", end.id))),
+            _ => Err(Failure::Unexpected(format!(
+                "transfer {} isn't a redemption, cancellation or expiry of a note",
+                end.id
+            ))),
         }
     }
 
@@ -87,7 +90,7 @@ impl NoteState {
         match self {
             NoteState::Valid => Ok(()),
             NoteState::Unsold => Err(refusal("note_unsold", "the note was never sold")),
-            NoteState::Redeemed => Err(refusal("note_redeemed", "the note was used before")),
+            NoteState::Redeemed => Err(refusal("note_redeemed", "the note has already been used")),
             NoteState::Cancelled => Err(refusal("note_cancelled", "the note was cancelled")),
             NoteState::Expired => Err(refusal("note_expired", "the note has expired")),
         }
@@ -121,7 +124,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         wallet: u128,
         serials: &[Serial],
     ) -> Result<(Execution, Purchase), Failure> {
-        authorize(actor == Actor::Operator, "only the operator's counters sell paper")?;
+        authorize(actor == Actor::Operator, "only the operator can sell paper notes")?;
         let digest = self.digest_serials(serials)?;
         self.check_clock().await?;
 
@@ -154,7 +157,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         sorted.sort_unstable();
         sorted.dedup();
         if sorted.len() != serials.len() || !(1..=SERIALS_MAX).contains(&serials.len()) {
-            return Err(Failure::Invalid { field: "serials", reason: "must be 1 to 100 different serials" });
+            return Err(Failure::Invalid { field: "serials", reason: "must be 1 to 100 distinct serials" });
         }
         Ok(self.chart.digest("serials", sorted.as_flattened()))
     }
@@ -167,7 +170,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     /// Reads a note, also without a quorum. It reserves nothing.
     pub async fn check_note(&self, actor: Actor, code: &Code) -> Result<StaleRead<Note>, Failure> {
-        authorize(!matches!(actor, Actor::Person(_)), "only a merchant or the operator checks a note")?;
+        authorize(!matches!(actor, Actor::Person(_)), "only a merchant or the operator can check a note")?;
         self.look_up_note(self.verify(actor, code)?, Freshness::Stale).await
     }
 
@@ -180,7 +183,10 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         merchant: u128,
         code: &Code,
     ) -> Result<(Execution, Note), Failure> {
-        authorize(actor == Actor::Merchant(merchant), "only a merchant redeems a note, for itself")?;
+        authorize(
+            actor == Actor::Merchant(merchant),
+            "only a merchant can redeem a note, and only to its own account",
+        )?;
         let serial = self.verify(actor, code)?;
         self.check_clock().await?;
 
@@ -195,7 +201,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let is_this_redemption = |end: &Transfer| end.credit_account_id == to && Memo::of(end).redemption == id;
         if !note.end.as_ref().is_some_and(is_this_redemption) {
             note.state.require_valid()?;
-            return Err(Failure::Unexpected(format!("note {serial} is valid after its redemption")));
+            return Err(Failure::Unexpected(format!("note {serial} is still valid after being redeemed")));
         }
         Ok((execution, note))
     }

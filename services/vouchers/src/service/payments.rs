@@ -41,7 +41,7 @@ const SALE_PAYMENTS_MAX: usize = 20;
 /// The most payments of a sale whose state is read. It bounds the work of one call.
 const SALE_LOOKUPS_MAX: usize = 200;
 
-const PAYMENT_MINIMUM: Refusal = refusal("payment_minimum", "the amount is below the smallest payment");
+const PAYMENT_MINIMUM: Refusal = refusal("payment_minimum", "the amount is below the minimum payment");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Payment {
@@ -106,7 +106,7 @@ impl PaymentState {
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Pays a merchant, or holds the money for a card payment. A repetition returns the present state.
     pub async fn pay(&self, actor: Actor, payment: &Payment) -> Result<(Execution, PaymentState), Failure> {
-        authorize(actor == Actor::Person(payment.wallet), "only the holder of a wallet pays from it")?;
+        authorize(actor == Actor::Person(payment.wallet), "only the wallet's holder can pay from it")?;
         check_amount(payment.amount)?;
 
         let [wallet, merchant] = self.parties(payment.key());
@@ -162,7 +162,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// The withdrawal takes the payment's id with a record. A void would also prevent the payment, but it would release
     /// a card hold that has arrived first, and for which the merchant has handed over the goods.
     pub async fn withdraw_payment(&self, actor: Actor, key: PaymentKey) -> Result<Option<Receipt>, Failure> {
-        authorize(actor == Actor::Person(key.wallet), "only its payer withdraws a payment")?;
+        authorize(actor == Actor::Person(key.wallet), "only the payer can withdraw a payment")?;
         let record = self.steps.pay(&self.payment_id(key), [self.chart.record()])?;
         // Payments are sent only as attempt 1. So any stored result prevents the payment, even a refusal.
         let result = self.book(vec![record]).await?;
@@ -176,7 +176,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Reads a payment. Blocks on a quorum.
     pub async fn receipt(&self, actor: Actor, key: PaymentKey) -> Result<Receipt, Failure> {
         let readers = [Actor::Person(key.wallet), Actor::Merchant(key.merchant), Actor::Operator];
-        authorize(readers.contains(&actor), "only its payer, its merchant or the operator reads a payment")?;
+        authorize(readers.contains(&actor), "only the payer, the merchant or the operator can read a payment")?;
         self.find_payment(key).await?.ok_or(Failure::NotFound)
     }
 
@@ -257,5 +257,5 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 /// Admits a payment's merchant and the operator. The payer would keep the goods and take the money back.
 pub(super) fn authorize_payee(actor: Actor, key: PaymentKey) -> Result<(), Failure> {
     let is_allowed = actor == Actor::Merchant(key.merchant) || actor == Actor::Operator;
-    authorize(is_allowed, "only its merchant or the operator captures or cancels a payment")
+    authorize(is_allowed, "only the merchant or the operator can capture or cancel a payment")
 }

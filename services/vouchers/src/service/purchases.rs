@@ -30,8 +30,9 @@ use crate::{
     transaction::{Memo, id_of, item, number_of, operation},
 };
 
-const PURCHASE_MINIMUM: Refusal = refusal("purchase_minimum", "the amount is below the smallest purchase");
-pub(super) const BANK_REFUSED: Refusal = refusal("bank_refused", "the bank hasn't paid, and nothing is charged");
+const PURCHASE_MINIMUM: Refusal = refusal("purchase_minimum", "the amount is below the minimum purchase");
+pub(super) const BANK_REFUSED: Refusal =
+    refusal("bank_refused", "the bank didn't make the payment, and nothing was charged");
 
 /// A purchase that the bank has paid for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +79,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         wallet: u128,
         amount: u128,
     ) -> Result<(Execution, Purchase), Failure> {
-        authorize(actor == Actor::Person(wallet), "only the holder of a wallet buys for it")?;
+        authorize(actor == Actor::Person(wallet), "only the wallet's holder can buy vouchers for it")?;
         check_amount(amount)?;
         // An amount that no terms ever allowed can't be the retry of a purchase, so its refusal needn't be stored.
         if self.scheme.terms.iter().all(|terms| amount < terms.purchase_minimum.into()) {

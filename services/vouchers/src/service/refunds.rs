@@ -33,7 +33,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// refund. A repetition continues the refund, or returns its result.
     pub async fn refund(&self, actor: Actor, id: u128) -> Result<Refunded, Failure> {
         let Actor::Person(wallet) = actor else {
-            return Err(Failure::Forbidden("only the person who made a purchase has it refunded"));
+            return Err(Failure::Forbidden("only the person who made a purchase can request a refund for it"));
         };
         self.check_clock().await?;
 
@@ -48,7 +48,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         if let Some(refunded) = self.finish_refund(wallet, id).await.map_err(Failure::partly_done)? {
             return Ok(refunded);
         }
-        let refusal = refusal.ok_or_else(|| Failure::Unexpected(format!("refund {id} has no hold of what is owed")))?;
+        let refusal =
+            refusal.ok_or_else(|| Failure::Unexpected(format!("refund {id} has no hold for the amount owed")))?;
         let account = self.chart.wallet(wallet);
         let purchase = self.find(&self.chart.id(operation::PURCHASE, id, &[account])).await?;
         if purchase.is_none() && !self.is_imported(account, id).await? {

@@ -115,7 +115,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         {
             let earlier = Day(number_of(newest) as u32);
             return Err(Failure::Declined(format!(
-                "the settlement of {earlier} is unfinished: run it with --day {earlier}"
+                "the settlement for {earlier} is unfinished: run the command with --day {earlier}"
             )));
         }
         self.check_payout_day(day).await?;
@@ -130,9 +130,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn check_payout_day(&self, day: Day) -> Result<(), Failure> {
         let today = self.ledger_today().await?;
         let reason = if day > today {
-            format!("{day} hasn't begun: it is {today} in Korea")
+            format!("{day} is in the future: today is {today} in Korea")
         } else if day < today {
-            format!("nothing was settled on {day}; the next settlement pays what was due then")
+            format!("nothing was settled on {day}; the next settlement will pay the amounts that were due that day")
         } else if self.scheme.cut_off(day).is_none() {
             format!("{day} is not a business day; its sales are paid out on {}", self.scheme.payout_day(day))
         } else {
@@ -146,7 +146,10 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn pay_merchant(&self, sales: &Account, day: Day) -> Result<Option<u128>, Failure> {
         let number = sales.user_data_128;
         if sales.id != self.chart.merchant(number) {
-            return Err(Failure::Unexpected(format!("account {} has a merchant's code, and not its id", sales.id)));
+            return Err(Failure::Unexpected(format!(
+                "account {} has the merchant account code, but its id doesn't match the merchant",
+                sales.id
+            )));
         }
         let id = self.payout_id(number, day);
         let failure = match self.insist(Actor::Operator, || self.plan_payout(&id, number, day)).await {
@@ -245,7 +248,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 Ok(Status::Created) if row.record == Record::Paid => booked.paid += 1,
                 Ok(Status::Created) => booked.rejected += 1,
                 Ok(Status::Exists) => booked.booked_before += 1,
-                Ok(_) => return Err(Failure::Unexpected(format!("payout {} has the opposite answer", row.id))),
+                Ok(_) => {
+                    return Err(Failure::Unexpected(format!("payout {} already has the opposite response", row.id)));
+                }
                 Err(Failure::Refused(CLOSED)) => _ = closed.insert(row.merchant),
                 Err(failure) => return Err(failure.partly_done()),
             }
@@ -253,8 +258,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
         if !closed.is_empty() {
             return Err(Failure::Declined(format!(
-                "the rejected payouts of the merchants {closed:?} aren't booked, as their accounts are closed; \
-                 all other rows are. Reopen the accounts, and book the answer again"
+                "the rejected payouts for merchants {closed:?} weren't booked because their accounts are closed; all \
+                 other rows were booked. Reopen the accounts, then book the response again"
             )));
         }
         Ok(booked)
@@ -273,7 +278,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         for (row, line) in answer.rows.iter().zip(2..) {
             let declined = |why: &str| Err(Failure::Declined(format!("line {line}: {why}; nothing was booked")));
             if payouts.get(&row.id) != Some(&Row { record: Record::Payout, ..*row }) {
-                return declined("no payout of that day has this id, merchant and amount");
+                return declined("no payout on that day has this id, merchant and amount");
             }
             if row.record == Record::Payout {
                 return declined("record must be paid or rejected");
@@ -281,7 +286,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             match is_paid.get(self.answer_id(row).as_str()) {
                 None => unbooked.push(*row),
                 Some(was_paid) if *was_paid == (row.record == Record::Paid) => {}
-                Some(_) => return declined("the opposite answer was booked before"),
+                Some(_) => return declined("the opposite response has already been booked"),
             }
         }
         Ok(unbooked)

@@ -85,11 +85,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             match status {
                 Created | Exists => {}
                 ExistsWithDifferentText | ExistsWithDifferentUserData32 if account.code != Kind::Wallet as u16 => {
-                    let reason =
-                        format!("merchant {number} is open with another name or trade, which can't be changed");
+                    let reason = format!(
+                        "merchant {number} already exists with a different name or trade, which can't be changed"
+                    );
                     return Err(Failure::Declined(reason));
                 }
-                _ => return Err(Failure::Unexpected(format!("account {} got {status}", account.id))),
+                _ => return Err(Failure::Unexpected(format!("creating account {} returned {status}", account.id))),
             }
         }
         Ok(())

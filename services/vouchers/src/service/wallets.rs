@@ -67,5 +67,8 @@ pub(super) fn check_account(found: Account, expected: &Account) -> Result<Accoun
     if identity(&found) == identity(expected) && found.flags.contains(expected.flags) {
         return Ok(found);
     }
-    Err(Failure::Unexpected(format!("account {} lacks the ledger, code, limit or number of its wallet", found.id)))
+    Err(Failure::Unexpected(format!(
+        "account {} doesn't have the ledger, code, limit or number expected for its wallet",
+        found.id
+    )))
 }

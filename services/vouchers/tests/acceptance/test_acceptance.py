@@ -301,14 +301,14 @@ class Settlement(unittest.TestCase):
             with self.subTest("withheld"):
                 self.assertIn("withheld the sales of 1 frozen", first.stderr)
             with self.subTest("repeated"):
-                self.assertEqual(["settled before" in run.stderr for run in (first, second)], [False, True])
+                self.assertEqual(["already settled" in run.stderr for run in (first, second)], [False, True])
 
             sales, _, debt = scheme.accounts(1)
             closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-credit"]
             closed = json.loads(scheme.jangbu("transfer", "create", "--from", debt, "--to", sales, *closing))
             scheme.write("answer.csv", scheme.answer(first.stdout, refuse_percent=100))
             self.assertIn(
-                "merchants {1} aren't booked", scheme.vouchers("settle", "--result", "answer.csv", code=7).stderr
+                "merchants {1} weren't booked", scheme.vouchers("settle", "--result", "answer.csv", code=7).stderr
             )
             self.assertEqual([scheme.balance(merchant)["unpaid"] for merchant in (1, 2)], ["0", "1000"])
             scheme.jangbu("transfer", "void", closed["id"])
@@ -384,8 +384,8 @@ class Commands(unittest.TestCase):
             refused_print("paper_keys", signing_key="other.key")
             refused_print("missing.key: No such file", signing_key="missing.key")
             refused_print("--url", url="https://a.example/shop")
-            refused_print("a series is", series="a")
-            refused_print("amount above 0", amount=0)
+            refused_print("a series must", series="a")
+            refused_print("amount greater than 0", amount=0)
             refused_print("at most 7 digits", first=9_999_999)
             refused_print("--count", count=0)
             refused_print("merchants: .*TOML", terms="merchants")
@@ -393,7 +393,7 @@ class Commands(unittest.TestCase):
             scheme.write("bad", "4\nfive\n")
             refused(2, "bad: line 2", "setup", "--merchants", "bad")
             scheme.write("bad", "1,Another name\n")
-            refused(7, "merchant 1 is open with another name", "setup", "--merchants", "bad")
+            refused(7, "merchant 1 already exists with a different name", "setup", "--merchants", "bad")
             scheme.write("bad", '[[notices]]\nat = 2025-03-10T05:05:00Z\nko = "영어가 없습니다."\n')
             refused(2, "missing field `en`", "serve", "--dev", "--listen", "127.0.0.1:0", "--notice-file", "bad")
             scheme.write("bad", "#" * 65_537)
@@ -401,30 +401,30 @@ class Commands(unittest.TestCase):
 
             scheme.sell(notes := scheme.print_notes(2, 10_000))
             scheme.redeem(1, signed(notes[0]))
-            refused(2, "a serial looks like", "paper", "cancel", "A-17")
+            refused(2, "a serial must have", "paper", "cancel", "A-17")
             cancelled = scheme.vouchers("paper", "cancel", *(note["serial"] for note in notes), code=7).stdout
             self.assertEqual(
                 cancelled, "serial,status,was_sold\nA-10000-0000001,redeemed,true\nA-10000-0000002,cancelled,true\n"
             )
 
             refused(2, "must be a date", "settle", "--day", "2025-02-30")
-            refused(7, "hasn't begun", "settle", "--day", SATURDAY)
+            refused(7, "is in the future", "settle", "--day", SATURDAY)
             refused(7, "nothing was settled on 2025-03-06", "settle", "--day", "2025-03-06")
-            refused(7, "another secret", "settle", secret="gateway")
+            refused(7, "different secret", "settle", secret="gateway")
             refused(5, "reader", "settle", role="reader")
             file = scheme.vouchers("settle").stdout
             answer = scheme.answer(file)
-            refused_answer(2, "line 2: the last line must be the total", answer[: answer.index("total")])
+            refused_answer(2, "line 2: the last line must contain the total", answer[: answer.index("total")])
             refused_answer(2, "line 3: the rows add up to", answer.replace(",10000", ",20000", 1))
             refused_answer(7, "line 2: no payout .*nothing was booked", answer.replace(",10000", ",20000"))
             refused_answer(7, "line 2: record must be paid or rejected", file)
             # The bank has paid, and the ledger doesn't know yet.
             audit = scheme.vouchers("audit", "--bank", scheme.bank, code=3)
             self.assertIn("the bank has", audit.stdout)
-            self.assertIn("book it with `settle --result`", audit.stderr)
+            self.assertIn("response with `settle --result`", audit.stderr)
             scheme.write("answer.csv", answer)
             scheme.vouchers("settle", "--result", "answer.csv")
-            refused_answer(7, "line 2: the opposite answer", answer.replace("paid", "rejected"))
+            refused_answer(7, "line 2: the opposite response", answer.replace("paid", "rejected"))
             scheme.audit()
 
             scheme.jangbu("dev", "stop")
@@ -456,7 +456,7 @@ class Commands(unittest.TestCase):
             accounts = json.loads(scheme.jangbu("account", "show", *scheme.accounts(12)))
             self.assertEqual([account["user_data_32"] for account in accounts], [5] * 3)
             for line, code, cause in [
-                ("12/6,Fruit/vegetables, fresh", 7, "another name or trade"),
+                ("12/6,Fruit/vegetables, fresh", 7, "different name or trade"),
                 ("13/fruit", 2, "the trade must be"),
             ]:
                 scheme.write("shops", line)
@@ -493,7 +493,7 @@ class Commands(unittest.TestCase):
                 )
                 self.assertEqual(json.load(direct.open(check))["status"], status)
 
-        suggestions = re.search(r"another bash:\n(.*?)\n\n", text, re.S)[1]
+        suggestions = re.search(r"another bash shell:\n(.*?)\n\n", text, re.S)[1]
         script = f"{suggestions}\njangbu dev status -o json"
         tried = subprocess.run(["bash", "-ec", script], capture_output=True, text=True, timeout=PATIENCE_S)
         self.assertEqual(tried.returncode, 0, tried.stderr)

@@ -50,7 +50,7 @@ async function acceptProvisionally(phone, note) {
 
 for (const [locale, valid, redeem, redeemed, used] of [
   ["ko-KR", "유효", "10,000원 사용 처리", "사용 처리되었습니다", "이 가맹점에서 이미 사용"],
-  ["en-US", "Valid, not redeemed", "Redeem ₩10,000", "Redeemed", "already used in this shop"],
+  ["en-US", "Valid, not redeemed", "Redeem ₩10,000", "Redeemed", "already used at this shop"],
 ]) {
   test(`a scan only checks a note, and the till's button redeems it once (${locale})`, { timeout }, async () => {
     const [scanned, typed] = await sell(2);
@@ -90,17 +90,17 @@ test("without the service, genuine notes are queued up to the cap, and of two co
     assert.deepEqual(cached.filter((url) => /v1|#/.test(url)), []);
     const alter = (from, to) => ({ url: copied.url.replace(from, to), serial: copied.serial.replace(from, to) });
     await scan(shop, alter("-10000-", "-20000-"), "Don’t accept", "isn’t genuine");
-    await scan(shop, paid, "Don’t accept", "already redeemed in this shop");
+    await scan(shop, paid, "Don’t accept", "already been redeemed at this shop");
     // Another spelling of the same signature, which the service would refuse later.
     await scan(shop, alter(/[AQgw]$/, (last) => String.fromCharCode(last.charCodeAt(0) + 1)), "Don’t accept", "isn’t genuine");
     await shop.submit("note", { code: copied.short });
-    await shop.shows("verdict", "short code can’t be verified");
+    await shop.shows("verdict", "Short codes can’t be verified");
     await shop.submit("note", { code: copied.code });
     await shop.shows("verdict", "Genuine, not confirmed");
     assert.ok(await shop.page.locator("#waiting").isHidden(), "nothing is queued without the shop's tap");
 
     await acceptProvisionally(shop, copied);
-    await scan(shop, copied, "Already taken");
+    await scan(shop, copied, "Already accepted");
     // A camera opens each code in a new tab.
     const tab = await shop.openTab("/merchant");
     await acceptProvisionally(tab, second);
@@ -110,7 +110,7 @@ test("without the service, genuine notes are queued up to the cap, and of two co
     await shop.tap("verdict", "Accept provisionally");
     await shop.page.reload();
     await shop.shows("allowance", "₩30,000 of ₩30,000");
-    await scan(shop, excess, "Don’t accept", "exceed the limit");
+    await scan(shop, excess, "Don’t accept", "limit for provisional");
     await acceptProvisionally(rival, copied);
     // So that the first shop is first.
     await rival.page.goto("about:blank");
@@ -121,7 +121,7 @@ test("without the service, genuine notes are queued up to the cap, and of two co
   await shop.shows("balance", "40,000");
   assert.equal(await statusOf(excess), "valid");
   await rival.page.goto(`http://${service.address}/merchant`);
-  const told = /Not paid: ₩10,000.*already used in another shop, on .*\d:\d\d/;
+  const told = /Not paid: ₩10,000.*already used at another shop on .*\d:\d\d/;
   await rival.shows("results", told);
   await rival.page.reload();
   await rival.shows("results", told);
@@ -192,7 +192,7 @@ test("while the status says that paper is down, a shop can still redeem", { time
   await shop.shows("verdict .well", typed.serial);
   await shop.page.locator("#note input").fill(checked.short);
   await shop.tap("note", "Check only");
-  await shop.shows("verdict", "only once it is redeemed");
+  await shop.shows("verdict", "until it is redeemed");
   await shop.tap("verdict", "Redeem");
   await shop.shows("verdict .well", checked.serial);
   await shop.end();
@@ -247,13 +247,13 @@ test("a hold and a payment behind twenty newer lines can be captured and cancell
   const { page, tap, confirm, shows, end } = await signedIn("en-US", "merchant:13");
   await shows("figures", "Card holds to capture₩59,000");
   await tap("history", "Earlier");
-  await shows("history", /newest.*Capture.*₩40,000/);
+  await shows("history", /latest.*Capture.*₩40,000/);
   await inspect(page, "merchant-earlier");
   await tap("history", "Capture");
   await shows("history li:nth-child(2)", /^Payment.*\+₩3,300/);
   await tap("history", "Cancel").then(confirm);
   await shows("history li:nth-child(2)", /Cancelled\+₩3,300/);
-  await tap("history", "Back to the newest");
+  await tap("history", "Back to latest");
   await shows("history", /^Payment returned.*\+₩40,000/);
   await end();
 });

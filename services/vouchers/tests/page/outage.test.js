@@ -196,7 +196,7 @@ test("a payment for a sale that was settled in cash is found behind newer lines"
     await expect(201, `person:${wallet}`, `PUT /v1/payments/${later}`, { wallet, merchant: "14", amount: "1000" });
   }
   await shop.page.goBack();
-  await shop.shows("sales", "Settled in cash, and paid too: ₩6,000");
+  await shop.shows("sales", "Settled in cash, but also paid: ₩6,000");
   await shop.tap("sales", "Cancel").then(shop.confirm);
   await shop.shows("outcome", "Cancelled: ₩6,000");
   assert.equal(await balanceOf(wallet), "30000");
@@ -216,10 +216,10 @@ test("a shop's link pays nothing by itself, and its sale id pays only once", { t
   await payByCode(phone, link(3000, 77), "Pay ₩3,000");
   await phone.shows("payments", "Paid: ₩3,000");
   await payByCode(phone, link(9000, 77), "Pay ₩9,000");
-  await phone.shows("outcome", "This code was used before");
+  await phone.shows("outcome", "This code has already been used");
   const otherPhone = await signedIn("en-US", `person:${wallet}`);
   await payByCode(otherPhone, link(9000, 77), "Pay ₩9,000");
-  await otherPhone.shows("payments", /Not paid: ₩9,000.*This code was used before/);
+  await otherPhone.shows("payments", /Not paid: ₩9,000.*This code has already been used/);
   assert.equal(await balanceOf(wallet), "47000");
   await Promise.all([phone.end(), otherPhone.end()]);
 });
@@ -250,7 +250,7 @@ test("a queue waits for its own person, and a refusal of it stays visible", { ti
 
   await page.setExtraHTTPHeaders({ "voucher-actor": `person:${owner}` });
   await page.reload();
-  const outcomes = /Not paid: ₩40,000.*too low.*Settle with the shop.*Paid: ₩30,000/;
+  const outcomes = /Not paid: ₩40,000.*too low.*Pay the shop another way.*Paid: ₩30,000/;
   await shows("payments", outcomes);
   await page.reload();
   await shows("payments", outcomes);
@@ -312,7 +312,7 @@ test("temporary payments are booked once, and a withdrawn payment never", { time
 
     for (const [shop, amount] of [[grocer, "12000"], [baker, "7000"]]) {
       const sale = await requestPayment(shop, amount);
-      await shop.shows("sale", "the loss is yours");
+      await shop.shows("sale", "you bear the loss");
       await inspectBothLanguages(shop, "outage-4-offer");
       await shop.tap("sale", "Accept provisionally");
       await shop.shows("sale", "Not confirmed");
@@ -331,7 +331,7 @@ test("temporary payments are booked once, and a withdrawn payment never", { time
     await inspectBothLanguages(customer, "outage-6-queue");
 
     await requestPayment(grocer, "18001");
-    await grocer.shows("sale", "exceed the limit of ₩30,000");
+    await grocer.shows("sale", "exceed the ₩30,000 limit");
     assert.equal(await grocer.page.getByRole("button", { name: "Accept provisionally" }).count(), 0);
     await grocer.tap("sale", "Discard").then(grocer.confirm);
     await grocer.page.reload();

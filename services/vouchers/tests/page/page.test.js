@@ -85,10 +85,10 @@ test("a balance that can't be refreshed isn't called up to date, and is removed 
 
 test("development mode lets the page choose its person, on loopback only", { timeout: 2 * DEADLINE_MS }, async () => {
   const words = ["serve", ...ledger("writer"), "--bank", bank.address];
-  assert.match(vouchers([...words, "--dev", "--listen", "0.0.0.0:0"]).stderr, /isn't on loopback/);
-  assert.match(vouchers([...words, "--dev", "--operator-listen", "0.0.0.0:0"]).stderr, /isn't on loopback/);
+  assert.match(vouchers([...words, "--dev", "--listen", "0.0.0.0:0"]).stderr, /isn't a loopback/);
+  assert.match(vouchers([...words, "--dev", "--operator-listen", "0.0.0.0:0"]).stderr, /isn't a loopback/);
   assert.match(vouchers(words).stderr, /--gateway-token-file/);
-  assert.match(vouchers([...words, "--gateway-token-file", file("gateway"), "--operator-listen", "127.0.0.1:0"]).stderr, /needs --operator-token-file/);
+  assert.match(vouchers([...words, "--gateway-token-file", file("gateway"), "--operator-listen", "127.0.0.1:0"]).stderr, /requires --operator-token-file/);
   const { child, address } = await start(...words, "--dev", "--listen", "127.0.0.1:0");
   const { submit, confirm, shows, end } = await telephone("en-US", address, "/");
   await submit("enter", { number: "10" });
@@ -159,7 +159,7 @@ test("every command refuses another secret", { timeout: 2 * DEADLINE_MS }, () =>
   for (const words of [["setup"], ["audit"], ["ids", "--wallets", "-"], ["serve", "--dev", "--listen", "127.0.0.1:0"]]) {
     const { status, stdout, stderr } = vouchers([...words, ...ledger("writer", "other-secret")], "7\n");
     assert.deepEqual([status, stdout], [7, ""], words[0]);
-    assert.match(stderr, /another secret/);
+    assert.match(stderr, /different secret/);
   }
   assert.equal(vouchers(["new-secret", file("secret")]).status, 2, "no secret is overwritten");
   assert.equal(statSync(file("secret")).mode & 0o777, 0o600);
@@ -198,7 +198,7 @@ test("a payment outlives its service and its quorum, and the balance is always t
   await page.waitForResponse("**/v1/status");
   await withoutService(async () => {
     await submit("pay", { merchant: "12", amount: "1000" });
-    await shows("dialog", "name can’t be looked up");
+    await shows("dialog", "name can’t be loaded");
     await confirm();
     await shows("payments", "Waiting for the outcome");
     await other.page.locator("#pay button:disabled").waitFor();

@@ -12,7 +12,7 @@ use jangbu_vouchers::{
 use crate::world::{Faults, MORNING, Service, World, audit, note, signed, single_transfer};
 
 const ANN: Actor = Actor::Person(7);
-const UNKNOWN: &str = "makes no transfer with this id";
+const UNKNOWN: &str = "never creates a transfer with this id";
 const DAY_NS: u64 = 24 * 3_600 * 1_000_000_000;
 
 /// The transfers that the service has made.
@@ -164,25 +164,25 @@ async fn the_audit_reports_each_breach_of_the_rules_for_purchases() {
     let mut history = History::of_wallet().await;
     // A purchase is a hold and a capture. The third purchase is a hold and a void.
     history.edited(code::PURCHASE, 0, |it| edit_memo(it, |memo| memo.customer = 8), UNKNOWN);
-    history.edited(code::DISCOUNT, 0, |it| it.amount = Amount(5_001), "isn't the subsidy of its purchase");
-    history.removed(code::DISCOUNT, 0, "isn't the subsidy of its purchase");
-    history.removed(code::PURCHASE, 0, "the hold is in no chain");
-    history.edited(code::PURCHASE, 1, |it| it.amount = Amount(49_999), "isn't of the amount that was held");
-    history.edited(code::DISCOUNT, 1, |it| it.flags = TransferFlags::VOID_PENDING_TRANSFER, "amount that was held");
-    history.edited(code::PURCHASE, 1, |it| edit_memo(it, |memo| memo.subsidy = 0), "another memo");
-    history.edited(code::PURCHASE, 1, |it| set_reference(it, ""), "lacks the wallet's reference");
+    history.edited(code::DISCOUNT, 0, |it| it.amount = Amount(5_001), "doesn't match the subsidy of its purchase");
+    history.removed(code::DISCOUNT, 0, "doesn't match the subsidy of its purchase");
+    history.removed(code::PURCHASE, 0, "isn't part of a chain");
+    history.edited(code::PURCHASE, 1, |it| it.amount = Amount(49_999), "differs from the held amount");
+    history.edited(code::DISCOUNT, 1, |it| it.flags = TransferFlags::VOID_PENDING_TRANSFER, "the held amount");
+    history.edited(code::PURCHASE, 1, |it| edit_memo(it, |memo| memo.subsidy = 0), "memo differs");
+    history.edited(code::PURCHASE, 1, |it| set_reference(it, ""), "missing the wallet's reference");
     // A capture can add legs that weren't held, and needs no secret for that.
     history.edited(code::PURCHASE, 1, |it| it.pending_id = TransferId(0), UNKNOWN);
 
     history.removed(code::REVERSAL, 0, "has no reversal");
     history.edited(code::REVERSAL, 0, |it| it.amount = Amount(8_999), "has no reversal of its price");
     let capture = |it: &mut Transfer| set_step(it, StepKind::Capture, TransferFlags::POST_PENDING_TRANSFER);
-    history.edited(code::REVERSAL, 1, capture, "the hold of a reversal is captured");
+    history.edited(code::REVERSAL, 1, capture, "the hold for a reversal was captured");
 
-    history.under_terms(|terms| terms.discount_percent = 11, "the discount isn't that of the terms");
+    history.under_terms(|terms| terms.discount_percent = 11, "the discount doesn't match the terms");
     history.under_terms(|terms| terms.purchase_minimum = 10_001, "below the minimum");
-    history.under_terms(|terms| terms.purchase_limit = 79_999, "the monthly limit is exceeded");
-    history.under_terms(|terms| terms.holding_cap = 49_999, "the holding cap is exceeded");
+    history.under_terms(|terms| terms.purchase_limit = 79_999, "the monthly limit was exceeded");
+    history.under_terms(|terms| terms.holding_cap = 49_999, "the holding cap was exceeded");
 }
 
 #[tokio::test(start_paused = true)]
@@ -192,40 +192,40 @@ async fn the_audit_reports_each_breach_of_the_rules_for_payments_and_compensatio
     let wallet = chart.wallet(7);
     // The first payment is by code. The second is a hold and a capture, and is cancelled.
     history.edited(code::PAYMENT, 0, |it| it.credit_account_id = chart.merchant(2), UNKNOWN);
-    history.edited(code::PAYMENT, 0, |it| it.amount = Amount(50_001), "more is paid than came in");
-    history.edited(code::PAYMENT, 0, |it| it.flags = TransferFlags::REFUND, "refunded past the service");
-    history.edited(code::PAYMENT, 2, |it| set_reference(it, &wallet.to_string()), "changes no lot");
+    history.edited(code::PAYMENT, 0, |it| it.amount = Amount(50_001), "the wallet spent more than it received");
+    history.edited(code::PAYMENT, 0, |it| it.flags = TransferFlags::REFUND, "refunded outside the service");
+    history.edited(code::PAYMENT, 2, |it| set_reference(it, &wallet.to_string()), "change any lot");
 
-    history.edited(code::RETURN, 0, |it| it.amount = Amount(1_999), "isn't of its payment's amount");
+    history.edited(code::RETURN, 0, |it| it.amount = Amount(1_999), "differs from the payment amount");
     history.edited(code::RETURN, 0, |it| it.debit_account_id = chart.merchant(2), UNKNOWN);
-    history.removed(code::PAYMENT, 2, "returns more than the wallet has paid");
+    history.removed(code::PAYMENT, 2, "returned more than the wallet paid");
     history.repeated(code::RETURN, 0, "credited twice");
 
     history.edited(code::COMPENSATION, 0, |it| it.credit_account_id = chart.wallet(8), UNKNOWN);
-    history.edited(code::COMPENSATION, 0, |it| it.amount = Amount(1_980_001), "the holding cap is exceeded");
-    history.edited(code::COMPENSATION, 0, |it| set_reference(it, ""), "lacks the wallet's reference");
+    history.edited(code::COMPENSATION, 0, |it| it.amount = Amount(1_980_001), "the holding cap was exceeded");
+    history.edited(code::COMPENSATION, 0, |it| set_reference(it, ""), "missing the wallet's reference");
     history.repeated(code::COMPENSATION, 0, "credited twice");
-    history.edited(code::RECORD, 0, |it| it.amount = Amount(1), "a record moves money");
+    history.edited(code::RECORD, 0, |it| it.amount = Amount(1), "a record transfer has a non-zero amount");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_audit_reports_each_breach_of_the_rules_for_refunds() {
     let mut history = History::of_wallet().await;
-    history.under_terms(|terms| terms.refund_used_percent = 61, "the refund isn't by the terms");
-    history.edited(code::REFUND, 0, |it| edit_memo(it, |memo| memo.lot += 1), "what is refunded isn't there");
-    history.edited(code::REFUND, 0, |it| edit_memo(it, |memo| memo.used = 0), "misstates what was used");
-    history.edited(code::REFUND, 0, |it| it.amount = Amount(18_001), "isn't the person's share");
-    history.edited(code::REFUND, 0, |it| set_reference(it, ""), "lacks the wallet's reference");
-    history.repeated(code::REFUND, 0, "what is refunded isn't there");
+    history.under_terms(|terms| terms.refund_used_percent = 61, "the terms don't allow the refund");
+    history.edited(code::REFUND, 0, |it| edit_memo(it, |memo| memo.lot += 1), "the refunded purchase doesn't exist");
+    history.edited(code::REFUND, 0, |it| edit_memo(it, |memo| memo.used = 0), "misstates the amount used");
+    history.edited(code::REFUND, 0, |it| it.amount = Amount(18_001), "the customer's share");
+    history.edited(code::REFUND, 0, |it| set_reference(it, ""), "missing the wallet's reference");
+    history.repeated(code::REFUND, 0, "the refunded purchase doesn't exist");
     // The two discounts before the refund's are those of its purchase.
-    history.edited(code::DISCOUNT, 2, |it| it.amount = Amount(1_999), "aren't the rest of the purchase");
-    history.removed(code::DISCOUNT, 2, "lacks the state's share");
+    history.edited(code::DISCOUNT, 2, |it| it.amount = Amount(1_999), "don't add up to the remainder");
+    history.removed(code::DISCOUNT, 2, "the government's share");
 
-    history.removed(code::PAY_OUT, 0, "lacks its owed hold");
+    history.removed(code::PAY_OUT, 0, "is missing the hold");
     history.edited(code::PAY_OUT, 0, |it| it.amount = Amount(18_001), "has no matching refund");
     history.edited(code::PAY_OUT, 0, |it| edit_memo(it, |memo| memo.customer = 8), UNKNOWN);
     let void = |it: &mut Transfer| set_step(it, StepKind::Void, TransferFlags::VOID_PENDING_TRANSFER);
-    history.edited(code::PAY_OUT, 1, void, "the hold of an owed refund is voided");
+    history.edited(code::PAY_OUT, 1, void, "the hold for an owed refund was voided");
 }
 
 #[tokio::test(start_paused = true)]
@@ -233,40 +233,45 @@ async fn the_audit_reports_each_breach_of_the_rules_for_expiries() {
     let mut history = History::of_wallet().await;
     let trust = history.service.chart.trust;
     history.edited(code::EXPIRY, 0, |it| it.credit_account_id = trust, UNKNOWN);
-    history.edited(code::EXPIRY, 0, |it| it.timestamp -= DAY_NS, "a valid voucher is expired");
-    history.edited(code::EXPIRY, 0, |it| edit_memo(it, |memo| memo.lot = 1), "what is expired isn't there");
-    history.edited(code::EXPIRY, 0, |it| set_reference(it, ""), "lacks the wallet's reference");
-    history.edited(code::EXPIRY, 2, |it| it.amount = Amount(5_001), "more is expired than is left");
+    history.edited(code::EXPIRY, 0, |it| it.timestamp -= DAY_NS, "a voucher was expired while still valid");
+    history.edited(code::EXPIRY, 0, |it| edit_memo(it, |memo| memo.lot = 1), "the expired lot doesn't exist");
+    history.edited(code::EXPIRY, 0, |it| set_reference(it, ""), "missing the wallet's reference");
+    history.edited(code::EXPIRY, 2, |it| it.amount = Amount(5_001), "expired amount exceeds");
 
     // An extension counts from the day on which it comes into force.
     let extension = |from| Extension { from, days: 1, vouchers: Form::Digital, bought_from: None, bought_until: None };
     history.service.scheme.extensions = vec![extension(Day(20300303))];
     assert_eq!(history.breaches(&history.transfers), [""; 0]);
     history.service.scheme.extensions = vec![extension(Day(20300302))];
-    history.expect_breach(&history.transfers, "a valid voucher is expired");
+    history.expect_breach(&history.transfers, "a voucher was expired while still valid");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_audit_reports_each_breach_of_the_rules_for_paper() {
     let mut history = History::of_shops().await;
-    history.under_terms(|terms| terms.paper_discount_percent = 6, "the discount isn't that of the terms");
+    history.under_terms(|terms| terms.paper_discount_percent = 6, "the discount doesn't match the terms");
     history.under_terms(|terms| terms.paper_purchase_limit = 29_999, "the monthly limit for paper");
 
     // A sale is a hold and a capture.
     history.edited(code::PAPER_SALE, 0, |it| it.debit_account_id = AccountId(1), UNKNOWN);
-    history.edited(code::PAPER_SALE, 1, |it| set_reference(it, ""), "lacks the wallet's reference");
-    history.repeated(code::NOTE, 0, "a note is issued that wasn't paid for");
-    history.removed(code::NOTE, 1, "the sale before this one lacks notes");
-    history.edited(code::NOTE, 2, |it| it.amount = Amount(20_000), "the amount isn't that of the note");
+    history.edited(code::PAPER_SALE, 1, |it| set_reference(it, ""), "missing the wallet's reference");
+    history.repeated(code::NOTE, 0, "a note was issued without being paid for");
+    history.removed(code::NOTE, 1, "the previous sale is missing notes");
+    history.edited(code::NOTE, 2, |it| it.amount = Amount(20_000), "the amount doesn't match the note's face value");
     history.edited(code::NOTE, 2, |it| it.amount = Amount(20_000), "the notes add up to");
 
     let unsold = history.service.chart.id(operation::NOTE_END, note(9).0, &[]);
-    history.edited(code::REDEMPTION, 0, |it| set_id(it, &unsold), "a note that isn't sold");
+    history.edited(code::REDEMPTION, 0, |it| set_id(it, &unsold), "for an unsold note");
     history.edited(code::REDEMPTION, 0, |it| it.credit_account_id = AccountId(1), UNKNOWN);
-    history.edited(code::REDEMPTION, 0, |it| it.amount = Amount(9_000), "the amount isn't that of the note");
-    history.edited(code::REDEMPTION, 0, |it| it.timestamp += 6 * 365 * DAY_NS, "an expired note is redeemed");
+    history.edited(
+        code::REDEMPTION,
+        0,
+        |it| it.amount = Amount(9_000),
+        "the amount doesn't match the note's face value",
+    );
+    history.edited(code::REDEMPTION, 0, |it| it.timestamp += 6 * 365 * DAY_NS, "an expired note was redeemed");
     history.edited(code::NOTE_CANCELLED, 0, |it| it.credit_account_id = AccountId(1), UNKNOWN);
-    history.edited(code::NOTE_EXPIRED, 0, |it| it.timestamp -= DAY_NS, "a valid note is expired");
+    history.edited(code::NOTE_EXPIRED, 0, |it| it.timestamp -= DAY_NS, "a note was expired while still valid");
 }
 
 #[tokio::test(start_paused = true)]
@@ -282,9 +287,9 @@ async fn the_audit_reports_each_breach_of_the_rules_for_payouts() {
     history.edited(code::COMPENSATION, 0, |it| it.timestamp += 3 * DAY_NS, "before its payout day");
     history.edited(code::REPAYMENT, 0, |it| it.credit_account_id = AccountId(1), UNKNOWN);
 
-    history.repeated(code::PAYOUT_PAID, 0, "the bank's answer has no payout");
-    history.edited(code::PAYOUT_PAID, 0, |it| it.amount = Amount(999), "differs from its payout");
-    history.edited(code::PAYOUT_REJECTED, 0, |it| it.credit_account_id = chart.merchant(2), "differs from its payout");
+    history.repeated(code::PAYOUT_PAID, 0, "the bank's response has no matching payout");
+    history.edited(code::PAYOUT_PAID, 0, |it| it.amount = Amount(999), "doesn't match its payout");
+    history.edited(code::PAYOUT_REJECTED, 0, |it| it.credit_account_id = chart.merchant(2), "doesn't match its payout");
 }
 
 #[tokio::test(start_paused = true)]
@@ -322,7 +327,7 @@ async fn the_audit_reports_money_that_is_moved_or_held_without_the_secret() {
         (TransferFlags::PENDING, text_of(StepKind::Hold)),
         (TransferFlags::NONE, text_of(StepKind::Capture)),
     ];
-    let reasons = [UNKNOWN, "no budget with this id", "a record moves money"];
+    let reasons = [UNKNOWN, "a budget with this id", "a record transfer has a non-zero amount"];
 
     for (from, to) in accounts.iter().flat_map(|from| accounts.iter().map(move |to| (*from, *to))) {
         for code in code::PURCHASE..=code::REPAYMENT {
@@ -349,8 +354,8 @@ async fn an_opening_balance_needs_its_derived_id_and_the_wallets_reference() {
 
     assert_eq!(history.breaches(&history.transfers), [""; 0]);
     history.edited(code::OPENING, 0, |it| it.user_data_128 = 6, UNKNOWN);
-    history.edited(code::OPENING, 0, |it| it.text = Text::NONE, "lacks the wallet's reference");
-    history.edited(code::OPENING, 0, |it| it.amount = Amount(2_000_001), "the holding cap is exceeded");
+    history.edited(code::OPENING, 0, |it| it.text = Text::NONE, "missing the wallet's reference");
+    history.edited(code::OPENING, 0, |it| it.amount = Amount(2_000_001), "the holding cap was exceeded");
 }
 
 #[tokio::test(start_paused = true)]
@@ -386,7 +391,7 @@ async fn a_budget_is_paid_in_with_the_amount_of_the_terms() {
     world.clean_audit(&service);
     service.scheme.budgets[1].amount = 999;
     let breaches = world.audit(&service, true).breaches;
-    assert!(breaches.len() == 1 && breaches[0].contains("no budget with this id and amount"), "{breaches:?}");
+    assert!(breaches.len() == 1 && breaches[0].contains("a budget with this id and amount"), "{breaches:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -404,8 +409,8 @@ async fn the_audit_reports_a_merchants_cancel_that_only_the_operator_may_make() 
 
     let history = History::of(&world, service);
     let by_merchant = |it: &mut Transfer| edit_memo(it, |memo| memo.by_operator = false);
-    history.edited(code::RETURN, 0, by_merchant, "has earned a refund");
-    history.edited(code::RETURN, 1, by_merchant, "the holding cap is exceeded");
+    history.edited(code::RETURN, 0, by_merchant, "counted towards a refund");
+    history.edited(code::RETURN, 1, by_merchant, "the holding cap was exceeded");
 }
 
 #[tokio::test(start_paused = true)]
@@ -426,5 +431,5 @@ async fn many_breaches_of_one_rule_do_not_hide_the_breach_of_another() {
 
     let breaches = audit(&service, &transfers, None).breaches;
     assert!(breaches.iter().any(|it| it.contains(UNKNOWN)), "{breaches:#?}");
-    assert!(breaches.iter().any(|it| it.ends_with("a wallet's reference: 180 more transfers")), "{breaches:#?}");
+    assert!(breaches.iter().any(|it| it.ends_with("as its reference: 180 more transfers")), "{breaches:#?}");
 }

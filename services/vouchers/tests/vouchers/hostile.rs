@@ -453,7 +453,7 @@ async fn an_overdrawn_wallet_is_empty_and_its_next_purchase_pays_the_debt() {
     let lots = lots_of_ann(&service).await;
     assert_eq!(lots.iter().map(|lot| (lot.purchase, lot.rest)).collect::<Vec<_>>(), [(Some(2), 7_000)]);
     let breaches = world.audit(&service, true).breaches;
-    assert!(breaches.len() == 1 && breaches[0].contains("more is paid than came in"), "{breaches:?}");
+    assert!(breaches.len() == 1 && breaches[0].contains("the wallet spent more than it received"), "{breaches:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -467,5 +467,5 @@ async fn a_refund_past_the_service_is_not_a_lot_and_is_reported_once() {
     assert_eq!(history(&service).await, [("correction", 3_000), ("payment", 3_000), ("purchase", 50_000)]);
     assert_eq!(service.refund(ANN, 1).await.ok().map(|refunded| refunded.amount), Some(45_000), "it is unused");
     let breaches = world.audit(&service, true).breaches;
-    assert!(breaches.len() == 1 && breaches[0].contains("refunded past the service"), "{breaches:?}");
+    assert!(breaches.len() == 1 && breaches[0].contains("refunded outside the service"), "{breaches:?}");
 }

@@ -80,7 +80,7 @@ async fn a_lot_with_the_id_of_its_wallets_purchase_is_refused() {
     service.purchase(Actor::Person(7), 1, 7, 10_000).await.unwrap();
     let import = read(&service, &["7,2,5000,,,", "7,1,5000,,,", "8,1,5000,,,"]).unwrap();
     let problems = service.check_import(&import).await.unwrap();
-    assert_eq!(problems, ["line 3, lot: the wallet has a purchase with this id"]);
+    assert_eq!(problems, ["line 3, lot: the wallet already has a purchase with this id"]);
 }
 
 #[tokio::test]

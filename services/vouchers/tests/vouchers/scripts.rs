@@ -136,7 +136,7 @@ impl Script {
             "wallet" => {
                 let wallet = name(&mut words)?;
                 let balance = self.service.balance(Actor::Person(wallet), wallet).await?;
-                let balance = balance.value.ok_or("there is no such wallet")?;
+                let balance = balance.value.ok_or("wallet not found")?;
                 let mut output = format!("{} held {} arriving {}", balance.available, balance.held, balance.arriving);
                 for lot in self.service.read_wallet(wallet, Freshness::Linearizable).await?.value.lots.iter().rev() {
                     write!(output, "\n  {} of {} from {}", lot.rest, lot.amount, lot.day.0)?;

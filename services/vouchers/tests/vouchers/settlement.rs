@@ -213,7 +213,7 @@ async fn an_answer_that_differs_from_the_file_books_nothing() {
         (edited(|file| file.rows[2].id ^= 1), "line 4: no payout"),
         (edited(|file| file.day = Day(20250306)), "line 2: no payout"),
         (edited(|file| file.rows[2].record = Record::Payout), "line 4: record"),
-        (edited(|file| file.rows[3].record = Record::Rejected), "line 5: the opposite answer"),
+        (edited(|file| file.rows[3].record = Record::Rejected), "line 5: the opposite response"),
         (edited(|file| file.rows[2] = file.rows[0]), "line 4, id"),
         (without("total"), "line 5: the last line"),
         (without(",2,1,2000"), "line 5: the rows add up to"),
