@@ -45,7 +45,7 @@ fn main() -> Result<ExitCode> {
 fn run(stage: &str, times: &str) -> Result<()> {
     let known = || format!("`{stage}` is not one of {:?}", Stage::ALL.map(Stage::name));
     let stage = Stage::ALL.into_iter().find(|known| known.name() == stage).with_context(known)?;
-    let times: u64 = times.parse().context("TIMES: a number of rounds")?;
+    let times: u64 = times.parse().context("TIMES must be a number of rounds")?;
     println!("{}", measure::in_this_process(stage, times));
     Ok(())
 }
@@ -87,7 +87,8 @@ fn check() -> Result<ExitCode> {
         true => Ok(ExitCode::SUCCESS),
         false => {
             eprintln!(
-                "  -> find out why, and fix it; if it is worth its price, `jangbu-budget --record` and say so in the commit"
+                "  -> find and fix the cause; if the cost is justified, run `jangbu-budget --record` and explain why \
+                 in the commit message"
             );
             Ok(ExitCode::FAILURE)
         }

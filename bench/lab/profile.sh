@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# A flame graph of three nodes at work, as SVG on standard output: where their CPU time goes, in the kernel too.
+# Writes an SVG flame graph of three nodes under load to standard output. It shows both user and kernel CPU time.
 #
-#   bench/lab/profile.sh > flame.svg            16 clients, one transfer a request
+#   bench/lab/profile.sh > flame.svg            16 clients, one transfer per request
 #   bench/lab/profile.sh 4 8189 > flame.svg     4 clients, full requests
 #
-# Wants a machine that does nothing else, and permission to use perf (root, or kernel.perf_event_paranoid at most 1).
-# Takes a quarter of a minute when everything is built. One sample in 5 ms of CPU; width is time, order means nothing.
+# Requires an idle machine, and permission to use perf (root, or kernel.perf_event_paranoid at most 1).
+# Takes about 15 seconds once everything is built. Samples every 5 ms of CPU time. Width shows time; order is arbitrary.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck source=tests/prepare.sh

@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
 # Builds and runs `jangbu-lab`, and installs what the experiment needs. Use an idle machine.
 #
-#   bench/lab/run.sh compare             beside PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
-#   bench/lab/run.sh overload            goodput at up to 10 times the capacity; two CPUs, and root
-#   bench/lab/run.sh rush                a rush of holds and captures through each client library; two CPUs, and root
+#   bench/lab/run.sh compare             against PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
+#   bench/lab/run.sh overload            goodput at up to 10 times the capacity; needs two CPUs and root
+#   bench/lab/run.sh rush                a traffic spike through each client library; needs two CPUs and root
 #   bench/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
 #   bench/lab/run.sh soak                an hour of rides under faults, with a backup and the SQL copy; needs root
 #   bench/lab/run.sh distance            latency, throughput and failover with 2 to 60 ms between the data centres
-#   bench/lab/run.sh drill PLAN          an outage scenario of bench/drills; as root with packet loss
+#   bench/lab/run.sh drill PLAN          an outage scenario from bench/drills; drops packets if run as root
 #   bench/lab/run.sh scalability         a reconnection storm; cost, restart, replacement and restore
 #                                        with a long history; 30 GB of disk
 #
-# Each has --help.
+# Each experiment supports --help.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck source=tests/prepare.sh

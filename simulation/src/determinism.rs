@@ -6,8 +6,8 @@ use crate::{plan::Plan, run::Outcome, runner::run_in_child};
 
 #[cfg(not(tokio_unstable))]
 compile_error!(
-    "the simulation needs `--cfg tokio_unstable`, or tokio's own randomness follows no seed: build with the \
-     workspace's .cargo/config.toml, and leave RUSTFLAGS unset, which would override it"
+    "the simulation requires `--cfg tokio_unstable` to seed tokio's internal randomness: build with the workspace's \
+     .cargo/config.toml, and leave RUSTFLAGS unset, because it overrides that file"
 );
 
 /// Runs the plan once more; returns how the traces differ, if they do.

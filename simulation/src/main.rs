@@ -37,9 +37,9 @@ Examples:
   jangbu-sim replay 0 --scenario wiped --save-scenario mine.toml
                                                        Writes a scenario file to start from
   jangbu-sim run --scenario mine.toml --seeds 0..20    Runs that file with 20 seeds
-  jangbu-sim minimize 7 --scenario mine.toml           Shrinks the failure of seed 7
+  jangbu-sim minimize 7 --scenario mine.toml           Shrinks the failing run of seed 7
 
-The exit code is 1 if an invariant is violated, and 2 if an argument or a file is wrong.
+The exit code is 1 if an invariant is violated, and 2 if an argument or a file is invalid.
 Scenario files are described in docs/internals/simulation-scenarios.md.";
 
 #[derive(Parser)]
@@ -47,7 +47,7 @@ Scenario files are described in docs/internals/simulation-scenarios.md.";
     name = "jangbu-sim",
     version,
     after_help = EXAMPLES,
-    about = "Simulates a whole Jangbu cluster in one thread, from one seed, and checks it."
+    about = "Simulates a whole Jangbu cluster in one thread from a seed, and checks its invariants."
 )]
 struct Arguments {
     #[command(subcommand)]
@@ -60,53 +60,53 @@ enum Command {
     Run(RunOptions),
     /// Runs one seed and prints its trace.
     Replay(ReplayOptions),
-    /// Shrinks a failing seed to the fewest faults and the least work that still fail.
+    /// Shrinks a failing seed to the fewest faults and the smallest workload that still fail.
     Minimize {
         #[command(flatten)]
         which: Which,
-        /// The scenario file for the shrunk plan. The default is seed-SEED-minimal.toml.
+        /// The scenario file to write the minimized plan to. The default is seed-SEED-minimal.toml.
         #[arg(long)]
         out: Option<PathBuf>,
-        /// Ends after this many minutes, with the smallest plan found so far.
+        /// Stops after this many minutes, and keeps the smallest plan found so far.
         #[arg(long, value_parser = parse_minutes)]
         minutes: Option<f64>,
     },
-    /// Writes one HTML file with the timeline of a seed.
+    /// Writes the timeline of a seed to a single HTML file.
     Report {
         #[command(flatten)]
         which: Which,
         #[arg(long)]
         out: Option<PathBuf>,
     },
-    /// Lists scenarios, faults with their fields, habits of clients, invariants and marks.
+    /// Lists the scenarios, faults and their fields, client habits, invariants and marks.
     List,
-    /// Runs the plan on standard input and prints its outcome; `run` starts these processes.
+    /// Runs the plan from standard input and prints its outcome. Used internally by `run`.
     #[command(hide = true)]
     One,
 }
 
 #[derive(Args)]
 struct RunOptions {
-    /// As A..B; B is not included.
+    /// The range of seeds, as A..B (B is excluded).
     #[arg(long, default_value = "0..100", value_parser = parse_seeds)]
     seeds: std::ops::Range<u64>,
-    /// Runs a scenario with each seed, instead of random plans: a name from `list`, a scenario file, a plan file of
-    /// `jangbu-lab drill`, or `all` for every built-in scenario.
+    /// Runs a scenario with each seed instead of random plans. Accepts a name from `list`, a scenario file, a
+    /// `jangbu-lab drill` plan file, or `all` for every built-in scenario.
     #[arg(long, value_name = "NAME|FILE")]
     scenario: Option<String>,
-    /// Ends after this many minutes.
+    /// Stops after this many minutes.
     #[arg(long, value_parser = parse_minutes)]
     minutes: Option<f64>,
-    /// Parallel runs.
+    /// Number of parallel runs.
     #[arg(long, default_value = "2")]
     jobs: NonZeroUsize,
-    /// Percentage of runs that are made twice, and must give the same trace.
+    /// Percentage of runs that are repeated to check that they produce the same trace.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=100))]
     twice_percent: u64,
-    /// Starts no further run once one has failed.
+    /// Stops starting new runs after the first failure.
     #[arg(long)]
     until_failure: bool,
-    /// Also prints the tables: faults, transfer statuses, marks, pauses, and outcomes by fault.
+    /// Also prints tables of faults, transfer statuses, marks, pauses, and outcomes by fault.
     #[arg(long)]
     details: bool,
     /// Prints the statistics as JSON on the last line.
@@ -121,7 +121,7 @@ struct ReplayOptions {
     /// Prints every call, including successful ones.
     #[arg(long)]
     everything: bool,
-    /// Writes each call with its response and its times to a file, as lines of JSON.
+    /// Writes each call, with its response and timestamps, to a file as JSON lines.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     /// Saves the plan as a scenario file, which can be edited and run with `--scenario`.
@@ -132,12 +132,12 @@ struct ReplayOptions {
     json: bool,
 }
 
-/// One run: the random plan of a seed, or a scenario with a seed.
+/// A single run: either the random plan for a seed, or a scenario with a seed.
 #[derive(Args)]
 struct Which {
-    /// Decides all that is random in the run, and without a scenario also the plan.
+    /// The seed for all randomness in the run. Without a scenario, it also determines the plan.
     seed: u64,
-    /// Runs a scenario: a name from `list`, a scenario file, or a plan file of `jangbu-lab drill`.
+    /// Runs a scenario: a name from `list`, a scenario file, or a `jangbu-lab drill` plan file.
     #[arg(long, value_name = "NAME|FILE")]
     scenario: Option<String>,
 }
@@ -275,7 +275,7 @@ fn plans(seeds: std::ops::Range<u64>, scenario: Option<&str>) -> anyhow::Result<
 /// Returns the scenario that `--scenario` names. No built-in name has a dot or a slash.
 fn find(name: &str) -> anyhow::Result<Scenario> {
     if name == "all" {
-        bail!("only `run` takes `--scenario all`; name one scenario");
+        bail!("only `run` accepts `--scenario all`; specify a single scenario");
     }
     if name.contains(['.', '/']) {
         return Scenario::read(name);
@@ -495,7 +495,7 @@ fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Re
         }
     });
     let Some(found) = minimized else {
-        bail!("there is nothing to shrink: {} violates no invariant, and missed marks don't count", origin(plan));
+        bail!("there is nothing to shrink: {} violates no invariant (missed marks are ignored)", origin(plan));
     };
 
     let out = out.unwrap_or_else(|| format!("seed-{}-minimal.toml", plan.seed).into());

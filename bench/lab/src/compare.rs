@@ -66,28 +66,28 @@ const PHASE_PATIENCE: Duration = Duration::from_secs(180);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu-lab compare                                all workloads, and the failover
-  jangbu-lab compare --systems jangbu --rounds 1    Jangbu alone
+  jangbu-lab compare --systems jangbu --rounds 1    Jangbu only
   jangbu-lab compare --rows orders                  workloads whose name contains a word
 
 TigerBeetle must be 0.17.9 or later, and needs 10 GiB of memory.
 Its Python rows are skipped unless python3 can import `tigerbeetle`.")]
 pub struct Arguments {
-    /// What to compare. By default TigerBeetle is included if `tigerbeetle` is on the PATH.
+    /// The systems to compare. By default, TigerBeetle is included if `tigerbeetle` is on the PATH.
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = Name::usual())]
     systems: Vec<Name>,
-    /// Only workloads whose name contains this, such as `rides` or `failover`. May be repeated.
+    /// Run only the workloads whose name contains this text, such as `rides` or `failover`. May be repeated.
     #[arg(long, value_name = "WORD")]
     rows: Vec<String>,
-    /// Skip workloads whose name contains this. May be repeated.
+    /// Skip the workloads whose name contains this text. May be repeated.
     #[arg(long, value_name = "WORD")]
     skip: Vec<String>,
-    /// How often each system is started and measured.
+    /// How many times each system is started and measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=20))]
     rounds: u32,
     /// Duration of each measurement, after a warm-up of half a second.
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=600))]
     seconds: u32,
-    /// A directory for the data of the systems; created, and removed at the end. Needs up to 20 GB.
+    /// A directory for the systems' data, which needs up to 20 GB. It is created at the start and removed at the end.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
     dir: PathBuf,
 }

@@ -45,30 +45,30 @@ use crate::{nodes, results::machine};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu-lab distance                                    2, 10 and 60 ms: about 30 s each
-  jangbu-lab distance --round-trips 10 --seconds 60      the target's distance, with enough calls for a p99
-  jangbu-lab distance --jangbud OLD/jangbud -o json      another build of the node
+  jangbu-lab distance --round-trips 10 --seconds 60      the target distance, with enough calls for a p99
+  jangbu-lab distance --jangbud OLD/jangbud -o json      a different build of the node
 
-The target: at 10 ms and beside 1,000 requests a second, the median transaction takes at most 1.5 round trips
-from the leader's data centre, and 2.8 from another.
-Exit code 3 if the target is missed, or if a call fails while latency is measured.")]
+Target: at 10 ms and under a load of 1,000 requests per second, the median transaction takes at most 1.5 round trips
+from the leader's data centre, and at most 2.8 from any other.
+Exits with code 3 if the target is missed, or if a call fails during a latency measurement.")]
 pub struct Arguments {
-    /// The round trips between the nodes, in milliseconds. Each is one run.
+    /// The round-trip times between the nodes, in milliseconds. Each value is a separate run.
     #[arg(long, value_name = "MS", value_delimiter = ',', default_value = "2,10,60",
           value_parser = clap::value_parser!(u64).range(1..=100))]
     round_trips: Vec<u64>,
-    /// The load beside which latency is measured, in requests per second: half payments and half reads.
+    /// The background load during latency measurements, in requests per second: half payments and half reads.
     #[arg(long, default_value_t = TARGET_RATE, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     rate: u32,
-    /// How long latency is measured, first idle and then beside the load. Rides run for half as long.
+    /// How long to measure latency, first idle and then under load. Rides run for half as long.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// Number of concurrent callers that book rides, in all data centres together.
+    /// Number of concurrent callers that book rides, across all data centres.
     #[arg(long, default_value_t = 900, value_parser = clap::value_parser!(u32).range(1..=30_000))]
     callers: u32,
-    /// Path of the node binary. Default: `jangbud` beside this binary.
+    /// Path to the node binary. Default: `jangbud` in the same directory as this binary.
     #[arg(long, value_name = "PATH")]
     jangbud: Option<PathBuf>,
-    /// A directory for the nodes' data; created, and removed at the end.
+    /// A directory for the nodes' data. It is created at the start and removed at the end.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
     dir: PathBuf,
 }

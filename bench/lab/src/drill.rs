@@ -66,30 +66,31 @@ use crate::{capacity, confinement::Confinement, network};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu-lab drill bench/drills/2025-03-01.toml
-  jangbu-lab drill bench/drills/2025-03-01.toml --without overload-control     the same day, without a defence
-  jangbu-lab drill mine.toml --check                                         only check the plan
+  jangbu-lab drill bench/drills/2025-03-01.toml --without overload-control     the same plan, with a defence disabled
+  jangbu-lab drill mine.toml --check                                           only validate the plan
 
-As root, and with `ip` and `nft`, it makes a network of its own, in which packets are lost. Otherwise processes are paused.")]
+When run as root with `ip` and `nft` installed, the drill creates its own network and simulates outages by dropping
+packets. Otherwise, it pauses processes instead.")]
 pub struct Arguments {
-    /// What happens, as a TOML file.
+    /// The plan to run, as a TOML file.
     plan: PathBuf,
-    /// Only check the plan.
+    /// Only validate the plan.
     #[arg(long)]
     check: bool,
-    /// Do without a defence, to see what it is good for.
+    /// Disable a defence, to measure its effect.
     #[arg(long, value_enum, value_name = "DEFENCE")]
     without: Vec<Defence>,
     /// Where to write the report.
     #[arg(long, value_name = "FILE", default_value = "drill.html")]
     report: PathBuf,
-    /// A directory for the cluster; an earlier drill in it is removed.
+    /// A directory for the cluster. Data from an earlier drill in this directory is removed.
     #[arg(long, value_name = "DIRECTORY", default_value = "jangbu-drill")]
     dir: PathBuf,
-    /// The share of a CPU that the first three nodes have together, so that the other one can send many times what they
-    /// can answer. Each node that joins adds as much as one of them has.
+    /// The combined CPU share of the first three nodes. The limit lets the other CPU generate many times more load than
+    /// the nodes can serve. Each node that joins adds the share of one node.
     #[arg(long, value_name = "SHARE", default_value = "15%", value_parser = text::share)]
     cpu: u32,
-    /// Path of the node binary. Default: `jangbud` beside this binary.
+    /// Path to the node binary. Default: `jangbud` in the same directory as this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     jangbud: Option<PathBuf>,
 }
@@ -115,11 +116,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 impl Arguments {
     pub async fn run(self, output: Output) -> Result<(), Failure> {
         let plan = Plan::read(&self.plan).map_err(|wrong| {
-            Failure::usage(wrong).advise("docs/internals/drill.md describes the fields; bench/drills has examples")
+            Failure::usage(wrong).advise("docs/internals/drill.md describes the fields; see bench/drills for examples")
         })?;
         if self.check {
             let lasts = plan.lasts().as_secs();
-            return output::line(&format!("{} can be carried out, and lasts {lasts} s", self.plan.display()));
+            return output::line(&format!("{} is valid, and lasts {lasts} s", self.plan.display()));
         }
         let jangbud = dev::jangbud(self.jangbud.as_deref())?;
         let vouchers = vouchers()?;

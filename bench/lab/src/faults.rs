@@ -91,20 +91,22 @@ pub(crate) const NODES_COUNT: usize = 3;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu-lab faults                                            every fault, five times each
-  jangbu-lab faults --network loopback --times 1 'leader is'   the faults with these words in their names
-  jangbu-lab faults --times 1 liveness                         six lasting faults that leave a healthy majority
+  jangbu-lab faults --network loopback --times 1 'leader is'   faults whose name contains these words
+  jangbu-lab faults --times 1 liveness                         six persistent faults that leave a healthy majority
 
-Needs root. Exit code 1 if a wait is above its bound, 77 without root.")]
+Requires root. Exits with code 1 if a wait exceeds its limit, or 77 if not run as root.")]
 pub struct Arguments {
-    /// Only the faults with one of these texts in their names.
+    /// Run only the faults whose name contains one of these strings.
     words: Vec<String>,
-    /// Only this value of the nodes' `network` setting. Default: both, but only metro for the liveness situations.
+    /// Test only this value of the nodes' `network` setting. Default: both values, but only metro for the liveness
+    /// situations.
     #[arg(long, value_parser = DISTANCES)]
     network: Option<String>,
-    /// Repetitions of each fault.
+    /// Number of repetitions of each fault.
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
-    /// How long payments must continue before the repair, in a fault's last repetition and in each liveness situation.
+    /// How long payments must continue before the fault is repaired. Applies to the last repetition of each fault, and
+    /// to each liveness situation.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
     hold: Duration,
 }

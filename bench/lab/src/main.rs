@@ -49,7 +49,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use jangbu_program::{failure::Failure, output::Output};
 
-/// Measures Jangbu on this machine. Each experiment starts its own clusters, and needs an idle machine.
+/// Benchmarks Jangbu on this machine. Each experiment starts its own clusters, and requires an idle machine.
 #[derive(Debug, Parser)]
 #[command(name = "jangbu-lab", version, max_term_width = 110)]
 struct Cli {
@@ -62,21 +62,22 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Experiment {
-    /// Run the same workloads on Jangbu, PostgreSQL and TigerBeetle, three replicas each.
+    /// Run the same workloads on Jangbu, PostgreSQL and TigerBeetle, with three replicas each.
     Compare(compare::Arguments),
     /// Measure goodput and latency at up to 10 times the capacity.
     Overload(overload::Arguments),
-    /// Measure a rush of holds and captures through each client library.
+    /// Measure how each client library handles a traffic spike of holds and captures.
     Rush(rush::Arguments),
     /// Measure how long clients wait when a network, a disk or a process fails.
     Faults(faults::Arguments),
-    /// Book rides for an hour under faults, plot what grows, and verify the cluster, its backup and its SQL copy.
+    /// Book rides for an hour while injecting faults, plot resource growth, and verify the cluster, its backup and its
+    /// SQL copy.
     Soak(soak::Arguments),
     /// Measure latency, throughput and failover with a delay between the data centres.
     Distance(distance::Arguments),
     /// Run an outage scenario under load and write a report.
     Drill(drill::Arguments),
-    /// Measure a reconnection storm, and cost, restart, replacement and restore with a long history.
+    /// Measure a reconnection storm, and the cost, restart, replacement and restore of a cluster with a long history.
     Scalability(scalability::Arguments),
 }
 

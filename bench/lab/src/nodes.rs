@@ -35,8 +35,8 @@ pub fn pids(cluster: &LocalCluster) -> Vec<u32> {
 /// Creates the directory for the data of this run, which is removed on drop.
 pub fn new_directory(path: &Path) -> Result<TemporaryDirectory, Failure> {
     if path.exists() {
-        return Err(Failure::usage(format!("{} exists already", path.display()))
-            .advise("remove it, or name another directory with --dir"));
+        return Err(Failure::usage(format!("{} already exists", path.display()))
+            .advise("remove it, or specify a different directory with --dir"));
     }
     std::fs::create_dir_all(path).during(|| path.display().to_string())?;
     Ok(TemporaryDirectory::new(path.to_owned()))

@@ -59,28 +59,28 @@ use crate::{
 #[command(after_help = "Examples:
   jangbu-lab overload                                          three kinds of clients
   jangbu-lab overload --clients backoff --connections 2000     one kind, on many connections
-  jangbu-lab overload --jangbud OTHER                          another build of the node
-  jangbu-lab overload --steps 1,3 --seconds 5                  a first look")]
+  jangbu-lab overload --jangbud OTHER                          a different build of the node
+  jangbu-lab overload --steps 1,3 --seconds 5                  a quick run")]
 pub struct Arguments {
-    /// The kinds of clients, one after the other.
+    /// The kinds of clients to test, one after the other.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "backoff,retry-storm,http")]
     clients: Vec<Kind>,
     /// Number of clients, each with its own connection.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=5_000))]
     connections: u32,
-    /// The offered load, in multiples of the capacity.
+    /// The offered load, as multiples of the capacity.
     #[arg(long, value_name = "MULTIPLES", value_delimiter = ',', default_value = "1,3,10")]
     steps: Vec<f64>,
     /// Duration of each step.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(2..=3_600))]
     seconds: u32,
-    /// The share of a CPU that all nodes have together. Below 100%, this needs root and control groups.
+    /// The combined CPU share of all nodes. A value below 100% requires root and cgroups.
     #[arg(long, value_name = "SHARE", default_value = "20%", value_parser = text::share)]
     cpu: u32,
-    /// Path of the node binary. Default: `jangbud` beside this binary.
+    /// Path to the node binary. Default: `jangbud` in the same directory as this binary.
     #[arg(long, value_name = "PATH")]
     jangbud: Option<PathBuf>,
-    /// A directory for the nodes' data; created, and removed at the end.
+    /// A directory for the nodes' data. It is created at the start and removed at the end.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
     dir: PathBuf,
 }

@@ -52,38 +52,39 @@ use crate::{capacity, confinement::Confinement, nodes, results::machine};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu-lab rush                                               all five libraries
-  jangbu-lab rush --libraries go --capacity 500 --factors 3     one run, without the search for the capacity
-  jangbu-lab rush --libraries python --sources old/clients      another version of the library
+  jangbu-lab rush --libraries go --capacity 500 --factors 3     one run, without measuring the capacity first
+  jangbu-lab rush --libraries python --sources old/clients      a different version of the library
 
-The targets: the rush completes 70 % of the capacity; 99 % of the booked holds are captured;
+Targets: goodput during the spike is at least 70 % of the capacity; 99 % of the booked holds are captured;
 under 1 % of the rides have an unknown outcome; and the cluster recovers within 5 s.
-Exit code 3 if a target is missed or the load couldn't be offered, 1 if a run failed.")]
+Exits with code 3 if a target is missed or the load couldn't be generated, or 1 if a run failed.")]
 pub struct Arguments {
-    /// The libraries, one after the other. Each library gets fresh nodes.
+    /// The libraries to test, one after the other. Each library gets fresh nodes.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "go,python,typescript,java,rust")]
     libraries: Vec<Library>,
     /// The capacity in rides per second. Default: the highest goodput, which is measured first.
     #[arg(long, value_name = "RIDES_PER_S", value_parser = clap::value_parser!(u32).range(10..=100_000))]
     capacity: Option<u32>,
-    /// The load of each rush, as a multiple of the capacity. Default: 3 for Go and Rust, and 2 for the others.
+    /// The load during each spike, as a multiple of the capacity. Default: 3 for Go and Rust, and 2 for the others.
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=100))]
     factors: Vec<u32>,
-    /// Duration of each rush.
+    /// Duration of each spike.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(2..=120))]
     seconds: u32,
-    /// Number of clients, each with its own connections. The clients prefer the nodes in turn.
+    /// Number of clients, each with its own connections. Preferred nodes are assigned round-robin.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=200))]
     clients: u32,
-    /// The share of a CPU that all nodes have together, at least 10%. Below 100%, this needs root and control groups.
+    /// The combined CPU share of all nodes, at least 10%. A value below 100% requires root and cgroups.
     #[arg(long, value_name = "SHARE", default_value = "20%", value_parser = text::share)]
     cpu: u32,
-    /// Another copy of the directory clients/, for the HTTP libraries. The Rust library is always this binary's own.
+    /// An alternative copy of the clients/ directory, for the HTTP libraries. The Rust library is always the version
+    /// built into this binary.
     #[arg(long, value_name = "DIR", default_value = SOURCES, hide_default_value = true)]
     sources: PathBuf,
-    /// Path of the node binary. Default: `jangbud` beside this binary.
+    /// Path to the node binary. Default: `jangbud` in the same directory as this binary.
     #[arg(long, value_name = "PATH")]
     jangbud: Option<PathBuf>,
-    /// A directory for the nodes' data and the load generators; created, and removed at the end.
+    /// A directory for the nodes' data and the load generators. It is created at the start and removed at the end.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
     dir: PathBuf,
 }

@@ -28,10 +28,10 @@ use crate::results::{machine, short};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// What to measure. `history` needs about 500 bytes of disk per transfer, beside the build.
+    /// What to measure. `history` needs about 500 bytes of disk space per transfer, in addition to the build.
     #[arg(value_enum, default_values_t = [Measurement::Reconnect, Measurement::History])]
     measurements: Vec<Measurement>,
-    /// The length of `history`. Below the default, the target for CPU time is reported but not checked.
+    /// Number of transfers for `history`. With fewer than the default, the CPU time target is reported but not checked.
     #[arg(long, default_value_t = history::TRANSFERS_COUNT, value_parser = clap::value_parser!(u64).range(100_000..))]
     transfers: u64,
     #[command(flatten)]

@@ -61,21 +61,21 @@ const SAMPLES_COUNT: u32 = 360;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu-lab soak                                      an hour, with a fault every minute
-  jangbu-lab soak --duration 2m --fault-interval 5s    a smoke test that has every fault
-  jangbu-lab soak --report monday -o json              another directory, and the samples on standard output
+  jangbu-lab soak --duration 2m --fault-interval 5s    a smoke test that covers every fault
+  jangbu-lab soak --report monday -o json              a different directory, with samples on standard output
 
-Needs root, and `postgres` on the PATH. Exit code 3 if a check fails, 77 without root.")]
+Requires root, and `postgres` on the PATH. Exits with code 3 if a check fails, or 77 if not run as root.")]
 pub struct Arguments {
-    /// How long rides are booked. The run takes longer if its faults fall behind their schedule.
+    /// How long to book rides for. The run takes longer if its faults fall behind schedule.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = text::duration)]
     duration: Duration,
-    /// The time from one fault to the next. A fault lasts for half of this time, and at most 10 s.
+    /// The interval between faults. Each fault lasts for half of the interval, up to 10 s.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = text::duration)]
     fault_interval: Duration,
-    /// Rides per second. A ride is a hold, and its capture with two splits.
+    /// Rides per second. A ride is a hold followed by a capture with two splits.
     #[arg(long, value_name = "RIDES", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rate: u32,
-    /// The seed from which the load picks its accounts and amounts.
+    /// The random seed for choosing accounts and amounts.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// A new directory for the chart, the samples and the logs.
@@ -122,8 +122,8 @@ impl Arguments {
             return Err(Failure::usage("--fault-interval must be at least 1s, and at most --duration"));
         }
         if self.report.exists() {
-            let message = format!("{} exists already", self.report.display());
-            return Err(Failure::usage(message).advise("remove it, or name another directory with --report"));
+            let message = format!("{} already exists", self.report.display());
+            return Err(Failure::usage(message).advise("remove it, or specify a different directory with --report"));
         }
         Ok(())
     }

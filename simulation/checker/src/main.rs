@@ -16,7 +16,7 @@ use search::Verdict;
 
 const USAGE: &str = "usage: jangbu-check-history FILE [--timeout-seconds N]
 
-Checks a file of `jangbu-sim replay --history FILE`. The timeout is for each wallet, and is 10 seconds by default.
+Checks a file written by `jangbu-sim replay --history FILE`. The timeout is per wallet, and defaults to 10 seconds.
 Exit codes: 0 linearizable, 1 not linearizable, 2 bad input, 3 timeout.";
 
 /// The search keeps each state that it has seen, so the timeout also limits its memory.
@@ -87,7 +87,7 @@ fn judge(history: &History, timeout: Duration) -> Report {
                 rejections.push(Rejection { at_ns, text });
             }
             Verdict::TimedOut => timeouts.push(format!(
-                "UNDECIDED: wallet {wallet} took more than {timeout:?}. Use fewer clients, or --timeout-seconds."
+                "UNDECIDED: wallet {wallet} took more than {timeout:?}. Use fewer clients, or raise --timeout-seconds."
             )),
         }
     }

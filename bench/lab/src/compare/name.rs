@@ -20,7 +20,7 @@ pub enum Name {
 }
 
 impl Name {
-    /// All of them; TigerBeetle only if it is installed, as distributions don't package it.
+    /// All systems. TigerBeetle is included only if it is installed, as distributions don't package it.
     pub fn usual() -> Vec<Name> {
         let installed = tigerbeetle::program().map(|_| Name::Tigerbeetle);
         [Name::Jangbu, Name::Postgres].into_iter().chain(installed).collect()

@@ -48,7 +48,7 @@ pub fn program() -> Option<PathBuf> {
 impl TigerBeetle {
     pub async fn start(directory: &Path) -> Result<TigerBeetle> {
         let program =
-            program().context("`tigerbeetle` is not on the PATH: install it, or leave it out with --systems")?;
+            program().context("`tigerbeetle` is not on the PATH: install it, or exclude it with --systems")?;
         let ports = free_ports(3).context("looking for free ports")?;
         let addresses = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
         for replica in 0..3 {

@@ -34,11 +34,12 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// A gRPC client that waits as long as RetryInfo says before it retries.
+    /// A gRPC client that waits for the delay in RetryInfo before it retries.
     Backoff,
     /// A gRPC client that retries up to three times, without waiting.
     RetryStorm,
-    /// A client of the HTTP API with a pool of 32 connections, and more for posts and voids. It sends no token.
+    /// An HTTP API client with a pool of 32 connections, plus extra connections for posts and voids. It doesn't send a
+    /// token.
     Http,
 }
 

@@ -88,7 +88,7 @@ fn check_source(paths: &Paths, file: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let failure = Failure::usage(format!("{} doesn't exist", path.display()));
-    Err(failure.advise("name a copy of the directory clients/ with --sources"))
+    Err(failure.advise("specify a copy of the clients/ directory with --sources"))
 }
 
 /// Builds the generator in a module of its own, which names the chosen copy of the library.

@@ -82,7 +82,7 @@ impl Planner {
     pub fn plan(&mut self, phases: &[Phase]) -> Result<Vec<Ride>, Failure> {
         let count: u64 = phases.iter().map(Phase::rides_count).sum();
         if count > RIDES_MAX {
-            let failure = Failure::usage(format!("a run would have {count} rides, and the limit is {RIDES_MAX}"));
+            let failure = Failure::usage(format!("a run would have {count} rides, but the limit is {RIDES_MAX}"));
             return Err(failure.advise("lower --factors, --seconds or --cpu"));
         }
         let mut random = StdRng::seed_from_u64(SEED);

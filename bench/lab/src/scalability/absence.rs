@@ -23,13 +23,13 @@ const ACCOUNTS_COUNT: u64 = 10_000;
 
 #[derive(Debug, Args)]
 pub struct Counts {
-    /// The transfers that the former leader misses in `absence`.
+    /// Number of transfers that the former leader misses in `absence`.
     #[arg(long, default_value_t = 2_000_000)]
     missed: u64,
-    /// The transfers that the small ledger of `absence` has before its leader is killed.
+    /// Number of transfers in the small ledger of `absence` before its leader is killed.
     #[arg(long, default_value_t = 5_000_000)]
     stored_small: u64,
-    /// The transfers that the large ledger of `absence` has before its leader is killed.
+    /// Number of transfers in the large ledger of `absence` before its leader is killed.
     #[arg(long, default_value_t = 30_000_000)]
     stored_large: u64,
 }
