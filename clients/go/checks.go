@@ -29,7 +29,7 @@ func checkRecord(id ID, timestamp Timestamp, isImported bool) error {
 		return invalid("id", "is missing")
 	}
 	if timestamp != 0 && !isImported {
-		return invalid("timestamp", "is set by the ledger, unless the record has the flag imported")
+		return invalid("timestamp", "is set by the ledger unless the record has the imported flag")
 	}
 	return cmp.Or(id.check("id"), checkSign("timestamp", timestamp < 0))
 }
@@ -58,7 +58,7 @@ func checkIDs(ids []ID) error {
 // checkNumbers checks the fields of a transfer whose types can hold more than the ledger accepts.
 func (t NewTransfer) checkNumbers() error {
 	if t.Timeout < 0 || t.Timeout > math.MaxUint32 {
-		return invalid("timeout", "is %d, and must be from 0 to 2^32 - 1 seconds", t.Timeout)
+		return invalid("timeout", "must be between 0 and 2^32 - 1 seconds, got %d", t.Timeout)
 	}
 	return cmp.Or(
 		t.Amount.check("amount"),
@@ -100,17 +100,17 @@ func (i Item) check() error {
 func (t NewTransfer) checkFlags() error {
 	switch {
 	case !t.Amount.IsSet() && !t.has(FlagVoidPendingTransfer) && !t.isControl():
-		return invalid("amount", "is not set; set it even if it is 0, or to All in a post or a refund")
+		return invalid("amount", "is not set; set it explicitly even if it is 0, or use All in a post or refund")
 	case t.has(FlagRefund) && !t.PendingID.IsZero():
-		return invalid("pending_id", "must be 0 in a refund, which names its original_id")
+		return invalid("pending_id", "must be 0 in a refund; use original_id instead")
 	case t.has(FlagRefund) == t.OriginalID.IsZero():
-		return invalid("original_id", "must be set in a refund, and only there")
+		return invalid("original_id", "is required in a refund, and not allowed otherwise")
 	case t.has(FlagSettingLimit) && !t.UserData128.IsZero():
-		return invalid("user_data_128", "must be 0 with the flag setting_limit")
+		return invalid("user_data_128", "must be 0 with the setting_limit flag")
 	case t.has(FlagSettingLimit) != t.Limit.IsSet():
-		return invalid("limit", "must be set with the flag setting_limit, and only there")
+		return invalid("limit", "is required with the setting_limit flag, and not allowed otherwise")
 	case t.has(FlagClosingPeriod) != (t.ClosedUntil != 0):
-		return invalid("closed_until", "must be set with the flag closing_period, and only there")
+		return invalid("closed_until", "is required with the closing_period flag, and not allowed otherwise")
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func checkText(field, text string, bytesMax int) error {
 	case len(text) > bytesMax:
 		return invalid(field, "must not be longer than %d bytes", bytesMax)
 	case strings.ContainsFunc(text, isControlCharacter):
-		return invalid(field, "must not have control characters, line breaks or bidirectional controls")
+		return invalid(field, "must not contain control characters, line breaks or bidirectional controls")
 	}
 	return nil
 }
@@ -139,14 +139,14 @@ func isControlCharacter(r rune) bool {
 // checkName checks the id of a transaction or a refund, or the name of an item. A valid name is safe in a URL.
 func checkName(field, name string) error {
 	if !isName(name) {
-		return invalid(field, "must have 1 to 64 characters of A-Za-z0-9._:- and begin with a letter or a digit")
+		return invalid(field, "must be 1 to 64 characters from A-Za-z0-9._:- and begin with a letter or digit")
 	}
 	return nil
 }
 
 func checkCount(field string, count int) error {
 	if count < 1 || count > pageMax {
-		return invalid(field, "has %d elements; 1 to %d are allowed", count, pageMax)
+		return invalid(field, "has %d elements, but must have 1 to %d", count, pageMax)
 	}
 	return nil
 }
@@ -154,7 +154,7 @@ func checkCount(field string, count int) error {
 // checkDuration also refuses a number of seconds without its unit, which Go takes for nanoseconds.
 func checkDuration(field string, duration time.Duration) error {
 	if duration < time.Millisecond || duration > 24*time.Hour {
-		return invalid(field, "is %v, and must be from 1ms to 24h", duration)
+		return invalid(field, "must be between 1ms and 24h, got %v", duration)
 	}
 	return nil
 }

@@ -1,14 +1,14 @@
-// Package jangbu is a client of Jangbu, the ledger that stays available.
+// Package jangbu is a client for Jangbu, the highly available ledger.
 //
-// Make one [Client] with [NewClient], and share it. [Client.Transactions] books payments under your own ids, and
+// Create one [Client] with [NewClient], and share it. [Client.Transactions] books payments under your own ids, and
 // [Client.CreateTransfer] is the low-level API. A call tries up to three nodes with the same id, and concurrent calls
-// travel in batches.
+// are batched.
 //
 // # Contexts
 //
-// A call returns when its context ends, or after Config.Timeout if that is earlier. A write whose context ends after it
-// was sent fails with [ErrOutcomeUnknown], because it may still take effect. A context ends only its own call, and
-// never the other calls of a batch.
+// A call returns when its context is done, or after Config.Timeout if that is earlier. If the context is done after a
+// write was sent, the write fails with [ErrOutcomeUnknown], because it may still take effect. Cancelling a context
+// affects only its own call, never the other calls in a batch.
 package jangbu
 
 import (
@@ -20,7 +20,7 @@ import (
 	"time"
 )
 
-// Client is a client of one cluster. It is safe for concurrent use.
+// Client is a client for one cluster. It is safe for concurrent use.
 type Client struct {
 	read    Consistency
 	cluster *cluster
@@ -28,7 +28,7 @@ type Client struct {
 	lookups *batchKind
 }
 
-// NewClient checks the configuration, and reads its files. The first call opens the first connection.
+// NewClient validates the configuration and reads the configured files. Connections are opened lazily.
 func NewClient(config Config) (*Client, error) {
 	config.setDefaults()
 	if err := config.checkBounds(); err != nil {
@@ -43,61 +43,65 @@ func NewClient(config Config) (*Client, error) {
 	return client, nil
 }
 
-// Close ends all calls as a cancelled context would, and closes all connections. It always returns nil.
+// Close cancels all calls, as if their contexts were cancelled, and closes all connections. It always returns nil.
 func (c *Client) Close() error {
 	c.queue.close()
 	c.cluster.close()
 	return nil
 }
 
-// Config has the settings of a [Client]. Only Nodes is required, and a zero value means the default.
+// Config holds the settings for a [Client]. Only Nodes is required, and a zero value selects the default.
 type Config struct {
 	// Nodes are the HTTP addresses of the voters (listen.api), as host:port. Tests may use http://host:port.
 	Nodes []string
-	// ReadEndpoints are the addresses of read replicas. The voters serve a read if a replica fails.
+	// ReadEndpoints are the addresses of read replicas. Reads fall back to the voters if a replica fails.
 	ReadEndpoints []string
-	// ClusterID is the only cluster that the client may use. The default is that of the first node that responds.
+	// ClusterID is the cluster that the client is allowed to use. The default is the cluster of the first node that
+	// responds.
 	ClusterID string
 
-	// CAFile has the cluster's certificate authority (CA), in PEM. The default is the system's CAs.
+	// CAFile is the PEM file of the cluster's certificate authority (CA). The default is the system's CAs.
 	CAFile string
-	// CertFile and KeyFile have the client's certificate and its key, in PEM.
-	// Like CAFile, they are read again when they change.
+	// CertFile and KeyFile are the PEM files of the client's certificate and key. Like CAFile, they are reloaded when
+	// they change.
 	CertFile, KeyFile string
-	// TLS has further settings, such as GetClientCertificate. The three files take precedence over its fields.
+	// TLS holds additional settings, such as GetClientCertificate. The three files take precedence over its fields.
 	TLS *tls.Config
 
 	// Token is the bearer token for the voters.
 	Token string
-	// TokenFile has the token instead. It is read again after a second, and at once if a node refuses the token.
+	// TokenFile is a file that contains the token, as an alternative to Token. It is reloaded after one second, and
+	// immediately if a node refuses the token.
 	TokenFile string
-	// ReadToken is the token for ReadEndpoints, which a client with a token needs. Give it only the role reader.
+	// ReadToken is the token for ReadEndpoints. It is required if the client has a token. Grant it only the reader
+	// role.
 	ReadToken string
-	// ReadTokenFile has the read token instead, and is read like TokenFile.
+	// ReadTokenFile is a file that contains the read token. It is reloaded like TokenFile.
 	ReadTokenFile string
 
-	// Read is the consistency of reads. The default is [Linearizable].
+	// Read is the consistency level for reads. The default is [Linearizable].
 	Read Consistency
-	// Timeout limits each call and each page of a list, including the time in the queue. The default is 10 s.
+	// Timeout limits each call and each page of a list, including queueing time. The default is 10 s.
 	Timeout time.Duration
 	// AttemptTimeout limits each attempt of a call. The default is 2 s.
 	AttemptTimeout time.Duration
 
-	// DisableBatching sends each call in a request of its own.
+	// DisableBatching sends each call in a separate request.
 	DisableBatching bool
-	// BatchesMax limits the batches in flight, separately for each kind of call. The default is 2.
+	// BatchesMax limits the number of batches in flight for each kind of call. The default is 2.
 	BatchesMax int
-	// ConnectionsMax limits the requests in flight, apart from long polls for change events. The default is 16.
+	// ConnectionsMax limits the number of requests in flight, excluding long polls for change events. The default is
+	// 16.
 	ConnectionsMax int
-	// QueueMax limits the calls that wait. One more fails with [ErrOverloaded]. The default is 10,000.
+	// QueueMax limits the number of queued calls. Further calls fail with [ErrOverloaded]. The default is 10,000.
 	QueueMax int
 
 	// OnAttempt observes each HTTP request, and may add headers such as traceparent.
 	OnAttempt AttemptHook
 }
 
-// ConfigFromEnv returns the settings in JANGBU_HTTP_ENDPOINTS (separated by commas), JANGBU_CA, JANGBU_CERT,
-// JANGBU_KEY, JANGBU_TOKEN and JANGBU_TOKEN_FILE. "jangbu dev env" prints them for a development cluster.
+// ConfigFromEnv reads the settings from JANGBU_HTTP_ENDPOINTS (comma-separated), JANGBU_CA, JANGBU_CERT, JANGBU_KEY,
+// JANGBU_TOKEN and JANGBU_TOKEN_FILE. "jangbu dev env" prints them for a development cluster.
 func ConfigFromEnv() Config {
 	var nodes []string
 	for _, node := range strings.Split(os.Getenv("JANGBU_HTTP_ENDPOINTS"), ",") {
@@ -115,17 +119,18 @@ func ConfigFromEnv() Config {
 	}
 }
 
-// Consistency says how old the state may be that a read sees.
+// Consistency specifies how stale the result of a read is allowed to be.
 type Consistency string
 
 const (
-	// Linearizable reads see every acknowledged write, and need a quorum.
+	// Linearizable reads see every acknowledged write, and require a quorum.
 	Linearizable Consistency = "linearizable"
-	// Local reads see one node's state, however old that is.
+	// Local reads see a single node's state, no matter how stale it is.
 	Local Consistency = "local"
 )
 
-// MaxStaleness returns the consistency of reads that may be up to this old, from a millisecond to an hour.
+// MaxStaleness returns a consistency level that allows reads to be stale by up to the given duration, which must be
+// between a millisecond and an hour.
 func MaxStaleness(age time.Duration) Consistency {
 	return Consistency(milliseconds(age))
 }

@@ -4,7 +4,7 @@ package jangbu
 
 import "cmp"
 
-// Condition is a requirement on one account of a step's ledger. Pass it to a step with [WithConditions].
+// Condition is a condition on one account in a step's ledger. Pass it to a step with [WithConditions].
 //
 // [MinBalance], [MaxBalance], [MaxDebits] and [MaxCredits] return bounds, which are inclusive, and are checked after
 // the step's last leg. [Unchanged] is checked before the step's first leg.
@@ -12,8 +12,8 @@ type Condition struct {
 	sent sentCondition
 }
 
-// WithConditions makes a payment, a hold, a capture or a refund fail with [ErrRefused] unless all conditions hold. A
-// step may have up to eight conditions. A repeated step gets its stored result, whatever its conditions are.
+// WithConditions makes a payment, a hold, a capture or a refund fail with [ErrRefused] unless all conditions are met. A
+// step may have up to eight conditions. A retried step returns its stored result, regardless of its conditions.
 func WithConditions(conditions ...Condition) StepOption {
 	return func(body *stepBody) {
 		for _, condition := range conditions {
@@ -32,17 +32,17 @@ func MaxBalance(accountID ID, bound Balance) Condition {
 	return Condition{sentCondition{AccountID: accountID, MaxBalance: &bound}}
 }
 
-// MaxDebits requires that all posted and pending debits since the account was created are at most the bound.
+// MaxDebits requires that the total posted and pending debits since the account was created don't exceed the bound.
 func MaxDebits(accountID ID, bound Amount) Condition {
 	return Condition{sentCondition{AccountID: accountID, MaxDebits: &bound}}
 }
 
-// MaxCredits requires that all posted and pending credits since the account was created are at most the bound.
+// MaxCredits requires that the total posted and pending credits since the account was created don't exceed the bound.
 func MaxCredits(accountID ID, bound Amount) Condition {
 	return Condition{sentCondition{AccountID: accountID, MaxCredits: &bound}}
 }
 
-// Unchanged requires that an account still has the four sums with which [Client.GetAccount] has returned it.
+// Unchanged requires that an account's four totals still match those returned by [Client.GetAccount].
 func Unchanged(account Account) Condition {
 	expected := expectedBalances{
 		DebitsPending:  account.DebitsPending,

@@ -67,7 +67,7 @@ func (c *connection) readResponses() {
 		c.socket.SetWriteDeadline(time.Now()) // ends the write of a body that the node no longer reads
 		if len(c.responses) > 0 {
 			// The peer sends responses without requests. The channel's second place is reserved for this error.
-			received = response{err: errors.New("more responses than requests have arrived")}
+			received = response{err: errors.New("received more responses than requests were sent")}
 		}
 		c.responses <- received
 		if received.err != nil {

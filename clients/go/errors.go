@@ -8,61 +8,62 @@ import (
 	"time"
 )
 
-// These are the kinds of errors, divided by what the caller can do next. Test for them with [errors.Is].
+// These error kinds differ in what the caller can do next. Test for them with [errors.Is].
 var (
-	// ErrInvalidRequest means that an argument is malformed, and nothing was done.
+	// ErrInvalidRequest means that an argument is malformed. The call had no effect.
 	ErrInvalidRequest = errors.New("invalid request")
-	// ErrNotAllowed means that credentials, a limit or the cluster's id forbid the call, and nothing was done.
+	// ErrNotAllowed means that the credentials, a limit or the cluster id don't allow the call. It had no effect.
 	ErrNotAllowed = errors.New("not allowed")
-	// ErrNotFound means that a node has read its state, and the record isn't there.
+	// ErrNotFound means that the read succeeded, but the record doesn't exist.
 	ErrNotFound = errors.New("not found")
-	// ErrRefused means that the rules of the ledger say no.
+	// ErrRefused means that the call was refused by the ledger's rules.
 	ErrRefused = errors.New("refused")
-	// ErrHoldEnded means that the transaction of a payment or a hold is voided or has expired. It is also ErrRefused.
-	// The other steps of a group may have moved money: look at the Results before you replace them.
+	// ErrHoldEnded means that the transaction of a payment or a hold has been voided or has expired. It also matches
+	// ErrRefused. In a group, the other steps may have moved money: check the Results before you resend any of them
+	// under a new id.
 	ErrHoldEnded = fmt.Errorf("hold ended: %w", ErrRefused)
-	// ErrAlreadyBooked means that an earlier call has booked the step with other arguments. It is not a refusal.
-	ErrAlreadyBooked = errors.New("already booked with another body")
-	// ErrHistoryChanged means that a cursor isn't in the cluster's history, as after a restore.
+	// ErrAlreadyBooked means that an earlier call booked the step with different arguments. It is not a refusal.
+	ErrAlreadyBooked = errors.New("already booked with a different body")
+	// ErrHistoryChanged means that a cursor isn't in the cluster's history, for example after a restore.
 	ErrHistoryChanged = errors.New("history changed")
-	// ErrOverloaded means that a node or the client has too much load, and this call did nothing.
+	// ErrOverloaded means that a node or the client is overloaded. The call had no effect.
 	ErrOverloaded = errors.New("overloaded")
-	// ErrUnavailable means that the call ended without a node's result, and did nothing.
+	// ErrUnavailable means that the call failed without a result from a node. The call had no effect.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrOutcomeUnknown means that the write may have been done. Repeat it with the same id, never with a new id.
+	// ErrOutcomeUnknown means that the write may have taken effect. Retry it with the same id, never with a new id.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 )
 
-// Error is the type of every error of a call. Get it with [errors.As].
+// Error is the type of all errors returned by calls. Use [errors.As] to access it.
 //
-// [errors.Is] matches its Kind, its Status, and the error of a context that has ended the call.
+// [errors.Is] matches its Kind, its Status, and the error of a context that cancelled the call.
 type Error struct {
 	// Kind is one of this package's Err variables.
 	Kind error
-	// Field names what is malformed, for ErrInvalidRequest. A request's fields have their names in the HTTP API.
+	// Field identifies the malformed field, for ErrInvalidRequest. Request fields use their HTTP API names.
 	Field string
-	// Reason says what forbids the call, for ErrNotAllowed.
+	// Reason is the reason why the call isn't allowed, for ErrNotAllowed.
 	Reason Reason
 	// Status is the cause, for ErrRefused. If a step's refusal was stored earlier, it is the original cause.
 	Status Status
-	// Step is the result of a step that is refused or already booked. In a group, it is the result of the step at
-	// fault, or else of the first step.
+	// Step is the result of a step that was refused or was already booked. In a group, it is the result of the step
+	// that caused the error, or otherwise of the first step.
 	Step *StepResult
-	// StepIndex is set with Step. It is the position in its group of the step at fault, or -1 for a lone step and if no
-	// step is at fault.
+	// StepIndex is set together with Step. It is the position in the group of the step that caused the error. It is -1
+	// for a single step, or if no particular step caused the error.
 	StepIndex int
-	// Results is set with Step, and has the result of each step of the call. If a result is Booked, an earlier call has
-	// booked that step.
+	// Results is set together with Step, and contains the result of each step in the call. If a result is Booked, that
+	// step was booked by an earlier call.
 	Results []StepResult
-	// NextAttempt is the value for [WithAttempt] that has a refused step decided again, or 0 if there is none.
+	// NextAttempt is the value to pass to [WithAttempt] to have a refused step re-evaluated, or 0 if there is none.
 	NextAttempt uint16
 	// RetryAfter is how long to wait, for ErrOverloaded.
 	RetryAfter time.Duration
-	// IDs are the accounts or transfers in doubt, for ErrOutcomeUnknown.
+	// IDs are the accounts or transfers whose outcome is unknown, for ErrOutcomeUnknown.
 	IDs []ID
-	// TransactionID is the transaction in doubt, for a lone step's ErrOutcomeUnknown.
+	// TransactionID is the transaction whose outcome is unknown, for ErrOutcomeUnknown from a single step.
 	TransactionID string
-	// LastCommon is the last cursor that both histories have, for ErrHistoryChanged.
+	// LastCommon is the last cursor that the two histories have in common, for ErrHistoryChanged.
 	LastCommon Cursor
 
 	detail string
@@ -70,7 +71,7 @@ type Error struct {
 	cause error
 }
 
-// Error says what failed, why, and what to do.
+// Error describes what failed, why, and what to do.
 func (e *Error) Error() string {
 	message := fmt.Sprint("jangbu: ", e.Kind)
 	if code := cmp.Or(string(e.Status), string(e.Reason)); code != "" {
@@ -91,13 +92,13 @@ func (e *Error) Is(target error) bool {
 	return errors.Is(e.Kind, target) || (e.Status != "" && target == e.Status)
 }
 
-// Unwrap returns the error of the network or of the context, if there is any.
+// Unwrap returns the underlying network or context error, if any.
 func (e *Error) Unwrap() error { return e.cause }
 
-// Error makes a status a target for [errors.Is], as in errors.Is(err, jangbu.StatusExceedsCredits).
+// Error allows a status to be used as a target for [errors.Is], as in errors.Is(err, jangbu.StatusExceedsCredits).
 func (s Status) Error() string { return string(s) }
 
-// OK reports whether the status is created or exists, so that the record is in the ledger.
+// OK reports whether the status is created or exists, which means that the record is in the ledger.
 func (s Status) OK() bool { return s == StatusCreated || s == StatusExists }
 
 func (s Status) isAtLimit() bool { return slices.Contains(atLimit, s) }
@@ -105,43 +106,43 @@ func (s Status) isAtLimit() bool { return slices.Contains(atLimit, s) }
 func (e *Error) advice() string {
 	switch {
 	case e.Kind == ErrOutcomeUnknown:
-		return "repeat the call with the same id, never with a new one"
+		return "retry the call with the same id, never with a new one"
 	case e.Kind == ErrUnavailable:
-		return "nothing was done by this call: retry later"
+		return "this call had no effect: retry later"
 	case e.Kind == ErrOverloaded:
-		return fmt.Sprint("nothing was done by this call: retry in ", e.RetryAfter)
+		return fmt.Sprint("this call had no effect: retry in ", e.RetryAfter)
 	case e.Kind == ErrAlreadyBooked:
 		return "don't book it again under a new id"
 	case e.Step != nil:
 		return e.stepAdvice()
 	case e.Status.isAtLimit():
-		return "when an operator has made room, repeat it with the same id"
+		return "retry with the same id after an operator has freed up capacity"
 	case e.Status == StatusIDAlreadyFailed || slices.Contains(burning, e.Status):
-		return "what was refused had no effect: to try again on purpose, use a new id"
+		return "the refused operation had no effect: to make a new attempt, use a new id"
 	case slices.Contains(conflicting, e.Status):
-		return "the id belongs to another record, which is in the ledger: look it up before you choose a new id"
+		return "the id is already used by a different record: look it up before choosing a new id"
 	case slices.Contains(importRefusals, e.Status):
-		return "see the rules for imports: docs/reference/ledger.md#importing-history"
+		return "see the import rules: docs/reference/ledger.md#importing-history"
 	}
 	return ""
 }
 
 func (e *Error) stepAdvice() string {
 	if e.Status == StatusStepAlreadyBooked {
-		return "another call has booked that step, so this group can never be booked: look at Results"
+		return "another call already booked that step, so this group can never be booked: check Results"
 	}
 	if len(e.Results) > 1 && e.Step.Booked {
-		return "the other steps of the group are booked, and may have moved money: look at Results"
+		return "the other steps in the group are booked and may have moved money: check Results"
 	}
 	if e.Step.Step == StepPay && e.Status == StatusTransactionHeld {
-		return "the id belongs to an open hold, and nothing is paid: capture or void it"
+		return "the id belongs to an open hold, so nothing has been paid: capture or void the hold"
 	}
 	final := []Status{StatusTransactionPosted, StatusTransactionVoided, StatusTransactionExpired}
 	if e.NextAttempt == 0 || e.Step.Refusal == nil || slices.Contains(final, e.Status) {
 		return "no further attempt can succeed"
 	}
-	const advice = "the refusal is stored for attempt %d, and may be that of an earlier request: " +
-		"to try again on purpose, keep the id and send the attempt %d"
+	const advice = "the refusal is stored for attempt %d and may come from an earlier request: " +
+		"to make a new attempt, keep the id and send attempt %d"
 	return fmt.Sprintf(advice, e.Step.Refusal.Attempt, e.NextAttempt)
 }
 
@@ -154,7 +155,7 @@ func unavailable(format string, arguments ...any) *Error {
 }
 
 func refused(status Status) *Error {
-	return &Error{Kind: ErrRefused, Status: status, detail: "the rules of the ledger refuse it"}
+	return &Error{Kind: ErrRefused, Status: status, detail: "the ledger refused the request"}
 }
 
 // inElement names a malformed field by its place in a list, as in transfers[2].amount.

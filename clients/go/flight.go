@@ -131,7 +131,7 @@ func (f *flight) leaveLocked(c *call) {
 	}
 	f.waitingCount--
 	c.inDoubt = c.inDoubt || f.sentCount > 0
-	c.end(outcome{err: unavailable("no response in time")})
+	c.end(outcome{err: unavailable("no response within the timeout")})
 }
 
 // seal returns the request to send now. From now on the request stays the same, unless noteFailure divides it.

@@ -13,25 +13,25 @@ import (
 	"strings"
 )
 
-// AttemptHook is called before each HTTP request, also before each retry. It runs in the library's goroutines, and must
-// not block.
+// AttemptHook is called before each HTTP request, including retries. It runs in the library's goroutines, and must not
+// block.
 //
-// If the request carries one call, ctx has the values of that call's context. For a batch, ctx has no values.
+// If the request carries a single call, ctx contains the values of that call's context. For a batch, ctx has no values.
 //
-// The hook may return a function, which is called once when the attempt ends: with the HTTP status, or with 0 and the
-// error if there was no response. After a panic or an unusable header, the request goes without the hook's headers, and
-// the default logger of package slog gets a warning.
+// The hook may return a function, which is called once when the attempt finishes. It receives the HTTP status, or 0 and
+// the error if there was no response. If the hook panics or adds an invalid header, the request is sent without the
+// hook's headers, and a warning is written to the default slog logger.
 type AttemptHook func(ctx context.Context, attempt Attempt) (onEnd func(status int, err error))
 
-// Attempt describes an HTTP request that is about to be sent. It has nothing to do with a step's [WithAttempt].
+// Attempt describes an HTTP request that is about to be sent. It is unrelated to a step's [WithAttempt].
 type Attempt struct {
 	// Node is the node's URL, such as https://seoul:7403.
 	Node string
-	// Method and Path are those of the request. The path has no query.
+	// Method and Path are the request's method and path. The path doesn't include the query.
 	Method, Path string
-	// Number counts the attempts of the request, from 1.
+	// Number is the attempt number within the request, starting at 1.
 	Number int
-	// Headers is empty. What the hook adds before it returns is sent with this attempt.
+	// Headers is initially empty. Any headers that the hook adds before it returns are sent with this attempt.
 	Headers http.Header
 }
 
@@ -71,7 +71,7 @@ func (f *flight) observe(ctx context.Context, target *node) (observed observatio
 	observed.onEnd = hook(ctx, attempt)
 	lines, err := formatHeaders(headers)
 	if err != nil {
-		slog.WarnContext(ctx, "jangbu: the request goes without the headers of OnAttempt", "error", err)
+		slog.WarnContext(ctx, "jangbu: sending the request without the headers from OnAttempt", "error", err)
 	}
 	observed.headerLines = lines
 	return observed
@@ -87,7 +87,7 @@ func (o observation) end(status int, err error) {
 // logPanic stops a panic of the application's code. It must be deferred.
 func logPanic() {
 	if cause := recover(); cause != nil {
-		slog.Warn("jangbu: OnAttempt has panicked, and the call goes on", "panic", cause)
+		slog.Warn("jangbu: OnAttempt panicked; continuing the call", "panic", cause)
 	}
 }
 
@@ -103,7 +103,7 @@ func formatHeaders(headers http.Header) (string, error) {
 			case !headerNamePattern.MatchString(name) || !headerValuePattern.MatchString(value):
 				return "", fmt.Errorf("the header %q is malformed", name)
 			case reservedHeaderPattern.MatchString(name):
-				return "", fmt.Errorf("the header %q is reserved for the library", name)
+				return "", fmt.Errorf("the header %q is reserved by the client library", name)
 			case count > hookHeadersMax || len(lines) > hookHeaderBytesMax:
 				const message = "the header %q exceeds the limit of %d headers or %d bytes"
 				return "", fmt.Errorf(message, name, hookHeadersMax, hookHeaderBytesMax)

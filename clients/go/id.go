@@ -10,15 +10,15 @@ import (
 	"time"
 )
 
-// ID is the 128-bit id of an account or a transfer. Ids can be compared with ==, and be the keys of a map.
+// ID is the 128-bit id of an account or a transfer. Ids can be compared with ==, and used as map keys.
 type ID struct {
 	number uint128
 	// Only IDOf makes a negative id, which every call refuses.
 	isNegative bool
 }
 
-// IDOf returns the id with this number, which may be a signed key of a database and needs no conversion. A call with a
-// negative id fails with [ErrInvalidRequest], and sends nothing.
+// IDOf returns the id with this number, so a signed database key can be used without conversion. A call with a negative
+// id fails with [ErrInvalidRequest] without sending a request.
 func IDOf[N integer](number N) ID { return ID{number: magnitude(number), isNegative: number < 0} }
 
 // IDFromBytes returns the id with these big-endian bytes, such as those of a UUID.
@@ -26,16 +26,17 @@ func IDFromBytes(bytes [16]byte) ID {
 	return ID{number: uint128{binary.BigEndian.Uint64(bytes[:8]), binary.BigEndian.Uint64(bytes[8:])}}
 }
 
-// ParseID reads an id from decimal digits.
+// ParseID parses an id from a decimal string.
 func ParseID(text string) (ID, error) {
 	number, err := parseUint128([]byte(text))
 	return ID{number: number}, err
 }
 
-// IsZero reports whether the id is 0, which no record has.
+// IsZero reports whether the id is 0, which is never a valid record id.
 func (id ID) IsZero() bool { return id == ID{} }
 
-// Bytes returns the id's big-endian bytes. A negative id has the bytes of 0, so that they name no other record.
+// Bytes returns the id's big-endian bytes. A negative id returns the bytes of 0, so that it can't be mistaken for
+// another record.
 func (id ID) Bytes() [16]byte {
 	if id.isNegative {
 		return [16]byte{}
@@ -43,24 +44,25 @@ func (id ID) Bytes() [16]byte {
 	return id.number.bytes()
 }
 
-// String returns decimal digits.
+// String returns the id as a decimal string.
 func (id ID) String() string { return id.number.withSign(id.isNegative) }
 
-// MarshalText returns decimal digits.
+// MarshalText encodes the value as a decimal string.
 func (id ID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-// UnmarshalText reads decimal digits.
+// UnmarshalText parses a decimal string.
 func (id *ID) UnmarshalText(text []byte) error {
 	number, err := parseUint128(text)
 	*id = ID{number: number}
 	return err
 }
 
-// AccountID derives an account's id from the application's own key, as every library of Jangbu does. The secret has at
-// least 16 random bytes, and keeps other clients from taking the id first. Back the secret up, and never change it.
+// AccountID derives an account id from the application's own key. All Jangbu client libraries derive the same id. The
+// secret prevents other clients from claiming the id first, and must contain at least 16 random bytes. Back up the
+// secret, and never change it.
 func AccountID(secret []byte, ledger uint32, key string) (ID, error) {
 	if len(secret) < 16 {
-		return ID{}, invalid("secret", "must have at least 16 bytes")
+		return ID{}, invalid("secret", "must be at least 16 bytes long")
 	}
 	mac := hmac.New(sha256.New, secret)
 	mac.Write([]byte("jangbu account id v1\x00"))
@@ -75,10 +77,12 @@ func AccountID(secret []byte, ledger uint32, key string) (ID, error) {
 
 var defaultGenerator = NewIDGenerator(time.Now, func(bytes []byte) { rand.Read(bytes) })
 
-// NewID returns a new id from 48 bits of milliseconds and 80 random bits. Store a transfer's id before you send it.
+// NewID returns a new id made of a 48-bit millisecond timestamp and 80 random bits. Store a transfer's id before you
+// send it.
 func NewID() ID { return defaultGenerator.Next() }
 
-// IDGenerator makes ids as [NewID] does, but from a test's clock and randomness. It is safe for concurrent use.
+// IDGenerator generates ids like [NewID], but with a custom clock and source of randomness for tests. It is safe for
+// concurrent use.
 type IDGenerator struct {
 	now        func() time.Time
 	fillRandom func([]byte)
@@ -91,7 +95,7 @@ func NewIDGenerator(now func() time.Time, fillRandom func([]byte)) *IDGenerator 
 	return &IDGenerator{now: now, fillRandom: fillRandom}
 }
 
-// Next returns an id above all earlier ids of the generator, even if the clock has jumped back.
+// Next returns an id that is greater than all earlier ids from this generator, even if the clock jumps backwards.
 func (g *IDGenerator) Next() ID {
 	g.mu.Lock()
 	defer g.mu.Unlock()

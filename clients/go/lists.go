@@ -12,32 +12,32 @@ import (
 	"time"
 )
 
-// Filter selects the records of a list. A field with its zero value selects all records.
+// Filter selects the records of a list. Fields with a zero value are ignored.
 type Filter struct {
-	// Ledger is required in a query if the client may access only some ledgers. A statement doesn't take it.
+	// Ledger is required in a query if the client can access only some ledgers. Not valid for statements.
 	Ledger uint32
-	// These fields must equal those of the record.
+	// These fields must match the corresponding fields of the record.
 	Code        uint16
 	UserData128 ID
 	UserData64  uint64
 	UserData32  uint32
-	// Since and Until are inclusive bounds of the record's timestamp.
+	// Since and Until are inclusive bounds on the record's timestamp.
 	Since, Until Instant
-	// Side selects the account's debits or its credits. Only a statement takes it.
+	// Side selects the account's debits or its credits. Valid only for statements.
 	Side Side
-	// Control selects control transfers, such as freezes. Only a statement takes it.
+	// Control selects control transfers, such as freezes. Valid only for statements.
 	Control bool
-	// Open selects open holds, which are listed newest first. Only a statement takes it.
+	// Open selects open holds, which are listed newest first. Valid only for statements.
 	Open bool
-	// PostedOnly selects the transfers that changed the posted balance. Only a statement takes it.
+	// PostedOnly selects the transfers that changed the posted balance. Valid only for statements.
 	PostedOnly bool
 	// Reversed lists the newest record first.
 	Reversed bool
-	// Limit is the most records of the whole list.
+	// Limit is the maximum number of records across all pages.
 	Limit int
 }
 
-// Side is the side of a transfer on which an account stands.
+// Side is an account's side of a transfer: debit or credit.
 type Side string
 
 const (
@@ -62,25 +62,25 @@ func (c *Client) QueryTransfers(ctx context.Context, filter Filter) iter.Seq2[Tr
 	return listRecords(ctx, c, listing{path: "/v1/transfers", filter: filter}, hasID[Transfer])
 }
 
-// AccountsByReference lists the accounts that have a reference and match a filter. An empty reference is an error.
+// AccountsByReference lists the accounts with a given reference that match a filter. An empty reference is an error.
 func (c *Client) AccountsByReference(ctx context.Context, reference string, filter Filter) iter.Seq2[Account, error] {
 	return listRecords(ctx, c, listing{path: "/v1/accounts", reference: &reference, filter: filter}, hasID[Account])
 }
 
-// TransfersByReference lists the transfers that have a reference and match a filter. An empty reference is an error.
+// TransfersByReference lists the transfers with a given reference that match a filter. An empty reference is an error.
 func (c *Client) TransfersByReference(ctx context.Context, reference string, filter Filter) iter.Seq2[Transfer, error] {
 	return listRecords(ctx, c, listing{path: "/v1/transfers", reference: &reference, filter: filter}, hasID[Transfer])
 }
 
-// Cursor is an opaque position in the change events.
+// Cursor is an opaque position in the change event stream.
 type Cursor string
 
 // Beginning is the position before the first change event.
 const Beginning Cursor = "0-0"
 
-// EventOptions has the optional arguments of [Client.Events].
+// EventOptions holds the optional arguments for [Client.Events].
 type EventOptions struct {
-	// Ledger selects one ledger. The default is all that the client may access.
+	// Ledger selects one ledger. The default is all ledgers that the client can access.
 	Ledger uint32
 	// After skips the events up to this time.
 	After Instant
@@ -88,8 +88,8 @@ type EventOptions struct {
 	Wait time.Duration
 }
 
-// Events follows the change events after a cursor, page by page, until the loop is left or there is an error. A page
-// may be empty. Store each page's cursor together with the effects of its events, and continue there after an error.
+// Events follows the change events after a cursor, page by page, until the loop exits or an error occurs. A page may be
+// empty. Store each page's cursor together with the effects of its events, and resume from that cursor after an error.
 func (c *Client) Events(ctx context.Context, after Cursor, options EventOptions) iter.Seq2[Events, error] {
 	return func(yield func(Events, error) bool) {
 		cursor := after
@@ -105,7 +105,7 @@ func (c *Client) Events(ctx context.Context, after Cursor, options EventOptions)
 
 func (c *Client) pollEvents(ctx context.Context, cursor Cursor, options EventOptions) (Events, error) {
 	if cursor == "" {
-		return Events{}, invalid("cursor", "must be that of a page or an event, or Beginning")
+		return Events{}, invalid("cursor", "must be a cursor from a page or an event, or Beginning")
 	}
 	wait := cmp.Or(options.Wait, 10*time.Second)
 	if err := checkDuration("wait", wait); err != nil {

@@ -27,7 +27,7 @@ func newNodes(setting string, addresses []string, names *resolver, settings *tls
 	for _, address := range addresses {
 		parsed, ok := parseAddress(address)
 		if !ok {
-			return nil, invalid(setting, "%q must be host:port or https://host:port (listen.api of a node)", address)
+			return nil, invalid(setting, "%q must be host:port or https://host:port (a node's listen.api)", address)
 		}
 		names.unresolved = append(names.unresolved, parsed.Hostname())
 		added := &node{
@@ -85,7 +85,7 @@ func (n *node) exchange(ctx context.Context, f *flight, headers envelope) outcom
 			// What has ended one connection, such as a NAT's failover, has probably ended the idle ones too.
 			n.closeIdle()
 		}
-		failure := unavailable("%s: no response in time", n.address)
+		failure := unavailable("%s: no response within the timeout", n.address)
 		if !hasEnded(ctx) {
 			failure = unavailable("%s: no response: %v", n.address, err)
 			failure.cause = err
@@ -138,7 +138,7 @@ func (n *node) strayOutcome(status int, err error) outcome {
 		const advice = "send smaller requests with the same ids, or raise the proxy's limit"
 		return outcome{err: invalid("body", "is too large for a proxy (HTTP 413): %s", advice), status: status}
 	}
-	failure := unavailable("%s: HTTP %d, which is not a node's response to this request", n.address, status)
+	failure := unavailable("%s: HTTP %d, which is not a valid node response to this request", n.address, status)
 	failure.cause = err
 	return outcome{err: failure, mayRetry: true, inDoubt: true, isNodeFault: true}
 }

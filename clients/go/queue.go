@@ -103,7 +103,7 @@ func (l *lane) shed() {
 	for l.waiting.Len() > 0 && l.overload.sheds(l.oldest()) {
 		c := l.oldest()
 		l.waiting.Remove(c.place)
-		c.end(queueOverloaded("calls arrive faster than the cluster serves them, so this call wasn't sent"))
+		c.end(queueOverloaded("the call wasn't sent: calls are arriving faster than the cluster can serve them"))
 	}
 }
 
@@ -212,9 +212,9 @@ func (q *queue) dropLocked(c *call) {
 	case q.isClosed:
 		c.end(outcome{err: unavailable("the client is closed")})
 	case c.expiry() == context.Canceled:
-		c.end(outcome{err: unavailable("the call was in the client's queue")})
+		c.end(outcome{err: unavailable("the call was still in the client's queue")})
 	default:
-		c.end(queueOverloaded("the call was in the client's queue"))
+		c.end(queueOverloaded("the call was still in the client's queue"))
 	}
 }
 

@@ -22,7 +22,7 @@ func (c *Client) GetAccount(ctx context.Context, id ID) (Account, error) {
 	op.share = func(batch any, _ int) (outcome, bool) {
 		own := pickAccounts(batch, id)
 		if len(own) == 0 {
-			return outcome{err: &Error{Kind: ErrNotFound, detail: "there is no account " + id.String()}}, true
+			return outcome{err: &Error{Kind: ErrNotFound, detail: "no account with id " + id.String()}}, true
 		}
 		return outcome{value: found{&own[0]}}, true
 	}
@@ -33,7 +33,7 @@ func (c *Client) GetAccount(ctx context.Context, id ID) (Account, error) {
 	return *result.Account, nil
 }
 
-// GetTransfer returns a transfer with its refunds and with what became of a hold, or [ErrNotFound].
+// GetTransfer returns a transfer with its refunds and, for a hold, its outcome, or [ErrNotFound].
 func (c *Client) GetTransfer(ctx context.Context, id ID) (Transfer, error) {
 	if err := id.check("id"); err != nil {
 		return Transfer{}, err
@@ -53,7 +53,8 @@ func (c *Client) GetTransfer(ctx context.Context, id ID) (Transfer, error) {
 	return transfer, err
 }
 
-// GetBalanceAt returns an account's posted sums as of a time, or [ErrNotFound] if the account didn't exist then.
+// GetBalanceAt returns an account's posted totals as of a time, or [ErrNotFound] if the account didn't exist at that
+// time.
 func (c *Client) GetBalanceAt(ctx context.Context, id ID, at Instant) (BalanceAt, error) {
 	if err := id.check("id"); err != nil {
 		return BalanceAt{}, err
@@ -69,7 +70,7 @@ func (c *Client) GetBalanceAt(ctx context.Context, id ID, at Instant) (BalanceAt
 	}))
 }
 
-// LookupAccounts returns the accounts that exist, in the order of 1 to 8,189 ids.
+// LookupAccounts looks up 1 to 8,189 accounts, in the order of the ids. Ids that aren't found are skipped.
 func (c *Client) LookupAccounts(ctx context.Context, ids ...ID) ([]Account, error) {
 	if err := checkIDs(ids); err != nil {
 		return nil, err
@@ -86,7 +87,7 @@ func (c *Client) LookupAccounts(ctx context.Context, ids ...ID) ([]Account, erro
 	return found.Accounts, err
 }
 
-// LookupTransfers returns the transfers that exist, in the order of 1 to 8,189 ids.
+// LookupTransfers looks up 1 to 8,189 transfers, in the order of the ids. Ids that aren't found are skipped.
 func (c *Client) LookupTransfers(ctx context.Context, ids ...ID) ([]Transfer, error) {
 	if err := checkIDs(ids); err != nil {
 		return nil, err

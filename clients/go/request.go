@@ -26,7 +26,7 @@ type request struct {
 	parse func(body []byte) (any, error)
 }
 
-var errStray = errors.New("the response is incomplete, or belongs to another request")
+var errStray = errors.New("the response is incomplete, or belongs to a different request")
 
 // parser returns a parse function that decodes a T, and accepts it if isOwn does.
 func parser[T any](isOwn func(*T) bool) func([]byte) (any, error) {

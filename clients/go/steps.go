@@ -113,7 +113,7 @@ func indexAtFault(results []StepResult) int {
 func newStepError(kind error, cause Status, results []StepResult, index int) *Error {
 	result := &results[max(0, index)]
 	failure := &Error{Kind: kind, Status: cause, Step: result, StepIndex: index, Results: results}
-	failure.detail = fmt.Sprintf("the step %s of the transaction %s", result.Step, result.TransactionID)
+	failure.detail = fmt.Sprintf("step %s of transaction %s", result.Step, result.TransactionID)
 	switch {
 	case len(results) == 1:
 		failure.StepIndex = noStep

@@ -88,13 +88,13 @@ func (s *tlsSource) parse(contents tlsContents) (*tls.Config, error) {
 	if s.caFile != "" {
 		settings.RootCAs = x509.NewCertPool()
 		if !settings.RootCAs.AppendCertsFromPEM([]byte(contents.ca)) {
-			return nil, invalid("CAFile", "%s has no certificate in PEM", s.caFile)
+			return nil, invalid("CAFile", "%s doesn't contain a PEM certificate", s.caFile)
 		}
 	}
 	if s.certFile != "" || s.keyFile != "" {
 		certificate, err := tls.X509KeyPair([]byte(contents.certificate), []byte(contents.key))
 		if err != nil {
-			return nil, invalid("CertFile", "can't be loaded together with KeyFile: %v", err)
+			return nil, invalid("CertFile", "failed to load the key pair with KeyFile: %v", err)
 		}
 		settings.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &certificate, nil

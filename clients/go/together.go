@@ -15,10 +15,12 @@ import (
 	"time"
 )
 
-// Together books all of the steps or none, in order, and returns their results. The call is safe to repeat. It takes 1
-// to 127 steps, each of another transaction, in any ledgers. Its options are [WithAttempt] and [IncludeLegs].
+// Together books the steps atomically, in order, and returns their results. The call is safe to retry. It takes 1 to
+// 127 steps. Each step must belong to a different transaction, in any ledger. Its options are [WithAttempt] and
+// [IncludeLegs].
 //
-// The errors are those of a lone step. Look at the Results of an [Error]: an earlier call may have booked some steps.
+// The errors are the same as for a single step. Check the Results of an [Error]: an earlier call may have booked some
+// of the steps.
 func (c *Client) Together(ctx context.Context, steps []PreparedStep, options ...StepOption) ([]StepResult, error) {
 	members, err := linkGroup(steps, options)
 	if err != nil {
@@ -54,13 +56,13 @@ func (c *Client) Together(ctx context.Context, steps []PreparedStep, options ...
 	return results, nil
 }
 
-// Steps builds steps for [Client.Together], and sends nothing. Its value is the ledger, as in jangbu.Steps(978).
+// Steps builds steps for [Client.Together] without sending them. Its value is the ledger, as in jangbu.Steps(978).
 //
-// The arguments are those of [Transactions], except [WithAttempt], which belongs to the whole group. Together reports a
-// malformed argument with its step, as in steps[1].items[0].amount.
+// The arguments are the same as for [Transactions], except [WithAttempt], which applies to the whole group. Together
+// reports a malformed argument with the index of its step, as in steps[1].items[0].amount.
 type Steps uint32
 
-// PreparedStep is a step that [Steps] has built. Don't change its sources and splits while you use the step.
+// PreparedStep is a step built by [Steps]. Don't modify its sources or splits while the step is in use.
 type PreparedStep struct {
 	key  stepKey
 	body stepBody
@@ -68,12 +70,12 @@ type PreparedStep struct {
 	timeout time.Duration
 }
 
-// Pay builds the step of [Transactions.Pay].
+// Pay builds the step for [Transactions.Pay].
 func (s Steps) Pay(id string, items []Item, options ...StepOption) PreparedStep {
 	return s.prepare(id, StepPay, stepBody{Items: sentItems(items)}, options)
 }
 
-// Hold builds the step of [Transactions.Hold].
+// Hold builds the step for [Transactions.Hold].
 func (s Steps) Hold(id string, items []Item, timeout time.Duration, options ...StepOption) PreparedStep {
 	terms := &holdTerms{Timeout: uint32(timeout / time.Second)}
 	step := s.prepare(id, StepHold, stepBody{Items: sentItems(items), Hold: terms}, options)
@@ -81,22 +83,22 @@ func (s Steps) Hold(id string, items []Item, timeout time.Duration, options ...S
 	return step
 }
 
-// Capture builds the step of [Transactions.Capture].
+// Capture builds the step for [Transactions.Capture].
 func (s Steps) Capture(id string, items []Item, options ...StepOption) PreparedStep {
 	return s.prepare(id, StepCapture, stepBody{Items: sentItems(items)}, options)
 }
 
-// CaptureAll builds the step of [Transactions.CaptureAll].
+// CaptureAll builds the step for [Transactions.CaptureAll].
 func (s Steps) CaptureAll(id string, options ...StepOption) PreparedStep {
 	return s.prepare(id, StepCapture, stepBody{All: true}, options)
 }
 
-// Void builds a void. Unlike a lone void, a linked void is refused unless the hold is open.
+// Void builds a void. Unlike a standalone void, a linked void is refused unless the hold is open.
 func (s Steps) Void(id string, options ...StepOption) PreparedStep {
 	return s.prepare(id, StepVoid, stepBody{}, options)
 }
 
-// Refund builds the step of [Transactions.Refund].
+// Refund builds the step for [Transactions.Refund].
 func (s Steps) Refund(id, refundID string, amounts map[string]Amount, options ...StepOption) PreparedStep {
 	// The items' order is a part of the body, so every retry must have the same order.
 	var items []Item
@@ -108,7 +110,7 @@ func (s Steps) Refund(id, refundID string, amounts map[string]Amount, options ..
 	return step
 }
 
-// RefundAll builds the step of [Transactions.RefundAll].
+// RefundAll builds the step for [Transactions.RefundAll].
 func (s Steps) RefundAll(id, refundID string, options ...StepOption) PreparedStep {
 	step := s.prepare(id, StepRefund, stepBody{All: true}, options)
 	step.key.RefundID = refundID
@@ -130,7 +132,7 @@ func withOptions(body stepBody, options []StepOption) stepBody {
 func (p PreparedStep) check() error {
 	seconds := p.timeout / time.Second
 	if p.timeout%time.Second != 0 || seconds < 0 || seconds > math.MaxUint32 {
-		return invalid("timeout", "is %v, and must be from 0 to 2^32 - 1 whole seconds", p.timeout)
+		return invalid("timeout", "must be a whole number of seconds between 0 and 2^32 - 1, got %v", p.timeout)
 	}
 	return cmp.Or(p.key.check(), p.body.check())
 }
@@ -138,11 +140,11 @@ func (p PreparedStep) check() error {
 // linkGroup checks the arguments of Together, and returns linked copies of the steps with the group's options.
 func linkGroup(steps []PreparedStep, options []StepOption) ([]PreparedStep, error) {
 	if len(steps) < 1 || len(steps) > stepsMax {
-		return nil, invalid("steps", "has %d elements; 1 to %d are allowed", len(steps), stepsMax)
+		return nil, invalid("steps", "has %d elements, but must have 1 to %d", len(steps), stepsMax)
 	}
 	shared := withOptions(stepBody{}, options)
 	if shared.Reference != "" || shared.Memo != "" || shared.EffectiveAt != "" || len(shared.Conditions) > 0 {
-		return nil, invalid("options", "may only be WithAttempt and IncludeLegs: pass the other options to each step")
+		return nil, invalid("options", "must be WithAttempt or IncludeLegs: pass other options to each step")
 	}
 
 	members := make([]PreparedStep, len(steps))
@@ -152,7 +154,7 @@ func linkGroup(steps []PreparedStep, options []StepOption) ([]PreparedStep, erro
 		}
 		if step.body.Attempt != nil {
 			field := fmt.Sprintf("steps[%d].attempt", index)
-			return nil, invalid(field, "belongs to the whole group: pass it to Together")
+			return nil, invalid(field, "applies to the whole group: pass it to Together")
 		}
 		step.body.Attempt = shared.Attempt
 		step.body.IncludeLegs = step.body.IncludeLegs || shared.IncludeLegs

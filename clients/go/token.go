@@ -32,11 +32,11 @@ func loadTokens(config *Config) (own, read *token, err error) {
 		return own, read, nil
 	}
 	if own.text == "" && read.text != "" {
-		return nil, nil, invalid(read.setting, "is only for a client that has a token of its own")
+		return nil, nil, invalid(read.setting, "can be set only if the client also has its own token")
 	}
 	if own.text != "" && (read.text == "" || read.text == own.text) {
-		return nil, nil, invalid(read.setting, "must be a separate token with only the role reader, "+
-			"because a read replica could replay the client's own token at a voter")
+		return nil, nil, invalid(read.setting, "must be a separate token with only the reader role, "+
+			"because a read replica could replay the client's own token against a voter")
 	}
 	return own, read, nil
 }
@@ -81,7 +81,7 @@ func (t *token) readFile() error {
 func (t *token) set(text string) error {
 	text = strings.TrimSpace(text)
 	if text == "" || !isVisibleASCII(text) {
-		return invalid(t.setting, "is empty, or has characters that no token has")
+		return invalid(t.setting, "is empty, or contains characters that aren't valid in a token")
 	}
 	t.text = text
 	return nil

@@ -15,7 +15,8 @@ import (
 
 // Amount is a sum of money in a ledger's smallest unit, from 0 to 2^128 - 1. Amounts can be compared with ==.
 //
-// The zero value means "not set", and differs from Units(0). So a forgotten amount is an error, and never posts 0.
+// The zero value means "not set", and differs from Units(0). An omitted amount therefore causes an error instead of
+// posting 0.
 type Amount struct {
 	units uint128
 	isSet bool
@@ -23,16 +24,16 @@ type Amount struct {
 	isNegative bool
 }
 
-// All stands for all that is left in a post or a refund, and for all that the sources can give in an [Item].
+// All means the entire remaining amount in a post or a refund, and as much as the sources can pay in an [Item].
 var All = Amount{units: uint128{math.MaxUint64, math.MaxUint64}, isSet: true}
 
 // Units returns an amount in the ledger's smallest unit, such as cents. A call with a negative amount fails with
-// [ErrInvalidRequest], and sends nothing. [ParseAmount] makes larger amounts.
+// [ErrInvalidRequest] without sending a request. Use [ParseAmount] for larger amounts.
 func Units(count int64) Amount {
 	return Amount{units: magnitude(count), isSet: true, isNegative: count < 0}
 }
 
-// ParseAmount reads an amount of up to 128 bits from decimal digits.
+// ParseAmount parses an amount of up to 128 bits from a decimal string.
 func ParseAmount(text string) (Amount, error) {
 	units, err := parseUint128([]byte(text))
 	return Amount{units: units, isSet: err == nil}, err
@@ -61,10 +62,10 @@ func (a Amount) String() string {
 	return a.units.withSign(a.isNegative)
 }
 
-// MarshalText returns what String does.
+// MarshalText returns the same text as String.
 func (a Amount) MarshalText() ([]byte, error) { return []byte(a.String()), nil }
 
-// UnmarshalText reads what MarshalText returns, but refuses a negative amount.
+// UnmarshalText parses the output of MarshalText, but refuses a negative amount.
 func (a *Amount) UnmarshalText(text []byte) error {
 	if len(text) == 0 {
 		*a = Amount{}
@@ -75,13 +76,13 @@ func (a *Amount) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Balance is an account's credits less its debits, which may be negative.
+// Balance is an account's credits minus its debits. It may be negative.
 type Balance struct {
 	units      uint128
 	isNegative bool
 }
 
-// BalanceOf returns a balance in the ledger's smallest unit. [Balance.UnmarshalText] makes larger balances.
+// BalanceOf returns a balance in the ledger's smallest unit. Use [Balance.UnmarshalText] for larger balances.
 func BalanceOf(units int64) Balance { return Balance{units: magnitude(units), isNegative: units < 0} }
 
 // Int64 returns the balance, and whether it fits into 64 bits.
@@ -99,39 +100,39 @@ func (b Balance) BigInt() *big.Int {
 	return value
 }
 
-// String returns decimal digits, perhaps after a minus sign.
+// String returns the balance as a decimal string, with a minus sign if it is negative.
 func (b Balance) String() string { return b.BigInt().String() }
 
-// MarshalText returns what String does.
+// MarshalText returns the same text as String.
 func (b Balance) MarshalText() ([]byte, error) { return []byte(b.String()), nil }
 
-// UnmarshalText reads what MarshalText returns.
+// UnmarshalText parses the output of MarshalText.
 func (b *Balance) UnmarshalText(text []byte) (err error) {
 	text, b.isNegative = bytes.CutPrefix(text, []byte("-"))
 	b.units, err = parseUint128(text)
 	return err
 }
 
-// Timestamp is a time of the ledger, in nanoseconds since 1970. 0 means none.
+// Timestamp is a ledger time, in nanoseconds since 1970. 0 means not set.
 type Timestamp int64
 
-// TimestampOf converts a time. A time outside the years 1970 to 2262 becomes the first or the last timestamp.
+// TimestampOf converts a time to a timestamp. A time outside the years 1970 to 2262 is clamped to that range.
 func TimestampOf(t time.Time) Timestamp { return Timestamp(max(1, t.Sub(time.Unix(0, 0)))) }
 
 // UTC returns the timestamp as a time.
 func (t Timestamp) UTC() time.Time { return time.Unix(0, int64(t)).UTC() }
 
-// MarshalText returns decimal digits.
+// MarshalText encodes the value as a decimal string.
 func (t Timestamp) MarshalText() ([]byte, error) { return strconv.AppendInt(nil, int64(t), 10), nil }
 
-// UnmarshalText reads decimal digits.
+// UnmarshalText parses a decimal string.
 func (t *Timestamp) UnmarshalText(text []byte) error {
 	nanoseconds, err := strconv.ParseInt(string(text), 10, 64)
 	*t = Timestamp(nanoseconds)
 	return err
 }
 
-// Instant is a [time.Time] or a [Timestamp]. Nil and the zero values of both types mean none.
+// Instant is a [time.Time] or a [Timestamp]. Nil and the zero values of both types mean not set.
 type Instant interface {
 	UTC() time.Time
 }

@@ -10,7 +10,7 @@ import (
 	"slices"
 )
 
-// CreateAccount creates an account. A repeated call succeeds with [StatusExists].
+// CreateAccount creates an account. A retry succeeds with [StatusExists].
 func (c *Client) CreateAccount(ctx context.Context, account NewAccount) (Created, error) {
 	if err := account.check(); err != nil {
 		return Created{}, err
@@ -20,7 +20,7 @@ func (c *Client) CreateAccount(ctx context.Context, account NewAccount) (Created
 	return do[Created](ctx, c.queue, createOne("accounts", account.ID, fields))
 }
 
-// CreateAccounts creates 1 to 8,189 accounts. It reports refusals as [Client.CreateTransfers] does.
+// CreateAccounts creates 1 to 8,189 accounts. It reports refusals in the same way as [Client.CreateTransfers].
 func (c *Client) CreateAccounts(ctx context.Context, accounts ...NewAccount) ([]Created, error) {
 	op, err := createMany("accounts", accounts)
 	if err != nil {
@@ -29,7 +29,7 @@ func (c *Client) CreateAccounts(ctx context.Context, accounts ...NewAccount) ([]
 	return c.createAll(ctx, "accounts", op)
 }
 
-// CreateTransfer creates a transfer. A repeated call succeeds with [StatusExists], and moves no money.
+// CreateTransfer creates a transfer. A retry succeeds with [StatusExists] and doesn't move money again.
 func (c *Client) CreateTransfer(ctx context.Context, transfer NewTransfer) (Created, error) {
 	if err := transfer.check(); err != nil {
 		return Created{}, err
@@ -53,7 +53,7 @@ func (c *Client) CreateTransfer(ctx context.Context, transfer NewTransfer) (Crea
 	return do[Created](ctx, c.queue, op)
 }
 
-// CreateTransfers creates 1 to 8,189 transfers, in order. If any is refused, it returns all results together with
+// CreateTransfers creates 1 to 8,189 transfers, in order. If any are refused, it returns all results together with
 // [ErrRefused], and the transfers whose status is OK are in the ledger.
 func (c *Client) CreateTransfers(ctx context.Context, transfers ...NewTransfer) ([]Created, error) {
 	op, err := createMany("transfers", transfers)
@@ -71,7 +71,7 @@ func (c *Client) CreateTransfers(ctx context.Context, transfers ...NewTransfer) 
 	return c.createAll(ctx, "transfers", op)
 }
 
-// Chain creates all of the transfers, or none.
+// Chain creates the transfers atomically.
 func (c *Client) Chain(ctx context.Context, transfers ...NewTransfer) ([]Created, error) {
 	linked := slices.Clone(transfers)
 	for index := range len(linked) - 1 {
@@ -80,8 +80,8 @@ func (c *Client) Chain(ctx context.Context, transfers ...NewTransfer) ([]Created
 	return c.CreateTransfers(ctx, linked...)
 }
 
-// ClosePeriod closes the books of the transfer's Ledger up to the past time ClosedUntil. The transfer names two
-// accounts of that ledger, and moves nothing. It needs the role account-admin.
+// ClosePeriod closes the books of the transfer's Ledger up to the past time ClosedUntil. The transfer must specify two
+// accounts in that ledger, and doesn't move money. It requires the account-admin role.
 func (c *Client) ClosePeriod(ctx context.Context, transfer NewTransfer) (Created, error) {
 	return c.CreateTransfer(ctx, transfer.with(FlagClosingPeriod))
 }
@@ -103,9 +103,9 @@ func (c *Client) createAll(ctx context.Context, collection string, op operation)
 	// In a chain, only one event has a cause of its own.
 	index := slices.IndexFunc(refusals, func(r Created) bool { return r.Status != StatusLinkedEventFailed })
 	first := refusals[max(0, index)]
-	detail := fmt.Sprintf("the id %v; %d of %d %s are refused", first.ID, len(refusals), len(list.Results), collection)
+	detail := fmt.Sprintf("id %v; %d of %d %s were refused", first.ID, len(refusals), len(list.Results), collection)
 	if len(refusals) < len(list.Results) {
-		detail += "; the others are in the ledger, and must not be made again under new ids"
+		detail += "; the others are in the ledger and must not be resent under new ids"
 	}
 	return list.Results, &Error{Kind: ErrRefused, Status: first.Status, detail: detail}
 }

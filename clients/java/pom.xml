@@ -7,7 +7,7 @@
   <artifactId>jangbu</artifactId>
   <version>0.1.0</version>
   <name>Jangbu client</name>
-  <description>A client of Jangbu, the ledger that stays available: payments that are safe to repeat</description>
+  <description>A client for Jangbu, the highly available ledger, with payments that are safe to retry</description>
   <licenses>
     <license>
       <name>Apache-2.0</name>

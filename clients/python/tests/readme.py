@@ -21,7 +21,7 @@ for page in (library / "README.md", library / "../../docs/reference/library-tran
 
 # A node's refusal has its status and its advice once.
 client, Refused, Transfer = program["client"], program["jangbu"].Refused, program["Transfer"]
-with TestCase().assertRaisesRegex(Refused, r"^refused \(exceeds_refundable_amount\): [a-z ]+; less is left[^;]+$"):
+with TestCase().assertRaisesRegex(Refused, r"^refused \(exceeds_refundable_amount\): [a-z ]+; the amount[^;]+$"):
     client.create_transfer(Transfer(client.next_id(), flags=["refund"], original_id=program["post"], amount=1))
 assert "a new limit" in str(Refused("exceeds_credits", ""))
 

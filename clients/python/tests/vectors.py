@@ -157,7 +157,7 @@ async def report(client, call):
         elif isinstance(error, jangbu.Refused) and error.results:
             report["results"] = [result.status for result in error.results]
         if isinstance(error, jangbu.OutcomeUnknown):
-            assert "nothing was done by this call" not in str(error), error
+            assert "this call had no effect" not in str(error), error
             report["ids"] = [str(id) for id in pickle.loads(pickle.dumps(error)).ids]
         if isinstance(error, jangbu.Overloaded):
             report["retry_after_ms"] = round(error.retry_after * 1000)

@@ -14,11 +14,11 @@ export function warn(message: string): void {
 }
 
 export function hmacSha256(): never {
-  throw new InvalidRequest("secret", "would be public in a browser: derive the ids of accounts on your server");
+  throw new InvalidRequest("secret", "would be public in a browser: derive account ids on your server");
 }
 
 export function readTextFile(): never {
-  throw new Error("a browser has no files");
+  throw new Error("files aren't supported in browsers");
 }
 
 // A browser has no files whose contents would need a check.
@@ -36,7 +36,7 @@ export class Connections implements ConnectionPool {
   constructor(currentTls: CurrentTls) {
     const credentials = currentTls();
     for (const name of ["ca", "certificate", "key"] as const) {
-      if (credentials[name]) throw new InvalidRequest(name, "browsers have their own: install it there");
+      if (credentials[name]) throw new InvalidRequest(name, "must be installed in the browser instead");
     }
   }
 

@@ -46,7 +46,7 @@ const TRANSFER_BATCHES: BatchKind<EventJson, CreatedList> = {
   request: (events) => createMany("transfers", events),
 };
 
-/** A client of one cluster. All calls may fail with a `JangbuError`. */
+/** A client for one cluster. Any call can fail with a `JangbuError`. */
 export class Client {
   readonly #settings: { timeoutMs: number; read: string };
   readonly #cluster: Cluster;
@@ -57,7 +57,10 @@ export class Client {
     request: (ids) => this.#lookupBatch(ids),
   };
 
-  /** `nodes`: host:port of each node's `listen.api`; the first is preferred. `http://host:port` is plain text. */
+  /**
+   * `nodes` lists each node's `listen.api` address as host:port. The first node is preferred. `http://host:port`
+   * disables TLS.
+   */
   constructor(nodes: string | readonly string[], settings: Settings = {}) {
     const {
       ca,
@@ -88,7 +91,9 @@ export class Client {
     checkWhole({ batchesMax, connectionsMax }, 1);
     checkWhole({ queueMax }, 0);
     if (typeof batching !== "boolean") throw new InvalidRequest("batching", "must be true or false");
-    if (!/^[\w.]+$/.test(read)) throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
+    if (!/^[\w.]+$/.test(read)) {
+      throw new InvalidRequest("read", "must be linearizable, local, or a duration such as 500ms");
+    }
     this.#settings = { timeoutMs, read };
     const tls = { ca, certificate, key, caFile, certificateFile, keyFile };
     const access = { ...tls, token, tokenFile, readToken, readTokenFile, clusterId, readEndpoints };
@@ -96,27 +101,31 @@ export class Client {
     this.#queue = new Queue(this.#cluster, { attemptTimeoutMs, batching, batchesMax, connectionsMax, queueMax });
   }
 
-  /** Closes the connections. Writes that were sent fail with `OutcomeUnknown`, all other calls with `Unavailable`. */
+  /**
+   * Closes the connections. Writes that were already sent fail with `OutcomeUnknown`, and all other calls fail with
+   * `Unavailable`.
+   */
   close(): void {
     this.#queue.close();
     this.#cluster.close();
   }
 
-  /** Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use. */
+  /** Returns a new account or transfer id, greater than all of this client's earlier ids. Store it before use. */
   nextId(): bigint {
     return this.#ids.next();
   }
 
-  /** Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger. */
+  /** Returns a handle for paying, holding, capturing, voiding, refunding and reading transactions in a ledger. */
   transactions(ledger: number): Transactions {
     return new Transactions(ledger, this.#settings.read, (call, options) => this.#call(call, options));
   }
 
   /**
-   * Books all of the steps or none, in order, and returns their results. The call is safe to repeat. It takes 1 to 127
-   * steps that `Steps` has built, each of another transaction, in any ledgers.
+   * Books the steps atomically, in order, and returns their results. The call is safe to retry. It takes 1 to 127 steps
+   * built with `Steps`. Each step must belong to a different transaction, in any ledger.
    *
-   * The errors are those of a lone step. Look at their `results`: an earlier call may have booked some steps.
+   * The errors are the same as for a single step. Check their `results`: an earlier call may have booked some of the
+   * steps.
    */
   async together(steps: readonly Step[], options?: AttemptOptions): Promise<StepResult[]> {
     return together((call, callOptions) => this.#call(call, callOptions), steps, options);
@@ -131,31 +140,36 @@ export class Client {
 
   // --- writes
 
-  /** Creates an account, or finds that it exists. */
+  /** Creates an account. Also succeeds if the same account already exists. */
   async createAccount(account: NewAccount, options?: CallOptions): Promise<Created> {
     return this.#call(createOne("accounts", toJson(account, ACCOUNT)), options);
   }
 
-  /** Makes a transfer, or finds that it was made: when this resolves, it is in the ledger, once. */
+  /** Creates a transfer, unless it already exists. Once this resolves, the transfer has been booked exactly once. */
   async createTransfer(transfer: NewTransfer, options?: CallOptions): Promise<Created> {
     return this.#createTransfer(toJson(transfer), options);
   }
 
-  /** Creates up to 8,189 accounts with one request. If any is refused, fails with `Refused` and all results. */
+  /**
+   * Creates up to 8,189 accounts in one request. If any are refused, fails with `Refused`, which contains all results.
+   */
   async createAccounts(accounts: readonly NewAccount[], options?: CallOptions): Promise<Created[]> {
     const events = eventsOf("accounts", accounts, (account) => toJson(account, ACCOUNT));
     return this.#createAll("accounts", events, options);
   }
 
   /**
-   * Makes up to 8,189 transfers with one request. If any is refused, fails with `Refused` and all results: the others
-   * may be in the ledger.
+   * Creates up to 8,189 transfers in one request. If any are refused, fails with `Refused`, which contains all results:
+   * the other transfers may have been booked.
    */
   async createTransfers(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]> {
     return this.#createAll("transfers", transfersOf(transfers), options);
   }
 
-  /** Closes a ledger's books: no later step can be effective in the closed period. Needs the role `account-admin`. */
+  /**
+   * Closes a ledger's books, so that subsequent steps can't have an effective time in the closed period. Requires the
+   * `account-admin` role.
+   */
   async closePeriod({ account, against, ...closing }: Closing, options?: CallOptions): Promise<Created> {
     const event = toJson(closing, CLOSING);
     event.debit_account_id = toDecimal("account", account);
@@ -163,7 +177,7 @@ export class Client {
     return this.#createTransfer(withFlag(event, "closing_period"), options);
   }
 
-  /** Makes all of the transfers or none: sets `linked` on all but the last. */
+  /** Creates the transfers atomically, by setting `linked` on all but the last. */
   async chain(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]> {
     const events = transfersOf(transfers);
     const link = (event: EventJson, index: number) => (index < events.length - 1 ? withFlag(event, "linked") : event);
@@ -177,7 +191,7 @@ export class Client {
       const result = results[offset];
       if (succeeded(result)) return { value: { ...result, logIndex, amount: BigInt(event.amount ?? 0) } };
       if (isAtLimit([result])) return SEND_ALONE;
-      return { error: new Refused(result.status, "the rules of the ledger refuse it") };
+      return { error: new Refused(result.status, "the ledger refused the request") };
     };
     const mayBatch = isBatchable([event]) && isAmountKnown(event);
     const batching = mayBatch ? { kind: TRANSFER_BATCHES, events: [event], share } : undefined;
@@ -212,8 +226,8 @@ export class Client {
   }
 
   /**
-   * Returns the account's posted balance as of a past time, inclusive, or `undefined` if the account didn't exist then.
-   * A bigint is nanoseconds since 1970.
+   * Returns the account's posted balance as of a past time (inclusive), or `undefined` if the account didn't exist at
+   * that time. A bigint is interpreted as nanoseconds since 1970.
    */
   async getBalanceAt(id: bigint, at: Date | bigint, options?: CallOptions): Promise<BalanceAt | undefined> {
     const parse = (response: unknown) => {
@@ -225,14 +239,14 @@ export class Client {
   }
 
   /**
-   * Returns the transfer, or `undefined`. Its absence isn't final while a request with this id may be in progress: only
-   * `createTransfer` resolves an unknown outcome.
+   * Returns the transfer, or `undefined`. A not-found result isn't final while a request with this id may still be in
+   * progress: to resolve an unknown outcome, retry `createTransfer`.
    */
   async getTransfer(id: bigint, options?: CallOptions): Promise<Transfer | undefined> {
     return this.#find({ request: this.#get<Transfer>("transfer", id) }, options);
   }
 
-  /** Returns up to 8,189 accounts in the order of `ids`, without those that don't exist. */
+  /** Returns up to 8,189 accounts in the order of `ids`. Ids that aren't found are skipped. */
   async lookupAccounts(ids: readonly bigint[], options?: CallOptions): Promise<Account[]> {
     const events = toIds(ids);
     const share = (found: AccountsById) => {
@@ -243,7 +257,7 @@ export class Client {
     return this.#call({ request: this.#lookup("accounts", events), batching }, options);
   }
 
-  /** Returns up to 8,189 transfers in the order of `ids`, without those that don't exist. */
+  /** Returns up to 8,189 transfers in the order of `ids`. Ids that aren't found are skipped. */
   async lookupTransfers(ids: readonly bigint[], options?: CallOptions): Promise<Transfer[]> {
     return this.#call({ request: this.#lookup("transfers", toIds(ids)) }, options);
   }
@@ -265,14 +279,16 @@ export class Client {
   }
 
   /**
-   * Yields all changes of balances after `cursor` (by default from the start), in order and without gaps, and then new
-   * ones as they happen. A page comes at least every `waitMs`, perhaps without events. After an error, call this again
-   * with the last page's `cursor`, unless the error is `HistoryChanged`.
+   * Yields all balance changes after `cursor` (from the beginning by default), in order and without gaps, followed by
+   * new changes as they occur. A page is yielded at least every `waitMs`, even if it is empty. After an error, call
+   * this again with the last page's `cursor`, unless the error is `HistoryChanged`.
    */
   async *events(cursor = "0-0", options: EventsOptions = {}): AsyncGenerator<Events> {
     const { after, ledger, waitMs = 10_000, ...callOptions } = options;
     checkWhole({ waitMs }, 0);
-    if (!hasCursor({ cursor })) throw new InvalidRequest("cursor", 'must be that of a page or an event, or "0-0"');
+    if (!hasCursor({ cursor })) {
+      throw new InvalidRequest("cursor", 'must be a cursor from a page or an event, or "0-0"');
+    }
     const parse = (response: unknown): Events => {
       const page = response as Events;
       if (![page, ...page.events].every(hasCursor)) throw new TypeError("the cursor is missing");
@@ -312,7 +328,7 @@ export class Client {
     const parse = (response: unknown) => {
       const records = (response as Page<Name>)[name];
       const asked = new Set(ids.map(BigInt));
-      if (!records.every(({ id }) => asked.has(id))) throw new TypeError("the records are of another request");
+      if (!records.every(({ id }) => asked.has(id))) throw new TypeError("the records belong to a different request");
       return records;
     };
     return { method: "POST", path: `/v1/${name}/lookup?read=${this.#settings.read}`, body: { ids }, parse };
@@ -341,8 +357,10 @@ export class Client {
   ): AsyncGenerator<Records[Name]> {
     const parse = (response: unknown) => {
       const page = response as Page<Name>;
-      if (page.next && !page.next.startsWith(`${path}?`)) throw new TypeError("the next page is of another list");
-      if (!page[name].every(belongs)) throw new TypeError("the records are of another list");
+      if (page.next && !page.next.startsWith(`${path}?`)) {
+        throw new TypeError("the next page belongs to a different list");
+      }
+      if (!page[name].every(belongs)) throw new TypeError("the records belong to a different list");
       for (const record of page[name]) checkHasId(record);
       return { records: page[name], next: page.next ?? "" };
     };
@@ -390,9 +408,9 @@ function refusalOfList(name: Collection, results: Created[]): Refused {
   const first = refused.find(({ status }) => status !== Status.LINKED_EVENT_FAILED) ?? refused[0];
   let message = `${refused.length} of ${results.length} ${name} refused; `;
   if (refused.length < results.length) {
-    message += "the others are in the ledger and must not be made again under new ids; ";
+    message += "the others are in the ledger and must not be resent under new ids; ";
   }
-  message += `this status is of ${name}[${results.indexOf(first)}]`;
+  message += `this status is for ${name}[${results.indexOf(first)}]`;
   return new Refused(first.status, message, results);
 }
 
@@ -451,7 +469,7 @@ function createMany(name: Collection, events: EventJson[]): Request<CreatedList>
   const parse = (response: unknown) => {
     const { results, logIndex } = response as CreatedList;
     if (results.length !== events.length || !results.every(isOwn)) {
-      throw new TypeError("the results are of another request");
+      throw new TypeError("the results belong to a different request");
     }
     return { results, logIndex };
   };
@@ -460,7 +478,7 @@ function createMany(name: Collection, events: EventJson[]): Request<CreatedList>
 
 /** Returns a record of a response. Throws unless it has the id that the request named. */
 function checkedId<Found extends { id: bigint }>(record: Found, id: bigint): Found {
-  if (record.id !== id) throw new TypeError(`the response is about the id ${record.id}`);
+  if (record.id !== id) throw new TypeError(`the response is for id ${record.id}`);
   return record;
 }
 
@@ -484,14 +502,16 @@ function eventsOf(name: Collection, list: unknown, convert: (record: unknown) =>
 
 function listOf(name: string, list: unknown): unknown[] {
   if (!Array.isArray(list)) throw new InvalidRequest(name, "must be an array");
-  if (list.length === 0) throw new InvalidRequest(name, `holds none; 1 to ${PAGE_MAX} are allowed`);
-  if (list.length > PAGE_MAX) throw new InvalidRequest(name, `has ${list.length} elements; the most are ${PAGE_MAX}`);
+  if (list.length === 0) throw new InvalidRequest(name, `is empty, but must have 1 to ${PAGE_MAX} elements`);
+  if (list.length > PAGE_MAX) {
+    throw new InvalidRequest(name, `has ${list.length} elements, but the maximum is ${PAGE_MAX}`);
+  }
   return Array.from<unknown>(list); // `map` would skip holes
 }
 
 function checkDuration(name: string, value: number): void {
   if (!(Number.isFinite(value) && value > 0 && value <= SETTING_MAX)) {
-    throw new InvalidRequest(name, "must be a number above 0, up to 2^30");
+    throw new InvalidRequest(name, "must be a number greater than 0 and at most 2^30");
   }
 }
 

@@ -243,7 +243,7 @@ export class Cluster {
     const limitMs = Math.min(REPLICA_WAIT_MAX_MS, (endsAt - sentAt) / 4);
     const outcome = await this.#exchange(node, sending, this.#clusterId, this.#readToken.current(), limitMs);
     if (isUnauthenticated(outcome)) this.#readToken.reload();
-    if (sending.signal.aborted) return { error: new Unavailable("no call waits for the response") };
+    if (sending.signal.aborted) return { error: new Unavailable("no call is waiting for the response") };
     if (outcome instanceof Failed || outcome instanceof WrongCluster) {
       this.#readEndpoints.noteFailure(node, performance.now() - sentAt);
       return undefined;
@@ -292,7 +292,7 @@ export class Cluster {
         return outcome;
       }
       if (signal.aborted || performance.now() >= endsAt) {
-        return new Failed(new Unavailable(`${node.url.host}: no time was left`), { reached: false, atFault: false });
+        return new Failed(new Unavailable(`${node.url.host}: deadline exceeded`), { reached: false, atFault: false });
       }
     }
   }
@@ -327,11 +327,13 @@ export class Cluster {
       response = await connections.request(url, { method, headers, takeBody, signal: abort.signal });
       if (response.requestId && response.requestId !== requestId) {
         response.closeConnection();
-        throw new Error("that of another request has arrived");
+        throw new Error("received the response to a different request");
       }
     } catch (thrown) {
       const cause = thrown as ConnectionError;
-      const why = abort.signal.aborted ? "no response in time" : `no response: ${cause.message || cause.code}`;
+      const why = abort.signal.aborted
+        ? "no response within the timeout"
+        : `no response: ${cause.message || cause.code}`;
       const error = new Unavailable(`${node.url.host}: ${why}`, { cause });
       // An attempt that was cancelled early, or had little time left after the queue, says nothing about the node.
       const fairMs = waitMs + Math.min(this.#attemptTimeoutMs, timeoutMs) / 2;
@@ -381,7 +383,7 @@ function outcomeOf(node: Node, request: Request, response: HttpResponse): Outcom
     // The response to this request may still come, and the next request would take it for its own.
     response.closeConnection();
     if (status === 413) return { error: new InvalidRequest("body", TOO_LARGE_FOR_PROXY), status };
-    const why = `HTTP ${status} ${type}, which is not a node's response to this request`;
+    const why = `HTTP ${status} ${type}, which is not a valid node response to this request`;
     return new Failed(new Unavailable(`${node.url.host}: ${why}`, { cause }), { inDoubt: true });
   }
 
@@ -395,10 +397,10 @@ function errorOf(
   node: Node, { path, transactionId }: Request, { status, type }: HttpResponse, problem: Problem,
 ): Error | Failed | WrongCluster {
   const { reason, done, limit, field = "" } = problem;
-  if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
+  if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a Jangbu error response");
   const idInPath = /^\/v1\/(?:accounts|transfers)\/(\d+)/.exec(path)?.[1];
   const isOwn = problem.id === idInPath && problem.transaction_id === transactionId;
-  if (!isOwn) throw new TypeError("the error is of another request");
+  if (!isOwn) throw new TypeError("the error belongs to a different request");
   const message = problem.detail ?? problem.title ?? reason;
 
   // `done` is `not_by_this_call` if the ledger's rules refuse the request, and `no` if the node did nothing.
@@ -427,7 +429,7 @@ function urlOf(setting: string, address: string): URL {
   } catch {
     // `URL` refuses more than the pattern does, such as a port above 65,535.
   }
-  throw new InvalidRequest(setting, `"${address}" must be host:port or https://host:port (listen.api of a node)`);
+  throw new InvalidRequest(setting, `"${address}" must be host:port or https://host:port (a node's listen.api)`);
 }
 
 /** Returns the random pause before the next attempt: none until each node was tried once. */
@@ -447,11 +449,13 @@ function checkReadToken(token: string | undefined, readToken: string | undefined
   if (token && (!readToken || readToken === token)) {
     throw new InvalidRequest(
       "readToken",
-      "must be a separate token with only the role reader, " +
-        "because a read replica could replay the client's own token at a voter",
+      "must be a separate token with only the reader role, " +
+        "because a read replica could replay the client's own token against a voter",
     );
   }
-  if (readToken && !token) throw new InvalidRequest("readToken", "is only for a client that has a token of its own");
+  if (readToken && !token) {
+    throw new InvalidRequest("readToken", "can be set only if the client also has its own token");
+  }
 }
 
 function headersWith(token: string | undefined): Record<string, string> {

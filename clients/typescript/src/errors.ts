@@ -8,7 +8,7 @@ import type { Created, Transaction } from "./types.ts";
 // These causes name a state that a transaction never leaves, so no attempt can succeed.
 const FINAL_STATES = [Status.TRANSACTION_POSTED, Status.TRANSACTION_VOIDED, Status.TRANSACTION_EXPIRED];
 
-/** The base of all errors of a call, divided by what the caller can do next. */
+/** The base class for all errors from a call. The subclasses differ in what the caller can do next. */
 export class JangbuError extends Error {
   // Each class spells out its name, because a minifier renames classes.
   override name = "JangbuError";
@@ -27,7 +27,7 @@ export class JangbuError extends Error {
   }
 }
 
-/** The request is malformed, and nothing was done. Correct `field`; a retry is useless. */
+/** The request is malformed, and had no effect. Correct `field`; retrying won't help. */
 export class InvalidRequest extends JangbuError {
   override name = "InvalidRequest";
   readonly field: string;
@@ -40,8 +40,8 @@ export class InvalidRequest extends JangbuError {
 }
 
 /**
- * The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of
- * docs/security.md, or `WRONG_CLUSTER` if a node belongs to another cluster than the client.
+ * The call had no effect, because the client's credentials or a cluster limit don't allow it. `reason` is one of the
+ * reasons in docs/security.md, or `WRONG_CLUSTER` if a node belongs to a different cluster.
  */
 export class NotAllowed extends JangbuError {
   override name = "NotAllowed";
@@ -54,8 +54,8 @@ export class NotAllowed extends JangbuError {
 }
 
 /**
- * The rules of the ledger refuse the call. `status` is the first reason, as in docs/reference/ledger.md. If the call
- * had steps or a list of events, `results` has a result for each.
+ * The call was refused by the ledger's rules. `status` is the first refusal status, as listed in
+ * docs/reference/ledger.md. If the call had steps or a list of events, `results` contains a result for each of them.
  */
 export class Refused<Result = Created> extends JangbuError {
   override name = "Refused";
@@ -69,22 +69,22 @@ export class Refused<Result = Created> extends JangbuError {
   }
 }
 
-/** The ledger refuses a step or a group of linked steps, and will refuse every repetition of this attempt. */
+/** The ledger refused a step or a group of linked steps, and will refuse every retry of this attempt. */
 export class StepRefused extends Refused<StepResult> {
   override name = "StepRefused";
   /** The status of the step's result. */
   override readonly status: string;
-  /** Why the step is refused. With the status `attempt_already_refused`, this is the earlier refusal's status. */
+  /** The reason why the step was refused. With `attempt_already_refused`, this is the status of the earlier refusal. */
   override readonly cause: string;
-  /** The name of the item, if the cause lies in one item. */
+  /** The name of the item that caused the refusal, if applicable. */
   readonly item?: string;
-  /** The id of the account, if the cause lies in one account. */
+  /** The id of the account that caused the refusal, if applicable. */
   readonly accountId?: bigint;
-  /** The `attempt` with which the step is decided again, unless the refusal is final. */
+  /** The `attempt` to send to have the step re-evaluated. Not set if the refusal is final. */
   readonly nextAttempt?: number;
-  /** The transaction's state, unless it was never paid, held or voided. */
+  /** The transaction's state. Not set if the transaction hasn't been paid, held or voided. */
   readonly state?: Transaction["state"];
-  /** The position in its group of the step at fault, if any. `item` and `state` describe that step. */
+  /** The position in the group of the step that caused the refusal, if any. `item` and `state` describe that step. */
   readonly stepIndex?: number;
 
   constructor(results: StepResult[], index: number | undefined, cause: string) {
@@ -107,8 +107,9 @@ export class StepRefused extends Refused<StepResult> {
 }
 
 /**
- * A payment or hold found its transaction voided or expired, so that step pays or reserves nothing. Use a new id.
- * The other steps of a group may have moved money: look at `results` before you replace them.
+ * The transaction of a payment or hold has been voided or has expired, so that step didn't pay or reserve anything. Use
+ * a new id. In a group, the other steps may have moved money: check `results` before you resend any of them under a new
+ * id.
  */
 export class HoldEnded extends StepRefused {
   override name = "HoldEnded";
@@ -116,18 +117,18 @@ export class HoldEnded extends StepRefused {
 }
 
 /**
- * An earlier call has booked this step with other arguments, and `result` has what that call booked. This is not a
- * subclass of `Refused`: an application that reported a failure would make its customer pay again.
- * Take what was paid from `get`: the result may be that of a hold that was captured for less.
+ * An earlier call already booked this step with different arguments. `result` contains what that call booked. This is
+ * not a subclass of `Refused`, because reporting it as a failure could cause the customer to pay twice. Use `get` to
+ * find out what was paid: the result may belong to a hold that was captured for a smaller amount.
  */
 export class AlreadyBooked extends JangbuError {
   override name = "AlreadyBooked";
   readonly result: StepResult;
-  /** What is booked for each step of the call. `result` is the first of these results. */
+  /** The booked result of each step in the call. `result` is the first of these results. */
   readonly results: StepResult[];
 
   constructor(results: StepResult[]) {
-    super(`already booked with another body: ${described(results)}; don't book it again under a new id`);
+    super(`already booked with a different body: ${described(results)}; don't book it again under a new id`);
     this.result = results[0];
     this.results = results;
   }
@@ -136,7 +137,7 @@ export class AlreadyBooked extends JangbuError {
 /** Names the step at `index` for a message, or without an index the whole call. */
 function described(results: StepResult[], index?: number): string {
   const { step, transactionId } = results[index ?? 0];
-  const name = `the step \`${step}\` of the transaction ${transactionId}`;
+  const name = `step \`${step}\` of transaction ${transactionId}`;
   if (results.length === 1) return name;
   return index === undefined ? `the group that begins with ${name}` : `steps[${index}], ${name}`;
 }
@@ -144,53 +145,59 @@ function described(results: StepResult[], index?: number): string {
 /** Returns what the caller should do about a refused step. */
 function stepAdvice({ step, booked, refusal: stored }: StepResult, cause: string, isGroup: boolean): string {
   if (cause === Status.STEP_ALREADY_BOOKED) {
-    return "another call has booked that step, so this group can never be booked: look at `results`";
+    return "another call already booked that step, so this group can never be booked: check `results`";
   }
-  if (isGroup && booked) return "the other steps of the group are booked, and may have moved money: look at `results`";
+  if (isGroup && booked) return "the other steps in the group are booked and may have moved money: check `results`";
   if (step === "pay" && cause === Status.TRANSACTION_HELD) {
-    return "the id belongs to an open hold, and nothing is paid: capture or void it";
+    return "the id belongs to an open hold, so nothing has been paid: capture or void the hold";
   }
   if (!stored?.nextAttempt || FINAL_STATES.includes(cause)) return "no further attempt can succeed";
-  return `the refusal is stored for attempt ${stored.attempt}, and may be that of an earlier request: `
-    + `to try again on purpose, keep the id and send the attempt ${stored.nextAttempt}`;
+  return `the refusal is stored for attempt ${stored.attempt} and may come from an earlier request: `
+    + `to make a new attempt, keep the id and send attempt ${stored.nextAttempt}`;
 }
 
 /** Returns the refusal that a node reports, without the parts of `detail` that `Refused` says itself. */
 export function refusal(status: string, detail: string): Refused {
   if (CONFLICTING.includes(status)) return new Refused(status, detail.split(":")[0]);
   const advised = [Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN];
-  if (advised.includes(status)) return new Refused(status, "the rules of the ledger refuse it");
+  if (advised.includes(status)) return new Refused(status, "the ledger refused the request");
   return new Refused(status, detail.replace(`: ${status}`, ""));
 }
 
 /** Returns what the caller should do about a refusal with this status. */
 function advice(status: string): string {
-  if (AT_LIMIT.includes(status)) return "when an operator has made room, repeat it with the same id";
+  if (AT_LIMIT.includes(status)) return "retry with the same id after an operator has freed up capacity";
   if (status === Status.ID_ALREADY_FAILED) {
-    return "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "
-      + "to try again on purpose, use a new id";
+    return "an earlier attempt with this id, possibly by this call, was refused and had no effect: "
+      + "to make a new attempt, use a new id";
   }
   if (status === Status.EXCEEDS_REFUNDABLE_AMOUNT) {
-    return "less is left to refund: get the original for what is refunded already";
+    return "the amount exceeds what is left to refund: look up the original to see what was refunded";
   }
   if (CONFLICTING.includes(status)) {
-    return "the id belongs to another record, which is in the ledger: look it up before you choose a new id";
+    return "the id is already used by a different record: look it up before choosing a new id";
   }
   if (IMPORT_REFUSALS.includes(status)) {
-    return "see the rules for imports: docs/reference/ledger.md#importing-history";
+    return "see the import rules: docs/reference/ledger.md#importing-history";
   }
   if (status === Status.EXCEEDS_CREDITS || status === Status.EXCEEDS_DEBITS) {
-    return "the available balance doesn't cover it, or a new limit is below what is drawn; "
-      + "what was refused had no effect: to try again on purpose, use a new id";
+    return "the available balance is insufficient, or a new limit is below the amount drawn; "
+      + "the refused operation had no effect: to make a new attempt, use a new id";
   }
-  if (BURNING.includes(status)) return "what was refused had no effect: to try again on purpose, use a new id";
-  return "what was refused had no effect";
+  if (BURNING.includes(status)) return "the refused operation had no effect: to make a new attempt, use a new id";
+  return "the refused operation had no effect";
 }
 
-/** The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless. */
+/**
+ * The event at the cursor isn't in the cluster's history, for example because a restore removed it. Retrying won't
+ * help.
+ */
 export class HistoryChanged extends JangbuError {
   override name = "HistoryChanged";
-  /** The cursor of the last common event, unless an abandoned history was restored: check that you have seen it. */
+  /**
+   * The cursor of the last common event. Verify that you have seen this event: if an abandoned history was restored,
+   * the actual last common event is earlier.
+   */
   readonly lastCommon: string;
 
   constructor(lastCommon: string, message: string) {
@@ -199,44 +206,44 @@ export class HistoryChanged extends JangbuError {
   }
 }
 
-/** The cluster or the client's queue has more load than capacity, and this call did nothing. */
+/** The cluster or the client's queue is overloaded, and this call had no effect. */
 export class Overloaded extends JangbuError {
   override name = "Overloaded";
   readonly retryAfterMs: number;
-  /** The reason alone, without the claim that nothing was done. */
+  /** The reason only, without the statement that the call had no effect. */
   readonly detail: string;
 
   constructor(retryAfterMs: number, message: string) {
-    super(`overloaded: ${message}; nothing was done by this call: retry in ${retryAfterMs} ms`);
+    super(`overloaded: ${message}; this call had no effect: retry in ${retryAfterMs} ms`);
     this.detail = message;
     this.retryAfterMs = retryAfterMs;
   }
 }
 
-/** No node could answer in time, and this call did nothing. Retry later, with the same id. */
+/** No node was able to respond in time, and this call had no effect. Retry later, with the same id. */
 export class Unavailable extends JangbuError {
   override name = "Unavailable";
-  /** The reason alone, without the claim that nothing was done. */
+  /** The reason only, without the statement that the call had no effect. */
   readonly detail: string;
 
   constructor(message: string, options?: { cause?: unknown }) {
-    super(`unavailable: ${message}; nothing was done by this call: retry later`, options);
+    super(`unavailable: ${message}; this call had no effect: retry later`, options);
     this.detail = message;
   }
 }
 
 /**
- * The request may or may not have been carried out. The same call with the same `ids` resolves it, and never moves
+ * The request may or may not have taken effect. Retry with the same `ids`: this resolves the outcome, and never moves
  * money twice.
  */
 export class OutcomeUnknown extends JangbuError {
   override name = "OutcomeUnknown";
   readonly ids: bigint[];
-  /** A step has the id of its transaction, and no `ids`. */
+  /** For a step, the transaction id is set instead of `ids`. */
   readonly transactionId?: string;
 
   constructor(ids: bigint[], message: string, options?: { cause?: unknown; transactionId?: string }) {
-    super(`the outcome is unknown (${message}): repeat the call with the same id, never with a new one`, options);
+    super(`the outcome is unknown (${message}): retry the call with the same id, never with a new one`, options);
     this.ids = ids;
     this.transactionId = options?.transactionId;
   }

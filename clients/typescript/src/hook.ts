@@ -40,7 +40,7 @@ export class Hook {
     try {
       const onEnd = this.#onAttempt.call(undefined, attempt);
       if (typeof onEnd === "function") {
-        observation.end = (end) => void this.#guarded("the function that onAttempt returned", () => onEnd(end));
+        observation.end = (end) => void this.#guarded("the callback returned by onAttempt", () => onEnd(end));
       } else {
         // An async hook returns a promise, whose rejection would end the process.
         void this.#guarded("onAttempt", () => onEnd);
@@ -49,12 +49,12 @@ export class Hook {
       const headers = { ...attempt.headers };
       const fault = faultOf(headers);
       if (fault) {
-        this.#warn(`onAttempt has set ${fault}, so the request is sent without the hook's headers`);
+        this.#warn(`onAttempt set ${fault}, so the request is sent without the hook's headers`);
       } else {
         observation.headers = headers;
       }
     } catch (cause) {
-      this.#warn("onAttempt has thrown, so the request is sent without the hook's headers", cause);
+      this.#warn("onAttempt threw an exception, so the request is sent without the hook's headers", cause);
     }
     return observation;
   }
@@ -64,7 +64,7 @@ export class Hook {
     try {
       await action();
     } catch (cause) {
-      this.#warn(`${subject} has thrown`, cause);
+      this.#warn(`${subject} threw an exception`, cause);
     }
   }
 
@@ -84,10 +84,10 @@ function faultOf(headers: Record<string, unknown>): string | undefined {
     // A malformed name may be a whole header line, with the value after a colon.
     const header = `the header ${JSON.stringify(name.split(":")[0])}`;
     if (!HEADER_NAME.test(name)) return `${header}, whose name is malformed`;
-    if (isReserved(name.toLowerCase())) return `${header}, which is reserved for the library`;
+    if (isReserved(name.toLowerCase())) return `${header}, which is reserved by the client library`;
     if (typeof value !== "string" || !HEADER_VALUE.test(value)) return `${header}, whose value isn't printable ASCII`;
     bytes += name.length + value.length;
-    if (bytes > HEADERS_BYTES_MAX) return `${header}, with which the headers exceed ${HEADERS_BYTES_MAX} bytes`;
+    if (bytes > HEADERS_BYTES_MAX) return `${header}, which makes the headers exceed ${HEADERS_BYTES_MAX} bytes`;
   }
   return undefined;
 }

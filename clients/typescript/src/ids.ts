@@ -44,10 +44,10 @@ export class IdGenerator {
 }
 
 /**
- * Returns the id of the account that an application calls `key`, such as `rider:1`, in every library alike.
+ * Derives an account id from an application key, such as `rider:1`. All client libraries derive the same id.
  *
- * Without the secret, no other client can predict the id and take it first. The secret must have at least 16 random
- * bytes, and must never change. In a browser the secret would be public, so this function throws there.
+ * The secret prevents other clients from predicting an id and claiming it first. It must contain at least 16 random
+ * bytes and must never change. This function throws in a browser, where the secret would be public.
  */
 export function accountId(secret: Uint8Array, ledger: number, key: string): bigint {
   if (!(secret instanceof Uint8Array) || secret.length < SECRET_BYTES_MIN) {

@@ -63,7 +63,7 @@ export function toConditions(conditions: unknown): object[] {
 /** Returns the id of a transaction or a refund, or the name of an item. It needs no escaping in a URL. */
 export function toName(path: string, value: unknown): string {
   if (typeof value === "string" && NAME.test(value)) return value;
-  throw new InvalidRequest(path, "must have 1 to 64 characters of A-Za-z0-9._:- and begin with a letter or a digit");
+  throw new InvalidRequest(path, "must be 1 to 64 characters from A-Za-z0-9._:- and begin with a letter or digit");
 }
 
 /** Returns a number, or throws unless it is an unsigned integer of at most `bits` bits. */
@@ -87,12 +87,12 @@ function toElement(path: string, element: unknown, table: Table): object {
 
 function toSignedDecimal(path: string, value: unknown): string {
   if (typeof value === "bigint" && value >= -ALL && value <= ALL) return value.toString();
-  throw new InvalidRequest(path, `must be a bigint from -(2^128 - 1) to 2^128 - 1, and is ${String(value)}`);
+  throw new InvalidRequest(path, `must be a bigint from -(2^128 - 1) to 2^128 - 1, got ${String(value)}`);
 }
 
 /** Returns the four sums of an account, without its other fields. */
 function toBalances(path: string, account: unknown): object {
-  if (!isObject(account)) throw new InvalidRequest(path, "must be an account, as getAccount returns it");
+  if (!isObject(account)) throw new InvalidRequest(path, "must be an account, as returned by getAccount");
   return {
     debits_pending: toDecimal(`${path}.debits_pending`, account.debitsPending),
     debits_posted: toDecimal(`${path}.debits_posted`, account.debitsPosted),

@@ -55,12 +55,12 @@ export function checkCredentials(credentials: TlsSettings): void {
   // A secure context ignores a damaged CA, and a key of another algorithm than the certificate's.
   if (ca) {
     const certificates = ca.toString().match(/-----BEGIN CERTIFICATE[^]*?(END CERTIFICATE-----|$)/g);
-    if (!certificates) throw new Error("the CA has no certificate in PEM");
+    if (!certificates) throw new Error("the CA doesn't contain a PEM certificate");
     for (const pem of certificates) new X509Certificate(pem);
   }
   if (!cert && !key) return;
   if (!cert || !key || !new X509Certificate(cert).checkPrivateKey(createPrivateKey(key))) {
-    throw new Error("the certificate and the key are not a pair");
+    throw new Error("the certificate and the key don't match");
   }
 }
 

@@ -8,9 +8,9 @@ type NotInClosing =
   | "closedUntil" | "effectiveAt";
 
 export interface Closing extends Omit<NewTransfer, NotInClosing> {
-  /** The past time up to which the books are closed, inclusive. A bigint is nanoseconds since 1970. */
+  /** The past time up to which the books are closed, inclusive. A bigint is interpreted as nanoseconds since 1970. */
   closedUntil: Date | bigint;
-  /** `account` and `against` are any two accounts of the ledger, whose statements show the transfer. */
+  /** `account` and `against` can be any two accounts in the ledger. The transfer appears on their statements. */
   account: bigint;
   against: bigint;
   ledger: number;
@@ -18,34 +18,34 @@ export interface Closing extends Omit<NewTransfer, NotInClosing> {
 }
 
 /**
- * A part of a payment that can be refunded alone. The sources pay `to`, which pays the splits and keeps the rest. Only
- * the capture of a held item may leave out `code`, `sources` and `to`.
+ * A part of a payment that can be refunded separately. The sources pay `to`, which pays the splits and keeps the rest.
+ * Only the capture of a held item may omit `code`, `sources` and `to`.
  */
 export interface Item {
-  /** The name is unique within the step, and empty if left out. */
+  /** The item's name, which must be unique within the step. Defaults to an empty string. */
   name?: string;
-  /** `ALL` takes all that is held for the item, and all that its sources can give. */
+  /** `ALL` means the entire amount held for the item, plus as much as its sources can pay. */
   amount: bigint;
-  /** The code of the legs from the sources. */
+  /** The code of the legs that debit the sources. */
   code?: number;
-  /** The accounts that pay, in order. In the capture of a held item, they pay only what exceeds the hold. */
+  /** The accounts that pay, in order. In the capture of a held item, they pay only the amount in excess of the hold. */
   sources?: readonly Source[];
   /** The account that the sources pay. */
   to?: bigint;
-  /** The accounts that `to` pays. A hold has none. */
+  /** The accounts that `to` pays. A hold can't have splits. */
   splits?: readonly Split[];
 }
 
-/** An account that pays for an item. It gives what the sources before it have left unpaid, within its bounds. */
+/** An account that pays for an item. It pays whatever the preceding sources didn't cover, up to its limits. */
 export interface Source {
   accountId: bigint;
-  /** The most that the account gives. */
+  /** The maximum amount that the account pays. */
   max?: bigint;
-  /** Whether the account gives at most its available balance, and leaves the rest to the next source. */
+  /** Whether the account pays at most its available balance, leaving the remainder to the next source. */
   upToBalance?: boolean;
 }
 
-/** An account that gets a part of an item. A split has exactly one of `amount`, `share` and `rest`. */
+/** An account that receives part of an item. Set exactly one of `amount`, `share` and `rest`. */
 export interface Split {
   accountId: bigint;
   /** The code of the split's leg. */
@@ -53,53 +53,58 @@ export interface Split {
   amount?: bigint;
   /** A fraction of the item's amount, such as `"19/119"`. The ledger rounds the product down. */
   share?: string;
-  /** Whether the account gets what the other splits leave. Only the last split may take the rest. */
+  /** Whether the account receives the remainder after the other splits. Only the last split can set this. */
   rest?: boolean;
 }
 
 /**
- * A requirement on one account of the step's ledger. A condition has `accountId` and exactly one other field. The four
- * bounds are inclusive, are in the ledger's smallest unit, and are checked after the step's last leg.
+ * A condition on one account in the step's ledger. A condition has `accountId` and exactly one other field. The four
+ * bounds are inclusive, are given in the ledger's smallest unit, and are checked after the step's last leg.
  */
 export interface Condition {
   accountId: bigint;
-  /** The minimum of the posted credits minus the posted and pending debits. It may be negative. */
+  /** The lower bound on posted credits minus posted and pending debits. It may be negative. */
   minBalance?: bigint;
-  /** The maximum of the posted and pending credits minus the posted debits. It may be negative. */
+  /** The upper bound on posted and pending credits minus posted debits. It may be negative. */
   maxBalance?: bigint;
-  /** The maximum of the posted and pending debits, since the account was created. */
+  /** The upper bound on the total posted and pending debits since the account was created. */
   maxDebits?: bigint;
-  /** The maximum of the posted and pending credits, since the account was created. */
+  /** The upper bound on the total posted and pending credits since the account was created. */
   maxCredits?: bigint;
-  /** The account as `getAccount` has returned it. It must still have these four sums before the step's first leg. */
+  /** The account as returned by `getAccount`. Its four totals must be unchanged before the step's first leg. */
   unchanged?: Pick<Account, "debitsPending" | "debitsPosted" | "creditsPending" | "creditsPosted">;
 }
 
 export interface AttemptOptions extends CallOptions {
-  /** The attempt is 1 if left out. A refusal's `nextAttempt` has a refused step or group decided again. */
+  /** Defaults to 1. Pass the `nextAttempt` from a refusal to have the refused step or group re-evaluated. */
   attempt?: number;
-  /** Whether the result has the step's legs, which costs a read on the node. A repeated step may differ in it. */
+  /**
+   * Whether the result includes the step's legs, which requires an extra read on the node. This option may differ
+   * between a step and its retry.
+   */
   includeLegs?: boolean;
 }
 
 export interface StepDetails {
-  /** Each leg gets the reference and the memo. */
+  /** The reference and the memo are set on every leg. */
   reference?: string;
   memo?: string;
 }
 
 export interface ConditionalDetails extends StepDetails {
-  /** Up to eight conditions that must hold. A repeated step gets its stored result, whatever its conditions are. */
+  /**
+   * Up to eight conditions that must be met. A retried step returns its stored result, regardless of its conditions.
+   */
   conditions?: readonly Condition[];
 }
 
 export interface PostingDetails extends ConditionalDetails {
-  /** The past time at which the step counts in reports. A bigint is nanoseconds since 1970. */
+  /** The past time at which the step is effective for reporting. A bigint is interpreted as nanoseconds since 1970. */
   effectiveAt?: Date | bigint;
 }
 
 export interface HoldDetails extends ConditionalDetails {
-  /** The seconds until the hold expires. By default it never does. */
+  /** The number of seconds until the hold expires. By default, it never expires. */
   timeout?: number;
 }
 
@@ -109,58 +114,60 @@ export interface HoldOptions extends HoldDetails, AttemptOptions {}
 
 /** The result of one step of a transaction. */
 export interface StepResult extends StepResultFields {
-  /** The amount that the step has paid, held, captured, released or refunded, by the name of each item. */
+  /** The amount that the step paid, held, captured, released or refunded, keyed by item name. */
   amounts: Record<string, bigint>;
-  /** The transfers that are booked under the step's key. The list is empty unless the call had `includeLegs`. */
+  /** The transfers booked under the step's key. The list is empty unless the call set `includeLegs`. */
   legs: NonNullable<StepResultFields["legs"]>;
 }
 
 export interface EventsOptions extends CallOptions {
-  /** Selects the events and chains that begin after this time. Continue a read by its cursor, never by a time. */
+  /** Selects the events and chains that begin after this time. Always resume from a cursor, never from a time. */
   after?: bigint | Date;
   ledger?: number;
-  /** The longest wait for an event; 10,000 if left out. */
+  /** The maximum time to wait for an event. Defaults to 10,000. */
   waitMs?: number;
 }
 
 export interface Settings {
-  /** The token goes with each request. It is refused for `http://`. */
+  /** The bearer token that is sent with each request. Not allowed with `http://`. */
   token?: string;
-  /** The path of a file, in place of `token`. The file is read again when it changes. Browsers refuse it. */
+  /** The path of a token file, instead of `token`. The file is reloaded when it changes. Not supported in browsers. */
   tokenFile?: string;
-  /** The cluster's own CA, and a client certificate with its key, as PEM. Browsers can't use them. */
+  /** The cluster's own CA, and a client certificate with its key, in PEM format. Not supported in browsers. */
   ca?: string | Uint8Array;
   certificate?: string | Uint8Array;
   key?: string | Uint8Array;
-  /** The path of a file, in place of `ca`. The file is read again when it changes. Browsers refuse it. */
+  /** The path of a CA file, instead of `ca`. The file is reloaded when it changes. Not supported in browsers. */
   caFile?: string;
-  /** The path of a file, in place of `certificate`. The file is read like `caFile`. */
+  /** The path of a certificate file, instead of `certificate`. The file is reloaded like `caFile`. */
   certificateFile?: string;
-  /** The path of a file, in place of `key`. The file is read like `caFile`. */
+  /** The path of a key file, instead of `key`. The file is reloaded like `caFile`. */
   keyFile?: string;
-  /** The only cluster that the client may use. If left out, it is that of the first node that responds. */
+  /** The cluster that the client is allowed to use. Defaults to the cluster of the first node that responds. */
   clusterId?: string;
-  /** The addresses of read replicas. A read goes there first, and after any failure to the other nodes. */
+  /** The addresses of read replicas. Reads are sent there first, and fall back to the other nodes after any failure. */
   readEndpoints?: string | readonly string[];
-  /** A reader's token for `readEndpoints`, which never get `token`. It is required if both are given. */
+  /** A reader token for `readEndpoints`, which never receive `token`. Required if both of those options are set. */
   readToken?: string;
-  /** The path of a file, in place of `readToken`. The file is read like `tokenFile`. */
+  /** The path of a token file, instead of `readToken`. The file is reloaded like `tokenFile`. */
   readTokenFile?: string;
-  /** How long a call may take, with its time in the queue and its retries: 10,000 if left out. */
+  /** The time limit for a call, including queueing time and retries. Defaults to 10,000. */
   timeoutMs?: number;
-  /** How long each attempt may take: 2,000 if left out. */
+  /** The time limit for each attempt. Defaults to 2,000. */
   attemptTimeoutMs?: number;
-  /** The consistency of reads: `linearizable` (the default), `local`, or the greatest staleness, such as `500ms`. */
+  /**
+   * The consistency level for reads: `linearizable` (the default), `local`, or a maximum staleness, such as `500ms`.
+   */
   read?: string;
-  /** Whether concurrent steps, transfers or lookups of accounts share requests: true if left out. */
+  /** Whether concurrent steps, transfers and account lookups are batched into shared requests. Defaults to true. */
   batching?: boolean;
-  /** The most batched requests in flight, separately for each kind of call: 2 if left out. */
+  /** The maximum number of batched requests in flight for each kind of call. Defaults to 2. */
   batchesMax?: number;
-  /** The most requests in flight, and connections to each node, long polls aside: 16 if left out. */
+  /** The maximum number of requests in flight, and of connections per node, excluding long polls. Defaults to 16. */
   connectionsMax?: number;
   /**
-   * The most calls that wait to be sent or for a retry; more fail with `Overloaded`. 10,000 if left out. The limit is
-   * twice as high for captures, posts, voids and control transfers.
+   * The maximum number of calls waiting to be sent or retried. Further calls fail with `Overloaded`. Defaults to
+   * 10,000. The limit is doubled for captures, posts, voids and control transfers.
    */
   queueMax?: number;
   /** The client calls this hook before each HTTP attempt, including retries. */
@@ -171,7 +178,8 @@ export interface Settings {
  * Observes an attempt, and may add headers to it. The client doesn't await the hook. If the hook returns a function,
  * the client calls that function once, when the attempt ends.
  *
- * The hook runs in the caller's asynchronous context if the request carries one call, and otherwise in no caller's.
+ * If the request carries a single call, the hook runs in that caller's asynchronous context. Otherwise, it doesn't run
+ * in any caller's context.
  */
 export type AttemptHook = (attempt: Attempt) => ((end: AttemptEnd) => void) | void;
 
@@ -182,9 +190,9 @@ export interface Attempt {
   readonly method: string;
   /** The path, without the query. */
   readonly path: string;
-  /** The attempt's position among the attempts of its request, from 1. */
+  /** The attempt number within the request, starting at 1. */
   readonly number: number;
-  /** The headers that the application adds, such as `traceparent`. The object is empty at first. */
+  /** The headers that the application adds, such as `traceparent`. The object is initially empty. */
   readonly headers: Record<string, string>;
 }
 
@@ -192,23 +200,26 @@ export interface Attempt {
 export type AttemptEnd = { status: number; error?: undefined } | { status?: undefined; error: Error };
 
 export interface CallOptions {
-  /** A write that is aborted after it was sent fails with `OutcomeUnknown`, anything else with the signal's reason. */
+  /**
+   * A write that is aborted after it was sent fails with `OutcomeUnknown`. Any other aborted call fails with the
+   * signal's reason.
+   */
   signal?: AbortSignal;
-  /** This timeout replaces the client's. It includes the time in the queue; in a list, it is that of each page. */
+  /** Overrides the client's timeout. It includes queueing time. For a list, it applies to each page. */
   timeoutMs?: number;
 }
 
 export interface AccountFilter {
-  /** `since` and `until` bound the records' timestamps. A bigint is nanoseconds since 1970. */
+  /** `since` and `until` bound the records' timestamps. A bigint is interpreted as nanoseconds since 1970. */
   since?: Date | bigint;
   until?: Date | bigint;
-  /** The most records; all if left out. */
+  /** The maximum number of records. By default, there is no limit. */
   limit?: number;
   /** Whether the newest record comes first. */
   reversed?: boolean;
-  /** Selects the account's debits or its credits; both if left out. */
+  /** Selects only the account's debits or only its credits. By default, both are included. */
   side?: "debit" | "credit";
-  /** Selects only freezes, unfreezes, new limits and closed periods. */
+  /** Selects only freezes, unfreezes, limit changes and period closings. */
   control?: boolean;
   /** Selects only open holds, which are listed newest first. */
   open?: boolean;
@@ -217,7 +228,7 @@ export interface AccountFilter {
 }
 
 export interface QueryFilter extends Omit<AccountFilter, "side" | "control" | "open" | "postedOnly"> {
-  /** Selects the records with exactly this reference, which is indexed. */
+  /** Selects the records with exactly this reference. The field is indexed. */
   reference?: string;
   ledger?: number;
   code?: number;

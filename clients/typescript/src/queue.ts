@@ -204,7 +204,7 @@ export class Queue {
   /** Ends the calls that have waited too long in an overloaded lane. */
   #shed(lane: Lane, now: number): void {
     while (lane.waiting.size > 0 && lane.overload.sheds(now, lane.oldestCall)) {
-      const message = "calls arrive faster than the cluster serves them, so this call wasn't sent";
+      const message = "the call wasn't sent: calls are arriving faster than the cluster can serve them";
       this.#end(lane.oldestCall, { error: new Overloaded(RETRY_AFTER_MS, message) });
     }
   }
@@ -466,7 +466,7 @@ export class Queue {
     const isWithdrawn = flight.payload?.withdraw(call);
     if (!isWithdrawn) call.inDoubt = true;
     flight.calls.delete(call);
-    this.#end(call, { error: new Unavailable("no response in time") });
+    this.#end(call, { error: new Unavailable("no response within the timeout") });
   }
 
   /** Settles a call's promise, given the last attempt's outcome and what earlier attempts may have done. */

@@ -6,7 +6,10 @@ import { InvalidRequest } from "./errors.ts";
 import { BIGINT_FIELDS, BITS, TEXT_BYTES_MAX, TIMESTAMP_FIELDS, TRANSFER } from "./schema.ts";
 import { isObject, resultToJson } from "./stringify.ts";
 
-/** The amount that posts, captures or refunds all that is left, or pays all that sources can give: 2^128 - 1. */
+/**
+ * The amount 2^128 - 1, which posts, captures or refunds the entire remaining amount, or pays as much as the sources
+ * can cover.
+ */
 export const ALL = 2n ** 128n - 1n;
 
 /** The JSON of a new account or transfer. Only the fields that the library reads or sets are declared. */
@@ -100,31 +103,31 @@ export function toJson(record: unknown, known = TRANSFER): EventJson {
 /** Returns the transfer, or throws if its fields don't fit its flags. */
 export function checkedTransfer(event: EventJson): EventJson {
   if (!event.amount && !event.flags?.some((flag) => WITHOUT_AMOUNT.includes(flag))) {
-    const advice = "set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)";
+    const advice = "set it even if it is 0 (in a post or refund, 2^128 - 1 means the entire amount)";
     throw new InvalidRequest("amount", `is not set; ${advice}`);
   }
 
   if (event.flags?.includes("refund")) {
     if (isAboveZero(event.pending_id)) {
-      throw new InvalidRequest("pending_id", "must be 0 in a refund, which names its `original_id`");
+      throw new InvalidRequest("pending_id", "must be 0 in a refund; use `original_id` instead");
     }
   } else if (isAboveZero(event.original_id)) {
-    throw new InvalidRequest("original_id", "needs the flag `refund`");
+    throw new InvalidRequest("original_id", "requires the `refund` flag");
   }
 
   if (event.flags?.includes("setting_limit")) {
     if (isAboveZero(event.user_data_128)) {
-      throw new InvalidRequest("user_data_128", "must be 0 with `setting_limit`; the new limit is `limit`");
+      throw new InvalidRequest("user_data_128", "must be 0 with `setting_limit`; put the new limit in `limit`");
     }
     if (event.limit === undefined) {
       throw new InvalidRequest("limit", "is not set; with `setting_limit`, set it even if it is 0");
     }
   } else if (event.limit !== undefined) {
-    throw new InvalidRequest("limit", "needs the flag `setting_limit`");
+    throw new InvalidRequest("limit", "requires the `setting_limit` flag");
   }
 
   if (event.closed_until !== undefined && !event.flags?.includes("closing_period")) {
-    throw new InvalidRequest("closed_until", "needs the flag `closing_period`");
+    throw new InvalidRequest("closed_until", "requires the `closing_period` flag");
   }
   return event;
 }
@@ -132,7 +135,7 @@ export function checkedTransfer(event: EventJson): EventJson {
 /** Returns a filter as the parameters of a URL. Unknown names are left for the node to refuse. */
 export function toQuery(filter: unknown): Record<string, string> {
   if (isObject(filter) && "reference" in filter && filter.reference === undefined) {
-    throw new InvalidRequest("reference", "is undefined, and would match every record; leave it out to mean that");
+    throw new InvalidRequest("reference", "is undefined, which would match every record; omit it if that is intended");
   }
   return toFields(filter, (name, value) => {
     if (TEXT_BYTES_MAX.has(name)) return toText(name, value);
@@ -144,13 +147,13 @@ export function toQuery(filter: unknown): Record<string, string> {
 
 /** Returns the defined properties of an object, with names in snake_case and values from `convert(name, value)`. */
 export function toFields<Json>(record: unknown, convert: (name: string, value: unknown) => Json): Record<string, Json> {
-  if (!isObject(record)) throw new InvalidRequest("", "an object is expected");
+  if (!isObject(record)) throw new InvalidRequest("", "expected an object");
   const fields = new Map<string, Json>();
   for (const key of keysOf(record)) {
     const name = snakeCase(key);
     const value = record[key];
     if (value === undefined || value === resultToJson) continue;
-    if (fields.has(name)) throw new InvalidRequest(name, "is given in two spellings");
+    if (fields.has(name)) throw new InvalidRequest(name, "is specified twice, with different spellings");
     fields.set(name, convert(name, value));
   }
   return Object.fromEntries(fields);
@@ -163,7 +166,7 @@ function toFlags(value: unknown, known: string[]): string[] {
     if (typeof flag === "string" && known.includes(flag)) return flag;
     throw new InvalidRequest(
       "flags",
-      `\`${String(flag).slice(0, 60)}\` is not a flag; the flags are ${known.join(", ")}`,
+      `\`${String(flag).slice(0, 60)}\` is not a flag; valid flags are ${known.join(", ")}`,
     );
   });
 }
@@ -173,14 +176,14 @@ export function toText(name: string, value: unknown): string {
   if (typeof value !== "string") throw new InvalidRequest(name, "must be a string");
   // A URL would have U+FFFD in place of the surrogate.
   if (/\p{Surrogate}/u.test(value)) {
-    throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
+    throw new InvalidRequest(name, "contains an unpaired surrogate, which UTF-8 can't encode");
   }
   const bytesMax = TEXT_BYTES_MAX.get(name) ?? Infinity;
   if (new TextEncoder().encode(value).length > bytesMax) {
     throw new InvalidRequest(name, `must not be longer than ${bytesMax} bytes of UTF-8`);
   }
   if (CONTROL.test(value)) {
-    throw new InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls");
+    throw new InvalidRequest(name, "must not contain control characters, line breaks or bidirectional controls");
   }
   return value;
 }
@@ -223,13 +226,13 @@ export function toDecimal(name: string, value: unknown): string {
   }
   if (TIMES.has(name)) {
     const expected = "must be a Date, or a bigint of nanoseconds since 1970";
-    if (typeof value !== "bigint") throw new InvalidRequest(name, `${expected}, and is ${String(value)}`);
+    if (typeof value !== "bigint") throw new InvalidRequest(name, `${expected}, got ${String(value)}`);
     // A node refuses a wrong unit too, but advises RFC 3339. An imported record may have any timestamp.
     const unit = WRONG_UNITS[String(value).length];
-    if (unit && name !== "timestamp") throw new InvalidRequest(name, `${expected}, and looks like ${unit}`);
+    if (unit && name !== "timestamp") throw new InvalidRequest(name, `${expected}, but the value looks like ${unit}`);
   }
   // A number may have been rounded already.
-  if (typeof value !== "bigint") throw new InvalidRequest(name, `must be a bigint such as 5n, and is ${String(value)}`);
+  if (typeof value !== "bigint") throw new InvalidRequest(name, `must be a bigint such as 5n, got ${String(value)}`);
   if (value < 0n || value > ALL) throw new InvalidRequest(name, "must be from 0 to 2^128 - 1");
   return value.toString();
 }

@@ -29,17 +29,17 @@ interface StepBody {
   memo?: string;
 }
 
-/** A step that is checked, but not sent. `Steps` builds it, and only the library reads its fields. */
+/** A step that has been validated but not yet sent. Build it with `Steps`. Its fields are internal to the library. */
 export class Step {
   readonly key: StepKey;
-  /** The route is what follows the transaction's path if the step is sent alone. */
+  /** The part of the URL after the transaction's path, used if the step is sent on its own. */
   readonly route: string;
   readonly body: StepBody;
 
   constructor(key: StepKey, route: string, fields: StepBody, details: PostingDetails = {}) {
     const { conditions, effectiveAt, reference, memo, ...unknown } = checkedOptions(details);
     for (const name of ["attempt", "includeLegs"]) {
-      if (name in unknown) throw new InvalidRequest(name, "belongs to the whole group: pass it to `together`");
+      if (name in unknown) throw new InvalidRequest(name, "applies to the whole group: pass it to `together`");
     }
     refuseUnknown(unknown);
     this.key = key;
@@ -53,8 +53,8 @@ export class Step {
 }
 
 /**
- * Builds the steps of one ledger for `Client.together`, and sends nothing. The arguments are those of `Transactions`,
- * except `attempt`, `includeLegs`, `timeoutMs` and `signal`, which belong to the whole group.
+ * Builds steps in one ledger for `Client.together`, without sending them. The arguments are the same as for
+ * `Transactions`, except `attempt`, `includeLegs`, `timeoutMs` and `signal`, which apply to the whole group.
  */
 export class Steps {
   readonly ledger: number;
@@ -78,7 +78,7 @@ export class Steps {
     return new Step(this.#key(transactionId, "capture"), "/capture", selection, details);
   }
 
-  /** Builds a void. Unlike a lone void, a linked void is refused unless the hold is open. */
+  /** Builds a void. Unlike a standalone void, a linked void is refused unless the hold is open. */
   void(transactionId: string, details?: StepDetails): Step {
     return new Step(this.#key(transactionId, "void"), "/void", {}, details);
   }

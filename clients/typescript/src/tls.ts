@@ -49,7 +49,7 @@ export class TlsSource {
       try {
         read[name] = readTextFile(file);
       } catch (error) {
-        throw new InvalidRequest(`${name}File`, `can't be read: ${(error as Error).message}`);
+        throw new InvalidRequest(`${name}File`, `failed to read the file: ${(error as Error).message}`);
       }
       if (!read[name]) throw new InvalidRequest(`${name}File`, `${file} is empty`);
     }

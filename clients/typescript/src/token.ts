@@ -20,7 +20,9 @@ export class TokenSource {
     this.setting = file ? `${setting}File` : setting;
     this.#file = file;
     this.#token = text?.trim();
-    if (this.#token && !TOKEN.test(this.#token)) throw new InvalidRequest(setting, "has characters that no token has");
+    if (this.#token && !TOKEN.test(this.#token)) {
+      throw new InvalidRequest(setting, "contains characters that aren't valid in a token");
+    }
     if (this.#token && file) throw new InvalidRequest(this.setting, `can't be used together with ${setting}`);
     if (file) this.#token = this.#read(file);
   }
@@ -47,9 +49,9 @@ export class TokenSource {
     try {
       token = readTextFile(file).trim();
     } catch (error) {
-      throw new InvalidRequest(this.setting, `can't be read: ${(error as Error).message}`);
+      throw new InvalidRequest(this.setting, `failed to read the file: ${(error as Error).message}`);
     }
-    if (!TOKEN.test(token)) throw new InvalidRequest(this.setting, `${file} has no token`);
+    if (!TOKEN.test(token)) throw new InvalidRequest(this.setting, `${file} doesn't contain a token`);
     return token;
   }
 }

@@ -58,8 +58,9 @@ const PAYMENT_AND_HOLD_BATCHES = newStepBatches({ rank: 3 });
 const REFUND_BATCHES = newStepBatches();
 
 /**
- * The transactions of one ledger. Each step is booked whole or not at all, and is safe to repeat. A step fails with
- * `StepRefused` if the ledger refuses it, and with `AlreadyBooked` if an earlier call booked it with other arguments.
+ * A handle for the transactions in one ledger. Each step is booked atomically and is safe to retry. A step fails with
+ * `StepRefused` if the ledger refuses it, and with `AlreadyBooked` if an earlier call booked it with different
+ * arguments.
  */
 export class Transactions {
   readonly #steps: Steps;
@@ -72,32 +73,32 @@ export class Transactions {
     this.#submit = submit;
   }
 
-  /** Moves the items' money at once. The id is the application's own, and is unique within the ledger. */
+  /** Moves the funds for all items immediately. The application chooses the id, which is unique within the ledger. */
   async pay(transactionId: string, items: readonly Item[], options?: PostingOptions): Promise<StepResult> {
     return this.#put((details) => this.#steps.pay(transactionId, items, details), options);
   }
 
-  /** Reserves the items' money. Fails with `HoldEnded` if the transaction is voided or has expired. */
+  /** Reserves the funds for the items. Fails with `HoldEnded` if the transaction has been voided or has expired. */
   async hold(transactionId: string, items: readonly Item[], options: HoldOptions = {}): Promise<StepResult> {
     return this.#put((details) => this.#steps.hold(transactionId, items, details), options);
   }
 
-  /** Posts a hold. `items` is `ALL`, or names every held item with its final amount, and may add new items. */
+  /** Posts a hold. `items` is `ALL`, or lists every held item with its final amount, plus any new items. */
   async capture(
     transactionId: string, items: readonly Item[] | typeof ALL, options?: PostingOptions,
   ): Promise<StepResult> {
     return this.#put((details) => this.#steps.capture(transactionId, items, details), options);
   }
 
-  /** Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be. */
+  /** Releases a hold. If no payment or hold has been booked yet, prevents one from being booked under this id. */
   async void(transactionId: string, options?: StepOptions): Promise<StepResult> {
     return this.#put((details) => this.#steps.void(transactionId, details), options);
   }
 
   /**
-   * Returns money of a payment or a capture. The refund's id is unique within the transaction. `amounts` has the amount
-   * for each item's name. `ALL`, for one amount or for all items, means all that is left. An item with the amount 0 is
-   * skipped, but a refund that would move nothing is refused.
+   * Refunds a payment or capture, in full or in part. The refund id must be unique within the transaction. `amounts`
+   * maps item names to amounts. Pass `ALL`, for one amount or for all items, to refund the remaining amount. Items with
+   * an amount of 0 are skipped, but a refund that wouldn't move any money is refused.
    */
   async refund(
     transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL, options?: PostingOptions,
@@ -106,16 +107,19 @@ export class Transactions {
   }
 
   /**
-   * Returns the transaction with all its steps, or `undefined` if it was never paid, held or voided. Its absence isn't
-   * final while a step may be in progress: only that step or a void resolves an unknown outcome.
+   * Returns the transaction with all its steps, or `undefined` if it hasn't been paid, held or voided. A not-found
+   * result isn't final while a step may still be in progress: to resolve an unknown outcome, retry that step or void
+   * the transaction.
    */
   async get(transactionId: string, options?: CallOptions): Promise<Transaction | undefined> {
     const path = this.#path(toName("transaction_id", transactionId));
     const parse = (response: unknown) => {
       const page = response as TransactionPage;
       const isOwn = page.ledger === this.#steps.ledger && page.transactionId === transactionId;
-      if (!isOwn || !Array.isArray(page.steps)) throw new TypeError("the page is of another transaction");
-      if (page.next && !page.next.startsWith(`${path}?`)) throw new TypeError("the next page is of another list");
+      if (!isOwn || !Array.isArray(page.steps)) throw new TypeError("the page belongs to a different transaction");
+      if (page.next && !page.next.startsWith(`${path}?`)) {
+        throw new TypeError("the next page belongs to a different list");
+      }
       return page;
     };
 
@@ -166,7 +170,7 @@ export async function together(submit: Submit, steps: unknown, options: AttemptO
     throw new InvalidRequest("steps", `must be an array of 1 to ${STEPS_MAX} steps`);
   }
   const members = Array.from(steps, (step: unknown, index) => {
-    if (!(step instanceof Step)) throw new InvalidRequest(`steps[${index}]`, "must be a step that `Steps` has built");
+    if (!(step instanceof Step)) throw new InvalidRequest(`steps[${index}]`, "must be a step built with `Steps`");
     const link = index < steps.length - 1 ? { linked: true } : {};
     return { ...step.key, ...step.body, ...callFields(attempt, includeLegs), ...link };
   });
@@ -240,7 +244,7 @@ function checkedResult(result: unknown, sent: SentStep): StepResult {
   const { legs = [] } = result as Partial<StepResult>;
   const isOwnTransaction = ledger === sent.ledger && transactionId === sent.transaction_id;
   const isOwnStep = isOwnTransaction && step === sent.step && refundId === sent.refund_id;
-  if (!isOwnStep) throw new TypeError("the result is of another step");
+  if (!isOwnStep) throw new TypeError("the result belongs to a different step");
   if (typeof status !== "string" || typeof booked !== "boolean") throw new TypeError("the result is incomplete");
   if (sent.include_legs && booked && legs.length === 0) throw new TypeError("the result has no legs");
   const amounts = Object.fromEntries(items.map(({ name, amount }) => [name, amount]));
@@ -276,7 +280,7 @@ function batchKindOf(steps: SentStep[]): StepBatches {
 function stepBatch(steps: SentStep[]): Request<StepResult[]> {
   const parse = (response: unknown) => {
     const { results } = response as { results: unknown[] };
-    if (results.length !== steps.length) throw new TypeError("the results are of another request");
+    if (results.length !== steps.length) throw new TypeError("the results belong to a different request");
     const checked = results.map((result, index) => checkedResult(result, steps[index]));
     checkGroups(checked, steps);
     return checked;
@@ -290,7 +294,7 @@ function checkGroups(results: StepResult[], steps: SentStep[]): void {
   for (const [index, step] of steps.entries()) {
     if (step.linked) continue;
     const group = results.slice(groupStart, index + 1);
-    if (group.length > 1 && !isOneDecision(group)) throw new TypeError("the results are not those of one group");
+    if (group.length > 1 && !isOneDecision(group)) throw new TypeError("the results don't belong to a single group");
     groupStart = index + 1;
   }
 }

@@ -121,8 +121,8 @@ test("a time of another type or unit is refused with the advice to pass a Date",
 });
 
 test("a refusal has its status and its advice once", () => {
-  const message = (status, more = "") => refusal(status, `the rules of the ledger refuse it: ${status}${more}`).message;
-  assert.match(message("exceeds_refundable_amount", "; see `refunded`"), /\): [a-z ]+; less is left[^;]+$/);
+  const message = (status, more = "") => refusal(status, `the ledger refused the request: ${status}${more}`).message;
+  assert.match(message("exceeds_refundable_amount", "; see `refunded`"), /\): [a-z ]+; the amount exceeds[^;]+$/);
   assert.match(message("exceeds_credits"), /\): [a-z ]+; .*a new limit/);
 });
 

@@ -107,7 +107,7 @@ test("an attempt that is aborted or times out ends once, with an error", async (
     const ends = [];
     const client = new Client(url, { ...PATIENT, onAttempt: () => (end) => ends.push(end.error.message) });
     await assert.rejects(client.createTransfer(payment(7n), options));
-    assert.deepEqual(ends, ["no response in time"]);
+    assert.deepEqual(ends, ["no response within the timeout"]);
   }
 });
 
@@ -123,10 +123,10 @@ test("a faulty hook causes a warning, and the request goes without the hook's he
     ...reserved.map((name) => [name, setting(name, "secret")]),
     ...["secret\r\na: b", "secret\n", "장부", 5, "secret".repeat(2_000)].map((value) => ["note", setting("note", value)]),
     ["note", setting("note: secret", "")],
-    ["thrown", throwing],
-    ["thrown", () => throwing],
-    ["thrown", async () => throwing({})],
-    ["thrown", () => async () => throwing({})],
+    ["threw", throwing],
+    ["threw", () => throwing],
+    ["threw", async () => throwing({})],
+    ["threw", () => async () => throwing({})],
   ]) {
     const warned = once(process, "warning");
     await new Client(url, { ...PATIENT, onAttempt }).createTransfer(payment(7n));

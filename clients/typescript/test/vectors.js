@@ -203,7 +203,7 @@ async function report(client, call) {
     return plain(await calls[call.call](client, call, { timeoutMs: call.timeout_ms }));
   } catch (error) {
     if (!(error instanceof JangbuError)) throw error;
-    if (error.ids && error.message.includes("nothing was done by this call")) throw error;
+    if (error.ids && error.message.includes("this call had no effect")) throw error;
     const { name, status, reason, field, ids, retryAfterMs, lastCommon, results } = error;
     const statuses = results?.length ? results.map((result) => result.status) : undefined;
     const renamed = { retry_after_ms: retryAfterMs, last_common: lastCommon, results: statuses };

@@ -1,7 +1,7 @@
-"""A client of Jangbu, the ledger that stays available: payments that are safe to repeat.
+"""A client for Jangbu, the highly available ledger. Payments are idempotent, so they are safe to retry.
 
-Book a payment as a transaction under your own id, such as an order's number. For a single transfer, choose an id and
-store it before the first attempt. With the same id, the same call is always safe to repeat.
+Book a payment as a transaction under your own id, such as an order number. For a single transfer, choose an id and
+store it before the first attempt. Retrying the same call with the same id is always safe.
 """
 
 from ._async_client import AsyncClient

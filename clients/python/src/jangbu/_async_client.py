@@ -20,11 +20,12 @@ T = TypeVar("T")
 
 
 class AsyncClient(BaseClient):
-    """`Client` for asyncio, with the same settings and calls, which are documented there. Use it with `async with`, or
-    call `close`. It isn't bound to one event loop.
+    """The asyncio version of `Client`, with the same settings and methods. See `Client` for their documentation. Use it
+    with `async with`, or call `close`. It isn't bound to a single event loop.
 
-    A call that is cancelled while it is queued is never sent. But `CancelledError` doesn't say whether it was: treat a
-    cancelled write as `OutcomeUnknown`. With `with_timeout` the error tells the two apart.
+    A call that is cancelled while it is queued is never sent. However, `CancelledError` doesn't indicate whether the
+    call was sent, so treat a cancelled write as `OutcomeUnknown`. If you use `with_timeout` instead, the error
+    distinguishes the two cases.
     """
 
     async def __aenter__(self) -> AsyncClient:

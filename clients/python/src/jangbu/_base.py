@@ -45,34 +45,35 @@ class BaseClient:
         queue_max: int = 10_000,
         on_attempt: AttemptHook | None = None,
     ):
-        """Checks the settings, and reads the files. Connections are made when calls need them.
+        """Validates the settings and reads the configured files. Connections are opened lazily.
 
-        nodes: host:port of each node's `listen.api`; the first is preferred. `http://host:port` is plain text.
-        read_endpoints: the addresses of read replicas. A read goes there first, and after any failure to `nodes`.
-        token: goes with each request to `nodes`; refused for `http://`.
-        read_token: a reader's token for `read_endpoints`, which never get `token`; required if both are given.
-        token_file, read_token_file: a file in place of either token. It is read again when it changes.
+        nodes: each node's `listen.api` address as host:port. The first is preferred. `http://host:port` disables TLS.
+        read_endpoints: the addresses of read replicas. Reads go there first and fall back to `nodes` after any failure.
+        token: the bearer token that is sent with each request to `nodes`. Not allowed with `http://`.
+        read_token: a reader token for `read_endpoints`, which never receive `token`. Required if both of those are set.
+        token_file, read_token_file: a file to use instead of either token. It is reloaded when it changes.
         ca: the PEM file of the cluster's own CA.
-        certificate, key: the PEM files of a client certificate. Like `ca`, they are read again when they change.
-        cluster_id: the only cluster that the client may use. By default it is that of the first node that responds.
-        timeout: how long a call may take, in seconds, with its time in the queue.
+        certificate, key: the PEM files of a client certificate. Like `ca`, they are reloaded when they change.
+        cluster_id: the cluster that the client is allowed to use. Defaults to that of the first node that responds.
+        timeout: the time limit for a call, in seconds, including queueing time.
         attempt_timeout: how long an attempt waits for a connection, and then for its response, in seconds.
-        read: `linearizable`, `local`, or the greatest staleness that a read may have, such as `500ms`.
-        batching: whether concurrent steps, transfers or lookups of accounts may share a request.
-        batches_max: the most requests in flight for each kind of batch.
-        connections_max: the most requests in flight, and connections to each node, long polls aside.
-        queue_max: the most calls that wait for a request or a retry; further ones raise `Overloaded`. Captures, posts,
-            voids and control transfers have as much room again.
-        on_attempt: is called with an `Attempt` before each HTTP request, and may add headers such as `traceparent`. It
-            may return a function, which gets `(status, error)` when the attempt ends. Both run in a copy of the
-            caller's `contextvars`, or for a batch in an empty context. They run in any thread, and must not block.
+        read: `linearizable`, `local`, or a maximum staleness such as `500ms`.
+        batching: whether concurrent steps, transfers and account lookups are batched into shared requests.
+        batches_max: the maximum number of requests in flight for each kind of batch.
+        connections_max: the maximum number of requests in flight, and of connections per node, excluding long polls.
+        queue_max: the maximum number of calls waiting to be sent or retried. Further calls raise `Overloaded`. The
+            limit is doubled for captures, posts, voids and control transfers.
+        on_attempt: a hook that is called with an `Attempt` before each HTTP request, and may add headers such as
+            `traceparent`. It may return a callback, which receives `(status, error)` when the attempt finishes. Both
+            run in a copy of the caller's `contextvars`, or in an empty context for a batch. They may run on any thread
+            and must not block.
         """
         if on_attempt is not None and (not callable(on_attempt) or inspect.iscoroutinefunction(on_attempt)):
-            raise InvalidRequest("on_attempt", "must be a function, and not async")
+            raise InvalidRequest("on_attempt", "must be a non-async function")
         if key and not certificate:
             raise InvalidRequest("certificate", "is required with a key")
         if not re.fullmatch(r"[\w.]+", read, re.ASCII):
-            raise InvalidRequest("read", "must be linearizable, local, or such as 500ms")
+            raise InvalidRequest("read", "must be linearizable, local, or a duration such as 500ms")
         _check_count("batches_max", batches_max, 1)
         _check_count("connections_max", connections_max, 1)
         _check_count("queue_max", queue_max, 0)
@@ -102,14 +103,17 @@ class BaseClient:
         self._ids = IdGenerator()
 
     def with_timeout(self: Self, timeout: float) -> Self:
-        """Returns this client with another timeout, in seconds. The two share all else, and close together."""
+        """Returns a client with a different timeout, in seconds.
+
+        The two clients share all other settings and state. Closing either one closes both.
+        """
         _check_seconds("timeout", timeout)
         client = copy.copy(self)
         client._timeout = timeout
         return client
 
     def next_id(self) -> int:
-        """Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use."""
+        """Returns a new account or transfer id, greater than all of this client's earlier ids. Store it before use."""
         return self._ids.next()
 
     def _dispatcher(self) -> Dispatcher:
@@ -136,4 +140,4 @@ def _check_count(name: str, value: int, least: int) -> None:
 
 def _check_seconds(name: str, value: float) -> None:
     if type(value) not in (int, float) or not 0 < value <= 86_400:
-        raise InvalidRequest(name, "must be a number of seconds, above 0 and up to a day")
+        raise InvalidRequest(name, "must be a number of seconds, greater than 0 and at most one day")

@@ -173,7 +173,7 @@ def create(name: str, record: Account | Transfer) -> Call[Created]:
         result = results[0]
         if result.succeeded:
             return Created(result.id, result.status, result.timestamp, int(event.get("amount", 0)))
-        return Refused(result.status, "the rules of the ledger refuse it")
+        return Refused(result.status, "the ledger refused the request")
 
     event = _event(name, record)
     body = dict(event)
@@ -199,9 +199,9 @@ def create_all(name: str, records: Iterable[Account | Transfer]) -> Call[list[Cr
         causes = [result for result in refused if result.status != Status.LINKED_EVENT_FAILED]
         first = causes[0] if causes else refused[0]
         index = results.index(first)
-        message = f"{len(refused)} of {len(results)} {name} refused; this status is of {name}[{index}]"
+        message = f"{len(refused)} of {len(results)} {name} refused; this status is for {name}[{index}]"
         if len(refused) < len(results):
-            message += "; those `created` or `exists` are in the ledger, and must not be made again under new ids"
+            message += "; those marked `created` or `exists` are in the ledger and must not be resent under new ids"
         return Refused(first.status, message, results)
 
     records = _checked_list(name, records)
@@ -223,9 +223,9 @@ def _checked_list(name: str, items: Iterable[T]) -> list[T]:
         raise InvalidRequest(name, "must be a list")
     items = list(items)
     if not items:
-        raise InvalidRequest(name, f"holds none; 1 to {_EVENTS_MAX} are allowed")
+        raise InvalidRequest(name, f"is empty, but must have 1 to {_EVENTS_MAX} elements")
     if len(items) > _EVENTS_MAX:
-        raise InvalidRequest(name, f"has {len(items)} items, and a request takes {_EVENTS_MAX}: split it")
+        raise InvalidRequest(name, f"has {len(items)} items, but the maximum is {_EVENTS_MAX}: split the list")
     return items
 
 
@@ -233,7 +233,7 @@ def _event(name: str, record: Account | Transfer, path: str = "") -> dict[str, A
     """Returns a record as JSON. An error names the invalid field with `path` before it, such as `transfers[2].`."""
     expected = Transfer if name == "transfers" else Account
     if not isinstance(record, expected):
-        raise InvalidRequest(name, f"must be of the class jangbu.{expected.__name__}")
+        raise InvalidRequest(name, f"must be an instance of jangbu.{expected.__name__}")
     try:
         return record._to_request()
     except InvalidRequest as error:
@@ -281,21 +281,21 @@ def _results(body: Body, ids: Sequence[int]) -> list[Created]:
     """Returns the results in a response. Raises unless they have the request's ids, in the same order."""
     results = [Created.from_json(result) for result in body["results"]]
     if [result.id for result in results] != ids:
-        raise ValueError("the results are of another request")
+        raise ValueError("the results belong to a different request")
     return results
 
 
 def _with_id(record: Body, id: int) -> Body:
     """Returns a record of a response. Raises unless it has the id that the request named."""
     if int(record["id"]) != id:
-        raise ValueError(f"it is about the id {record['id']}")
+        raise ValueError(f"the response is for id {record['id']}")
     return record
 
 
 def _asked_for(records: Sequence[Body], ids: Sequence[str]) -> Sequence[Body]:
     """Returns the records of a lookup. Raises if the request didn't name one of them."""
     if not {record["id"] for record in records}.issubset(ids):
-        raise ValueError("the records are of another request")
+        raise ValueError("the records belong to a different request")
     return records
 
 
@@ -391,10 +391,10 @@ def pages(
         def parse(body: Body) -> tuple[list[R], Call[Any] | None]:
             next_url = body.get("next")
             if next_url and not re.fullmatch(rf"{path}\?[!-~]*", next_url):
-                raise ValueError("the next page is of another list")
+                raise ValueError("the next page belongs to a different list")
             records = [record.from_json(each) for each in body[records_field][:remaining]]
             if not all(map(belongs, records)):
-                raise ValueError("the records are of another list")
+                raise ValueError("the records belong to a different list")
             remaining_after = None if remaining is None else remaining - len(records)
             return records, page(next_url, remaining_after)
 

@@ -20,7 +20,9 @@ T = TypeVar("T")
 
 
 class Client(BaseClient):
-    """A client of one cluster, for all threads of an application. Use it with `with`, or call `close`."""
+    """A client for one cluster. It is thread-safe, so share it across your application. Use it with `with`, or call
+    `close`.
+    """
 
     def __enter__(self) -> Client:
         return self
@@ -29,46 +31,47 @@ class Client(BaseClient):
         self.close()
 
     def close(self) -> None:
-        """Closes the connections, and ends all calls: a write that was sent with `OutcomeUnknown`, the others and all
-        later ones with `Unavailable`.
+        """Closes the connections and fails all pending calls. Writes that were already sent raise `OutcomeUnknown`. All
+        other calls, including later ones, raise `Unavailable`.
         """
         self._dispatcher().close()
 
     def transactions(self, ledger: int) -> Transactions:
-        """Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger."""
+        """Returns a handle for paying, holding, capturing, voiding, refunding and reading transactions in a ledger."""
         return Transactions(ledger, self._read, self._call)
 
     def together(self, *steps: Step, attempt: int | None = None, include_legs: bool = False) -> list[StepResult]:
-        """Books all of the steps or none, in order, and returns their results. The call is safe to repeat.
+        """Books the steps atomically, in order, and returns their results. The call is safe to retry.
 
-        The errors are those of a lone step. Look at their `results`: an earlier call may have booked some steps.
+        The errors are the same as for a single step. Check their `results`: an earlier call may have booked some of the
+        steps.
 
-        steps: 1 to 127 steps that `Steps` has built, each of another transaction, in any ledgers.
-        attempt: the `next_attempt` of a refusal, to have a refused group decided again. The default is 1.
-        include_legs: whether each result has its `legs`. By default they are empty.
+        steps: 1 to 127 steps built with `Steps`. Each step must belong to a different transaction, in any ledger.
+        attempt: the `next_attempt` from a refusal, to have the refused group re-evaluated. The default is 1.
+        include_legs: whether each result includes its `legs`. By default, `legs` is empty.
         """
         return self._call(_steps.together(steps, attempt, include_legs))
 
     def create_account(self, account: Account) -> Created:
-        """Creates an account, or finds that it exists."""
+        """Creates an account. Also succeeds if the same account already exists."""
         return self._call(_calls.create("accounts", account))
 
     def create_transfer(self, transfer: Transfer) -> Created:
-        """Makes a transfer, or finds that it was made: when this returns, it is in the ledger, once."""
+        """Creates a transfer, unless it already exists. On return, the transfer has been booked exactly once."""
         return self._call(_calls.create("transfers", transfer))
 
     def create_accounts(self, accounts: Sequence[Account]) -> list[Created]:
-        """Creates up to 8,189 accounts with one request. If any is refused, raises `Refused` with all results."""
+        """Creates up to 8,189 accounts in one request. If any are refused, raises `Refused` with all results."""
         return self._call(_calls.create_all("accounts", accounts))
 
     def create_transfers(self, transfers: Sequence[Transfer]) -> list[Created]:
-        """Makes up to 8,189 transfers with one request, among them chains (flag `linked`). If any is refused, raises
-        `Refused` with all results: the others may be in the ledger.
+        """Creates up to 8,189 transfers in one request, which may include chains (flag `linked`). If any are refused,
+        raises `Refused` with all results: the other transfers may have been booked.
         """
         return self._call(_calls.create_all("transfers", transfers))
 
     def chain(self, transfers: Sequence[Transfer]) -> list[Created]:
-        """Makes all of the transfers or none: sets the flag `linked` on all but the last."""
+        """Creates the transfers atomically, by setting the `linked` flag on all but the last."""
         return self.create_transfers(_calls.chain(transfers))
 
     def close_period(
@@ -82,54 +85,56 @@ class Client(BaseClient):
         code: int,
         **details: Any,
     ) -> Created:
-        """Closes a ledger's books up to a past time, inclusive: no later step can be effective at or before that time.
+        """Closes a ledger's books up to and including a past time. Subsequent steps can't have an effective time in the
+        closed period.
 
-        This is a control transfer, which needs the role `account-admin`, and moves no money.
+        This is a control transfer. It requires the `account-admin` role and doesn't move money.
 
         closed_until: a `datetime` with a time zone, or nanoseconds since 1970.
-        account, against: any two accounts of the ledger, whose statements show the transfer.
+        account, against: any two accounts in the ledger. The transfer appears on their statements.
         """
         return self.create_transfer(_calls.close_period(id, closed_until, account, against, ledger, code, details))
 
     def get_account(self, id: int) -> Account | None:
-        """Returns the account with its balances, or `None`."""
+        """Returns the account with its balances, or `None` if it doesn't exist."""
         return self._call(_calls.get("account", Account, id, self._read))
 
     def get_balance_at(self, id: int, at: datetime | int) -> BalanceAt | None:
-        """Returns the account's posted balance as of a past time, inclusive, or `None` if it didn't exist then.
+        """Returns the account's posted balance as of a past time (inclusive), or `None` if it didn't exist at that
+        time.
 
         at: a `datetime` with a time zone, or nanoseconds since 1970.
         """
         return self._call(_calls.balance_at(id, at, self._read))
 
     def get_transfer(self, id: int) -> Transfer | None:
-        """Returns the transfer, or `None`. If it is a hold, `pending` says what became of it. If it can be refunded,
-        `refunded` and `refunds` say what was refunded.
+        """Returns the transfer, or `None`. If it is a hold, `pending` reports its outcome. If it can be refunded,
+        `refunded` and `refunds` report what has been refunded.
 
-        `None` isn't final while a request with this id may be in progress: only `create_transfer` resolves an unknown
-        outcome.
+        `None` isn't final while a request with this id may still be in progress: to resolve an unknown outcome, retry
+        `create_transfer`.
         """
         return self._call(_calls.get("transfer", Transfer, id, self._read))
 
     def lookup_accounts(self, ids: Sequence[int]) -> list[Account]:
-        """Returns up to 8,189 accounts in the order of `ids`, without those that don't exist."""
+        """Returns up to 8,189 accounts in the order of `ids`. Ids that aren't found are skipped."""
         return self._call(_calls.lookup("accounts", Account, ids, self._read))
 
     def lookup_transfers(self, ids: Sequence[int]) -> list[Transfer]:
-        """Returns up to 8,189 transfers in the order of `ids`, without those that don't exist."""
+        """Returns up to 8,189 transfers in the order of `ids`. Ids that aren't found are skipped."""
         return self._call(_calls.lookup("transfers", Transfer, ids, self._read))
 
     def account_transfers(self, id: int, *, limit: int | None = None, **filters: Filter) -> Iterator[Transfer]:
         """Yields an account's statement: its transfers, each with `balance_after`.
 
         The filters are `since` and `until` (a `datetime` with a time zone, or nanoseconds since 1970), `reversed`,
-        `side` (`debit` or `credit`), `control` (only freezes, unfreezes, new limits and closed periods), `open` (only
-        open holds, newest first), and `posted_only` (only transfers that changed the posted balance).
+        `side` (`debit` or `credit`), `control` (only freezes, unfreezes, limit changes and period closings), `open`
+        (only open holds, newest first), and `posted_only` (only transfers that changed the posted balance).
         """
         return self._list(_calls.statement(id, limit, filters, self._read))
 
     def query_accounts(self, *, limit: int | None = None, **filters: Filter) -> Iterator[Account]:
-        """Yields the accounts that match all filters. With `reversed`, the newest comes first.
+        """Yields the accounts that match all filters. With `reversed`, the newest account comes first.
 
         The filters are `reference` (an exact match, which is indexed), `ledger`, `code`, `user_data_128`,
         `user_data_64`, `user_data_32`, `since` and `until`.
@@ -137,18 +142,18 @@ class Client(BaseClient):
         return self._list(_calls.pages("/v1/accounts", Account, limit, filters, self._read))
 
     def query_transfers(self, *, limit: int | None = None, **filters: Filter) -> Iterator[Transfer]:
-        """Yields transfers by the same filters as `query_accounts`."""
+        """Yields the transfers that match all filters. The filters are the same as for `query_accounts`."""
         return self._list(_calls.pages("/v1/transfers", Transfer, limit, filters, self._read))
 
     def events(
         self, cursor: str = "0-0", *, after: int | datetime | None = None, ledger: int | None = None, wait: float = 10.0
     ) -> Iterator[Events]:
-        """Yields all changes of balances after `cursor` (by default from the start), in order and without gaps, and
-        then new ones as they happen. `after` selects the events and chains that begin after a time, and `ledger` those
-        of one ledger. Continue a read by its cursor, never by a time.
+        """Yields all balance changes after `cursor` (from the beginning by default), in order and without gaps,
+        followed by new changes as they occur. `after` selects the events and chains that begin after a time, and
+        `ledger` restricts them to one ledger. Always resume from a cursor, never from a time.
 
-        Yields at least every `wait` seconds, perhaps without events. After an error, call it again with the last
-        page's `cursor`, unless the error is `HistoryChanged`.
+        Yields a page at least every `wait` seconds, even if it is empty. After an error, call this method again with
+        the last page's `cursor`, unless the error is `HistoryChanged`.
         """
         while True:
             page = self._call(_calls.poll(cursor, after, ledger, wait, self._read))

@@ -317,11 +317,11 @@ def _check_read_token(token: str, read_token: str) -> None:
     if token and read_token in ("", token):
         raise InvalidRequest(
             "read_token",
-            "must be a separate token with only the role reader, "
-            "because a read replica could replay the client's own token at a voter",
+            "must be a separate token with only the reader role, "
+            "because a read replica could replay the client's own token against a voter",
         )
     if read_token and not token:
-        raise InvalidRequest("read_token", "is only for a client that has a token of its own")
+        raise InvalidRequest("read_token", "can be set only if the client also has its own token")
 
 
 def _headers(token: str) -> str:
@@ -341,7 +341,7 @@ def _outcome(node: Node, call: Call[Any], status: int, content_type: str, conten
     if call.is_group and body.get("done") == "not_by_this_call":
         raise ValueError("the refusal has no results")
     if body.get("id") != call.id_in_path() or body.get("transaction_id") != call.transaction_id:
-        raise ValueError("the error is of another request")
+        raise ValueError("the error belongs to a different request")
     return _error(node, status, content_type, body)
 
 
@@ -350,7 +350,7 @@ def _foreign_response(node: Node, status: int, content_type: str, invalid: Excep
     if status == 413:
         advice = "send smaller requests with the same ids, or raise the proxy's limit"
         return InvalidRequest("body", f"is too large for a proxy (HTTP 413): {advice}")
-    message = f"{node.address}: HTTP {status} {content_type}, which is not a node's response to this request: {invalid}"
+    message = f"{node.address}: HTTP {status} {content_type} is not a valid node response to this request: {invalid}"
     failed = _Failed(Unavailable(message), in_doubt=True)
     failed.__cause__ = invalid
     return failed
@@ -363,7 +363,7 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
     # Any other value leaves the outcome unknown.
     done = problem["done"]
     if content_type != "application/problem+json":
-        raise ValueError("the content type")
+        raise ValueError("unexpected content type")
     message = problem.get("detail") or problem.get("title") or reason
     if done == "not_by_this_call":
         return refusal(reason, message)
@@ -376,7 +376,7 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
         return failed
     if reason == Reason.WRONG_CLUSTER:
         if not is_cluster_id(problem["cluster_id"]):
-            raise ValueError("the cluster id")
+            raise ValueError("invalid cluster id")
         return _WrongCluster(problem["cluster_id"], message)
     if reason == Reason.HISTORY_CHANGED:
         return HistoryChanged(problem["last_common"], message)

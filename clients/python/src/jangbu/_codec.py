@@ -62,8 +62,8 @@ class Record:
             if value is default or (type(value) is type(default) and value == default):
                 continue
             if name in self._SET_BY_LEDGER:
-                advice = "; to hold money, set the flag `pending`" if name == "pending" else ""
-                raise InvalidRequest(name, f"is set by the ledger, not in a request{advice}")
+                advice = "; to reserve funds, set the `pending` flag" if name == "pending" else ""
+                raise InvalidRequest(name, f"is set by the ledger and can't be set in a request{advice}")
             if name == "flags":
                 if flags := checked_flags(value, self._FLAGS):
                     body[name] = flags
@@ -74,7 +74,7 @@ class Record:
                 number = checked_int(name, value, bits)
                 body[name] = number if bits <= 32 else str(number)
         if "timestamp" in body and "imported" not in body.get("flags", ()):
-            raise InvalidRequest("timestamp", "is set by the ledger, except with the flag `imported`")
+            raise InvalidRequest("timestamp", "is set by the ledger unless the `imported` flag is set")
         return body
 
     @classmethod
@@ -82,7 +82,7 @@ class Record:
         """Returns the record in a response. Fields that this version doesn't know are ignored."""
         required, defaults = _template(cls)  # type: ignore[arg-type]
         if not body.keys() >= required:
-            raise TypeError(f"{cls.__name__} lacks the fields {sorted(required.difference(body))}")
+            raise TypeError(f"{cls.__name__} is missing the fields {sorted(required.difference(body))}")
         values = defaults.copy()
         for name, decode in cls._DECODERS.items():
             if name in body:
@@ -101,25 +101,25 @@ class TransferBase(Record):
         body = super()._to_request()
         flags = set(body.get("flags", ()))
         if "amount" not in body and not flags & _WITHOUT_AMOUNT:
-            advice = "set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)"
+            advice = "set it even if it is 0 (in a post or refund, 2^128 - 1 means the entire amount)"
             raise InvalidRequest("amount", f"is not set; {advice}")
 
         if "refund" in flags:
             if body.get("pending_id", "0") != "0":
-                raise InvalidRequest("pending_id", "must be 0 in a refund, which names its `original_id`")
+                raise InvalidRequest("pending_id", "must be 0 in a refund; use `original_id` instead")
         elif body.get("original_id", "0") != "0":
-            raise InvalidRequest("original_id", "needs the flag `refund`")
+            raise InvalidRequest("original_id", "requires the `refund` flag")
 
         if "setting_limit" in flags:
             if body.get("user_data_128", "0") != "0":
-                raise InvalidRequest("user_data_128", "must be 0 with `setting_limit`; the new limit is `limit`")
+                raise InvalidRequest("user_data_128", "must be 0 with `setting_limit`; put the new limit in `limit`")
             if "limit" not in body:
                 raise InvalidRequest("limit", "is not set; with `setting_limit`, set it even if it is 0")
         elif "limit" in body:
-            raise InvalidRequest("limit", "needs the flag `setting_limit`")
+            raise InvalidRequest("limit", "requires the `setting_limit` flag")
 
         if "closed_until" in body and "closing_period" not in flags:
-            raise InvalidRequest("closed_until", "needs the flag `closing_period`")
+            raise InvalidRequest("closed_until", "requires the `closing_period` flag")
         if "effective_at" in body:
             checked_time("effective_at", int(body["effective_at"]))
         return body
@@ -177,7 +177,7 @@ def checked_int(name: str, value: object, bits: int = 128) -> int:
     if type(value) is int and value >> bits == 0:  # the common case; a negative number never shifts to 0
         return value
     if not isinstance(value, int) or isinstance(value, bool):  # 0.1 + 0.2 is not an amount, and neither is True
-        raise InvalidRequest(name, f"must be an int, and is {value!r}")
+        raise InvalidRequest(name, f"must be an int, got {value!r}")
     if value < 0 or value.bit_length() > bits:
         raise InvalidRequest(name, f"must be from 0 to 2**{bits} - 1")
     return int(value)  # `str` of an enum may be its name
@@ -189,7 +189,7 @@ def checked_flags(value: Any, known: Sequence[str]) -> list[str]:
         raise InvalidRequest("flags", 'must be a list of names, such as ["pending"]')
     for flag in value:
         if checked_text("flags", flag) not in known:
-            raise InvalidRequest("flags", f"`{flag:.60}` is not a flag; the flags are {', '.join(known)}")
+            raise InvalidRequest("flags", f"`{flag:.60}` is not a flag; valid flags are {', '.join(known)}")
     return list(dict.fromkeys(value))  # a node limits the length of the list
 
 
@@ -198,11 +198,11 @@ def checked_text(name: str, value: object) -> str:
     if not isinstance(value, str):
         raise InvalidRequest(name, "must be a str")
     if not value.isascii() and re.search(r"[\ud800-\udfff]", value):
-        raise InvalidRequest(name, "has a surrogate, which UTF-8 can't encode")
+        raise InvalidRequest(name, "contains a surrogate, which UTF-8 can't encode")
     if name in TEXT_BYTES_MAX and len(value.encode()) > TEXT_BYTES_MAX[name]:
         raise InvalidRequest(name, f"must not be longer than {TEXT_BYTES_MAX[name]} bytes of UTF-8")
     if name in TEXT_BYTES_MAX and _CONTROL.search(value):
-        raise InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls")
+        raise InvalidRequest(name, "must not contain control characters, line breaks or bidirectional controls")
     return value
 
 
@@ -211,11 +211,11 @@ def checked_time(name: str, value: object) -> str:
     if not isinstance(value, datetime):
         expected = "must be a datetime with a time zone, or an int of nanoseconds since 1970"
         if not isinstance(value, int) or isinstance(value, bool):
-            raise InvalidRequest(name, f"{expected}, and is {value!r}")
+            raise InvalidRequest(name, f"{expected}, got {value!r}")
         digits = str(checked_int(name, value))
         # A node refuses a wrong unit too, but its error advises RFC 3339 instead of a `datetime`.
         if unit := _WRONG_UNITS.get(len(digits)):
-            raise InvalidRequest(name, f"{expected}, and looks like {unit}")
+            raise InvalidRequest(name, f"{expected}, but the value looks like {unit}")
         return digits
     if value.utcoffset() is None:
         raise InvalidRequest(name, "must have a time zone")

@@ -17,10 +17,10 @@ _BALANCES = ("debits_pending", "debits_posted", "credits_pending", "credits_post
 
 @dataclass(init=False)
 class Condition:
-    """A requirement on one account of the step's ledger. If it isn't met, the step raises `StepRefused`.
+    """A condition on one account in the step's ledger. If it isn't met, the step raises `StepRefused`.
 
-    Pass exactly one of the four bounds, or call `Condition.unchanged`. A bound is inclusive, is in the ledger's
-    smallest unit, and is checked after the step's last leg.
+    Pass exactly one of the four bounds, or call `Condition.unchanged`. Bounds are inclusive, are given in the ledger's
+    smallest unit, and are checked after the step's last leg.
     """
 
     account_id: int
@@ -52,12 +52,12 @@ class Condition:
 
     @classmethod
     def unchanged(cls, account: Account) -> Condition:
-        """Requires that the account still has the four sums that were read as `account`, before the step's first leg.
+        """Requires that the account's four totals still match those in `account` before the step's first leg.
 
-        Raises `InvalidRequest` unless `account` is an `Account`, such as after `get_account` has returned `None`.
+        Raises `InvalidRequest` if `account` isn't an `Account`, for example because `get_account` returned `None`.
         """
         if not isinstance(account, Account):
-            raise InvalidRequest("account", "must be a jangbu.Account, as `get_account` returns it")
+            raise InvalidRequest("account", "must be a jangbu.Account, as returned by `get_account`")
         condition = cls(account.id)
         condition._expected = account
         return condition
@@ -81,7 +81,7 @@ class Condition:
 
 def _signed_decimal(field: str, value: object) -> str:
     if not isinstance(value, int) or isinstance(value, bool):
-        raise InvalidRequest(field, f"must be an int, and is {value!r}")
+        raise InvalidRequest(field, f"must be an int, got {value!r}")
     if value.bit_length() > 128:
         raise InvalidRequest(field, "must be from -(2**128 - 1) to 2**128 - 1")
     return str(int(value))  # `str` of an enum may be its name

@@ -71,7 +71,7 @@ class Connection:
                 raise
         except (OSError, ValueError) as error:  # `ValueError`: TLS doesn't accept the host's name
             is_alpn = "no application protocol" in str(error)
-            raise NotSent(_GRPC_PORT if is_alpn else f"no connection: {error}") from error
+            raise NotSent(_GRPC_PORT if is_alpn else f"failed to connect: {error}") from error
 
     def exchange(self, head: str, body: bytes, ends_at: float) -> tuple[int, str, bytes]:
         """Sends a request, and blocks until it can return the response's status, content type and body.
@@ -93,7 +93,7 @@ class Connection:
                 response.headers = None  # type: ignore[assignment]
                 response.begin()
             if response.getheader("jangbu-request-id", request_id) != request_id:
-                raise http.client.HTTPException("that of another request has arrived")
+                raise http.client.HTTPException("received the response to a different request")
             self.will_close = response.will_close
             return response.status, response.headers.get_content_type(), response.read()
         except ssl.SSLError as error:

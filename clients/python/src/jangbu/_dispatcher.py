@@ -244,7 +244,7 @@ class Dispatcher:
     def _shed(self) -> None:
         """Ends the calls that have waited too long in an overloaded lane. Needs the lock."""
         now = time.monotonic()
-        why = "calls arrive faster than the cluster serves them, so this call wasn't sent"
+        why = "the call wasn't sent: calls are arriving faster than the cluster can serve them"
         for lane in self._lanes:
             if lane.waiting and (tickets := lane.shed(now)):
                 ended = _end((ticket, Overloaded(_RETRY_AFTER, why)) for ticket in tickets)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 
 class Error(Exception):
-    """The base of all errors of a call."""
+    """The base class for all errors that a call can raise."""
 
     def __reduce__(self) -> tuple[object, ...]:
         # Task queues pickle errors. By default the constructor would be called with the message alone.
@@ -14,7 +14,7 @@ class Error(Exception):
 
 
 class InvalidRequest(Error):
-    """The request is malformed, and nothing was done. Correct `field`; a retry is useless."""
+    """The request is malformed, and had no effect. Correct `field`; retrying won't help."""
 
     def __init__(self, field: str, message: str):
         message = message.removeprefix(f"{field}: ")
@@ -23,8 +23,8 @@ class InvalidRequest(Error):
 
 
 class NotAllowed(Error):
-    """The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of
-    docs/security.md, or `WRONG_CLUSTER` if a node belongs to another cluster than the client.
+    """The call had no effect, because the client's credentials or a cluster limit don't allow it. `reason` is one of
+    the reasons in docs/security.md, or `WRONG_CLUSTER` if a node belongs to a different cluster.
     """
 
     def __init__(self, reason: str, message: str):
@@ -33,10 +33,11 @@ class NotAllowed(Error):
 
 
 class HistoryChanged(Error):
-    """The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless.
+    """The event at the cursor isn't in the cluster's history, for example because a restore removed it. Retrying won't
+    help.
 
-    `last_common`: the cursor of the last common event, unless an abandoned history was restored: check that you have
-    seen it.
+    `last_common`: the cursor of the last common event. Verify that you have seen this event: if an abandoned history
+    was restored, the actual last common event is earlier.
     """
 
     def __init__(self, last_common: str, message: str):
@@ -45,31 +46,29 @@ class HistoryChanged(Error):
 
 
 class Overloaded(Error):
-    """The cluster or the client's queue has more load than capacity, and this call did nothing. Retry after
-    `retry_after` seconds.
-    """
+    """The cluster or the client's queue is overloaded. The call had no effect. Retry after `retry_after` seconds."""
 
     def __init__(self, retry_after: float, message: str):
-        super().__init__(f"overloaded: {message}; nothing was done by this call: retry in {retry_after:g} s")
+        super().__init__(f"overloaded: {message}; this call had no effect: retry in {retry_after:g} s")
         self.detail = message
         self.retry_after = retry_after
 
 
 class Unavailable(Error):
-    """No node could answer in time, and this call did nothing. Retry later, with the same id."""
+    """No node was able to respond in time, and this call had no effect. Retry later, with the same id."""
 
     def __init__(self, message: str):
-        super().__init__(f"unavailable: {message}; nothing was done by this call: retry later")
+        super().__init__(f"unavailable: {message}; this call had no effect: retry later")
         self.detail = message
 
 
 class OutcomeUnknown(Error):
-    """The request may or may not have been carried out. The same call with the same `ids` resolves it, and never moves
-    money twice. A new id may. A step of a transaction has its `transaction_id`, and no `ids`. A group of
-    linked steps has neither.
+    """The request may or may not have taken effect. Retry with the same `ids`: this resolves the outcome, and never
+    moves money twice. Retrying with a new id can move money twice. For a transaction step, `transaction_id` is set
+    instead of `ids`. For a group of linked steps, neither is set.
     """
 
     def __init__(self, ids: Sequence[int], message: str, transaction_id: str | None = None):
-        super().__init__(f"the outcome is unknown ({message}): repeat the call with the same id, never with a new one")
+        super().__init__(f"the outcome is unknown ({message}): retry the call with the same id, never with a new one")
         self.ids = ids
         self.transaction_id = transaction_id

@@ -31,7 +31,7 @@ _log = logging.getLogger("jangbu")
 
 @dataclass(frozen=True)
 class Attempt:
-    """An HTTP request that is about to be sent. It has nothing to do with the `attempt` of a step."""
+    """An HTTP request that is about to be sent. It is unrelated to the `attempt` of a step."""
 
     #: The node's URL, such as `https://seoul:7403`.
     node: str
@@ -63,7 +63,7 @@ class Observation:
             self._on_end = hook(attempt)
             self.header_lines = _format(attempt.headers)
         except (Exception, CancelledError):  # noqa: BLE001 (no error of the hook may reach the call)
-            _log.warning("on_attempt has failed, so the request goes without its headers", exc_info=True)
+            _log.warning("on_attempt failed, so the request is sent without the hook's headers", exc_info=True)
 
     def __enter__(self) -> Observation:
         return self
@@ -75,9 +75,9 @@ class Observation:
             if self.status is not None:
                 self._on_end(self.status, None)
             else:
-                self._on_end(None, error or TimeoutError("the calls ended before their request was sent"))
+                self._on_end(None, error or TimeoutError("the request was abandoned before it was sent"))
         except (Exception, CancelledError):  # noqa: BLE001 (no error of the hook may reach the call)
-            _log.warning("the function that on_attempt returned has failed", exc_info=True)
+            _log.warning("the callback returned by on_attempt failed", exc_info=True)
 
 
 def _format(headers: dict[str, str]) -> str:
@@ -88,7 +88,7 @@ def _format(headers: dict[str, str]) -> str:
         if not are_strings or not _NAME.fullmatch(name) or not _VALUE.fullmatch(value):
             raise ValueError(f"the header {name!r} is malformed")
         if _RESERVED.fullmatch(name):
-            raise ValueError(f"the header {name!r} is reserved for the library")
+            raise ValueError(f"the header {name!r} is reserved by the client library")
         lines += name + ": " + value + "\r\n"
         if count > _HEADERS_MAX or len(lines) > _HEADER_BYTES_MAX:
             limit = f"{_HEADERS_MAX} headers or {_HEADER_BYTES_MAX} bytes"

@@ -24,9 +24,9 @@ def _system_clock() -> int:
 
 
 class IdGenerator:
-    """Generates unique ids for accounts and transfers. Safe to share between threads.
+    """Generates unique ids for accounts and transfers. This class is thread-safe.
 
-    `clock` returns milliseconds since 1970, `randomness` as many random bytes as it is asked for.
+    `clock` returns milliseconds since 1970, and `randomness` returns the requested number of random bytes.
     """
 
     def __init__(self, clock: Callable[[], int] = _system_clock, randomness: Callable[[int], bytes] = os.urandom):
@@ -37,7 +37,7 @@ class IdGenerator:
         self._locks: dict[int, threading.Lock] = {}
 
     def next(self) -> int:
-        """Returns the next id, which is above all earlier ones."""
+        """Returns the next id, which is greater than all earlier ids."""
         with self._locks.setdefault(os.getpid(), threading.Lock()):
             milliseconds = min(self._clock(), _MILLISECONDS_MAX)
             if milliseconds > self._last >> _RANDOM_BITS:
@@ -51,13 +51,13 @@ class IdGenerator:
 
 
 def account_id(secret: bytes, ledger: int, key: str) -> int:
-    """Returns the id of the account that an application calls `key`, such as `rider:1`, in every library alike.
+    """Derives an account id from an application key, such as `rider:1`. All client libraries derive the same id.
 
-    Without the secret, no other client can predict the id and take it first. The secret must have at least 16 random
-    bytes, and must never change.
+    The secret prevents other clients from predicting an id and claiming it first. It must contain at least 16 random
+    bytes and must never change.
     """
     if not isinstance(secret, bytes) or len(secret) < _SECRET_BYTES_MIN:
-        raise InvalidRequest("secret", f"must be of the type bytes, and have at least {_SECRET_BYTES_MIN} of them")
+        raise InvalidRequest("secret", f"must be a bytes object of at least {_SECRET_BYTES_MIN} bytes")
     ledger_bytes = checked_int("ledger", ledger, 32).to_bytes(4, "big")
     message = b"jangbu account id v1\0" + ledger_bytes + checked_text("key", key).encode()
     hashed = int.from_bytes(hmac.digest(secret, message, "sha256")[:16], "big")

@@ -19,7 +19,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:-]{0,63}")
 
 @dataclass(frozen=True)
 class Source:
-    """An account that pays for an item. It gives what the sources before it have left unpaid, within its bounds."""
+    """An account that pays for an item. It pays whatever the preceding sources didn't cover, up to its limits."""
 
     account_id: int
     #: The most that the account gives.
@@ -38,7 +38,7 @@ class Source:
 
 @dataclass(frozen=True)
 class Split:
-    """An account that gets a part of an item. A split has exactly one of `amount`, `share` and `rest`."""
+    """An account that receives part of an item. Set exactly one of `amount`, `share` and `rest`."""
 
     account_id: int
     #: The code of the split's leg.
@@ -66,9 +66,10 @@ class Split:
 
 @dataclass(frozen=True)
 class Item:
-    """A part of a payment that can be refunded alone. The sources pay `to`, which pays the splits and keeps the rest.
+    """A part of a payment that can be refunded separately. The sources pay `to`, which pays the splits and keeps the
+    rest.
 
-    The capture of a held item may leave out `code`, `sources` and `to`.
+    When you capture a held item, you can omit `code`, `sources` and `to`.
     """
 
     #: The name is unique within the step, and may be empty.
@@ -120,7 +121,7 @@ def checked_name(field: str, value: object) -> str:
     """Returns the id of a transaction or a refund, or the name of an item. It needs no escaping in a URL."""
     name = checked_text(field, value)
     if not _NAME.fullmatch(name):
-        raise InvalidRequest(field, "must have 1 to 64 characters of A-Za-z0-9._:- and begin with a letter or a digit")
+        raise InvalidRequest(field, "must be 1 to 64 characters from A-Za-z0-9._:- and begin with a letter or digit")
     return str.__str__(name)  # an enum would be formatted as its name
 
 

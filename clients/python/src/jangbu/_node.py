@@ -29,7 +29,7 @@ class Node:
         """`setting` names the list that has the address, for an error's message."""
         parts = _ADDRESS.fullmatch(address) if isinstance(address, str) else None
         if not parts or not 0 < int(parts["port"]) < 65536:
-            raise InvalidRequest(setting, f"{address!r} must be host:port or https://host:port (listen.api of a node)")
+            raise InvalidRequest(setting, f"{address!r} must be host:port or https://host:port (a node's listen.api)")
         self.address = f"{parts['host']}:{parts['port']}"
         self.is_plain = parts["scheme"] == "http://"
         self.url = (parts["scheme"] or "https://") + self.address

@@ -81,7 +81,7 @@ class Pool:
                 return self._connect(ends_at, ends_at)
             received = mailbox.get(timeout=max(0.0, ends_at - time.monotonic()))
         except queue.Empty:
-            raise NotSent("no connection: timed out") from None
+            raise NotSent("timed out connecting") from None
         finally:
             self._stop_waiting(mailbox)
         if isinstance(received, NotSent):

@@ -16,10 +16,11 @@ _FINAL_STATES = (Status.TRANSACTION_POSTED, Status.TRANSACTION_VOIDED, Status.TR
 
 
 class Refused(Error):
-    """The rules of the ledger refuse the call. `status` is the first reason, as in docs/reference/ledger.md.
+    """The call was refused by the ledger's rules. `status` is the first refusal status, as listed in
+    docs/reference/ledger.md.
 
-    If the call had a list of events, `results` has a result for each. The events with the status `created` or `exists`
-    are in the ledger.
+    If the call had a list of events, `results` contains a result for each event. Events with the status `created` or
+    `exists` are in the ledger.
     """
 
     def __init__(self, status: str, message: str, results: Sequence[Created] = (), advice: str = ""):
@@ -29,7 +30,7 @@ class Refused(Error):
 
 
 class StepRefused(Refused):
-    """The ledger refuses a step or a group of linked steps, and will refuse every repetition of this attempt."""
+    """The ledger refused a step or a group of linked steps, and will refuse every retry of this attempt."""
 
     #: The result of each step of the call. If a result is `booked`, an earlier call has booked that step.
     results: Sequence[StepResult]  # type: ignore[assignment]
@@ -58,15 +59,15 @@ class StepRefused(Refused):
         if self.account_id:
             message += f", account {self.account_id}"
         if cause == Status.STEP_ALREADY_BOOKED:
-            advice = "another call has booked that step, so this group can never be booked: look at `results`"
+            advice = "another call already booked that step, so this group can never be booked: check `results`"
         elif is_group and result.booked:
-            advice = "the other steps of the group are booked, and may have moved money: look at `results`"
+            advice = "the other steps in the group are booked and may have moved money: check `results`"
         elif result.step == "pay" and cause == Status.TRANSACTION_HELD:
-            advice = "the id belongs to an open hold, and nothing is paid: capture or void it"
+            advice = "the id belongs to an open hold, so nothing has been paid: capture or void the hold"
         elif stored and self.next_attempt and cause not in _FINAL_STATES:
             advice = (
-                f"the refusal is stored for attempt {stored.attempt}, and may be that of an earlier request: "
-                f"to try again on purpose, keep the id and send the attempt {self.next_attempt}"
+                f"the refusal is stored for attempt {stored.attempt} and may come from an earlier request: "
+                f"to make a new attempt, keep the id and send attempt {self.next_attempt}"
             )
         else:
             advice = "no further attempt can succeed"
@@ -77,22 +78,23 @@ class StepRefused(Refused):
 
 
 class HoldEnded(StepRefused):
-    """A payment or hold found its transaction voided or expired, so that step pays or reserves nothing. Use a new id.
+    """The transaction of a payment or hold has been voided or has expired, so that step didn't pay or reserve anything.
+    Use a new id.
 
-    The other steps of a group may have moved money: look at `results` before you send any of them under a new id.
+    In a group, the other steps may have moved money: check `results` before you resend any of them under a new id.
     """
 
 
 class AlreadyBooked(Error):
-    """An earlier call has booked this step with other arguments, and `result` has what that call booked.
+    """An earlier call already booked this step with different arguments. `result` contains what that call booked.
 
-    This is not a subclass of `Refused`: an application that reported a failure would make its customer pay again.
-    Take what was paid from `get`: the result may be that of a hold that was captured for less.
+    This is not a subclass of `Refused`, because reporting it as a failure could cause the customer to pay twice. Use
+    `get` to find out what was paid: the result may belong to a hold that was captured for a smaller amount.
     """
 
     def __init__(self, results: Sequence[StepResult]):
         subject = _described(results, None)
-        super().__init__(f"already booked with another body: {subject}; don't book it again under a new id")
+        super().__init__(f"already booked with a different body: {subject}; don't book it again under a new id")
         #: What is booked for each step of the call. `result` is the first of these results.
         self.results = results
         self.result = results[0]
@@ -101,7 +103,7 @@ class AlreadyBooked(Error):
 def _described(results: Sequence[StepResult], index: int | None) -> str:
     """Names the step at `index` for a message, or without an index the whole call."""
     result = results[index or 0]
-    step = f"the step `{result.step}` of the transaction {result.transaction_id}"
+    step = f"step `{result.step}` of transaction {result.transaction_id}"
     if len(results) == 1:
         return step
     return f"the group that begins with {step}" if index is None else f"steps[{index}], {step}"
@@ -112,30 +114,30 @@ def refusal(status: str, detail: str) -> Refused:
     if status in CONFLICTING:
         detail = detail.partition(":")[0]
     elif status in (Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN):
-        detail = "the rules of the ledger refuse it"
+        detail = "the ledger refused the request"
     return Refused(status, detail.replace(f": {status}", ""))
 
 
 def _advice(status: str) -> str:
     """Returns what the caller should do about a refusal with this status."""
     if status in AT_LIMIT:
-        return "when an operator has made room, repeat it with the same id"
+        return "retry with the same id after an operator has freed up capacity"
     if status == Status.ID_ALREADY_FAILED:
         return (
-            "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "
-            "to try again on purpose, use a new id"
+            "an earlier attempt with this id, possibly by this call, was refused and had no effect: "
+            "to make a new attempt, use a new id"
         )
     if status == Status.EXCEEDS_REFUNDABLE_AMOUNT:
-        return "less is left to refund: get the original for what is refunded already"
+        return "the amount exceeds what is left to refund: look up the original to see what was refunded"
     if status in CONFLICTING:
-        return "the id belongs to another record, which is in the ledger: look it up before you choose a new id"
+        return "the id is already used by a different record: look it up before choosing a new id"
     if status in IMPORT_REFUSALS:
-        return "see the rules for imports: docs/reference/ledger.md#importing-history"
+        return "see the import rules: docs/reference/ledger.md#importing-history"
     if status in (Status.EXCEEDS_CREDITS, Status.EXCEEDS_DEBITS):
         return (
-            "the available balance doesn't cover it, or a new limit is below what is drawn; "
-            "what was refused had no effect: to try again on purpose, use a new id"
+            "the available balance is insufficient, or a new limit is below the amount drawn; "
+            "the refused operation had no effect: to make a new attempt, use a new id"
         )
     if status in BURNING:
-        return "what was refused had no effect: to try again on purpose, use a new id"
-    return "what was refused had no effect"
+        return "the refused operation had no effect: to make a new attempt, use a new id"
+    return "the refused operation had no effect"

@@ -35,9 +35,9 @@ class Resolver:
                 if other is not name:
                     other.refresh()
         if not name.addresses and not finished.wait(ends_at - time.monotonic()):
-            raise socket.timeout(f"the lookup of {host} timed out")
+            raise socket.timeout(f"the DNS lookup for {host} timed out")
         if not name.addresses:
-            raise OSError(f"the lookup of {host} failed: {name.error}")
+            raise OSError(f"the DNS lookup for {host} failed: {name.error}")
         return name.addresses
 
 

@@ -39,7 +39,7 @@ _BOOKED = (Status.CREATED, Status.EXISTS, Status.EXISTS_WITH_DIFFERENT_BODY)
 
 @dataclass(frozen=True)
 class Step:
-    """A step that is checked, but not sent. `Steps` builds it, and `Client.together` sends it."""
+    """A step that has been validated but not yet sent. Build it with `Steps` and send it with `Client.together`."""
 
     _key: Body
     #: The route is what follows the transaction's path if the step is sent alone.
@@ -104,12 +104,12 @@ def alone(step: Step) -> Call[StepResult]:
 def together(steps: Sequence[Step], attempt: int | None, include_legs: bool) -> Call[list[StepResult]]:
     """Returns the call that sends the steps as one group, and a small group perhaps in a batch."""
     if not 1 <= len(steps) <= _STEPS_MAX:
-        raise InvalidRequest("steps", f"has {len(steps)} elements; 1 to {_STEPS_MAX} are allowed")
+        raise InvalidRequest("steps", f"has {len(steps)} elements, but must have 1 to {_STEPS_MAX}")
     shared_fields = _checked_details({"attempt": attempt, "include_legs": include_legs})
     members: list[dict[str, Any]] = []
     for index, step in enumerate(steps):
         if not isinstance(step, Step):
-            raise InvalidRequest(f"steps[{index}]", "must be one step that jangbu.Steps has built")
+            raise InvalidRequest(f"steps[{index}]", "must be a single step built with jangbu.Steps")
         members.append({**step._key, **step._body, **shared_fields})
     for member in members[:-1]:
         member["linked"] = True
@@ -139,13 +139,13 @@ def get(ledger: int, transaction_id: str, read: str) -> Call[Any]:
         def parse(body: Body) -> Transaction | Call[Any]:
             found = Transaction.from_json(body)
             if (found.ledger, found.transaction_id) != (ledger, transaction_id):
-                raise ValueError("the page is of another transaction")
+                raise ValueError("the page belongs to a different transaction")
             steps = (*earlier_steps, *found.steps)
             next_url = body.get("next")
             if not next_url:
                 return replace(found, steps=steps)
             if not re.fullmatch(rf"{re.escape(path)}\?[!-~]*", next_url):
-                raise ValueError("the next page is of another transaction")
+                raise ValueError("the next page belongs to a different transaction")
             return page(next_url, steps)
 
         call: Call[Any] = Call("GET", url, parse)
@@ -209,11 +209,11 @@ def _is_urgent(step: Step) -> bool:
 def _results(results: Sequence[Body], steps: Sequence[Body]) -> list[StepResult]:
     """Returns the results in a response. Raises unless they have the steps' keys in order, and the requested legs."""
     if len(results) != len(steps):
-        raise ValueError("the results are of another request")
+        raise ValueError("the results belong to a different request")
     for result, step in zip(results, steps):
         for field in _KEY_FIELDS:
             if result.get(field) != step.get(field):
-                raise ValueError("the result is of another step")
+                raise ValueError("the result belongs to a different step")
         if "include_legs" in step and result["booked"] and not result.get("legs"):
             raise ValueError("the result is missing its legs")
     return [StepResult.from_json(result) for result in results]
@@ -226,7 +226,7 @@ def _step_outcome(results: list[StepResult]) -> StepResult | Error:
 def _group_outcome(results: list[StepResult]) -> list[StepResult] | Error:
     """Returns a group's results or its error. Raises if the results disagree."""
     if len(results) > 1 and not _is_one_decision(results):
-        raise ValueError("the results are not those of one group")
+        raise ValueError("the results don't belong to a single group")
     return _error(results) or results
 
 

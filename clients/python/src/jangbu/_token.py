@@ -26,7 +26,7 @@ class TokenSource:
         self._read_at = time.monotonic()
         self._token = (text or "").strip()
         if self._token and not _TOKEN.fullmatch(self._token):
-            raise InvalidRequest(setting, "has characters that no token has")
+            raise InvalidRequest(setting, "contains characters that aren't valid in a token")
         if self._path:
             if self._token:
                 raise InvalidRequest(self.setting, f"can't be used together with {setting}")
@@ -53,7 +53,7 @@ class TokenSource:
                 raise InvalidRequest(self.setting, f"{path} is missing, or is not a regular file")
             token = path.read_text("utf-8-sig", errors="replace").strip()
         except OSError as error:
-            raise InvalidRequest(self.setting, f"can't be read: {error}") from error
+            raise InvalidRequest(self.setting, f"failed to read the file: {error}") from error
         if not _TOKEN.fullmatch(token):
-            raise InvalidRequest(self.setting, f"{path} has no token")
+            raise InvalidRequest(self.setting, f"{path} doesn't contain a token")
         return token

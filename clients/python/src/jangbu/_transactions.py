@@ -25,18 +25,19 @@ class _AsyncSubmit(Protocol):
 
 
 class Transactions:
-    """The transactions of one ledger, which `Client.transactions` returns.
+    """A handle for the transactions in one ledger, returned by `Client.transactions`.
 
-    Each step is booked whole or not at all, and is safe to repeat. A step raises `StepRefused` if the ledger refuses
-    it, and `AlreadyBooked` if an earlier call has booked it with other arguments. Its `details` are these keywords:
+    Each step is booked atomically and is safe to retry. A step raises `StepRefused` if the ledger refuses it, and
+    `AlreadyBooked` if an earlier call booked it with different arguments. The following keyword arguments are accepted
+    as `details`:
 
-    attempt: the `next_attempt` of a refusal, to have a refused step decided again. The default is 1.
-    include_legs: whether the result has its `legs`. By default they are empty, which is faster.
-    conditions: a list of up to eight `Condition`s that must hold, on any step but a void. A repeated step gets its
-        stored result, whatever its conditions are.
-    reference, memo: the texts that each leg gets.
-    effective_at: the past time at which a payment, a capture or a refund counts in reports, as a `datetime` with a
-        time zone, or as nanoseconds since 1970.
+    attempt: the `next_attempt` from a refusal, to have the refused step re-evaluated. The default is 1.
+    include_legs: whether the result includes its `legs`. By default, `legs` is empty, which is faster.
+    conditions: a list of up to eight `Condition`s that must be met. Not allowed on a void. A retried step returns its
+        stored result, regardless of its conditions.
+    reference, memo: text that is set on every leg.
+    effective_at: the past time at which a payment, a capture or a refund is effective for reporting, as a `datetime`
+        with a time zone, or as nanoseconds since 1970.
     """
 
     def __init__(self, ledger: int, read: str, submit: _Submit):
@@ -45,36 +46,39 @@ class Transactions:
         self._submit = submit
 
     def pay(self, transaction_id: str, items: Sequence[Item], **details: Any) -> StepResult:
-        """Moves the items' money at once. The id is the application's own, and is unique within the ledger."""
+        """Moves the funds for all items immediately. Choose an id that is unique within the ledger."""
         return self._submit(_steps.alone(_steps.pay(self.ledger, transaction_id, items, details)))
 
     def hold(self, transaction_id: str, items: Sequence[Item], timeout: int = 0, **details: Any) -> StepResult:
-        """Reserves the items' money until it is captured or voided, or for `timeout` seconds unless that is 0.
+        """Reserves the funds for the items until the hold is captured or voided, or for `timeout` seconds. With a
+        timeout of 0, the hold never expires.
 
-        Raises `HoldEnded` if the transaction is voided or has expired.
+        Raises `HoldEnded` if the transaction has been voided or has expired.
         """
         return self._submit(_steps.alone(_steps.hold(self.ledger, transaction_id, items, timeout, details)))
 
     def capture(self, transaction_id: str, items: Sequence[Item] | int, **details: Any) -> StepResult:
-        """Posts a hold. `items` is `ALL`, or names every held item with its final amount, and may add new items."""
+        """Posts a hold. `items` is `ALL`, or lists every held item with its final amount, plus any new items."""
         return self._submit(_steps.alone(_steps.capture(self.ledger, transaction_id, items, details)))
 
     def void(self, transaction_id: str, **details: Any) -> StepResult:
-        """Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be."""
+        """Releases a hold. If no payment or hold has been booked yet, prevents one from being booked under this id."""
         return self._submit(_steps.alone(_steps.void(self.ledger, transaction_id, details)))
 
     def refund(self, transaction_id: str, refund_id: str, items: Mapping[str, int] | int, **details: Any) -> StepResult:
-        """Returns money of a payment or a capture. The refund's id is unique within the transaction.
+        """Refunds a payment or capture, in full or in part. The refund id must be unique within the transaction.
 
-        items: the amount for each item's name. `ALL`, for one amount or for all items, means all that is left.
-            An item with the amount 0 is skipped, but a refund that would move nothing is refused.
+        items: the amount for each item, keyed by name. Pass `ALL`, for one amount or for all items, to refund the
+            remaining amount. Items with an amount of 0 are skipped, but a refund that wouldn't move any money is
+            refused.
         """
         return self._submit(_steps.alone(_steps.refund(self.ledger, transaction_id, refund_id, items, details)))
 
     def get(self, transaction_id: str) -> Transaction | None:
-        """Returns the transaction with all its steps, or `None` if it was never paid, held or voided.
+        """Returns the transaction with all its steps, or `None` if it hasn't been paid, held or voided.
 
-        `None` isn't final while a step may be in progress: only that step or a void resolves an unknown outcome.
+        `None` isn't final while a step may still be in progress: to resolve an unknown outcome, retry that step or void
+        the transaction.
         """
         found: Call[Any] | Transaction | None = _steps.get(self.ledger, transaction_id, self._read)
         while isinstance(found, Call):
@@ -83,7 +87,7 @@ class Transactions:
 
 
 class AsyncTransactions:
-    """`Transactions` for asyncio, with the same calls, which are documented there."""
+    """The asyncio version of `Transactions`, with the same methods. See `Transactions` for their documentation."""
 
     def __init__(self, ledger: int, read: str, submit: _AsyncSubmit):
         self.ledger = checked_int("ledger", ledger, 32)
@@ -115,9 +119,10 @@ class AsyncTransactions:
 
 
 class Steps:
-    """Builds the steps of one ledger for `Client.together`, and sends nothing.
+    """Builds steps in one ledger for `Client.together`, without sending them.
 
-    The arguments are those of `Transactions`, except `attempt` and `include_legs`, which belong to the whole group.
+    The arguments are the same as for `Transactions`, except `attempt` and `include_legs`, which apply to the whole
+    group.
     """
 
     def __init__(self, ledger: int):
@@ -133,7 +138,7 @@ class Steps:
         return _steps.capture(self.ledger, transaction_id, items, _member_details(details))
 
     def void(self, transaction_id: str, **details: Any) -> Step:
-        """Builds a void. Unlike a lone void, a linked void is refused unless the hold is open."""
+        """Builds a void. Unlike a standalone void, a linked void is refused unless the hold is open."""
         return _steps.void(self.ledger, transaction_id, _member_details(details))
 
     def refund(self, transaction_id: str, refund_id: str, items: Mapping[str, int] | int, **details: Any) -> Step:
@@ -143,5 +148,5 @@ class Steps:
 def _member_details(details: Body) -> Body:
     for name in ("attempt", "include_legs"):
         if name in details:
-            raise InvalidRequest(name, "belongs to the whole group: pass it to `together`")
+            raise InvalidRequest(name, "applies to the whole group: pass it to `together`")
     return details

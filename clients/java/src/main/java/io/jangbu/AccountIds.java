@@ -9,7 +9,7 @@ import java.security.GeneralSecurityException;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 
-/** Derives the ids of accounts from an application's own keys, in every library alike. */
+/** Derives account ids from an application's own keys. All client libraries derive the same ids. */
 public final class AccountIds {
     /** A shorter secret could be guessed from an id whose key is known. */
     private static final int SECRET_BYTES_MIN = 16;
@@ -17,14 +17,14 @@ public final class AccountIds {
     private AccountIds() {}
 
     /**
-     * Returns the id of the account that an application calls {@code key}, such as {@code rider:1}.
+     * Derives the id of the account identified by {@code key}, such as {@code rider:1}.
      *
-     * <p>Without the secret, no other client can predict the id and take it first. The secret must have at least 16
-     * random bytes, and must never change.
+     * <p>The secret prevents other clients from predicting an id and claiming it first. It must contain at least 16
+     * random bytes and must never change.
      */
     public static BigInteger accountId(byte[] secret, long ledger, String key) {
         if (secret == null || secret.length < SECRET_BYTES_MIN) {
-            throw new InvalidRequest("secret", "must have at least " + SECRET_BYTES_MIN + " bytes");
+            throw new InvalidRequest("secret", "must be at least " + SECRET_BYTES_MIN + " bytes long");
         }
         Records.checkNumber("ledger", ledger, 32);
         if (key == null || !UTF_8.newEncoder().canEncode(key)) {

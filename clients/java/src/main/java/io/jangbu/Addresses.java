@@ -129,7 +129,7 @@ final class Addresses {
                 }
             }
         }
-        throw new SocketTimeoutException("no address has accepted a connection");
+        throw new SocketTimeoutException("failed to connect to any address");
     }
 
     /** Begins to connect, and returns whether the connection is made already. Doesn't block. */

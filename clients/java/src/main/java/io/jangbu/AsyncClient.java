@@ -12,12 +12,14 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
 
 /**
- * The calls of a {@link Client}, which documents them, as futures: {@link Client#async}. None blocks, and a
- * {@link JangbuException} fails the future instead of being thrown. Callbacks may block: they delay no other call.
+ * The asynchronous version of {@link Client}, returned by {@link Client#async}. See {@link Client} for the
+ * documentation of each method. Methods return futures and never block. A {@link JangbuException} completes the future
+ * exceptionally instead of being thrown. Callbacks may block without delaying other calls.
  *
- * <p>Cancelling a returned future (not one derived from it) ends its call, and so does completing it, as
- * {@code orTimeout} does. Treat every write that ends so as {@link JangbuException.OutcomeUnknown}: the cause of a
- * {@link CancellationException} differs between JDKs. With {@link #withTimeout}, the error tells whether it was sent.
+ * <p>Cancelling a returned future (but not a future derived from it) cancels its call. So does completing it, as
+ * {@code orTimeout} does. Treat any write that is cancelled in this way as {@link JangbuException.OutcomeUnknown},
+ * because the cause of a {@link CancellationException} differs between JDKs. If you use {@link #withTimeout} instead,
+ * the error indicates whether the write was sent.
  */
 public final class AsyncClient {
     private final Batcher batcher;
@@ -28,7 +30,7 @@ public final class AsyncClient {
         this.timeout = timeout;
     }
 
-    /** Returns this client with another timeout for each call. */
+    /** Returns a view of this client with a different timeout for each call. */
     public AsyncClient withTimeout(Duration timeout) {
         return new AsyncClient(batcher, Settings.positive("timeout", timeout));
     }
@@ -85,7 +87,7 @@ public final class AsyncClient {
         return start(() -> batcher.reads.lookupTransfers(ids));
     }
 
-    /** Returns the first page of a statement. Here and in queries, {@code limit} is the size of a page. */
+    /** Returns the first page of a statement. Here and in queries, {@code limit} sets the page size. */
     public CompletableFuture<Page<Transfer>> accountTransfers(BigInteger id, Map<String, ?> filter) {
         return start(() -> batcher.reads.accountTransfers(id, filter));
     }
@@ -98,12 +100,12 @@ public final class AsyncClient {
         return start(() -> batcher.reads.queryTransfers(filter));
     }
 
-    /** Returns the page after one that {@link Page#hasNext}. */
+    /** Returns the page that follows a page for which {@link Page#hasNext} is true. */
     public <R> CompletableFuture<Page<R>> next(Page<R> page) {
-        return start(() -> page.next.orElseThrow(() -> new InvalidRequest("page", "is the last one")));
+        return start(() -> page.next.orElseThrow(() -> new InvalidRequest("page", "is the last page")));
     }
 
-    /** Returns a page of change events, within 10 seconds and perhaps empty. Go on with its {@code cursor}. */
+    /** Returns a page of change events within 10 seconds, even if it is empty. Continue from its {@code cursor}. */
     public CompletableFuture<Events> events(String cursor, Map<String, ?> filter) {
         return start(() -> batcher.reads.events(cursor, filter));
     }
@@ -139,7 +141,7 @@ public final class AsyncClient {
             return this;
         }
 
-        /** Returns false if the call has an outcome already, which the future then has. */
+        /** Returns false if the call already has an outcome, in which case the future completes with that outcome. */
         @Override
         public boolean cancel(boolean mayInterruptIfRunning) {
             batcher.cancel(call);

@@ -4,7 +4,10 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 
-/** The calls of {@link Transactions}, which documents them, as futures: {@link AsyncClient#transactions}. */
+/**
+ * The asynchronous version of {@link Transactions}, returned by {@link AsyncClient#transactions}. See
+ * {@link Transactions} for the documentation of each method.
+ */
 public final class AsyncTransactions {
     private final AsyncClient client;
     private final Reads reads;
@@ -16,7 +19,7 @@ public final class AsyncTransactions {
         this.steps = steps;
     }
 
-    /** Returns a copy whose steps have these options. This object doesn't change. */
+    /** Returns a copy whose steps use these options. This object isn't modified. */
     public AsyncTransactions with(StepOptions options) {
         return new AsyncTransactions(client, reads, steps.withLoneOptions(options));
     }
@@ -49,7 +52,7 @@ public final class AsyncTransactions {
         return client.start(() -> StepOperations.alone(steps.refundAll(transactionId, refundId)));
     }
 
-    /** Reads all pages of a transaction. Cancelling the future doesn't end a request that has begun. */
+    /** Reads all pages of a transaction. Cancelling the future doesn't abort a request that is in flight. */
     public CompletableFuture<Optional<Transaction>> get(String transactionId) {
         return client.start(() -> reads.getTransaction(steps.ledger(), transactionId)).thenCompose(this::readRest);
     }

@@ -190,9 +190,9 @@ final class Batcher {
 
     private synchronized void expire(Call<?, ?> call) {
         if (call.batch == null) {
-            leave(call, overloaded("the call's time ended in the client's queue"));
+            leave(call, overloaded("the call timed out in the client's queue"));
         } else {
-            leave(call, new Unavailable("no response in time", null));
+            leave(call, new Unavailable("no response within the timeout", null));
         }
     }
 
@@ -224,7 +224,7 @@ final class Batcher {
     /** Ends the calls that have waited too long in an overloaded lane. */
     private void shed(Lane lane, double now) {
         while (!lane.waiting.isEmpty() && lane.overload.sheds(now, lane.waiting.first())) {
-            String message = "calls arrive faster than the cluster serves them, so this call wasn't sent";
+            String message = "the call wasn't sent: calls are arriving faster than the cluster can serve them";
             leave(lane.waiting.first(), overloaded(message));
         }
     }
@@ -367,7 +367,7 @@ final class Batcher {
             Threads.POOL.execute(() -> context.execute(() -> run(batch)));
         } catch (OutOfMemoryError noThread) {
             forget(batch);
-            batch.calls().forEach(call -> leave(call, overloaded("the client can't start a thread: " + noThread)));
+            batch.calls().forEach(call -> leave(call, overloaded("failed to start a thread: " + noThread)));
             return false;
         }
         if (batch.lane() != polls) {

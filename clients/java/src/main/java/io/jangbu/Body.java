@@ -57,7 +57,7 @@ final class Body implements BodyPublisher {
             sealed = batch.seal();
         }
         if (sealed == null) {
-            throw new IllegalStateException("the request has ended before it had a connection");
+            throw new IllegalStateException("the request was aborted before a connection was established");
         }
         if (bytes == null) {
             bytes = sealed.body() == null ? BodyPublishers.noBody() : BodyPublishers.ofString(sealed.body());

@@ -18,7 +18,7 @@ record CallerContext<C>(Supplier<C> current, C empty, Function<C, AutoCloseable>
             C captured = current.get();
             return task -> runIn(captured, task);
         } catch (Throwable error) {
-            Observation.warn("the caller's context can't be read, so the call has none", error);
+            Observation.warn("failed to read the caller's context, so the call runs without a context", error);
             return withoutCaller();
         }
     }
@@ -33,7 +33,7 @@ record CallerContext<C>(Supplier<C> current, C empty, Function<C, AutoCloseable>
         try {
             scope = enter.apply(context);
         } catch (Throwable error) {
-            Observation.warn("the caller's context can't be entered", error);
+            Observation.warn("failed to enter the caller's context", error);
         }
         try {
             task.run();
@@ -48,7 +48,7 @@ record CallerContext<C>(Supplier<C> current, C empty, Function<C, AutoCloseable>
                 scope.close();
             }
         } catch (Throwable error) {
-            Observation.warn("the caller's context can't be left", error);
+            Observation.warn("failed to exit the caller's context", error);
         }
     }
 }

@@ -19,11 +19,12 @@ import java.util.function.Supplier;
 import java.util.stream.Stream;
 
 /**
- * A client of one cluster, for all threads of an application. Retries each call on one node after another, and sends
- * concurrent steps, transfers and account lookups in batches; a call's result is what it would have been alone.
+ * A client for one cluster. It is thread-safe, so share it across your application. The client retries each call on
+ * successive nodes, and sends concurrent steps, transfers and account lookups in batches. Batching doesn't change the
+ * result of a call.
  *
- * <p>All calls block, at most for their timeout, and throw {@link JangbuException}. An interrupted one ends at once,
- * with the thread's interrupt status set. {@link #async} has the same calls as futures.
+ * <p>All calls block for at most their timeout, and throw {@link JangbuException} on failure. An interrupted call fails
+ * immediately, with the thread's interrupt status set. {@link #async} provides the same calls as futures.
  */
 public final class Client implements AutoCloseable {
     private final Batcher batcher;
@@ -37,8 +38,8 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Returns a builder. {@code nodes} has the host:port of each node's {@code listen.api}; the first is preferred. An
-     * address of the form {@code http://host:port} is used without TLS.
+     * Returns a builder. {@code nodes} lists each node's {@code listen.api} address as host:port. The first node is
+     * preferred. An address of the form {@code http://host:port} is used without TLS.
      */
     public static Builder builder(String... nodes) {
         return new Builder(List.of(nodes));
@@ -69,7 +70,10 @@ public final class Client implements AutoCloseable {
             this.nodes = nodes;
         }
 
-        /** Sets the addresses of read replicas. A read goes there first, and after any failure to the other nodes. */
+        /**
+         * Sets the addresses of read replicas. Reads are sent there first, and fall back to the other nodes after any
+         * failure.
+         */
         public Builder readEndpoints(String... addresses) {
             readEndpoints = List.of(addresses);
             return this;
@@ -80,19 +84,19 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** Sets a reader's token for the read endpoints, which never get the client's own token. */
+        /** Sets a reader token for the read endpoints, which never receive the client's own token. */
         public Builder readToken(String token) {
             readToken = checkedToken("readToken", token);
             return this;
         }
 
-        /** Sets a file in place of {@link #token}. The file is read again when it changes. */
+        /** Sets a token file to use instead of {@link #token}. The file is reloaded when it changes. */
         public Builder tokenFile(Path file) {
             tokenFile = file;
             return this;
         }
 
-        /** Sets a file in place of {@link #readToken}. The file is read again when it changes. */
+        /** Sets a token file to use instead of {@link #readToken}. The file is reloaded when it changes. */
         public Builder readTokenFile(Path file) {
             readTokenFile = file;
             return this;
@@ -100,25 +104,27 @@ public final class Client implements AutoCloseable {
 
         private static String checkedToken(String setting, String token) {
             if (token != null && !token.strip().matches("[!-~]*")) {
-                throw new InvalidRequest(setting, "has characters that no token has");
+                throw new InvalidRequest(setting, "contains characters that aren't valid in a token");
             }
             return token == null ? null : token.strip(); // a token's file ends with a newline
         }
 
-        /** Sets the cluster's own CA, a PEM file. The file is read again when it changes. */
+        /** Sets the cluster's own CA from a PEM file. The file is reloaded when it changes. */
         public Builder ca(Path file) {
             ca = file;
             return this;
         }
 
-        /** Sets a client certificate and its key, PEM files. The files are read again when they change. */
+        /** Sets a client certificate and its key from PEM files. The files are reloaded when they change. */
         public Builder certificate(Path certificate, Path key) {
             this.certificate = certificate;
             this.key = key;
             return this;
         }
 
-        /** Sets the only cluster that the client may use. If left out, it is that of the first node that responds. */
+        /**
+         * Sets the cluster that the client is allowed to use. Defaults to the cluster of the first node that responds.
+         */
         public Builder clusterId(String clusterId) {
             if (clusterId != null && !ClusterId.isValid(clusterId)) {
                 throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
@@ -127,51 +133,54 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** Sets how long a call may take, with its time in the queue and its retries; 10 s if left out. */
+        /** Sets the time limit for a call, including queueing time and retries. Defaults to 10 s. */
         public Builder timeout(Duration timeout) {
             this.timeout = Settings.positive("timeout", timeout);
             return this;
         }
 
-        /** Sets how long each attempt may take; 2 s if left out. */
+        /** Sets the time limit for each attempt. Defaults to 2 s. */
         public Builder attemptTimeout(Duration timeout) {
             attemptTimeout = Settings.positive("attemptTimeout", timeout);
             return this;
         }
 
         /**
-         * Sets the consistency of reads: {@code linearizable} (the default), {@code local}, or the greatest staleness
-         * that a read may have, such as {@code 500ms}.
+         * Sets the consistency level for reads: {@code linearizable} (the default), {@code local}, or a maximum
+         * staleness, such as {@code 500ms}.
          */
         public Builder read(String consistency) {
             if (!consistency.matches("[\\w.]+")) {
-                throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
+                throw new InvalidRequest("read", "must be linearizable, local, or a duration such as 500ms");
             }
             read = consistency;
             return this;
         }
 
-        /** Sets whether concurrent steps, transfers and account lookups share requests; true if left out. */
+        /** Sets whether concurrent steps, transfers and account lookups are batched. Defaults to true. */
         public Builder batching(boolean batching) {
             this.batching = batching;
             return this;
         }
 
-        /** Sets the most batched requests in flight, separately for each kind of call; 2 if left out. */
+        /** Sets the maximum number of batched requests in flight for each kind of call. Defaults to 2. */
         public Builder batchesMax(int count) {
             batchesMax = Settings.atLeast(1, "batchesMax", count);
             return this;
         }
 
-        /** Sets the most requests in flight, and so connections to a node, besides long polls; 16 if left out. */
+        /**
+         * Sets the maximum number of requests in flight, and therefore of connections per node, excluding long polls.
+         * Defaults to 16.
+         */
         public Builder connectionsMax(int count) {
             connectionsMax = Settings.atLeast(1, "connectionsMax", count);
             return this;
         }
 
         /**
-         * Sets the most calls that wait to be sent or retried; more are {@code Overloaded}. 10,000 if left out. The
-         * limit is twice as high for captures, posts, voids and control transfers.
+         * Sets the maximum number of calls waiting to be sent or retried. Further calls fail with {@code Overloaded}.
+         * Defaults to 10,000. The limit is doubled for captures, posts, voids and control transfers.
          */
         public Builder queueMax(int count) {
             queueMax = Settings.atLeast(0, "queueMax", count);
@@ -179,9 +188,10 @@ public final class Client implements AutoCloseable {
         }
 
         /**
-         * Sets a hook that is called before each HTTP request, and may add headers such as {@code traceparent}. It sees
-         * the caller's context only if {@link #context} is set. After an exception or an unusable header, the request
-         * goes without the hook's headers, and the {@link System.Logger} {@code io.jangbu} gets a warning.
+         * Sets a hook that is called before each HTTP request, and may add headers such as {@code traceparent}. The
+         * hook has access to the caller's context only if {@link #context} is set. If the hook throws or adds an
+         * invalid header, the request is sent without the hook's headers, and a warning is logged to the
+         * {@link System.Logger} {@code io.jangbu}.
          */
         public Builder onAttempt(Attempt.Hook hook) {
             onAttempt = hook;
@@ -189,17 +199,17 @@ public final class Client implements AutoCloseable {
         }
 
         /**
-         * Sets how a caller's thread-local context follows its call. With OpenTelemetry, the arguments are
+         * Sets how a caller's thread-local context is propagated to its calls. With OpenTelemetry, the arguments are
          * {@code Context::current, Context.root(), Context::makeCurrent}.
          *
-         * @param current returns the calling thread's context, in which the call's own requests are then sent, and in
-         *     which its future is completed
+         * @param current returns the calling thread's context, which is used to send the call's own requests and to
+         *     complete its future
          * @param empty the context of a request that carries several calls
-         * @param enter gives the calling thread a context, until the result is closed
+         * @param enter makes a context current on the calling thread until the result is closed
          */
         public <C> Builder context(Supplier<C> current, C empty, Function<C, AutoCloseable> enter) {
             if (current == null || enter == null) {
-                throw new InvalidRequest("context", "needs both functions");
+                throw new InvalidRequest("context", "requires both functions");
             }
             context = new CallerContext<C>(current, empty, enter);
             return this;
@@ -208,11 +218,11 @@ public final class Client implements AutoCloseable {
         /** Checks that a client with read endpoints has either two different tokens, or none. */
         private static void checkReadToken(String token, String readToken) {
             if (token != null && (readToken == null || readToken.isEmpty() || readToken.equals(token))) {
-                throw new InvalidRequest("readToken", "must be a separate token with only the role reader, "
-                        + "because a read replica could replay the client's own token at a voter");
+                throw new InvalidRequest("readToken", "must be a separate token with only the reader role, "
+                        + "because a read replica could replay the client's own token against a voter");
             }
             if (readToken != null && token == null) {
-                throw new InvalidRequest("readToken", "is only for a client that has a token of its own");
+                throw new InvalidRequest("readToken", "can be set only if the client also has its own token");
             }
         }
 
@@ -243,64 +253,64 @@ public final class Client implements AutoCloseable {
         return new AsyncClient(batcher, timeout);
     }
 
-    /** Returns this client with another timeout for each call. Closing either closes both. */
+    /** Returns a view of this client with a different timeout for each call. Closing either one closes both. */
     public Client withTimeout(Duration timeout) {
         return new Client(batcher, ids, Settings.positive("timeout", timeout));
     }
 
     /**
-     * Ends all calls: a write that was sent with {@code OutcomeUnknown}, the others with {@code Unavailable}. Closes
-     * the connections.
+     * Closes the connections and fails all pending calls. Writes that were already sent fail with
+     * {@code OutcomeUnknown}, and all other calls fail with {@code Unavailable}.
      */
     @Override
     public void close() {
         batcher.close();
     }
 
-    /** Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use. */
+    /** Returns a new account or transfer id, greater than all of this client's earlier ids. Store it before use. */
     public BigInteger nextId() {
         return ids.next();
     }
 
-    /** Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger. */
+    /** Returns a handle for paying, holding, capturing, voiding, refunding and reading transactions in a ledger. */
     public Transactions transactions(long ledger) {
         return new Transactions(this, batcher.reads, new Steps(ledger));
     }
 
     /**
-     * Books all of the steps or none, in order, and returns their results. The call is safe to repeat. It takes 1 to
-     * 127 steps that {@link Steps} has built, each of another transaction, in any ledgers.
+     * Books the steps atomically, in order, and returns their results. The call is safe to retry. It takes 1 to 127
+     * steps built with {@link Steps}. Each step must belong to a different transaction, in any ledger.
      *
-     * <p>The errors are those of a lone step. Look at their {@code stepResults()}: an earlier call may have booked some
-     * steps.
+     * <p>The errors are the same as for a single step. Check their {@code stepResults()}: an earlier call may have
+     * booked some of the steps.
      */
     public List<StepResult> together(List<Step> steps) {
         return call(StepOperations.together(steps, new StepOptions()));
     }
 
-    /** Books a group with options, which may be {@link StepOptions#attempt} and {@link StepOptions#includeLegs}. */
+    /** Books a group with options. Only {@link StepOptions#attempt} and {@link StepOptions#includeLegs} are allowed. */
     public List<StepResult> together(List<Step> steps, StepOptions options) {
         return call(StepOperations.together(steps, options));
     }
 
-    /** Creates an account, or finds that it exists. */
+    /** Creates an account. Also succeeds if the same account already exists. */
     public Created createAccount(Account account) {
         return call(Writes.createAccount(account));
     }
 
-    /** Makes a transfer, or finds that it was made: when this returns, it is in the ledger, once. */
+    /** Creates a transfer, unless it already exists. On return, the transfer has been booked exactly once. */
     public Created createTransfer(Transfer transfer) {
         return call(Writes.createTransfer(transfer));
     }
 
-    /** Creates up to 8,189 accounts with one request. If any is refused, throws {@link Refused} with all results. */
+    /** Creates up to 8,189 accounts in one request. If any are refused, throws {@link Refused} with all results. */
     public List<Created> createAccounts(List<Account> accounts) {
         return call(Writes.createAccounts(accounts));
     }
 
     /**
-     * Makes up to 8,189 transfers with one request, among them chains ({@link Transfer#chain}). If any is refused,
-     * throws {@link Refused} with all results: the others may be in the ledger.
+     * Creates up to 8,189 transfers in one request, which may include chains ({@link Transfer#chain}). If any are
+     * refused, throws {@link Refused} with all results: the other transfers may have been booked.
      */
     public List<Created> createTransfers(List<Transfer> transfers) {
         return call(Writes.createTransfers(transfers));
@@ -311,7 +321,10 @@ public final class Client implements AutoCloseable {
         return call(batcher.reads.getAccount(id));
     }
 
-    /** Returns the account's posted balance as of a past time, inclusive, or nothing if it didn't exist then. */
+    /**
+     * Returns the account's posted balance as of a past time (inclusive), or an empty result if it didn't exist at that
+     * time.
+     */
     public Optional<BalanceAt> getBalanceAt(BigInteger id, Instant at) {
         return call(batcher.reads.getBalanceAt(id, at));
     }
@@ -322,22 +335,22 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Returns the transfer. If it is a hold, {@code pending} says what became of it. If it can be refunded, {@code
-     * refunded} and {@code refunds} say what was refunded.
+     * Returns the transfer. If it is a hold, {@code pending} reports its outcome. If it can be refunded,
+     * {@code refunded} and {@code refunds} report what has been refunded.
      *
-     * <p>Its absence isn't final while a request with this id may be in progress: only {@link #createTransfer} resolves
-     * an unknown outcome.
+     * <p>A not-found result isn't final while a request with this id may still be in progress: to resolve an unknown
+     * outcome, retry {@link #createTransfer}.
      */
     public Optional<Transfer> getTransfer(BigInteger id) {
         return call(batcher.reads.getTransfer(id));
     }
 
-    /** Returns up to 8,189 accounts in the order of {@code ids}, without those that don't exist. */
+    /** Returns up to 8,189 accounts in the order of {@code ids}. Ids that aren't found are skipped. */
     public List<Account> lookupAccounts(List<BigInteger> ids) {
         return call(batcher.reads.lookupAccounts(ids));
     }
 
-    /** Returns up to 8,189 transfers in the order of {@code ids}, without those that don't exist. */
+    /** Returns up to 8,189 transfers in the order of {@code ids}. Ids that aren't found are skipped. */
     public List<Transfer> lookupTransfers(List<BigInteger> ids) {
         return call(batcher.reads.lookupTransfers(ids));
     }
@@ -345,37 +358,38 @@ public final class Client implements AutoCloseable {
     /**
      * Returns an account's statement: its transfers, each with {@code balanceAfter}.
      *
-     * <p>The filters are {@code since}, {@code until}
-     * (an {@link Instant}, or nanoseconds since 1970), {@code limit}, {@code reversed}, {@code side} ({@code debit} or
-     * {@code credit}), {@code control} (only freezes, unfreezes, new limits and closed periods), {@code open} (only
-     * open holds, newest first), and {@code posted_only} (only transfers that changed the posted balance).
+     * <p>The filters are {@code since}, {@code until} (an {@link Instant}, or nanoseconds since 1970), {@code limit},
+     * {@code reversed}, {@code side} ({@code debit} or {@code credit}), {@code control} (only freezes, unfreezes, limit
+     * changes and period closings), {@code open} (only open holds, newest first), and {@code posted_only} (only
+     * transfers that changed the posted balance).
      */
     public Stream<Transfer> accountTransfers(BigInteger id, Map<String, ?> filter) {
         return stream(batcher.reads.accountTransfers(id, filter), filter);
     }
 
     /**
-     * Returns the accounts that match all filters: {@code reference} (an exact match, which is indexed), {@code
-     * ledger}, {@code code}, {@code user_data_128}, {@code user_data_64}, {@code user_data_32}, {@code since} and
-     * {@code until}. The map may also have {@code limit} and {@code reversed}.
+     * Returns the accounts that match all filters: {@code reference} (an exact match, which is indexed),
+     * {@code ledger}, {@code code}, {@code user_data_128}, {@code user_data_64}, {@code user_data_32}, {@code since}
+     * and {@code until}. The map may also contain {@code limit} and {@code reversed}.
      */
     public Stream<Account> queryAccounts(Map<String, ?> filter) {
         return stream(batcher.reads.queryAccounts(filter), filter);
     }
 
-    /** Returns transfers by the same filters as accounts. */
+    /** Returns the transfers that match all filters. The filters are the same as for accounts. */
     public Stream<Transfer> queryTransfers(Map<String, ?> filter) {
         return stream(batcher.reads.queryTransfers(filter), filter);
     }
 
     /**
-     * Returns all changes of balances after {@code cursor} ({@code "0-0"}: from the start), in order and without gaps,
-     * and then new ones as they happen. A page comes at least every 10 seconds, perhaps without events. After an error,
-     * call this again with the last page's {@code cursor}, unless the error is {@code HistoryChanged}.
+     * Returns all balance changes after {@code cursor} (use {@code "0-0"} to start from the beginning), in order and
+     * without gaps, followed by new changes as they occur. A page is returned at least every 10 seconds, even if it is
+     * empty. After an error, call this again with the last page's {@code cursor}, unless the error is
+     * {@code HistoryChanged}.
      *
      * @param filter {@code after} (an {@code Instant}, or nanoseconds since 1970) selects the events and chains that
-     *     begin after a time (continue a read by its cursor, never by a time),
-     *     and {@code ledger} those of one ledger
+     *     begin after a time (always resume from a cursor, never from a time), and {@code ledger} restricts them to one
+     *     ledger
      */
     public Iterable<Events> events(String cursor, Map<String, ?> filter) {
         return () -> new Iterator<>() {
@@ -415,7 +429,7 @@ public final class Client implements AutoCloseable {
      */
     <T> T call(Operation<?, T> operation) {
         if (Thread.currentThread().isInterrupted()) {
-            throw new Unavailable("the thread is interrupted", null);
+            throw new Unavailable("the thread was interrupted", null);
         }
         Call<?, T> call = batcher.submit(operation, timeout);
         boolean isInterrupted = false;
@@ -425,7 +439,7 @@ public final class Client implements AutoCloseable {
                     return call.outcome.get();
                 } catch (InterruptedException interrupted) {
                     isInterrupted = true;
-                    batcher.leave(call, new Unavailable("the thread is interrupted", interrupted));
+                    batcher.leave(call, new Unavailable("the thread was interrupted", interrupted));
                 }
             }
         } catch (ExecutionException failure) {

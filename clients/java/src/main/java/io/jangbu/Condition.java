@@ -6,9 +6,9 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 
 /**
- * A requirement on one account of a step's ledger, for {@link StepOptions#conditions}. A condition is immutable.
+ * A condition on one account in a step's ledger, for {@link StepOptions#conditions}. A condition is immutable.
  *
- * <p>The four bounds are inclusive, are in the ledger's smallest unit, and are checked after the step's last leg.
+ * <p>The four bounds are inclusive, are given in the ledger's smallest unit, and are checked after the step's last leg.
  * {@link #unchanged} is checked before the step's first leg.
  */
 public final class Condition {
@@ -46,7 +46,7 @@ public final class Condition {
         return maxBalance(accountId, BigInteger.valueOf(bound));
     }
 
-    /** Requires that all posted and pending debits since the account was created are at most the bound. */
+    /** Requires that the total posted and pending debits since the account was created don't exceed the bound. */
     public static Condition maxDebits(BigInteger accountId, BigInteger bound) {
         return new Condition(accountId, "max_debits", path -> Records.decimal(path, bound));
     }
@@ -55,7 +55,7 @@ public final class Condition {
         return maxDebits(accountId, BigInteger.valueOf(bound));
     }
 
-    /** Requires that all posted and pending credits since the account was created are at most the bound. */
+    /** Requires that the total posted and pending credits since the account was created don't exceed the bound. */
     public static Condition maxCredits(BigInteger accountId, BigInteger bound) {
         return new Condition(accountId, "max_credits", path -> Records.decimal(path, bound));
     }
@@ -64,7 +64,7 @@ public final class Condition {
         return maxCredits(accountId, BigInteger.valueOf(bound));
     }
 
-    /** Requires that an account still has the four sums with which {@link Client#getAccount} has returned it. */
+    /** Requires that an account's four totals still match those returned by {@link Client#getAccount}. */
     public static Condition unchanged(Account account) {
         if (account == null) {
             throw new InvalidRequest("account", "must not be null");
@@ -90,7 +90,7 @@ public final class Condition {
 
     private static String signedDecimal(String path, BigInteger value) {
         if (value == null || value.abs().bitLength() > 128) {
-            throw new InvalidRequest(path, "must be from -(2^128 - 1) to 2^128 - 1, and is " + value);
+            throw new InvalidRequest(path, "must be from -(2^128 - 1) to 2^128 - 1, got " + value);
         }
         return value.toString();
     }

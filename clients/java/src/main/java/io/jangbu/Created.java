@@ -30,7 +30,7 @@ public record Created(
 
     // These members are copied from clients/java/members/Created.java.in.
 
-    /** Returns whether the account or the transfer is in the ledger: the status is created or exists. */
+    /** Returns whether the account or the transfer is in the ledger (the status is created or exists). */
     public boolean succeeded() {
         return Status.CREATED.equals(status) || Status.EXISTS.equals(status);
     }

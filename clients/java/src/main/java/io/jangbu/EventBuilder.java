@@ -6,7 +6,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 
-/** The base of the records' builders, whose other setters are generated. */
+/** The base class for record builders. The remaining setters are generated. */
 public abstract class EventBuilder<B extends EventBuilder<B>> {
     /** The fields that are set, by their names in JSON. */
     final Map<String, Object> fields = new HashMap<>();
@@ -14,7 +14,7 @@ public abstract class EventBuilder<B extends EventBuilder<B>> {
 
     EventBuilder() {}
 
-    /** Adds flags to the record, and keeps the flags that were added before. */
+    /** Adds flags to the record, keeping any flags that were added earlier. */
     public B flags(String... flags) {
         this.flags.addAll(List.of(flags));
         return set("flags", List.copyOf(this.flags));

@@ -6,8 +6,8 @@ import java.util.function.IntFunction;
 import java.util.function.LongSupplier;
 
 /**
- * Generates time-ordered ids: 48 bits of milliseconds, 80 random bits. Each is above the one before, even if the clock
- * jumps back. Safe to share between threads.
+ * Generates time-ordered ids from a 48-bit millisecond timestamp and 80 random bits. Each id is greater than the
+ * previous one, even if the clock jumps backwards. This class is thread-safe.
  */
 public final class IdGenerator {
     private static final int RANDOM_BITS = 80;
@@ -26,13 +26,16 @@ public final class IdGenerator {
         });
     }
 
-    /** {@code clock} returns milliseconds since 1970, {@code randomness} as many random bytes as it is asked for. */
+    /**
+     * {@code clock} returns milliseconds since 1970, and {@code randomness} returns the requested number of random
+     * bytes.
+     */
     public IdGenerator(LongSupplier clock, IntFunction<byte[]> randomness) {
         this.clock = clock;
         this.randomness = randomness;
     }
 
-    /** Returns the next id, which is above all earlier ones. */
+    /** Returns the next id, which is greater than all earlier ids. */
     public synchronized BigInteger next() {
         long milliseconds = Math.min(clock.getAsLong(), MILLISECONDS_MAX);
         if (milliseconds > last.shiftRight(RANDOM_BITS).longValue()) {

@@ -6,20 +6,22 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * A part of a payment that can be refunded alone. The sources pay {@code to}, which pays the splits and keeps the rest.
+ * A part of a payment that can be refunded separately. The sources pay {@code to}, which pays the splits and keeps the
+ * rest.
  *
- * <p>An item is immutable: begin with {@link #of}, and use the copy that each method returns. The capture of a held
- * item needs only its name and its amount, and an item of a refund has nothing else.
+ * <p>An item is immutable: start with {@link #of}, and use the copy that each method returns. To capture a held item,
+ * only its name and amount are required. An item in a refund has only these two fields.
  *
  * @param name the name, which is unique within the step, and may be empty
  * @param amount the amount in the ledger's smallest unit, or {@link #ALL}
- * @param code the code of the legs from the sources, or 0 if it isn't set
- * @param sources the accounts that pay, in order; in the capture of a held item, they pay only what exceeds the hold
+ * @param code the code of the legs that debit the sources, or 0 if it isn't set
+ * @param sources the accounts that pay, in order; in the capture of a held item, they pay only the amount in excess of
+ *     the hold
  * @param to the account that the sources pay, or {@code null} if it isn't set
- * @param splits the accounts that {@code to} pays; a hold has none
+ * @param splits the accounts that {@code to} pays; a hold can't have splits
  */
 public record Item(String name, BigInteger amount, int code, List<Source> sources, BigInteger to, List<Split> splits) {
-    /** This amount takes all that is held and that the sources can give. In a refund, it returns all that is left. */
+    /** The entire amount held, plus as much as the sources can pay. In a refund, the entire remaining amount. */
     public static final BigInteger ALL = Transfer.ALL;
 
     public static Item of(String name, BigInteger amount) {

@@ -5,7 +5,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.OptionalInt;
 
-/** The errors of a call, divided by what the caller can do next. */
+/** The base class for all errors from a call. The subclasses differ in what the caller can do next. */
 public abstract sealed class JangbuException extends RuntimeException implements Cloneable {
     /** The message without its verdict, which is the claim that the call did nothing. */
     final String detail;
@@ -41,14 +41,14 @@ public abstract sealed class JangbuException extends RuntimeException implements
     /** Names the step at {@code index} for a message, or without an index the whole call. */
     private static String described(List<StepResult> results, OptionalInt index) {
         StepResult result = results.get(index.orElse(0));
-        String step = "the step `" + result.step() + "` of the transaction " + result.transactionId();
+        String step = "step `" + result.step() + "` of transaction " + result.transactionId();
         if (results.size() == 1) {
             return step;
         }
         return index.isEmpty() ? "the group that begins with " + step : "steps[" + index.getAsInt() + "], " + step;
     }
 
-    /** The request is malformed, and nothing was done. Correct the field; a retry is useless. */
+    /** The request is malformed, and had no effect. Correct the field; retrying won't help. */
     public static final class InvalidRequest extends JangbuException {
         private final String field;
 
@@ -69,7 +69,7 @@ public abstract sealed class JangbuException extends RuntimeException implements
         }
     }
 
-    /** The credentials or a limit of the cluster don't allow the call, and nothing was done. */
+    /** The call had no effect, because the client's credentials or a cluster limit don't allow it. */
     public static final class NotAllowed extends JangbuException {
         private final String reason;
 
@@ -78,13 +78,15 @@ public abstract sealed class JangbuException extends RuntimeException implements
             this.reason = reason;
         }
 
-        /** Returns a reason of docs/security.md, or {@code WRONG_CLUSTER} if a node belongs to another cluster. */
+        /**
+         * Returns a reason listed in docs/security.md, or {@code WRONG_CLUSTER} if a node is in a different cluster.
+         */
         public String reason() {
             return reason;
         }
     }
 
-    /** The rules of the ledger refuse the call. */
+    /** The call was refused by the ledger's rules. */
     public static sealed class Refused extends JangbuException {
         private final String status;
         private final transient List<Created> results;
@@ -107,19 +109,19 @@ public abstract sealed class JangbuException extends RuntimeException implements
             if (Schema.CONFLICTING.contains(status)) {
                 detail = detail.split(":", 2)[0];
             } else if (advised.contains(status)) {
-                detail = "the rules of the ledger refuse it";
+                detail = "the ledger refused the request";
             }
             return new Refused(status, detail.replace(": " + status, ""), List.of());
         }
 
-        /** Returns the first reason, as in docs/reference/ledger.md. */
+        /** Returns the first refusal status, as listed in docs/reference/ledger.md. */
         public String status() {
             return status;
         }
 
         /**
-         * Returns a result for each event, if the call had a list of events. The events with the status {@code created}
-         * or {@code exists} are in the ledger.
+         * Returns a result for each event, if the call had a list of events. Events with the status {@code created} or
+         * {@code exists} are in the ledger.
          */
         public List<Created> results() {
             return results;
@@ -133,34 +135,34 @@ public abstract sealed class JangbuException extends RuntimeException implements
         /** Returns what the caller should do about a refusal with this status. */
         private static String advice(String status) {
             if (isAtLimit(status)) {
-                return "when an operator has made room, repeat it with the same id";
+                return "retry with the same id after an operator has freed up capacity";
             }
             if (status.equals(Status.ID_ALREADY_FAILED)) {
-                return "an earlier attempt with this id, perhaps the first one of this call, was refused and moved "
-                        + "nothing: to try again on purpose, use a new id";
+                return "an earlier attempt with this id, possibly by this call, was refused and had no "
+                        + "effect: to make a new attempt, use a new id";
             }
             if (status.equals(Status.EXCEEDS_REFUNDABLE_AMOUNT)) {
-                return "less is left to refund: get the original for what is refunded already";
+                return "the amount exceeds what is left to refund: look up the original to see what was refunded";
             }
             if (Schema.CONFLICTING.contains(status)) {
-                return "the id belongs to another record, which is in the ledger: look it up before you choose a "
+                return "the id is already used by a different record: look it up before choosing a "
                         + "new id";
             }
             if (Schema.IMPORT_REFUSALS.contains(status)) {
-                return "see the rules for imports: docs/reference/ledger.md#importing-history";
+                return "see the import rules: docs/reference/ledger.md#importing-history";
             }
             if (status.equals(Status.EXCEEDS_CREDITS) || status.equals(Status.EXCEEDS_DEBITS)) {
-                return "the available balance doesn't cover it, or a new limit is below what is drawn; "
-                        + "what was refused had no effect: to try again on purpose, use a new id";
+                return "the available balance is insufficient, or a new limit is below the amount drawn; "
+                        + "the refused operation had no effect: to make a new attempt, use a new id";
             }
             if (Schema.BURNING.contains(status)) {
-                return "what was refused had no effect: to try again on purpose, use a new id";
+                return "the refused operation had no effect: to make a new attempt, use a new id";
             }
-            return "what was refused had no effect";
+            return "the refused operation had no effect";
         }
     }
 
-    /** The ledger refuses a step or a group of linked steps, and will refuse every repetition of this attempt. */
+    /** The ledger refused a step or a group of linked steps, and will refuse every retry of this attempt. */
     public static sealed class StepRefused extends Refused {
         /** These causes name a state that a transaction never leaves, so no attempt can succeed. */
         private static final List<String> FINAL_STATES =
@@ -187,40 +189,45 @@ public abstract sealed class JangbuException extends RuntimeException implements
             stepResults = results;
         }
 
-        /** Returns why the step is refused. With {@code attempt_already_refused}, that is the earlier status. */
+        /**
+         * Returns the reason why the step was refused. With {@code attempt_already_refused}, this is the status of the
+         * earlier refusal.
+         */
         public String cause() {
             return cause;
         }
 
-        /** Returns the name of the item if the cause lies in one item, and otherwise {@code null}. */
+        /** Returns the name of the item that caused the refusal, or {@code null} if not applicable. */
         public String item() {
             return item;
         }
 
-        /** Returns the id of the account if the cause lies in one account, and otherwise {@code null}. */
+        /** Returns the id of the account that caused the refusal, or {@code null} if not applicable. */
         public BigInteger accountId() {
             return accountId;
         }
 
-        /** Returns the attempt with which the step is decided again, or 0 if the refusal is final. */
+        /** Returns the attempt number to send to have the step re-evaluated, or 0 if the refusal is final. */
         public int nextAttempt() {
             return nextAttempt;
         }
 
-        /** Returns the transaction's state, or {@code null} if it was never paid, held or voided. */
+        /** Returns the transaction's state, or {@code null} if it hasn't been paid, held or voided. */
         public String state() {
             return state;
         }
 
         /**
-         * Returns the position in its group of the step at fault, which {@link #item} and {@link #state} describe. It
-         * is empty for a lone step, and if no step is at fault.
+         * Returns the position in the group of the step that caused the refusal. {@link #item} and {@link #state}
+         * describe that step. The result is empty for a single step, or if no particular step caused the refusal.
          */
         public OptionalInt stepIndex() {
             return stepIndex;
         }
 
-        /** Returns the result of each step of the call. If a result is booked, an earlier call has booked that step. */
+        /**
+         * Returns the result of each step in the call. If a result is booked, that step was booked by an earlier call.
+         */
         public List<StepResult> stepResults() {
             return stepResults;
         }
@@ -240,26 +247,27 @@ public abstract sealed class JangbuException extends RuntimeException implements
         private static String advice(List<StepResult> results, OptionalInt index, String cause) {
             StepResult result = results.get(index.orElse(0));
             if (Status.STEP_ALREADY_BOOKED.equals(cause)) {
-                return "another call has booked that step, so this group can never be booked: look at stepResults()";
+                return "another call already booked that step, so this group can never be booked: check stepResults()";
             }
             if (results.size() > 1 && result.booked()) {
-                return "the other steps of the group are booked, and may have moved money: look at stepResults()";
+                return "the other steps in the group are booked and may have moved money: check stepResults()";
             }
             if (result.step().equals("pay") && Status.TRANSACTION_HELD.equals(cause)) {
-                return "the id belongs to an open hold, and nothing is paid: capture or void it";
+                return "the id belongs to an open hold, so nothing has been paid: capture or void the hold";
             }
             StepRefusal stored = result.refusal();
             if (stored == null || stored.nextAttempt() == 0 || FINAL_STATES.contains(cause)) {
                 return "no further attempt can succeed";
             }
-            return "the refusal is stored for attempt " + stored.attempt() + ", and may be that of an earlier request"
-                    + ": to try again on purpose, keep the id and send the attempt " + stored.nextAttempt();
+            return "the refusal is stored for attempt " + stored.attempt() + " and may come from an earlier request"
+                    + ": to make a new attempt, keep the id and send attempt " + stored.nextAttempt();
         }
     }
 
     /**
-     * A payment or hold found its transaction voided or expired, so that step pays or reserves nothing. Use a new id.
-     * The other steps of a group may have moved money: look at {@link #stepResults} before you replace them.
+     * The transaction of a payment or hold has been voided or has expired, so that step didn't pay or reserve anything.
+     * Use a new id. In a group, the other steps may have moved money: check {@link #stepResults} before you resend any
+     * of them under a new id.
      */
     public static final class HoldEnded extends StepRefused {
         HoldEnded(List<StepResult> results, OptionalInt index, String cause) {
@@ -268,31 +276,34 @@ public abstract sealed class JangbuException extends RuntimeException implements
     }
 
     /**
-     * An earlier call has booked this step with other arguments. This is not a subclass of {@link Refused}: an
-     * application that reported a failure would make its customer pay again.
-     * Take what was paid from {@link Transactions#get}: the result may be that of a hold that was captured for less.
+     * An earlier call already booked this step with different arguments. This is not a subclass of {@link Refused},
+     * because reporting it as a failure could cause the customer to pay twice. Use {@link Transactions#get} to find out
+     * what was paid: the result may belong to a hold that was captured for a smaller amount.
      */
     public static final class AlreadyBooked extends JangbuException {
         private final transient List<StepResult> stepResults;
 
         AlreadyBooked(List<StepResult> results) {
-            super("already booked with another body: " + described(results, OptionalInt.empty())
+            super("already booked with a different body: " + described(results, OptionalInt.empty())
                     + "; don't book it again under a new id", null);
             stepResults = results;
         }
 
-        /** Returns what the earlier call has booked for the lone step, or for the first step of a group. */
+        /** Returns what the earlier call booked for the single step, or for the first step of a group. */
         public StepResult result() {
             return stepResults.get(0);
         }
 
-        /** Returns what is booked for each step of the call. */
+        /** Returns the booked result of each step in the call. */
         public List<StepResult> stepResults() {
             return stepResults;
         }
     }
 
-    /** The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless. */
+    /**
+     * The event at the cursor isn't in the cluster's history, for example because a restore removed it. Retrying won't
+     * help.
+     */
     public static final class HistoryChanged extends JangbuException {
         private final String lastCommon;
 
@@ -302,21 +313,21 @@ public abstract sealed class JangbuException extends RuntimeException implements
         }
 
         /**
-         * Returns the cursor of the last common event, unless an abandoned history was restored: check that you have
-         * seen that event.
+         * Returns the cursor of the last common event. Verify that you have seen this event: if an abandoned history
+         * was restored, the actual last common event is earlier.
          */
         public String lastCommon() {
             return lastCommon;
         }
     }
 
-    /** The cluster or the client's queue has more load than capacity, and this call did nothing. */
+    /** The cluster or the client's queue is overloaded, and this call had no effect. */
     public static final class Overloaded extends JangbuException {
         private final Duration retryAfter;
 
         Overloaded(Duration retryAfter, String message) {
             super("overloaded: " + message,
-                    "; nothing was done by this call: retry in %d ms".formatted(retryAfter.toMillis()), null);
+                    "; this call had no effect: retry in %d ms".formatted(retryAfter.toMillis()), null);
             this.retryAfter = retryAfter;
         }
 
@@ -325,16 +336,16 @@ public abstract sealed class JangbuException extends RuntimeException implements
         }
     }
 
-    /** No node could answer in time, and this call did nothing. Retry later, with the same id. */
+    /** No node was able to respond in time, and this call had no effect. Retry later, with the same id. */
     public static final class Unavailable extends JangbuException {
         Unavailable(String message, Throwable cause) {
-            super("unavailable: " + message, "; nothing was done by this call: retry later", cause);
+            super("unavailable: " + message, "; this call had no effect: retry later", cause);
         }
     }
 
     /**
-     * The request may or may not have been carried out. The same call with the same ids resolves it, and never moves
-     * money twice. A new id may.
+     * The request may or may not have taken effect. Retry with the same ids: this resolves the outcome, and never moves
+     * money twice. Retrying with a new id can move money twice.
      */
     public static final class OutcomeUnknown extends JangbuException {
         private final List<BigInteger> ids;
@@ -342,7 +353,7 @@ public abstract sealed class JangbuException extends RuntimeException implements
 
         /** {@code wrongCluster} is what a node of another cluster has responded, or {@code null}. */
         OutcomeUnknown(List<BigInteger> ids, String transactionId, JangbuException last, String wrongCluster) {
-            super("the outcome is unknown (%s): repeat the call with the same id, never with a new one"
+            super("the outcome is unknown (%s): retry the call with the same id, never with a new one"
                     .formatted(JangbuException.detailWith(last, wrongCluster)), last.getCause());
             this.ids = ids;
             this.transactionId = transactionId;
@@ -352,7 +363,9 @@ public abstract sealed class JangbuException extends RuntimeException implements
             return ids;
         }
 
-        /** Returns the id of a lone step's transaction, or {@code null} for other calls. Steps have no {@link #ids}. */
+        /**
+         * Returns the transaction id for a single step, or {@code null} for other calls. Steps have no {@link #ids}.
+         */
         public String transactionId() {
             return transactionId;
         }

@@ -204,6 +204,6 @@ final class Json {
     }
 
     private IllegalArgumentException unexpected() {
-        return new IllegalArgumentException("no JSON: unexpected text or end at character " + position);
+        return new IllegalArgumentException("invalid JSON: unexpected text or end of input at character " + position);
     }
 }

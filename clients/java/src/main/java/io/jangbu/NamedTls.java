@@ -56,7 +56,7 @@ final class NamedTls extends SSLContextSpi {
 
     @Override
     protected void engineInit(KeyManager[] keys, TrustManager[] trust, SecureRandom random) {
-        throw new UnsupportedOperationException("the inner context is initialized already");
+        throw new UnsupportedOperationException("the inner context is already initialized");
     }
 
     @Override

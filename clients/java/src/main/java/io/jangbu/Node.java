@@ -74,7 +74,7 @@ final class Node {
 
     private static URI parse(String setting, String address) {
         String text = address.contains("://") ? address : "https://" + address;
-        String message = "\"" + address + "\" must be host:port or https://host:port (listen.api of a node)";
+        String message = "\"" + address + "\" must be host:port or https://host:port (a node's listen.api)";
         try {
             URI uri = new URI(text).parseServerAuthority();
             if (text.matches("https?://[^/@?#]+/?") && uri.getPort() > 0 && uri.getPort() <= 65_535) {
@@ -166,12 +166,12 @@ final class Node {
         HttpResponse<String> response = send(http, builder.build(), body, limit, abandoned);
         Request<? extends List<?>> sent = body.sent();
         if (sent == null) {
-            throw unavailable(Why.NO_CONNECTION, "it has responded before the request was sent", null);
+            throw unavailable(Why.NO_CONNECTION, "the node responded before the request was sent", null);
         }
         // A proxy's own response has no request id.
         String echoedId = response.headers().firstValue("jangbu-request-id").orElse(requestId);
         if (!echoedId.equals(requestId)) {
-            throw unavailable(Why.BAD_CONNECTION, "no response: that of another request has arrived", null);
+            throw unavailable(Why.BAD_CONNECTION, "no response: received the response to a different request", null);
         }
         observed.end(response.statusCode(), null);
         return recordsOf(response, sent);
@@ -181,9 +181,9 @@ final class Node {
         try {
             return addresses.choose(endsAt);
         } catch (SocketTimeoutException late) {
-            throw unavailable(Why.NO_CONNECTION_IN_TIME, "no connection in time", null);
+            throw unavailable(Why.NO_CONNECTION_IN_TIME, "timed out connecting", null);
         } catch (IOException cause) {
-            throw unavailable(Why.NO_CONNECTION, "no connection: " + cause, cause);
+            throw unavailable(Why.NO_CONNECTION, "failed to connect: " + cause, cause);
         }
     }
 
@@ -218,8 +218,9 @@ final class Node {
                 json.put("status", json.get("reason"));
                 return sent.parse().apply(json);
             }
-            check(Objects.equals(json.get("transaction_id"), sent.transactionId()), "the error is of another request");
-            check(Objects.equals(json.get("id"), sent.idInPath()), "the error is of another request");
+            check(Objects.equals(json.get("transaction_id"), sent.transactionId()),
+                    "the error belongs to a different request");
+            check(Objects.equals(json.get("id"), sent.idInPath()), "the error belongs to a different request");
             Failed failed = failure(status, type, json);
             // The node has read its state, and the record isn't there. Any other 404 may be a proxy's.
             if (status == 404 && json.containsKey("read_at") && sent.absent() != null) {
@@ -232,7 +233,7 @@ final class Node {
             }
             // A proxy's own error page leaves its connection in order, and isn't worth all the other connections.
             boolean isProxyError = status >= 400 && !type.equals("application/problem+json");
-            String message = "HTTP " + status + " " + type + ", which is not a node's response to this request";
+            String message = "HTTP " + status + " " + type + ", which is not a valid node response to this request";
             throw unavailable(isProxyError ? Why.BROKEN : Why.BAD_CONNECTION, message, cause);
         }
     }
@@ -267,9 +268,9 @@ final class Node {
             return exchange.get();
         } catch (CancellationException | InterruptedException late) {
             if (!hadConnection) {
-                throw unavailable(Why.NO_CONNECTION_IN_TIME, "no connection in time", null);
+                throw unavailable(Why.NO_CONNECTION_IN_TIME, "timed out connecting", null);
             }
-            throw unavailable(Why.SILENT, "no response in time", null);
+            throw unavailable(Why.SILENT, "no response within the timeout", null);
         } catch (ExecutionException failure) {
             throw transportFailure(failure.getCause(), hadConnection);
         }
@@ -279,11 +280,11 @@ final class Node {
     private Failed transportFailure(Throwable cause, boolean hadConnection) {
         List<Throwable> causes = Stream.iterate(cause, Objects::nonNull, Throwable::getCause).toList();
         if (causes.stream().anyMatch(Node::showsGrpc)) {
-            String message = "this is a gRPC port: give the address of the HTTP API (listen.api)";
+            String message = "this is a gRPC port: use the address of the HTTP API (listen.api)";
             return unavailable(Why.NO_CONNECTION, message, null);
         }
         if (!hadConnection) {
-            return unavailable(Why.NO_CONNECTION, "no connection: " + cause, cause);
+            return unavailable(Why.NO_CONNECTION, "failed to connect: " + cause, cause);
         }
         // With this property the JDK resends a write by itself, and reports only the last failure.
         boolean mayResend = System.getProperty("jdk.httpclient.enableAllMethodRetry") != null;
@@ -311,7 +312,7 @@ final class Node {
     private Failed failure(int status, String type, Map<String, Object> problem) throws WrongCluster {
         String reason = (String) problem.get("reason");
         String done = (String) problem.get("done");
-        check(type.equals("application/problem+json") && reason != null && done != null, "not a problem of ours");
+        check(type.equals("application/problem+json") && reason != null && done != null, "not a Jangbu error response");
         String message = String.valueOf(problem.getOrDefault("detail", problem.getOrDefault("title", reason)));
 
         // `done` is `not_by_this_call` if the ledger's rules refuse the request, and `no` if the node did nothing.

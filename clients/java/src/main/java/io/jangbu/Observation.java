@@ -32,7 +32,7 @@ final class Observation {
             check(added);
             headers = added;
         } catch (Throwable error) {
-            warn("onAttempt has failed, so the request goes without its headers", error);
+            warn("onAttempt failed, so the request is sent without the hook's headers", error);
         }
         Thread.interrupted(); // clears the hook's interrupt, which would end the attempt
     }
@@ -47,7 +47,7 @@ final class Observation {
         try {
             pending.onEnd(status, cause);
         } catch (Throwable error) {
-            warn("the function that onAttempt returned has failed", error);
+            warn("the callback returned by onAttempt failed", error);
         }
     }
 
@@ -67,7 +67,7 @@ final class Observation {
                 throw unusable(name, "is malformed");
             }
             if (RESERVED.matcher(name).matches()) {
-                throw unusable(name, "is reserved for the library");
+                throw unusable(name, "is reserved by the client library");
             }
             count++;
             bytes += (name + ": " + value + "\r\n").length();

@@ -3,7 +3,9 @@ package io.jangbu;
 import java.util.List;
 import java.util.Optional;
 
-/** A page of a list. It may be empty although there is a next one, which {@link AsyncClient#next} reads. */
+/**
+ * A page of a list. A page may be empty even if more pages follow. Use {@link AsyncClient#next} to read the next page.
+ */
 public final class Page<R> {
     private final List<R> records;
     final Optional<Operation<?, Page<R>>> next;

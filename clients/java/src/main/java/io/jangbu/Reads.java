@@ -52,10 +52,10 @@ record Reads(String consistency) {
         Request<List<Page<Transaction>>> request = getIfPresent(url, json -> {
             Transaction found = Records.fromJson(Transaction.class, json);
             boolean isOwn = found.ledger() == ledger && id.equals(found.transactionId());
-            check(isOwn && json.containsKey("steps"), "the page is of another transaction");
+            check(isOwn && json.containsKey("steps"), "the page belongs to a different transaction");
             String next = (String) json.get("next");
             String ownPages = Step.transactionPath(ledger, id) + "?";
-            check(next == null || next.startsWith(ownPages), "the next page is of another list");
+            check(next == null || next.startsWith(ownPages), "the next page belongs to a different list");
 
             List<BookedStep> steps = Stream.concat(earlierSteps.stream(), found.steps().stream()).toList();
             Operation<?, Page<Transaction>> nextPage = next == null ? null : transactionPage(ledger, id, next, steps);
@@ -69,7 +69,7 @@ record Reads(String consistency) {
         String path = "/v1/accounts/" + Records.checkId("id", id) + "/balance?at=" + encoded(at)
                 + "&read=" + consistency;
         Request<List<BalanceAt>> request = getIfPresent(path, json -> {
-            check(idOf(json).equals(id), "the balance is of another account");
+            check(idOf(json).equals(id), "the balance belongs to a different account");
             check(json.get("balance") != null, "the balance is missing");
             return Records.fromJson(BalanceAt.class, json);
         });
@@ -103,7 +103,7 @@ record Reads(String consistency) {
     /** Returns the long poll for the change events after {@code cursor}. */
     Operation<?, Events> events(String cursor, Map<String, ?> filter) {
         if (!isCursor(cursor)) {
-            throw new InvalidRequest("cursor", "must be that of a page or an event, or \"0-0\"");
+            throw new InvalidRequest("cursor", "must be a cursor from a page or an event, or \"0-0\"");
         }
         String path = "/v1/events?cursor=" + encoded(cursor);
         for (String name : new TreeSet<>(filter.keySet())) {
@@ -127,7 +127,7 @@ record Reads(String consistency) {
         Set<BigInteger> asked = new HashSet<>(ids);
         return new Request<>("POST", path, "{\"ids\":[" + elements + "]}", List.of(), json -> {
             for (Object record : (List<?>) json.get(name)) {
-                check(asked.contains(idOf(record)), "the records are of another request");
+                check(asked.contains(idOf(record)), "the records belong to a different request");
             }
             return Records.listFromJson(type, json.get(name));
         });
@@ -146,7 +146,7 @@ record Reads(String consistency) {
 
     private <R extends Record> Request<List<R>> record(String name, Class<R> type, BigInteger id) {
         return getIfPresent("/v1/" + name + "s/" + Records.checkId("id", id) + "?read=" + consistency, json -> {
-            check(idOf(json.get(name)).equals(id), "the record is of another request");
+            check(idOf(json.get(name)).equals(id), "the record belongs to a different request");
             // What became of a transfer is beside the record in the response.
             Map<Object, Object> record = new HashMap<>(json);
             record.putAll((Map<?, ?>) json.get(name));
@@ -166,7 +166,7 @@ record Reads(String consistency) {
             Records.checkText("reference", filter.get("reference"));
         }
         if (filter.containsKey("read")) {
-            throw new InvalidRequest("read", "is a setting of the client, not a filter");
+            throw new InvalidRequest("read", "is a client setting, not a filter");
         }
         Object limit = filter.get("limit");
         if (limit != null && !(limit instanceof Number && limit.toString().matches("\\d{1,18}"))) {
@@ -186,9 +186,9 @@ record Reads(String consistency) {
             String path, String url, String name, Class<R> type, Predicate<R> belongs) {
         return get(url, Duration.ZERO, json -> {
             String next = (String) json.get("next");
-            check(next == null || next.startsWith(path + "?"), "the next page is of another list");
+            check(next == null || next.startsWith(path + "?"), "the next page belongs to a different list");
             List<R> records = Records.listFromJson(type, json.get(name));
-            check(records.stream().allMatch(belongs), "the records are of another list");
+            check(records.stream().allMatch(belongs), "the records belong to a different list");
             Operation<?, Page<R>> nextPage = next == null ? null : page(path, next, name, type, belongs);
             return new Page<>(records, nextPage);
         });

@@ -100,10 +100,10 @@ final class Records {
                 // Each record declares its flags before its timestamp.
                 boolean isImported = fields.get("flags") instanceof List<?> flags && flags.contains("imported");
                 if (!isImported) {
-                    throw new InvalidRequest(name, "is set by the ledger, except with the flag imported");
+                    throw new InvalidRequest(name, "is set by the ledger unless the imported flag is set");
                 }
             } else if (Schema.SET_BY_LEDGER.get(record.getClass()).contains(name)) {
-                throw new InvalidRequest(name, "is set by the ledger, not in a request");
+                throw new InvalidRequest(name, "is set by the ledger and can't be set in a request");
             }
             fields.put(name, fieldToRequest(record, name, value));
         }
@@ -149,7 +149,7 @@ final class Records {
     static String checkName(String field, String name) {
         if (name == null || !NAME.matcher(name).matches()) {
             throw new InvalidRequest(
-                    field, "must have 1 to 64 characters of A-Za-z0-9._:- and begin with a letter or a digit");
+                    field, "must be 1 to 64 characters from A-Za-z0-9._:- and begin with a letter or digit");
         }
         return name;
     }
@@ -165,7 +165,7 @@ final class Records {
     /** Converts a list. {@code toJson} gets each element's path for its errors, such as {@code items[1].splits[0]}. */
     static <T> List<Object> listToJson(String path, List<T> list, BiFunction<T, String, Object> toJson) {
         if (list == null || list.stream().anyMatch(Objects::isNull)) {
-            throw new InvalidRequest(path, "must be a list without null");
+            throw new InvalidRequest(path, "must be a list with no null elements");
         }
         return IntStream.range(0, list.size())
                 .mapToObj(index -> toJson.apply(list.get(index), path + "[" + index + "]"))
@@ -174,7 +174,7 @@ final class Records {
 
     private static void checkWidth(String name, BigInteger value, int bits) {
         if (value == null || value.signum() < 0 || value.bitLength() > bits) {
-            throw new InvalidRequest(name, "must be from 0 to 2^" + bits + " - 1, and is " + value);
+            throw new InvalidRequest(name, "must be from 0 to 2^" + bits + " - 1, got " + value);
         }
     }
 
@@ -198,14 +198,15 @@ final class Records {
             throw new InvalidRequest(name, "must be a String");
         }
         if (!StandardCharsets.UTF_8.newEncoder().canEncode(text)) {
-            throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
+            throw new InvalidRequest(name, "contains an unpaired surrogate, which UTF-8 can't encode");
         }
         int bytesMax = Schema.TEXT_BYTES_MAX.get(name);
         if (text.getBytes(StandardCharsets.UTF_8).length > bytesMax) {
             throw new InvalidRequest(name, "must not be longer than " + bytesMax + " bytes of UTF-8");
         }
         if (CONTROL.matcher(text).find()) {
-            throw new InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls");
+            throw new InvalidRequest(
+                    name, "must not contain control characters, line breaks or bidirectional controls");
         }
     }
 

@@ -5,23 +5,26 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 
 /**
- * An account that pays for an {@link Item}. It gives what the sources before it have left unpaid, within its bounds.
+ * An account that pays for an {@link Item}. It pays whatever the preceding sources didn't cover, up to its limits.
  *
- * @param max the most that the account gives, or {@code null}
- * @param upToBalance whether the account gives at most its available balance
+ * @param max the maximum amount that the account pays, or {@code null}
+ * @param upToBalance whether the account pays at most its available balance
  */
 public record Source(BigInteger accountId, BigInteger max, boolean upToBalance) {
-    /** Returns a source that gives all that is unpaid. The step is refused if that exceeds the account's limit. */
+    /**
+     * Returns a source that pays the entire outstanding amount. The step is refused if that exceeds the account's
+     * limit.
+     */
     public static Source of(BigInteger accountId) {
         return new Source(accountId, null, false);
     }
 
-    /** Returns a source that gives what it has available, and leaves the rest to the next source. */
+    /** Returns a source that pays up to its available balance, leaving the remainder to the next source. */
     public static Source upToBalance(BigInteger accountId) {
         return new Source(accountId, null, true);
     }
 
-    /** Returns a copy that gives at most this amount. */
+    /** Returns a copy that pays at most this amount. */
     public Source withMax(long max) {
         return new Source(accountId, BigInteger.valueOf(max), upToBalance);
     }

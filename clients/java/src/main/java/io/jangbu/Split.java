@@ -5,12 +5,12 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 
 /**
- * An account that gets a part of an {@link Item}: exactly one of an amount, a share and the rest.
+ * An account that receives part of an {@link Item}: a fixed amount, a share or the remainder.
  *
  * @param code the code of the split's leg
  */
 public record Split(BigInteger accountId, int code, BigInteger amount, String share, boolean rest) {
-    /** Returns a split that gets a fixed amount. */
+    /** Returns a split that receives a fixed amount. */
     public static Split amount(BigInteger accountId, int code, BigInteger amount) {
         return new Split(accountId, code, amount, null, false);
     }
@@ -20,14 +20,14 @@ public record Split(BigInteger accountId, int code, BigInteger amount, String sh
     }
 
     /**
-     * Returns a split that gets a fraction of the item's amount, such as {@code "19/119"}, rounded down. Pass an
-     * invoice's tax as an amount instead.
+     * Returns a split that receives a fraction of the item's amount, such as {@code "19/119"}, rounded down. For tax on
+     * an invoice, pass the exact amount instead.
      */
     public static Split share(BigInteger accountId, int code, String share) {
         return new Split(accountId, code, null, share, false);
     }
 
-    /** Returns a split that gets what the other splits leave. It must be the last split. */
+    /** Returns a split that receives the remainder after the other splits. It must be the last split. */
     public static Split rest(BigInteger accountId, int code) {
         return new Split(accountId, code, null, null, true);
     }

@@ -4,7 +4,10 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 
-/** A step that is checked, but not sent. {@link Steps} builds it, and {@link Client#together(List)} sends it. */
+/**
+ * A step that has been validated but not yet sent. Build it with {@link Steps} and send it with
+ * {@link Client#together(List)}.
+ */
 public final class Step {
     /** What identifies a step. {@code refundId} is {@code null}, except in a refund. */
     record Key(long ledger, String transactionId, String step, String refundId) {}

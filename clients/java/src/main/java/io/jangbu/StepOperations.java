@@ -114,17 +114,17 @@ final class StepOperations {
             check(fields.get("status") != null && fields.get("booked") != null, "a result is incomplete");
         }
         List<StepResult> results = Records.listFromJson(StepResult.class, json);
-        check(results.size() == sent.size(), "the results are of another request");
+        check(results.size() == sent.size(), "the results belong to a different request");
         int groupStart = 0;
         for (int index = 0; index < sent.size(); index++) {
             Sent step = sent.get(index);
             StepResult result = results.get(index);
-            check(keyOf(result).equals(step.key()), "the results are of another request");
+            check(keyOf(result).equals(step.key()), "the results belong to a different request");
             boolean needsLegs = step.includeLegs() && result.booked();
             check(!needsLegs || !result.legs().isEmpty(), "a result has no legs");
             if (!step.isLinked()) {
                 List<StepResult> group = results.subList(groupStart, index + 1);
-                check(group.size() == 1 || isOneDecision(group), "the results are not those of one group");
+                check(group.size() == 1 || isOneDecision(group), "the results don't belong to a single group");
                 groupStart = index + 1;
             }
         }

@@ -18,21 +18,28 @@ public final class StepOptions {
 
     public StepOptions() {}
 
-    /** Sets the attempt, which is 1 by default. A refusal's {@code nextAttempt} has a refused step decided again. */
+    /**
+     * Sets the attempt number, which defaults to 1. Pass the {@code nextAttempt} from a refusal to have the refused
+     * step re-evaluated.
+     */
     public StepOptions attempt(int attempt) {
         return set("attempt", Records.checkNumber("attempt", attempt, 16));
     }
 
-    /** Requests the step's legs in its result, which costs a read on the node. A repeated step may differ in it. */
+    /**
+     * Includes the step's legs in its result, which requires an extra read on the node. This option may differ between
+     * a step and its retry.
+     */
     public StepOptions includeLegs() {
         return set("include_legs", true);
     }
 
     /**
-     * Adds conditions that must hold for a payment, a hold, a capture or a refund. A void can't have conditions.
-     * A repeated step gets its stored result, whatever its conditions are.
+     * Adds conditions that must be met for a payment, a hold, a capture or a refund. A void can't have conditions. A
+     * retried step returns its stored result, regardless of its conditions.
      *
-     * <p>The conditions of earlier calls of this method, or of {@code with}, are kept. A step may have eight in all.
+     * <p>Conditions from earlier calls to this method or to {@code with} are kept. A step can have up to eight in
+     * total.
      */
     public StepOptions conditions(List<Condition> conditions) {
         List<Object> all = new ArrayList<>();
@@ -47,18 +54,18 @@ public final class StepOptions {
         return conditions(Arrays.asList(conditions));
     }
 
-    /** Sets the past time at which a payment, a capture or a refund counts in reports. */
+    /** Sets the past time at which a payment, a capture or a refund is effective for reporting. */
     public StepOptions effectiveAt(Instant time) {
         return set("effective_at", String.valueOf(Records.nanoseconds("effective_at", time)));
     }
 
-    /** Sets the reference that each leg gets. */
+    /** Sets the reference for every leg. */
     public StepOptions reference(String reference) {
         Records.checkText("reference", reference);
         return set("reference", reference);
     }
 
-    /** Sets the memo that each leg gets. */
+    /** Sets the memo for every leg. */
     public StepOptions memo(String memo) {
         Records.checkText("memo", memo);
         return set("memo", memo);
@@ -68,7 +75,7 @@ public final class StepOptions {
     void checkForGroup() {
         for (String name : fields.keySet()) {
             if (!name.equals("attempt") && !name.equals("include_legs")) {
-                throw new InvalidRequest(name, "belongs to each step: pass it to `Steps.with`");
+                throw new InvalidRequest(name, "applies to individual steps: pass it to `Steps.with`");
             }
         }
     }

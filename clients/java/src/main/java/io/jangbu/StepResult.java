@@ -46,7 +46,7 @@ public record StepResult(
 
     // These members are copied from clients/java/members/StepResult.java.in.
 
-    /** Returns the amount that the step has paid, held, captured, released or refunded, by the name of each item. */
+    /** Returns the amount that the step paid, held, captured, released or refunded, keyed by item name. */
     public Map<String, BigInteger> amounts() {
         Map<String, BigInteger> amounts = new LinkedHashMap<>();
         items.forEach(item -> amounts.put(item.name(), item.amount()));

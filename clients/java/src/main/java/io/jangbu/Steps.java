@@ -7,9 +7,9 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Builds the steps of one ledger for {@link Client#together(List)}, and sends nothing. Safe to share between threads.
+ * Builds steps in one ledger for {@link Client#together(List)}, without sending them. This class is thread-safe.
  *
- * <p>The arguments are those of {@link Transactions}, which documents them.
+ * <p>The arguments are the same as for {@link Transactions}, where they are documented.
  */
 public final class Steps {
     private final long ledger;
@@ -25,11 +25,13 @@ public final class Steps {
         this.details = details;
     }
 
-    /** Returns a copy whose steps have these options. An attempt is refused, because it belongs to the whole group. */
+    /**
+     * Returns a copy whose steps use these options. An attempt number isn't allowed, as it applies to the whole group.
+     */
     public Steps with(StepOptions options) {
         Steps copy = withLoneOptions(options);
         if (copy.details.containsKey("attempt")) {
-            throw new InvalidRequest("attempt", "belongs to the whole group: pass it to `together`");
+            throw new InvalidRequest("attempt", "applies to the whole group: pass it to `together`");
         }
         return copy;
     }
@@ -52,7 +54,7 @@ public final class Steps {
         return new Step(new Key(ledger, transactionId, "capture", null), "/capture", bodyWithAll(), List.of());
     }
 
-    /** Builds a void. Unlike a lone void, a linked void is refused unless the hold is open. */
+    /** Builds a void. Unlike a standalone void, a linked void is refused unless the hold is open. */
     public Step voidHold(String transactionId) {
         return new Step(new Key(ledger, transactionId, "void", null), "/void", details, List.of());
     }

@@ -59,7 +59,7 @@ final class Tls {
         Certificate[] chain = certificates("certificate", certificate).toArray(Certificate[]::new);
         PrivateKey privateKey = privateKey(key);
         if (!isPair(chain[0], privateKey)) {
-            throw new InvalidRequest("key", key + " is not the key of " + certificate);
+            throw new InvalidRequest("key", key + " is not the private key for " + certificate);
         }
         store.setKeyEntry("client", privateKey, NO_PASSWORD, chain);
         KeyManagerFactory factory = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
@@ -95,7 +95,7 @@ final class Tls {
         try (InputStream pem = Files.newInputStream(file)) {
             Collection<? extends Certificate> found = CertificateFactory.getInstance("X.509").generateCertificates(pem);
             if (found.isEmpty()) {
-                throw new InvalidRequest(field, file + " has no certificate");
+                throw new InvalidRequest(field, file + " doesn't contain a certificate");
             }
             return found;
         }
@@ -113,6 +113,7 @@ final class Tls {
                 }
             }
         }
-        throw new InvalidRequest("key", file + " has no PKCS#8 key: convert it with openssl pkcs8 -topk8 -nodes");
+        throw new InvalidRequest(
+                "key", file + " doesn't contain a PKCS#8 key: convert it with openssl pkcs8 -topk8 -nodes");
     }
 }

@@ -54,10 +54,10 @@ final class TokenSource {
         try {
             text = Files.readString(file).replaceFirst("^\uFEFF", "").strip();
         } catch (IOException error) {
-            throw new InvalidRequest(setting, "can't be read: " + error);
+            throw new InvalidRequest(setting, "failed to read the file: " + error);
         }
         if (!text.matches("[!-~]+")) {
-            throw new InvalidRequest(setting, file + " has no token");
+            throw new InvalidRequest(setting, file + " doesn't contain a token");
         }
         return text;
     }

@@ -4,11 +4,10 @@ import java.util.List;
 import java.util.Optional;
 
 /**
- * The transactions of one ledger, which {@link Client#transactions} returns. Safe to share between threads.
+ * A handle for the transactions in one ledger, returned by {@link Client#transactions}. This class is thread-safe.
  *
- * <p>Each step is booked whole or not at all, and is safe to repeat. A step throws {@link JangbuException.StepRefused}
- * if the ledger refuses it, and {@link JangbuException.AlreadyBooked} if an earlier call has booked it with other
- * arguments.
+ * <p>Each step is booked atomically and is safe to retry. A step throws {@link JangbuException.StepRefused} if the
+ * ledger refuses it, and {@link JangbuException.AlreadyBooked} if an earlier call booked it with different arguments.
  */
 public final class Transactions {
     private final Client client;
@@ -21,57 +20,59 @@ public final class Transactions {
         this.steps = steps;
     }
 
-    /** Returns a copy whose steps have these options. This object doesn't change. */
+    /** Returns a copy whose steps use these options. This object isn't modified. */
     public Transactions with(StepOptions options) {
         return new Transactions(client, reads, steps.withLoneOptions(options));
     }
 
-    /** Moves the items' money at once. The id is the application's own, and is unique within the ledger. */
+    /** Moves the funds for all items immediately. The application chooses the id, which is unique within the ledger. */
     public StepResult pay(String transactionId, List<Item> items) {
         return client.call(StepOperations.alone(steps.pay(transactionId, items)));
     }
 
     /**
-     * Reserves the items' money until it is captured or voided, or for {@code timeout} seconds unless that is 0.
-     * Throws {@link JangbuException.HoldEnded} if the transaction is voided or has expired.
+     * Reserves the funds for the items until the hold is captured or voided, or for {@code timeout} seconds. With a
+     * timeout of 0, the hold never expires. Throws {@link JangbuException.HoldEnded} if the transaction has been voided
+     * or has expired.
      */
     public StepResult hold(String transactionId, List<Item> items, long timeout) {
         return client.call(StepOperations.alone(steps.hold(transactionId, items, timeout)));
     }
 
-    /** Posts a hold. The list names every held item with its final amount, and may add new items. */
+    /** Posts a hold. The list must include every held item with its final amount, and may add new items. */
     public StepResult capture(String transactionId, List<Item> items) {
         return client.call(StepOperations.alone(steps.capture(transactionId, items)));
     }
 
-    /** Posts all that is held. */
+    /** Posts the entire held amount. */
     public StepResult captureAll(String transactionId) {
         return client.call(StepOperations.alone(steps.captureAll(transactionId)));
     }
 
-    /** Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be. */
+    /** Releases a hold. If no payment or hold has been booked yet, prevents one from being booked under this id. */
     public StepResult voidHold(String transactionId) {
         return client.call(StepOperations.alone(steps.voidHold(transactionId)));
     }
 
     /**
-     * Returns money of a payment or a capture. The refund's id is unique within the transaction. Each item has only a
-     * name and an amount. A retry must list the items in the same order. An item with the amount 0 is skipped, but a
-     * refund that would move nothing is refused.
+     * Refunds a payment or capture, in full or in part. The refund id must be unique within the transaction. Each item
+     * has only a name and an amount. A retry must list the items in the same order. Items with an amount of 0 are
+     * skipped, but a refund that wouldn't move any money is refused.
      */
     public StepResult refund(String transactionId, String refundId, List<Item> items) {
         return client.call(StepOperations.alone(steps.refund(transactionId, refundId, items)));
     }
 
-    /** Returns all that isn't refunded yet. */
+    /** Refunds the entire amount that hasn't been refunded yet. */
     public StepResult refundAll(String transactionId, String refundId) {
         return client.call(StepOperations.alone(steps.refundAll(transactionId, refundId)));
     }
 
     /**
-     * Returns the transaction with all its steps, or nothing if it was never paid, held or voided.
+     * Returns the transaction with all its steps, or an empty result if it hasn't been paid, held or voided.
      *
-     * <p>Its absence isn't final while a step may be in progress: only that step or a void resolves an unknown outcome.
+     * <p>A not-found result isn't final while a step may still be in progress: to resolve an unknown outcome, retry
+     * that step or void the transaction.
      */
     public Optional<Transaction> get(String transactionId) {
         Page<Transaction> page = client.call(reads.getTransaction(steps.ledger(), transactionId));

@@ -115,10 +115,13 @@ public record Transfer(
 
     // These members are copied from clients/java/members/Transfer.java.in.
 
-    /** This amount, 2^128 - 1, posts or refunds all that is left. */
+    /** The amount 2^128 - 1, which posts or refunds the entire remaining amount. */
     public static final BigInteger ALL = BigInteger.ONE.shiftLeft(128).subtract(BigInteger.ONE);
 
-    /** Reserves an amount until it is posted, voided, or {@code timeout} seconds have passed (0: never). */
+    /**
+     * Reserves an amount until the hold is posted or voided, or until {@code timeout} seconds have elapsed. With a
+     * timeout of 0, the hold never expires.
+     */
     public static Builder hold(
             BigInteger id, BigInteger debit, BigInteger credit, BigInteger amount, long ledger, int code,
             long timeout) {
@@ -131,17 +134,17 @@ public record Transfer(
         return hold(id, debit, credit, BigInteger.valueOf(amount), ledger, code, timeout);
     }
 
-    /** Posts a hold: all of it, unless {@link Builder#amount} sets less, which releases the rest. */
+    /** Posts a hold in full. If {@link Builder#amount} sets a smaller amount, the remainder is released. */
     public static Builder post(BigInteger id, BigInteger pendingId, long ledger) {
         return builder(id).pendingId(pendingId).ledger(ledger).amount(ALL).flags("post_pending_transfer");
     }
 
-    /** Voids a hold: releases all of it. */
+    /** Voids a hold, which releases the entire amount. */
     public static Builder voidHold(BigInteger id, BigInteger pendingId, long ledger) {
         return builder(id).pendingId(pendingId).ledger(ledger).flags("void_pending_transfer");
     }
 
-    /** Refunds an amount of a transfer or a post, or {@link #ALL} that is left of it. */
+    /** Refunds an amount of a transfer or a post. Pass {@link #ALL} to refund the entire remaining amount. */
     public static Builder refund(BigInteger id, BigInteger originalId, long ledger, BigInteger amount) {
         return builder(id).originalId(originalId).ledger(ledger).amount(amount).flags("refund");
     }
@@ -151,9 +154,9 @@ public record Transfer(
     }
 
     /**
-     * Closes a ledger's books up to a past time, inclusive: no later step can be effective at or before that time.
-     * This control transfer needs the role {@code account-admin}. {@code account} and {@code against} are any two
-     * accounts of the ledger.
+     * Closes a ledger's books up to and including a past time. Subsequent steps can't have an effective time in the
+     * closed period. This control transfer requires the {@code account-admin} role. {@code account} and {@code against}
+     * can be any two accounts in the ledger.
      */
     public static Builder closePeriod(
             BigInteger id, Instant closedUntil, BigInteger account, BigInteger against, long ledger, int code) {
@@ -161,7 +164,7 @@ public record Transfer(
                 .closedUntil(closedUntil).flags("closing_period");
     }
 
-    /** Returns a chain, of which all transfers succeed or none. Sets {@code linked} on all but the last. */
+    /** Returns a chain of transfers that succeed or fail together. Sets {@code linked} on all but the last. */
     public static List<Transfer> chain(Transfer... transfers) {
         return chain(List.of(transfers));
     }

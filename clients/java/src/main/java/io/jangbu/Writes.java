@@ -115,7 +115,7 @@ final class Writes {
         fields.remove("id");
         return new Request<>("PUT", "/v1/" + name + "/" + id, Json.write(fields), List.of(id), json -> {
             Created created = Records.fromJson(Created.class, json);
-            check(id.equals(created.id()), "the result is of another request");
+            check(id.equals(created.id()), "the result belongs to a different request");
             check(created.succeeded(), "the status is " + created.status());
             return List.of(created);
         });
@@ -126,7 +126,7 @@ final class Writes {
         String body = "{\"" + name + "\":[" + elements + "]}";
         return new Request<>("POST", "/v1/" + name, body, ids, json -> {
             List<Created> results = Records.listFromJson(Created.class, json.get("results"));
-            check(results.stream().map(Created::id).toList().equals(ids), "the results are of another request");
+            check(results.stream().map(Created::id).toList().equals(ids), "the results belong to a different request");
             check(results.stream().allMatch(result -> result.status() != null), "a status is missing");
             return results;
         });
@@ -150,10 +150,10 @@ final class Writes {
                     .filter(result -> !result.status().equals(Status.LINKED_EVENT_FAILED))
                     .findFirst()
                     .orElse(refused.get(0));
-            String message = "%d of %d %s refused; this status is of %s[%d]"
+            String message = "%d of %d %s refused; this status is for %s[%d]"
                     .formatted(refused.size(), results.size(), name, name, results.indexOf(first));
             if (refused.size() < results.size()) {
-                message += "; the others are in the ledger and must not be made again under new ids";
+                message += "; the others are in the ledger and must not be resent under new ids";
             }
             throw new Refused(first.status(), message, results);
         }

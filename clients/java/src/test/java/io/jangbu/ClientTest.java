@@ -381,13 +381,13 @@ final class ClientTest {
         }
         StepOptions options = new StepOptions().conditions(Condition.maxDebits(one, 5));
         Throwable error = error(client.async().together(List.of(new Steps(700).captureAll("a")), options));
-        assert error.getMessage().contains("conditions: belongs to each step") : error;
+        assert error.getMessage().contains("conditions: applies to individual steps") : error;
     }
 
     public void aRefusalHasItsStatusAndItsAdviceOnce() {
-        String rules = "the rules of the ledger refuse it: ", status = "exceeds_refundable_amount";
+        String rules = "the ledger refused the request: ", status = "exceeds_refundable_amount";
         String message = JangbuException.Refused.reported(status, rules + status + "; see `refunded`").getMessage();
-        assert message.matches("[^:]+: [a-z ]+; less is left[^;]+") : message;
+        assert message.matches("[^:]+: [a-z ]+; the amount exceeds[^;]+") : message;
         message = JangbuException.Refused.reported("exceeds_credits", rules + "exceeds_credits").getMessage();
         assert message.matches("[^:]+: [a-z ]+; .*a new limit.*") : message;
     }

@@ -92,7 +92,7 @@ final class Vectors {
             } else if (error instanceof JangbuException.Overloaded overloaded) {
                 report.put("retry_after_ms", overloaded.retryAfter().toMillis());
             } else if (error instanceof JangbuException.OutcomeUnknown unknown) {
-                if (unknown.getMessage().contains("nothing was done by this call")) {
+                if (unknown.getMessage().contains("this call had no effect")) {
                     throw new AssertionError(unknown);
                 }
                 report.put("ids", unknown.ids().stream().map(BigInteger::toString).toList());
