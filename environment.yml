@@ -10,6 +10,7 @@ dependencies:
   - cargo-deny=0.19.0
   - mdbook=0.5.2
   - shellcheck=0.9.0
+  - vale=3.13.1
 
   # The libraries, and the independent check of the transparency log.
   - go-nocgo=1.26.3 # the package "go" would also bring a C compiler

@@ -80,6 +80,7 @@ suite_default() {
 suite_lint() {
     stage "Python: ruff and mypy" lint_python
     stage "shell scripts" lint_shell
+    stage "prose" lint_prose
     stage "the CI scheduler" python_tests ops/ci --reruns=0
     stage "clippy" clippy
     stage "documentation" cargo doc --release --locked --workspace --lib --no-deps --config 'build.rustdocflags=["-Dwarnings"]'
@@ -106,7 +107,7 @@ suite_deploy() {
 suite_docs() {
     build_for "all programs" --bins
     stage "the site, its help pages and its links" docs/build.sh
-    stage "tutorial and README" python_tests tests/docs
+    stage "tutorial, README and runbook" python_tests tests/docs
 }
 
 suite_cluster() {
@@ -343,6 +344,15 @@ lint_python() {
 lint_shell() {
     use_tools shellcheck
     git ls-files -z '*.sh' .ci/run | xargs -0 shellcheck --external-sources --shell bash
+}
+
+# Checks the English of what users read: the documents, and the programs' messages and help.
+lint_prose() {
+    use_tools vale
+    local documents=('*.md' ':!docs/internals') sources=({lib,node,ops,proto,raft-store,services,clients/rust}'/*.rs')
+    local tests=(':!*/tests/*' ':!*/tests.rs' ':!*/testing/*' ':!*/testing.rs')
+    git ls-files -z "${documents[@]}" "${sources[@]}" ops/console/src/web/en.js "${tests[@]}" |
+        xargs -0 vale --config .config/vale.ini --output line
 }
 
 # A crate by itself must be made of the packages of the whole, or half of the tree is built again for it.

@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(clock_skew.timestamp(), None);
         compare(0);
         compare(3_600_000_000_000);
-        assert!(clock_skew.timestamp().is_some(), "log time goes on from the confirmed time");
+        assert!(clock_skew.timestamp().is_some(), "log time continues from the confirmed time");
     }
 
     #[test]

@@ -35,7 +35,7 @@ fn the_grpc_api_keeps_all_that_was_published() {
         return;
     }
     let unlisted = Vec::from_iter(current.difference(&published));
-    assert!(unlisted.is_empty(), "{LISTING} lacks these elements; add them with `{UPDATE}`: {unlisted:#?}");
+    assert!(unlisted.is_empty(), "add these elements to {LISTING} with `{UPDATE}`: {unlisted:#?}");
 }
 
 #[test]

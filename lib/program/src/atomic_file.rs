@@ -195,7 +195,7 @@ mod tests {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let beside = fs::read_dir(path.parent().unwrap()).unwrap().filter_map(Result::ok);
         let left: Vec<_> = beside.filter(|one| one.file_name().to_string_lossy().contains(&name)).collect();
-        assert_eq!(left.len(), 1, "nothing is left beside it");
+        assert_eq!(left.len(), 1, "no other file is left");
         fs::remove_file(path).unwrap();
     }
 
@@ -243,7 +243,7 @@ mod tests {
         assert_eq!(left(), 0, "all links are removed");
         again.create(&files(b"new")).unwrap();
         assert_eq!([&first, &second].map(|path| fs::read(path).unwrap()), [b"new", b"new"]);
-        assert_eq!(left(), 2, "nothing is left beside them");
+        assert_eq!(left(), 2, "no other file is left");
 
         // Interrupted when all were linked, before the temporary directory was removed.
         fs::create_dir(directory.join("pair.made")).unwrap();

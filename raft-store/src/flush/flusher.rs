@@ -97,7 +97,7 @@ struct Tail {
 
 /// Writes full pages, and returns the tail that is left. The old tail's events come first.
 fn write_journal(before: &FlushedState, sealed: &Sealed, batch: &mut WriteBatch) -> Tail {
-    assert_eq!(before.header.head.next_event, sealed.first, "a flush goes on where the last one ended");
+    assert_eq!(before.header.head.next_event, sealed.first, "a flush starts where the last one ended");
     let mut tail = Tail { events: before.tail.clone(), floor: before.tail_floor };
     let mut page = journal::place(sealed.first).0;
     let mut rest = sealed.events.as_slice();

@@ -164,6 +164,6 @@ mod tests {
 
         log.acknowledged(&legs[1..]).unwrap();
         log.finish().unwrap();
-        assert!(read(&path).is_err(), "the second step lacks its first leg");
+        assert!(read(&path).is_err(), "the second step is missing its first leg");
     }
 }

@@ -1,0 +1,3 @@
+engine: tree-sitter
+scopes:
+  - expr: (string) @string
