@@ -4,7 +4,7 @@
 #   ops/test.sh                     the default suite, to run before each commit; needs no root and no browser
 #   ops/test.sh SUITE…              these suites in quick mode: fixed seeds, and at most ten minutes each once built
 #   ops/test.sh --full SUITE…       the complete suites, with fresh seeds; some take hours, or need root
-#   ops/test.sh [--full] all        every suite that isn't marked `manual`
+#   ops/test.sh [--full] all        every suite
 #   ops/test.sh due [--minutes N]   builds, and then runs the most overdue suites for up to N minutes (default: 30)
 #   ops/test.sh ci                  what .ci/run runs: the fixed suites, and then the most overdue ones
 #   ops/test.sh --list              prints the table of suites
@@ -25,7 +25,6 @@ cd "$root"
 # schedule   fixed    .ci/run always runs it. These suites fill a run with an empty cache, so don't add to them.
 #            spare    .ci/run runs it if time remains.
 #            due      Only `due` selects it, because it depends too much on the machine.
-#            manual   It runs only by name. `upgrade` is manual until it gets a new baseline for 0.1.0.
 # minutes    The duration of the quick mode on two cores, once everything is built.
 # setup      The additional minutes for the suite's own builds and tools, if none of them is cached.
 # paths      The suite's own directories and files. After a change to one of them, the suite is selected first.
@@ -56,9 +55,9 @@ checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
 fuzz        spare     1        8      tests/fuzz proto ops/formats
 liveness    spare     4        1      node/src/group node/src/peers lib/transport bench/lab/src/faults
+upgrade     spare     2        10     tests/upgrade
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
-soak        due       4        3      bench/lab
-upgrade     manual    2        10     tests/upgrade"
+soak        due       4        3      bench/lab"
 
 # The outcome of each suite that ran in a clean checkout. ops/ci/schedule.py describes the format.
 HISTORY=$CARGO_TARGET_DIR/suite-history
@@ -191,6 +190,7 @@ suite_budget() {
 }
 
 suite_upgrade() {
+    requires "a clone with its history" has_history || return 0
     build_for "all programs" --bins
     stage "rolling upgrade and rollback" tests/upgrade/run.sh
 }
@@ -455,6 +455,8 @@ print_retried_tests() {
 
 is_root() { [ "$(id -u)" -eq 0 ]; }
 
+has_history() { [ "$(git rev-parse --is-shallow-repository)" = false ]; }
+
 # Runs a command that checks this machine. If the check fails, marks the current suite as skipped, and returns 1.
 requires() { # DESCRIPTION COMMAND…
     "${@:2}" && return
@@ -535,7 +537,7 @@ for argument in "$@"; do
     if [ "$argument" = --full ]; then
         full=true
     elif [ "$argument" = all ]; then
-        mapfile -t -O ${#suites[@]} suites < <(awk 'NR > 1 && $2 != "manual" { print $1 }' <<<"$SUITES")
+        mapfile -t -O ${#suites[@]} suites < <(awk 'NR > 1 { print $1 }' <<<"$SUITES")
     elif declare -F "suite_$argument" >/dev/null; then
         suites+=("$argument")
     else

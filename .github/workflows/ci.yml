@@ -34,7 +34,7 @@ jobs:
       - id: list
         shell: bash
         run: |
-          suites=$(ops/test.sh --list | awk 'NR > 1 && $2 != "manual" && $1 != "kubernetes" { print $1 }')
+          suites=$(ops/test.sh --list | awk 'NR > 1 && $1 != "kubernetes" { print $1 }')
           echo "suites=$(jq --raw-input --null-input --compact-output '[inputs]' <<<"$suites")" >>"$GITHUB_OUTPUT"
 
   # Fills the cache, so that the suites don't each compile RocksDB and the other dependencies.

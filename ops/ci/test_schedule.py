@@ -62,8 +62,8 @@ def test_a_suite_that_did_not_pass_is_as_urgent_as_a_changed_suite(outcome):
     assert selected(suites) == ["broken", "changed"]
 
 
-def test_only_due_selects_machine_dependent_suites_and_nothing_selects_manual_suites():
-    suites = [suite("lint", "fixed"), suite("go"), suite("soak", "due"), suite("upgrade", "manual")]
+def test_only_due_selects_machine_dependent_suites():
+    suites = [suite("lint", "fixed"), suite("go"), suite("soak", "due")]
     assert selected(suites, "ci") == ["go"]
     assert selected(suites, "due") == ["lint", "go", "soak"]
 
@@ -116,6 +116,6 @@ def test_the_table_lists_every_suite_with_existing_paths_and_at_most_ten_minutes
     functions = re.findall(r"^suite_(\w+)\(\)", Path("ops/test.sh").read_text(), re.MULTILINE)
     assert sorted(each.name for each in suites) == sorted(functions)
     for each in suites:
-        assert each.schedule in ("fixed", "spare", "due", "manual")
+        assert each.schedule in ("fixed", "spare", "due")
         assert 0 < each.minutes <= 10
         output_of("git", "ls-files", "--error-unmatch", "--", *each.paths)

@@ -8,14 +8,14 @@ set -euo pipefail
 . "$(dirname "$(realpath "$0")")/../prepare.sh"
 
 # The commit of the newest release. Until a release exists, it is a commit from shortly before 0.1.0.
-BASELINE=0d631e219757b8e5c98e836fbb72c1f10e861304
+BASELINE=dd8eb7946052db1b8fd30ea8b282b330c07df068
 baseline_tree=$CARGO_TARGET_DIR/upgrade-baseline/$BASELINE
 
 # Builds the baseline's binaries in $baseline_tree/target/release.
 build_baseline() (
     # Cargo runs in the clone, so that it uses the toolchain and the flags with which the dependencies were built.
     cd "$root"
-    git cat-file -e "$BASELINE" || fail "this clone lacks the commit $BASELINE" "run git fetch --unshallow"
+    git cat-file -e "$BASELINE" || fail "this clone doesn't have the commit $BASELINE" "run git fetch --unshallow"
     say "building the baseline, $BASELINE"
     prepare_build
     mkdir -p "$baseline_tree"
