@@ -13,9 +13,9 @@ TABLE_HEADER = f"| workload | {' | '.join(COLOURS)} |"
 TITLE = "Operations per second"
 SUBTITLE = "Three replicas on two shared cores, without TLS. Longer is better. Each panel has its own scale."
 FOOTNOTES = [
-    "A bar is the median of three rounds. Its line runs from the slowest round to the fastest.",
-    "Jangbu has a client at each node. With 1 client, 1 caller or Python, it has one at the leader, like TigerBeetle.",
-    "Unbatched and stale reads change only how Jangbu is called. The other systems repeat their ordinary result.",
+    "Each bar shows the median of three rounds. The whiskers mark the slowest and fastest rounds.",
+    "Jangbu uses one client per node. With 1 client, 1 caller or Python, it uses one at the leader, like TigerBeetle.",
+    "Unbatched and stale reads change only how Jangbu is called. The other systems show their baseline results.",
 ]
 
 # A row whose name has this ending is drawn as a second bar for Jangbu, in the panel of the row without the ending.

@@ -1,4 +1,4 @@
-"""The source of the drawings. `python3 docs/drawings/draw.py` writes them as SVG files beside this script.
+"""The source of the drawings. `python3 docs/drawings/draw.py` writes the SVG files to this directory.
 
 Coordinates are pixels, from the top left corner. Each drawing has its own background, so it is legible on dark pages.
 """
@@ -79,7 +79,7 @@ class Drawing:
 
 
 def cluster() -> Drawing:
-    page = Drawing("Every data centre takes any request, and one leader orders the writes", 280)
+    page = Drawing("Every data centre accepts requests, and one leader orders the writes", 280)
     for number, role in enumerate(("Follower", "Leader", "Follower")):
         left = 20 + 255 * number
         colour = GREEN if role == "Leader" else BLUE
@@ -91,7 +91,7 @@ def cluster() -> Drawing:
     for left in (205, 460):
         page.arrow(f"M{left} 194 H{left + 85}", both_ways=True)
         page.label((left + 42, 185), "Raft")
-    page.label((375, 263), "A payment is acknowledged once two data centres have it on disk, so any one can fail.")
+    page.label((375, 263), "A payment is acknowledged once two data centres have it on disk, so it survives losing one.")
     return page
 
 
@@ -114,32 +114,32 @@ def deployment() -> Drawing:
     page.arrow("M495 246 H540 V128 H585", both_ways=True)
     page.arrow("M495 270 H540 V318 H585", both_ways=True)
     page.arrow("M680 166 V280", both_ways=True)
-    page.box((20, 390, 345, 56), BLUE, "Client CA", "signs for clients, the client port and the HTTP API")
-    page.box((385, 390, 345, 56), AMBER, "Peer CA", "signs for the nodes' peer ports only")
-    page.label((375, 472), "Every node has the same ports. Keep the CAs' keys off the nodes.")
+    page.box((20, 390, 345, 56), BLUE, "Client CA", "certificates for clients, client port and HTTP API")
+    page.box((385, 390, 345, 56), AMBER, "Peer CA", "certificates for peer ports only")
+    page.label((375, 472), "Every node uses the same ports. Don't store the CA private keys on the nodes.")
     return page
 
 
 def programs() -> Drawing:
-    page = Drawing("The programs around the cluster", 480)
+    page = Drawing("Services and tools that connect to the cluster", 480)
     page.panel((305, 60, 140, 270), "Cluster")
     for number in range(3):
         page.box((320, 98 + 76 * number, 110, 64), BLUE, "jangbud", f"node {number + 1}")
     page.box((20, 60, 205, 76), PLAIN, "Your application", "a library, gRPC or HTTP")
     page.box((20, 157, 205, 76), GREEN, "jangbu-vouchers", "gift vouchers", "(an example)")
-    page.box((20, 254, 205, 76), GREEN, "jangbu-fraud", "judges payments", "(an example)")
+    page.box((20, 254, 205, 76), GREEN, "jangbu-fraud", "scores payments", "(an example)")
     for height, words in ((98, "payments"), (195, "payments"), (280, "freezes")):
         page.arrow(f"M225 {height} H305")
         page.label((265, height - 9), words)
     page.arrow("M305 314 H225")
     page.label((265, 305), "events")
     page.box((525, 60, 205, 76), GREEN, "jangbu-publish", "sends to a webhook,", "NATS or a command")
-    page.box((525, 157, 205, 76), GREEN, "jangbu-publish", "keeps a copy of the books", "in PostgreSQL")
+    page.box((525, 157, 205, 76), GREEN, "jangbu-publish", "replicates the books", "to PostgreSQL")
     page.box((525, 254, 205, 76), GREEN, "jangbu-tlog", "transparency log", "and receipts")
     for height in (98, 195, 292):
         page.arrow(f"M445 {height} H525")
         page.label((485, height - 9), "events")
-    page.box((20, 384, 285, 76), AMBER, "jangbu", "the operator's command: members,", "backups, migration, web console")
+    page.box((20, 384, 285, 76), AMBER, "jangbu", "operator CLI: membership,", "backups, migration, web console")
     page.box(
         (445, 384, 285, 76), AMBER, "jangbu-controller", "bootstraps, repairs and upgrades", "a cluster on Kubernetes"
     )
@@ -149,8 +149,8 @@ def programs() -> Drawing:
 
 
 def transaction() -> Drawing:
-    page = Drawing("The life of a transaction", 365)
-    page.box((20, 70, 130, 150), PLAIN, "A new id", "such as the", "order's number")
+    page = Drawing("Transaction lifecycle", 365)
+    page.box((20, 70, 130, 150), PLAIN, "A new id", "such as the", "order number")
     page.box((230, 160, 170, 60), AMBER, "held", "money is reserved")
     page.box((490, 70, 145, 150), GREEN, "posted", "money has moved")
     page.box((135, 285, 170, 60), PLAIN, "voided", "money is released")
@@ -169,20 +169,20 @@ def transaction() -> Drawing:
     page.label((680, 91), "refund")
     page.label((688, 182), "any number")
     page.label((688, 200), "of times")
-    page.text((535, 310), "A step books all its legs")
-    page.text((535, 329), "or none, and at most once.")
+    page.text((535, 310), "Each step is atomic and is")
+    page.text((535, 329), "booked at most once.")
     return page
 
 
 def migration() -> Drawing:
-    page = Drawing("The phases of a migration from PostgreSQL", 540)
+    page = Drawing("Phases of a migration from PostgreSQL", 540)
     phases = [
         ("Assess", "migrate assess", "in use", "", "not needed"),
         ("Copy and follow", "migrate run", "in use", "rows", "follows"),
         ("Reconcile", "reconcile", "in use", "compare", "follows"),
-        ("Cut over", "migrate cutover", "writes pause", "last rows", "catches up"),
+        ("Cut over", "migrate cutover", "writes pause", "final rows", "catches up"),
         ("Pay on Jangbu", "migrate failback", "write-blocked", "transfers", "in use"),
-        ("Fail back (optional)", "migrate failback --finish", "in use again", "last transfers", "writes stopped"),
+        ("Fail back (optional)", "migrate failback --finish", "in use again", "final transfers", "writes stopped"),
     ]
     colours = {"in use": GREEN, "in use again": GREEN, "writes pause": AMBER}
     page.text((370, 68), "PostgreSQL", 'text-anchor="middle" font-size="14" font-weight="bold"')
@@ -204,7 +204,7 @@ def migration() -> Drawing:
 def storage() -> Drawing:
     page = Drawing("How a replica stores the books", 595)
     page.panel((20, 55, 710, 105), "Raft log, on disk")
-    page.box((35, 90, 215, 56), PLAIN, "Purged segments", "their files are reused")
+    page.box((35, 90, 215, 56), PLAIN, "Purged segments", "files are reused")
     page.box((267, 90, 216, 56), AMBER, "Older segments", "votes and entries")
     page.box((500, 90, 215, 56), AMBER, "Newest segment", "synced, then acknowledged")
     page.arrow("M250 160 V205")
@@ -217,18 +217,18 @@ def storage() -> Drawing:
     page.text((262, 337), "flush: one atomic batch, every 131,072 events by default")
     page.panel((20, 355, 710, 120), "State, on disk in RocksDB")
     families = [
-        ("journal", "all events,", "32 to a page"),
+        ("journal", "all events,", "32 per page"),
         ("runs", "sorted indexes", "of the journal"),
-        ("accounts", "one stripe", "in each flush"),
+        ("accounts", "one stripe", "per flush"),
         ("rows", "expiries, limits,", "refusals"),
         ("meta", "applied log id,", "list of runs"),
     ]
     for number, family in enumerate(families):
         page.box((35 + 138 * number, 390, 128, 72), BLUE, *family)
     page.arrow("M250 475 V520")
-    page.text((262, 502), "checkpoint: hard links to the state's files")
+    page.text((262, 502), "checkpoint: hard links to the state files")
     page.box(
-        (20, 520, 710, 56), PLAIN, "Snapshot", "is sent to replicas that are far behind, and lets the log be purged"
+        (20, 520, 710, 56), PLAIN, "Snapshot", "sent to replicas that are far behind; allows the log to be purged"
     )
     return page
 
