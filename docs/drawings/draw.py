@@ -91,7 +91,7 @@ def cluster() -> Drawing:
     for left in (205, 460):
         page.arrow(f"M{left} 194 H{left + 85}", both_ways=True)
         page.label((left + 42, 185), "Raft")
-    page.label((375, 263), "A payment is acknowledged once two data centres have it on disk, so it survives losing one.")
+    page.label((375, 263), "Payments are acknowledged once on disk in two data centres, so they survive losing either.")
     return page
 
 
