@@ -273,7 +273,7 @@ impl Authorization {
         }
         match ledger {
             0 => Err(self.not_granted(&format!("{}: set the filter's `ledger`", phrases::QUERY_OVER_ALL_LEDGERS))),
-            ledger => Err(self.not_granted(&format!("this query is over ledger {ledger}"))),
+            ledger => Err(self.not_granted(&format!("this query covers ledger {ledger}"))),
         }
     }
 

@@ -147,7 +147,7 @@ impl<Q: Send + 'static, A: Send + 'static> OpenStream<Q, A> {
         let opening = timeout(limit, open(all_requests));
         Box::pin(async move {
             let Ok(response) = opening.await else {
-                return Err(Status::deadline_exceeded("the server doesn't accept streams"));
+                return Err(Status::deadline_exceeded("timed out opening a stream to the server"));
             };
             Ok(Self { requests, replies: response?.into_inner(), opened_at })
         })

@@ -69,7 +69,7 @@ pub(super) fn tenant_share() -> String {
         TITLES,
         &[
             ["writes in progress", &writes, "retry later"],
-            ["running reads that may access the disk", &running, "the read waits until its deadline"],
+            ["running reads that may access the disk", &running, "the read waits, up to its deadline"],
             ["running or waiting reads that may access the disk", &reads, "retry later"],
             ["disk lookups per second for writes", &lookups, "retry later"],
         ],

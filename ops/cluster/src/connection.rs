@@ -104,7 +104,7 @@ impl GlobalOptions {
             Some(expected) if expected.to_string() != found => {
                 let message = format!("{subject} belongs to cluster {found}, not to {expected}");
                 Err(Failure::new(Kind::Conflict, message)
-                    .advise("check that you specified the right one, and check --cluster-id or JANGBU_CLUSTER_ID"))
+                    .advise("check the command's arguments and the value of --cluster-id or JANGBU_CLUSTER_ID"))
             }
             _ => Ok(()),
         }

@@ -163,7 +163,7 @@ impl Cluster<'_> {
         }
 
         // The second message is about an end of the log that no two reads agree on.
-        let saw_corruption = why.contains("damaged data") || why.contains("other data when it was read again");
+        let saw_corruption = why.contains("damaged data") || why.contains("different data on a second read");
         let node = &self.nodes[node_index];
         if node.tail_before_damage.is_some() {
             self.recorder.mark(&marks::SHORT_LOG_REFUSED);

@@ -418,7 +418,7 @@ impl Directory<'_> {
         if (again.end, again.headless.is_some()) == (scan.end, scan.headless.is_some()) {
             return Ok(again);
         }
-        let error = std::io::Error::other("the disk returned other data when it was read again; nothing was changed");
+        let error = std::io::Error::other("the disk returned different data on a second read; nothing was changed");
         Err(StoreError::io("read the log's tail", self.dir, error))
     }
 
