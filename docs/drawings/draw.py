@@ -227,9 +227,7 @@ def storage() -> Drawing:
         page.box((35 + 138 * number, 390, 128, 72), BLUE, *family)
     page.arrow("M250 475 V520")
     page.text((262, 502), "checkpoint: hard links to the state files")
-    page.box(
-        (20, 520, 710, 56), PLAIN, "Snapshot", "sent to replicas that are far behind; allows the log to be purged"
-    )
+    page.box((20, 520, 710, 56), PLAIN, "Snapshot", "sent to replicas that are far behind; allows the log to be purged")
     return page
 
 
