@@ -867,7 +867,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: fraud }
             exp_annotations:
-              summary: "an automatic freeze by fraud is overdue to be lifted"
+              summary: "an automatic freeze by fraud has expired but hasn't been lifted"
               runbook_url: docs/operating/runbook/JangbuFraudFreezeOverdue.md
       - { alertname: JangbuFraudFreezeOverdue, eval_time: 4m, exp_alerts: [] }
 

@@ -126,7 +126,7 @@ groups:
           runbook_url: docs/operating/runbook/JangbuClockSkewExceeded.md
 
       - alert: JangbuClockDrift
-        # An offset measured by only one node is network latency. If two nodes measure it, the peer's clock is off.
+        # An offset that only one node measures is attributed to network latency. If two nodes measure it, the peer's clock is off.
         expr: count by (job, peer) (abs(jangbu_clock_offset_seconds) > 0.25) > 1
         for: 10m
         labels: { severity: warning }
@@ -135,7 +135,7 @@ groups:
           runbook_url: docs/operating/runbook/JangbuClockDrift.md
 
       - alert: JangbuLogTimeAhead
-        # Two good clocks may differ by a second. The median keeps a single node with a wrong clock from triggering the alert.
+        # Two correct clocks may differ by a second. The median keeps a single node with a wrong clock from triggering the alert.
         expr: quantile by (job) (0.5, jangbu_log_time_ahead_seconds) > 2
         for: 1m
         labels: { severity: warning }
@@ -152,7 +152,7 @@ groups:
           runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
       - alert: JangbuOidcKeysStale
-        # `jangbu oidc keys --follow` fetches every 10 s. Raise the limit if you fetch less often than every 10 minutes.
+        # `jangbu oidc keys --follow` fetches every 10 s. Raise the threshold if you fetch less often than every 10 minutes.
         expr: time() - jangbu_oidc_keys_fetched_timestamp_seconds > 10 * 60
         for: 5m
         labels: { severity: warning }
@@ -224,7 +224,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "an automatic freeze by {{ $labels.job }} is overdue to be lifted"
+          summary: "an automatic freeze by {{ $labels.job }} has expired but hasn't been lifted"
           runbook_url: docs/operating/runbook/JangbuFraudFreezeOverdue.md
 
       - alert: JangbuFraudBudgetExhausted
@@ -379,7 +379,7 @@ groups:
           runbook_url: docs/operating/runbook/JangbuMemoryHigh.md
 
       - alert: JangbuIdFiltersFilling
-        # Filters are loaded in chunks of 126 KiB, so a small limit can be exceeded while its memory stays unused.
+        # Filters are loaded in chunks of 126 KiB, so they can exceed a small limit without using any memory.
         expr: |
           jangbu_id_filter_memory_bytes > 0.8 * jangbu_id_filter_memory_limit_bytes
           or (jangbu_id_filter_bytes > jangbu_id_filter_memory_limit_bytes and rate(jangbu_id_filter_page_reads_total[5m]) > 1)
