@@ -30,7 +30,7 @@
 //! * All calls from a client go to the same cluster, regardless of its endpoints ([`ClientConfig::cluster_id`]).
 //! * Retries are limited, use randomised delays, and increase the number of requests by at most a tenth in the long
 //!   run. While all nodes are slow, at most one request in thirty is hedged to a second node.
-//! * While a node is refusing calls because of overload, the client sends it calls only at the rate that it requests.
+//! * While a node is refusing calls because of overload, the client limits its calls to the rate the node requests.
 //!
 //! For the meaning of accounts, transfers and statuses, see `docs/reference/ledger.md`.
 

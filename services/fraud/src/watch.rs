@@ -185,7 +185,7 @@ async fn refuse_writer(client: &Client, config: &Config) -> Result<(), Failure> 
         Err(error) => Err(connection::failure(error)),
         Ok(_) => Err(Failure::usage(format!("a credential can move money in ledger {}", config.ledger)).advise(format!(
             "use a token with the freezer or reader role on that ledger for --token-file, and a token with the writer \
-             role on only ledger {} for --alerts-token-file",
+             role only on ledger {} for --alerts-token-file",
             config.alerts_ledger
         ))),
     }

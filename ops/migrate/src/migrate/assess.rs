@@ -92,7 +92,7 @@ fn advice(problems: &[Problem]) -> &'static str {
     let has_refused_row = problems.iter().any(|problem| problem.kind == ProblemKind::Refused);
     if has_refused_row && problems.len() > 1 {
         "correct the invalid rows and the first refused row, in the source or in the queries, and assess again: later \
-         rows may be refused only because they depend on funds from these rows"
+         rows may have been refused simply because they depend on funds from these rows"
     } else {
         "correct them in the source or in the queries"
     }

@@ -122,7 +122,7 @@ impl Shops {
         let is_valid = days.map(|day| day <= scheme.valid_until(Form::Paper, sold, day));
         match end.code {
             code::REDEMPTION => rule(is_valid.contains(&true), "an expired note was redeemed"),
-            code::NOTE_EXPIRED => rule(is_valid.contains(&false), "a note was expired while still valid"),
+            code::NOTE_EXPIRED => rule(is_valid.contains(&false), "a note was marked as expired while still valid"),
             _ => Ok(()),
         }
     }

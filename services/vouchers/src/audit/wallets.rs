@@ -229,7 +229,7 @@ impl Wallet {
 
         let today = Day::at(expiry.timestamp);
         let has_expired = lot.day.is_date() && scheme.valid_until(Form::Digital, lot.day, today) < today;
-        rule(has_expired, "a voucher was expired while still valid")?;
+        rule(has_expired, "a voucher was marked as expired while still valid")?;
         rule(taken == expiry.amount.0, "the expired amount exceeds the remainder of the lot")
     }
 }

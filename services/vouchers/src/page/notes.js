@@ -430,7 +430,7 @@ function dismissButton(items) {
 
 function notPaidMessage(item) {
   const title = t(`대금을 받지 못했습니다: ${won(item.amount)}`, `Not paid: ${won(item.amount)}`)
-  const taken = h('small', t(`접수 ${time(item.at)}`, `Accepted here on ${time(item.at)}`))
+  const taken = h('small', t(`접수 ${time(item.at)}`, `Submitted from this phone on ${time(item.at)}`))
   return message('bad', title, why(item.result, item.use), h('small', item.serial), taken, dismissButton([item]))
 }
 

@@ -261,7 +261,7 @@ function describeOutcome({ result, isWithdrawn, isQueued }) {
     return { tone: 'bad', title: t('이미 결제되어 철회되지 않았습니다', 'Already paid, not withdrawn'), text: advice }
   }
   if (isWithdrawn && result.status === 'cancelled') {
-    const text = t('이 금액은 지갑에서 빠져나가지 않습니다.', 'You won’t be charged.')
+    const text = t('이 금액은 지갑에서 빠져나가지 않습니다.', 'Your wallet won’t be charged.')
     return { tone: '', title: t('철회했습니다', 'Withdrawn'), text }
   }
   if (isBooked) return { tone: 'well', title: t('결제했습니다', 'Paid'), text: result.isFoundLate && advice }

@@ -233,7 +233,7 @@ async fn the_audit_reports_each_breach_of_the_rules_for_expiries() {
     let mut history = History::of_wallet().await;
     let trust = history.service.chart.trust;
     history.edited(code::EXPIRY, 0, |it| it.credit_account_id = trust, UNKNOWN);
-    history.edited(code::EXPIRY, 0, |it| it.timestamp -= DAY_NS, "a voucher was expired while still valid");
+    history.edited(code::EXPIRY, 0, |it| it.timestamp -= DAY_NS, "a voucher was marked as expired while still valid");
     history.edited(code::EXPIRY, 0, |it| edit_memo(it, |memo| memo.lot = 1), "the expired lot doesn't exist");
     history.edited(code::EXPIRY, 0, |it| set_reference(it, ""), "missing the wallet's reference");
     history.edited(code::EXPIRY, 2, |it| it.amount = Amount(5_001), "expired amount exceeds");
@@ -243,7 +243,7 @@ async fn the_audit_reports_each_breach_of_the_rules_for_expiries() {
     history.service.scheme.extensions = vec![extension(Day(20300303))];
     assert_eq!(history.breaches(&history.transfers), [""; 0]);
     history.service.scheme.extensions = vec![extension(Day(20300302))];
-    history.expect_breach(&history.transfers, "a voucher was expired while still valid");
+    history.expect_breach(&history.transfers, "a voucher was marked as expired while still valid");
 }
 
 #[tokio::test(start_paused = true)]
@@ -271,7 +271,12 @@ async fn the_audit_reports_each_breach_of_the_rules_for_paper() {
     );
     history.edited(code::REDEMPTION, 0, |it| it.timestamp += 6 * 365 * DAY_NS, "an expired note was redeemed");
     history.edited(code::NOTE_CANCELLED, 0, |it| it.credit_account_id = AccountId(1), UNKNOWN);
-    history.edited(code::NOTE_EXPIRED, 0, |it| it.timestamp -= DAY_NS, "a note was expired while still valid");
+    history.edited(
+        code::NOTE_EXPIRED,
+        0,
+        |it| it.timestamp -= DAY_NS,
+        "a note was marked as expired while still valid",
+    );
 }
 
 #[tokio::test(start_paused = true)]
