@@ -140,7 +140,7 @@ impl<'a> Freezer<'a> {
             return cases.end(case.id, FreezeEnd::TakenOver).await;
         }
 
-        let memo = "a reviewer has taken the freeze over: it has no end";
+        let memo = "a reviewer has taken the freeze over: it no longer expires";
         let chain = vec![self.control(cases, case, Step::Lift, memo), self.control(cases, case, Step::Keep, memo)];
         self.send(chain).await?;
         let end = self.conclude(cases, case).await?;
@@ -161,7 +161,7 @@ impl<'a> Freezer<'a> {
 
     /// Replaces a case's freeze by one without an end, and uses up the id of its lift.
     async fn keep(&self, cases: &Cases, case: &Case) -> Result<FreezeEnd, Failure> {
-        let memo = "a reviewer has confirmed the fraud: this freeze has no end";
+        let memo = "a reviewer has confirmed the fraud: this freeze doesn't expire";
         let lift = self.control(cases, case, Step::Lift, memo);
         let keep = self.control(cases, case, Step::Keep, memo);
         self.send(vec![lift, keep.clone()]).await?;
@@ -199,7 +199,7 @@ impl<'a> Freezer<'a> {
         }
 
         // Another client unfroze and froze the account just before the lift.
-        let memo = "restores another's freeze, which the end of an automatic one has lifted";
+        let memo = "restores a manual freeze that was lifted when an automatic freeze ended";
         self.send(vec![self.control(cases, case, Step::Restore, memo)]).await?;
         Ok(FreezeEnd::TakenOver)
     }
