@@ -427,7 +427,7 @@ async fn get_balance_at(service: &LedgerService, call: &CallContext, mut paramet
     let (at, posted) = service.get_balance_at(call, consistency, AccountId(id), time).await?;
     Ok(match posted {
         Some(posted) => ok(&Found { balance: BalanceAtView::new(AccountId(id), time, posted), read_at: at.into() }),
-        None => absent("the requested balance of account", id, at),
+        None => absent("historical balance of account", id, at),
     })
 }
 
