@@ -13,7 +13,7 @@ export function runbookPage(page) {
   return () => html`<article lang="en">${shown(text, (markdown) => markdown.split(/\n{2,}/).map(block))}</article>`;
 }
 
-/** Renders the Markdown between two blank lines: a heading, code, a list, a table or a paragraph. */
+/** Renders the Markdown between two blank lines: a heading, code, a list, a table, a warning or a paragraph. */
 function block(text) {
   const lines = text.trimEnd().split("\n");
   const [, marks, heading] = /^(#+) (.*)/.exec(text) ?? [];
@@ -24,6 +24,7 @@ function block(text) {
   // A command between two steps ends a list, so the next list starts at its own first number.
   if (/^\d+\. /.test(text)) return html`<ol start=${parseInt(text)}>${items(text, /^\d+\. /m)}</ol>`;
   if (text.startsWith("|")) return table(lines);
+  if (/^ *> /.test(text)) return html`<p class="note bad">${inline(text.replace(/^ *> /gm, ""))}</p>`;
   return text.trim() ? html`<p>${inline(text)}</p>` : nothing;
 }
 
