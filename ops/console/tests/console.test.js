@@ -171,7 +171,7 @@ test("each screen in both languages, while payments are made", { timeout: 5 * DE
     const { page, words, visit, see, end } = await open(address, { language });
     for (const [name, path, key] of screens()) {
       await visit(path);
-      await see(key ? words[key] : "For half a minute");
+      await see(key ? words[key] : "What it means");
       await page.waitForLoadState("networkidle");
       await inspect(page, `${name}-${language}`);
     }
@@ -734,7 +734,7 @@ test("a phone shows all of it", async () => {
     ["events", "events", "events.how"],
   ]) {
     await visit(path);
-    await see(key ? words[key] : "For half a minute");
+    await see(key ? words[key] : "What it means");
     await page.waitForLoadState("networkidle");
     await inspect(page, `phone-${name}`);
   }
@@ -870,7 +870,7 @@ async function seeAll(address, verdict) {
     const { page, words, visit, see, end } = await open(address, { language });
     for (const [, path, key] of [["status", "", verdict], ...screens()]) {
       await visit(path);
-      await see(key ? words[key] : "For half a minute");
+      await see(key ? words[key] : "What it means");
     }
     await visit("events");
     await page.getByRole("button", { name: words.watch }).click();
