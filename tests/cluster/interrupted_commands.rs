@@ -46,7 +46,7 @@ enum Tried {
 use Tried::{In, Instant as Brief, Waiting};
 
 const UNCHANGED: &str = "nothing was changed";
-const PERHAPS: &str = "perhaps";
+const PERHAPS: &str = "may have";
 
 const COMMANDS: &[(&str, Tried)] = &[
     ("dev start", In("a_cluster_on_this_machine_")),

@@ -64,7 +64,7 @@ async fn a_payment_whose_result_cannot_be_written_names_its_id() {
     command.args(&arguments).envs(cluster.environment(&[1], &arguments));
     let output = command.stdout(File::create("/dev/full").expect("Linux has it")).output().expect("it starts");
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(6) && said.contains("transfer 11, created"), "{output:?}");
+    assert!(output.status.code() == Some(6) && said.contains("transfer 11 (created)"), "{output:?}");
 }
 
 fn payment(id: u32, amount: u32) -> String {

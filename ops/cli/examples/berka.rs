@@ -454,7 +454,7 @@ mod tests {
             ("1;7;930101;DAR;VKLAD;1.00;1.00;;;", "type: `DAR` is not one of PRIJEM, VYDAJ, VYBER"),
             (
                 "1;7;930101;VYDAJ;VKLAD;1.00;1.00;;;",
-                "a debit with operation `VKLAD` and k_symbol `` has no meaning here",
+                "unsupported combination: a debit with operation `VKLAD` and k_symbol ``",
             ),
             ("1;7;930101;PRIJEM;VKLAD;1.00;1.00;HRA;;", "k_symbol: `HRA` is unknown"),
             ("1;7;930101;PRIJEM;PREVOD Z UCTU;1.00;1.00;;ABC;", "bank: `ABC` is not two letters"),

@@ -322,7 +322,7 @@ fn five_voters_shrink_to_three_and_grow_again_on_their_old_volumes() {
     world.grow_to(5);
     world.pod(4).restarts_count = 1;
     assert_eq!(world.ask("v4", 4, Contents::Node { id: 4 }), Ok(Admission::Discard));
-    assert_eq!(world.settle(), ["delete pod v4, because its node was removed by a scale-down"]);
+    assert_eq!(world.settle(), ["delete pod v4 because its node was removed by a scale-down"]);
     assert_eq!(world.ask("v4", 4, Contents::Data), Ok(Admission::Discard));
     world.enroll_and_start(4, 4);
     assert_eq!(world.settle(), ["add node 6 at v4:7401", "promote node 6 to voter"]);
@@ -398,7 +398,7 @@ fn a_voter_that_restarts_beside_a_crashing_canary_keeps_its_revision() {
     assert_eq!(world.reasons(), [Reason::UpgradeStalled, Reason::QuorumLost]);
 
     world.set_revision("old");
-    assert_eq!(world.settle(), ["delete pod v2, because it is outdated and down"]);
+    assert_eq!(world.settle(), ["delete pod v2 because it is outdated and down"]);
 }
 
 #[test]
@@ -456,7 +456,7 @@ fn an_unhealthy_canary_is_rolled_back_while_another_of_five_voters_is_down() {
     world.warn(2, "its disk is almost full");
     world.stop(5);
     world.set_revision("old");
-    assert_eq!(world.settle(), ["delete pod v2, because it is outdated and unhealthy"]);
+    assert_eq!(world.settle(), ["delete pod v2 because it is outdated and unhealthy"]);
 }
 
 #[test]
@@ -470,7 +470,7 @@ fn a_canary_that_leads_without_answering_is_rolled_back() {
         assert_eq!(world.step(), None);
         world.voter(ordinal).node.as_mut().unwrap().voter_ids = vec![1, 2, 3];
     }
-    assert_eq!(world.settle(), ["delete pod v2, because it is outdated and unhealthy"]);
+    assert_eq!(world.settle(), ["delete pod v2 because it is outdated and unhealthy"]);
 }
 
 #[test]
@@ -523,7 +523,7 @@ fn an_upgrade_rescues_voters_that_can_no_longer_start() {
     }
     world.seen.leader = None;
     world.set_revision("more memory");
-    assert_eq!(world.settle(), ["delete pod v1, because it is outdated and down"]);
+    assert_eq!(world.settle(), ["delete pod v1 because it is outdated and down"]);
     world.start(1, 1);
     assert_eq!(world.settle().len(), 2);
 }
@@ -539,7 +539,7 @@ fn without_a_quorum_neither_a_running_voter_nor_a_deleted_claim_is_given_up() {
     world.seen.leader = None;
     world.pod(1).running_since_s = Some(0);
     world.voter(2).is_claim_deleted = true;
-    assert_eq!(world.settle(), ["delete pod v3, because it is outdated and down"]);
+    assert_eq!(world.settle(), ["delete pod v3 because it is outdated and down"]);
 }
 
 #[test]
@@ -548,7 +548,7 @@ fn deleted_claims_are_released_one_at_a_time() {
     world.seen.voters.iter_mut().for_each(|voter| voter.is_claim_deleted = true);
     assert_eq!(world.settle(), ["evict pod v2"]);
     world.stop(2);
-    assert_eq!(world.settle(), ["delete pod v2, because its claim was deleted"]);
+    assert_eq!(world.settle(), ["delete pod v2 because its claim was deleted"]);
 }
 
 #[test]

@@ -17,8 +17,8 @@
 //!   deadlines.
 //! * Payments, purchases and inquiries have bounds of their own. So a bank that is slow holds up no payment, and
 //!   payments no inquiry.
-//! * A purchase, refund, cancel, withdrawal or card payment passes its wallet's limit (`api/wallet_limit.rs`) before it takes a
-//!   shared permit.
+//! * A purchase, refund, cancel, withdrawal or card payment passes its wallet's limit (`api/wallet_limit.rs`) before
+//!   it takes a shared permit.
 //! * Read replicas answer only what is displayed (`Api::inquirer`). No decision about money rests on them, and neither
 //!   does the check of a note, on which a merchant hands over goods.
 //!

@@ -39,7 +39,8 @@ pub struct Balance {
 /// One line of a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Movement {
-    /// The caller's id of the operation. For an opening balance it is the id of the lot, or 0, and for a payout its day.
+    /// The caller's id of the operation. For an opening balance it is the id of the lot, or 0. For a payout it is the
+    /// payout's day.
     pub id: u128,
     pub kind: &'static str,
     pub is_credit: bool,
@@ -209,7 +210,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 }
 
 impl Movement {
-    /// Returns the line that a transfer has in the history of `account`, or `None` if the service doesn't know its code.
+    /// Returns the line that a transfer has in the history of `account`, or `None` if its code is unknown.
     fn of(transfer: &Transfer, account: AccountId) -> Option<Movement> {
         let kind = kind(transfer)?;
         let is_credit = transfer.credit_account_id == account;

@@ -1,7 +1,7 @@
 //! Bounds the concurrent purchases, refunds, cancels, withdrawals and card payments of one actor for one wallet.
 //!
-//! These operations take several calls to the ledger. Without this bound, the calls for one wallet could hold all shared
-//! permits.
+//! These operations take several calls to the ledger. Without this bound, the calls for one wallet could hold all
+//! shared permits.
 //!
 //! Terms
 //! * The *actor* is the person, merchant or operator on whose behalf a call is made.

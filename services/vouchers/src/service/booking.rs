@@ -136,8 +136,8 @@ pub(super) fn require_booked(result: &StepResult) -> Result<Execution, Failure> 
     }
 }
 
-/// Like [`require_booked`], but also checks that the step has paid `amount` to `to`. It is for steps whose body may differ
-/// between calls, and which must ask for their legs.
+/// Like [`require_booked`], but also checks that the step has paid `amount` to `to`. It is for steps whose body may
+/// differ between calls, and which must ask for their legs.
 pub(super) fn require_paid(result: &StepResult, to: AccountId, amount: u128) -> Result<(), Failure> {
     require_booked(result)?;
     match &result.legs[..] {

@@ -143,7 +143,7 @@ fn cells(row: &Row) -> [(String, Style); 16] {
         cells[0] = (row.node_id.map_or("?".into(), |id| id.to_string()), BAD);
         cells[1] = plain(row.data_center.clone());
         cells[2] = plain(row.endpoint.clone());
-        cells[3] = ("no response".into(), BAD);
+        cells[3] = ("no reply".into(), BAD);
         cells[15] = (error.clone(), BAD);
         return cells;
     }
@@ -226,7 +226,7 @@ mod tests {
             "up to 1,000",
             "512 MiB",
             "25 %",
-            "no response",
+            "no reply",
             "- 10.0.0.3:7400 isn't responding: refused",
             "q: quit",
         ] {
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn as_text_it_says_the_same() {
         let text = text(&view());
-        for part in ["leader: node 1 in term 2", "p99 1.5 ms", "10.0.0.3:7400", "no response", "DISK FREE"] {
+        for part in ["leader: node 1 in term 2", "p99 1.5 ms", "10.0.0.3:7400", "no reply", "DISK FREE"] {
             assert!(text.contains(part), "`{part}` is missing in\n{text}");
         }
     }

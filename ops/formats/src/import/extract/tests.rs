@@ -123,7 +123,7 @@ fn a_freeze_or_a_limit_that_would_be_lost_is_refused() {
     let unset = HEADER.replace("code", "code,flags") + "1,2,3,0,1,1,setting_limit\n";
     assert!(refused(&unset, None).starts_with("limit: is not set"));
     let without_flag = HEADER.replace("code", "code,limit") + "1,2,3,0,1,1,5\n";
-    assert!(refused(&without_flag, None).starts_with("limit: needs the flag"));
+    assert!(refused(&without_flag, None).starts_with("limit: requires the `setting_limit` flag"));
 }
 
 #[test]
@@ -356,7 +356,7 @@ fn a_bank_statement_is_loaded_from_the_view_of_its_account() {
     let totals = read(&STATEMENT.replace(";;;;", "total;;\"4,500\";;"));
     assert_eq!(reasons(&totals), [(4, "`잔액` is empty, but --id-from requires a value")]);
     let both = read(&STATEMENT.replace(";0;", ";1;"));
-    assert_eq!(reasons(&both), [(2, "amount: this row has more than one")]);
+    assert_eq!(reasons(&both), [(2, "amount: this row has more than one amount")]);
     let negative = read(&STATEMENT.replace("4,500", "-4,500"));
     assert!(negative.problems[0].reason.contains("--map signed_amount=OUT --map amount=IN"));
 }
