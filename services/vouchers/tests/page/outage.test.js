@@ -164,7 +164,7 @@ test("only one payment of the full amount pays a sale, and any other can be canc
   await payDirectly("13", id, "7000");
   await payDirectly("13", id, "1000");
   await payDirectly("13", id, "8000", "card");
-  await shop.shows("sale", /Waiting for payment: ₩8,000.*₩8,000Card hold.*₩7,000Less than.*₩1,000Less than/);
+  await shop.shows("sale", /Waiting for payment: ₩8,000.*₩7,000Less than.*₩1,000Less than.*₩8,000Card hold/);
   for (const left of [2, 1, 0]) {
     await shop.tap("sale", "Cancel").then(shop.confirm);
     await shop.page.locator("#sale li").nth(left).waitFor({ state: "detached" });
