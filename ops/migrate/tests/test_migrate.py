@@ -1091,7 +1091,7 @@ class Cutover(Case):
         bank.sql('CREATE TABLE "Kinds" AS SELECT 1 AS kind')
         transfers = f'{TRANSFERS} WHERE EXISTS (TABLE "Kinds")'
         bank.configure("owner", transfers=transfers, writable=["Kinds"])
-        self.assertIn("double quotes: writable", bank.migrate("assess", code=2).stderr)
+        self.assertIn("with double quotes", bank.migrate("assess", code=2).stderr)
         bank.configure("owner", transfers=transfers, writable=['public."Kinds"'])
         bank.migrate("cutover", "--dry-run")
 
