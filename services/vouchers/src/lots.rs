@@ -4,7 +4,7 @@
 //! payment doesn't have to know about lots. A cancelled payment raises the balance, which restores the lots that it had
 //! spent. Only a refund or an expiry takes money out of order, so its memo names its lot.
 //!
-//! The steps that create a lot or take from one have the wallet's [`reference`], which the ledger indexes. Payments
+//! The steps that create a lot or take from one have the wallet's [`reference()`], which the ledger indexes. Payments
 //! don't have it, so they never slow the search for lots.
 
 use std::collections::BTreeMap;
