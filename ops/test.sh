@@ -55,7 +55,7 @@ checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
 fuzz        spare     1        8      tests/fuzz proto ops/formats
 liveness    spare     4        1      node/src/group node/src/peers lib/transport bench/lab/src/faults
-upgrade     spare     2        10     tests/upgrade
+upgrade     spare     2        13     tests/upgrade
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
 soak        due       4        3      bench/lab"
 
