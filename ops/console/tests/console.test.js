@@ -199,7 +199,7 @@ test("each screen in both languages, while payments are made", { timeout: 5 * DE
   }
 
   // For the documentation.
-  const { page, words, visit, see, end } = await open(address, { viewport: { width: 960, height: 464 } });
+  const { page, words, visit, see, end } = await open(address, { viewport: { width: 960, height: 350 } });
   await visit("");
   await see(words["verdict.well"]);
   await page.waitForLoadState("networkidle");
