@@ -13,7 +13,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use jangbu_proto::phrases::DISK_WARNING;
+use jangbu_proto::phrases::{DISK_FULL_WARNING, DISK_WARNING};
 use openraft::{ServerState, async_runtime::WatchReceiver};
 use tokio::{runtime::Handle, time::Instant};
 
@@ -141,7 +141,7 @@ impl Health {
             warnings.push("its clock is out of sync with a majority of the nodes".to_owned());
         }
         if self.group.disk_space.is_low_here() {
-            warnings.push(format!("{DISK_WARNING} is almost full"));
+            warnings.push(DISK_FULL_WARNING.to_owned());
         }
         if let Some(damage) = &*self.group.state.damage().borrow() {
             warnings.push(format!("its state is damaged, and it is attempting a repair: {damage}"));

@@ -18,6 +18,9 @@ pub const DIRECTORY_IN_USE: &str = "another process has this data directory open
 /// Begins each of a node's warnings about its disk.
 pub const DISK_WARNING: &str = "its disk";
 
+/// The warning of a node that is running out of disk space.
+pub const DISK_FULL_WARNING: &str = "its disk is almost full";
+
 /// Precedes the cause in the error of an overloaded node.
 pub const OVERLOADED: &str = "overloaded: ";
 

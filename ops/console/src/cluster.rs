@@ -268,9 +268,12 @@ fn node_problems(view: &View, sample: &NodeSample, now_s: f64) -> Vec<Problem> {
     if !status.ready && view.leader_id.is_some() {
         wrong.push(Problem::new("not_ready", id, &status.not_ready_because));
     }
-    // All other warnings are about certificates, which `measured_problems` reports from the metrics.
-    let of_disk = status.warnings.iter().filter(|warning| warning.starts_with(phrases::DISK_WARNING));
-    wrong.extend(of_disk.map(|warning| Problem::new("disk_stalled", id, warning)));
+    for warning in &status.warnings {
+        // `measured_problems` reports a full disk, because only the metrics show how much space is left.
+        if warning.starts_with(phrases::DISK_WARNING) && warning != phrases::DISK_FULL_WARNING {
+            wrong.push(Problem::new("disk_stalled", id, warning));
+        }
+    }
     if status.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && status.role == "Leader" {
         wrong.push(Problem::new("log_time_ahead", id, status.log_time_ahead_ms / 1_000));
     }
@@ -384,6 +387,17 @@ mod tests {
         let wrong = |busy| Status::between(&sample(0, [0; 3]), &sample(100, busy)).wrong;
         assert_eq!(wrong([10, 79, 10]), []);
         assert_eq!(wrong([85, 93, 10]), [Problem::new("near_capacity", 2, 93)]);
+    }
+
+    #[test]
+    fn a_full_disk_is_not_reported_as_stalled() {
+        let found = three(|nodes| {
+            nodes[0].node.status.as_mut().unwrap().warnings = vec![phrases::DISK_FULL_WARNING.into()];
+            nodes[0].metrics = metrics("jangbu_disk_free_bytes 1\njangbu_disk_size_bytes 100\n");
+            nodes[2].node.status.as_mut().unwrap().warnings = vec!["its disk has stalled for 3.0s".into()];
+        });
+        let about_disks: Vec<_> = found.into_iter().filter(|(kind, _)| kind.starts_with("disk_")).collect();
+        assert_eq!(about_disks, [("disk_stalled", "3".into()), ("disk_filling", "1".into())]);
     }
 
     #[test]
