@@ -59,7 +59,7 @@ pub fn check_form(text: &str) -> Result<(), Malformed> {
 }
 
 fn unknown_form() -> Malformed {
-    Malformed::new("token", "is neither a JWT nor of the form jangbu.NAME.SECRET that `jangbu token create` prints")
+    Malformed::new("token", "must be a JWT, or a token from `jangbu token create` (jangbu.NAME.SECRET)")
 }
 
 /// An API token.
@@ -78,8 +78,7 @@ impl BearerToken {
 
     /// Parses a token. The error doesn't repeat `text`, which may hold a secret.
     pub fn parse(text: &str) -> Result<Self, Malformed> {
-        let no_token =
-            || Malformed::new("token", "is not of the form jangbu.NAME.SECRET that `jangbu token create` prints");
+        let no_token = || Malformed::new("token", "must be a token from `jangbu token create` (jangbu.NAME.SECRET)");
         let (id, secret) = text.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.')).ok_or_else(no_token)?;
         check_id(id).map_err(|_| no_token())?;
         Ok(Self { id: id.to_owned(), secret: from_hex(secret).ok_or_else(no_token)? })
@@ -115,7 +114,7 @@ impl fmt::Debug for BearerToken {
 pub fn check_id(id: &str) -> Result<(), Malformed> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     if !(1..=ID_BYTES_MAX).contains(&id.len()) || !id.bytes().all(is_allowed) {
-        return Err(Malformed::new("token_id", format!("takes 1 to {ID_BYTES_MAX} letters, digits, '-' and '_'")));
+        return Err(Malformed::new("token_id", format!("must be 1 to {ID_BYTES_MAX} letters, digits, '-' or '_'")));
     }
     Ok(())
 }

@@ -69,7 +69,7 @@ use crate::{capacity, confinement::Confinement, network};
   jangbu-lab drill bench/drills/2025-03-01.toml --without overload-control     the same plan, with a defence disabled
   jangbu-lab drill mine.toml --check                                           only validate the plan
 
-When run as root with `ip` and `nft` installed, the drill creates its own network and simulates outages by dropping
+When run as root with `ip` and `nft` installed, the drill creates its own network and simulates outages by dropping \
 packets. Otherwise, it pauses processes instead.")]
 pub struct Arguments {
     /// The plan to run, as a TOML file.

@@ -73,8 +73,10 @@ pub enum StepError {
     #[error("refused by the ledger's rules: {}", describe_refusal(*.status, *.cause, .item.as_ref(), *.account_id))]
     Refused {
         status: StepStatus,
-        /// The same as the status, except with `attempt_already_refused`, where it is the cause of the earlier refusal.
-        /// A payment that reuses the id of an open hold has the cause `transaction_held`, and no next attempt.
+        /// The reason for the refusal. This is usually the same as `status`. If the status is
+        /// `attempt_already_refused`, it is the reason for the original refusal.
+        ///
+        /// If a payment reuses the id of an open hold, the cause is `transaction_held` and there is no next attempt.
         cause: StepStatus,
         /// The item that caused the refusal, if applicable.
         item: Option<Name>,

@@ -90,7 +90,7 @@ pub fn skipped_note(requests_count: usize, events_count: usize) -> Vec<u8> {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
     /// The command raises the cluster to a version that this binary doesn't know.
-    #[error("version {version} is later than {version_max}")]
+    #[error("version {version} is newer than the latest supported version, {version_max}")]
     TooNew { version: u32, version_max: u32 },
     /// The command can't be decoded. It was proposed by a newer binary, or by one with a bug.
     #[error("admin: {0}")]
@@ -394,7 +394,8 @@ pub fn check_fields(command: &AdminCommand) -> Result<(), Malformed> {
 
 fn check_text(field: &str, text: &str) -> Result<(), Malformed> {
     if text.len() > TEXT_BYTES_MAX || text.contains(char::is_control) {
-        return Err(Malformed::new(field, format!("takes at most {TEXT_BYTES_MAX} bytes, and no control characters")));
+        let rule = format!("must be at most {TEXT_BYTES_MAX} bytes long, without control characters");
+        return Err(Malformed::new(field, rule));
     }
     Ok(())
 }
@@ -404,14 +405,14 @@ fn check_token(token: &Token) -> Result<(), Malformed> {
     token::check_id(&token.token_id)?;
     check_text("tenant", &token.tenant)?;
     if token.secret_hash.len() != token::HASH_BYTES {
-        return Err(Malformed::new("secret_hash", format!("takes {} bytes", token::HASH_BYTES)));
+        return Err(Malformed::new("secret_hash", format!("must be {} bytes long", token::HASH_BYTES)));
     }
     let ledgers = &token.ledgers;
     if ledgers.len() > LEDGERS_MAX || has_duplicates(ledgers) {
-        return Err(Malformed::new("ledgers", format!("takes at most {LEDGERS_MAX}, each once")));
+        return Err(Malformed::new("ledgers", format!("must list at most {LEDGERS_MAX} ledgers, without duplicates")));
     }
     match token.role() {
-        Role::Unspecified => Err(Malformed::new("role", "is unspecified")),
+        Role::Unspecified => Err(Malformed::new("role", "is required")),
         _ => Ok(()),
     }
 }
@@ -484,7 +485,7 @@ mod tests {
         let mut control = ControlState::default();
         assert_eq!(apply(&mut control, &token("shop")).refused, "");
         assert_eq!(apply(&mut control, &token("shop")).refused, "token_id: shop was used before");
-        assert_eq!(apply(&mut control, &token("a b")).refused, "token_id: takes 1 to 64 letters, digits, '-' and '_'");
+        assert_eq!(apply(&mut control, &token("a b")).refused, "token_id: must be 1 to 64 letters, digits, '-' or '_'");
         let revoke = |id: &str| command(Command::RevokeToken(RevokeToken { token_id: id.into() }));
         assert_eq!(apply(&mut control, &revoke("shop")).refused, "");
         assert_eq!(control.token("shop").unwrap().revoked_at, 1_300);

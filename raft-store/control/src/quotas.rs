@@ -77,16 +77,16 @@ impl Quotas {
     pub(crate) fn check(&self, quota: &Quota) -> Result<(), String> {
         let resource = quota.resource();
         if resource == Resource::Unspecified {
-            return Err("resource: is unspecified".into());
+            return Err("resource: is required".into());
         }
         if resource == Resource::Ledgers && quota.ledger.is_some() {
-            return Err("ledger: the quota of ledgers is of the cluster".into());
+            return Err("ledger: must be omitted, because the quota on ledgers applies to the whole cluster".into());
         }
 
         // A reset to the default is always allowed.
         let Some(max) = quota.max else { return Ok(()) };
         if max > MAX_MAX {
-            return Err(format!("max: {max} is above {MAX_MAX}"));
+            return Err(format!("max: must be at most {MAX_MAX}, but is {max}"));
         }
         if self.0.len() >= QUOTAS_MAX && !self.is_set(resource, quota.ledger) {
             return Err(format!("{QUOTAS_MAX} quotas are set already"));
