@@ -86,11 +86,11 @@ impl Traces {
     }
 
     /// Returns the traces of requests that another node forwards, given the [`encode`]d context of each call.
-    pub fn forwarded(&self, traceparents: &[String]) -> TraceContext {
+    pub fn forwarded(&self, trace_contexts: &[String]) -> TraceContext {
         if self.0.is_none() {
             return TraceContext::default();
         }
-        let contexts = traceparents.iter().take(FORWARDED_MAX);
+        let contexts = trace_contexts.iter().take(FORWARDED_MAX);
         TraceContext { traces: self.clone(), calls: contexts.filter_map(|context| decode(context)).collect() }
     }
 

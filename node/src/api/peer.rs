@@ -336,7 +336,7 @@ impl PeerApi {
         let limit = Duration::from_millis(request.deadline_ms.into()).min(self.process.config.limits.deadline_max());
         let requests: Vec<_> = batch.into_requests().map(PackedRequest::from).collect();
         let permit = self.process.write_capacity.admit_forwarded(&requests).map_err(to_status)?;
-        let trace = self.process.environment.traces.forwarded(&request.traceparents);
+        let trace = self.process.environment.traces.forwarded(&request.trace_contexts);
         let applied = self.group.batcher.submit(requests, permit, arrived + limit, trace).await.map_err(to_status)?;
         // The clients of these requests may read from the forwarding node next, so that node needs the commit index.
         self.process.peers.send_commit(from);

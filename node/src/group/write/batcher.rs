@@ -338,7 +338,7 @@ impl Dispatcher {
                 (this_node, Either::Left(self.proposer.propose(builder, observer.write_observer())))
             }
             Route::There(id, node) => {
-                (*id, Either::Right(self.forwarder.forward(*id, node, builder, observer.traceparents(), deadline)))
+                (*id, Either::Right(self.forwarder.forward(*id, node, builder, observer.trace_contexts(), deadline)))
             }
             Route::Unknown => return ProposalOutcome::NotProposed,
         };

@@ -42,7 +42,7 @@ impl Forwarder {
         leader: u64,
         node: &NodeInfo,
         builder: BatchBuilder,
-        traceparents: Vec<String>,
+        trace_contexts: Vec<String>,
         deadline: Instant,
     ) -> ProposalOutcome {
         let requests_count = builder.len();
@@ -54,7 +54,7 @@ impl Forwarder {
             // The leader sets the time.
             requests: builder.finish(0),
             deadline_ms: left.as_millis() as u32,
-            traceparents,
+            trace_contexts,
         };
         let client = match link.client() {
             Ok(client) => client,

@@ -120,26 +120,26 @@ impl WriteObserver for EntryTimes {
 pub struct EntryObserver {
     /// The times of the entry's commit and apply. They are recorded only if one of its calls is traced.
     times: Option<Arc<EntryTimes>>,
-    traceparents: Vec<String>,
+    trace_contexts: Vec<String>,
 }
 
 impl EntryObserver {
     /// Records that an entry leaves the batcher: for the leader if it is `forwarded`, or else for this node's log.
     pub fn sent<'a>(forwarded: bool, calls: impl Iterator<Item = &'a mut WriteTrace>) -> Self {
         let phase = if forwarded { Phase::Forward } else { Phase::Commit };
-        let mut traceparents = Vec::new();
+        let mut trace_contexts = Vec::new();
         for call in calls {
             call.enter(phase, None);
-            traceparents.extend(call.spans.iter().map(|(_, span)| traces::encode(span.span_context())));
+            trace_contexts.extend(call.spans.iter().map(|(_, span)| traces::encode(span.span_context())));
         }
-        traceparents.truncate(FORWARDED_MAX);
-        let times = if traceparents.is_empty() { None } else { Some(Arc::default()) };
-        Self { times, traceparents }
+        trace_contexts.truncate(FORWARDED_MAX);
+        let times = if trace_contexts.is_empty() { None } else { Some(Arc::default()) };
+        Self { times, trace_contexts }
     }
 
     /// Returns the trace contexts to send to the leader, which continues the same traces.
-    pub fn traceparents(&self) -> Vec<String> {
-        self.traceparents.clone()
+    pub fn trace_contexts(&self) -> Vec<String> {
+        self.trace_contexts.clone()
     }
 
     /// Returns the observer to which the proposer reports commit and apply, if any call is traced.
@@ -182,6 +182,6 @@ mod tests {
         let headers = ["00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".to_owned()];
         let mut trace = WriteTrace::begin(Traces::default().forwarded(&headers));
         let observer = EntryObserver::sent(false, [&mut trace].into_iter());
-        assert!(observer.traceparents().is_empty() && observer.write_observer().is_none());
+        assert!(observer.trace_contexts().is_empty() && observer.write_observer().is_none());
     }
 }
