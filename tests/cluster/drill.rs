@@ -72,16 +72,16 @@ fn the_answers_given_in_a_drill_agree_with_the_ledger() {
     let verdict: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {told}"));
     let checks = verdict["checks"].as_array().expect("a table");
     for what in [
-        "payments confirmed to people",
-        "of these lost",
-        "payments made twice, or not asked for",
-        "payments with another amount or receiver",
-        "paper notes paid to shops",
-        "notes paid twice, or not asked for",
-        "results for notes that the ledger contradicts",
-        "rules of the vouchers",
-        "what the plan did",
-        "replicas, balances and sums",
+        "payments confirmed to users",
+        "confirmed payments lost",
+        "duplicate or unrequested payments",
+        "payments with the wrong amount or account",
+        "paper notes redeemed by shops",
+        "duplicate or unrequested redemptions",
+        "redemption results that contradict the ledger",
+        "voucher rules",
+        "planned events",
+        "replicas, balances and totals",
     ] {
         let check =
             checks.iter().find(|check| check["what"] == what).unwrap_or_else(|| panic!("no `{what}`: {verdict}"));

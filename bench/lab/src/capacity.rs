@@ -31,7 +31,7 @@ const GAIN_MIN: f64 = 1.1;
 pub async fn find(mut trial: impl AsyncFnMut(u32) -> Result<Vec<Duration>, Failure>) -> Result<u32, Failure> {
     let mut best = goodput(&trial(FIRST_RATE).await?);
     if best == 0 {
-        let failure = Failure::general(format!("failed to measure the capacity: no goodput at {FIRST_RATE} a second"));
+        let failure = Failure::general(format!("failed to measure the capacity: no goodput at {FIRST_RATE}/s"));
         return Err(failure.advise("use an idle machine, or raise --cpu"));
     }
     let mut trials_without_gain = 0;

@@ -106,8 +106,7 @@ impl Arguments {
         let directory = nodes::new_directory(&self.dir)?;
         let began = Instant::now();
         let mut report = Report::new(self.rounds, self.seconds);
-        let mut shutdown =
-            interruption::graceful_shutdown("the systems are stopped, and what was measured is reported");
+        let mut shutdown = interruption::graceful_shutdown("stopping the systems and reporting the results so far");
         let ended = tokio::select! {
             ended = self.measure(&mut report) => ended.map_err(failure),
             () = shutdown.requested() => {
@@ -122,7 +121,9 @@ impl Arguments {
         ended?;
         match report.failed_rounds.len() {
             0 => Ok(()),
-            count => Err(Failure::general(format!("rounds of other systems failed: {count}; the report says why"))),
+            count => {
+                Err(Failure::general(format!("failed rounds of other systems: {count}; see the report for details")))
+            }
         }
     }
 
@@ -192,7 +193,7 @@ impl Arguments {
         announce(title);
         let limit = PHASE_PATIENCE + self.times().measured * 10;
         let ended = tokio::time::timeout(limit, work).await;
-        ended.unwrap_or_else(|_| Err(anyhow!("not finished after {} s", limit.as_secs()))).context(title.to_owned())
+        ended.unwrap_or_else(|_| Err(anyhow!("timed out after {} s", limit.as_secs()))).context(title.to_owned())
     }
 
     fn times(&self) -> Times {

@@ -44,12 +44,12 @@ impl Confinement {
         let own_id = std::process::id().to_string();
         let pinned = Command::new("taskset").args(["-a", "-c", "-p", &LOAD_CPU.to_string(), &own_id]).output();
         if !pinned.during(|| "taskset".into())?.status.success() {
-            return Err(Failure::general("this needs two CPUs: one for the nodes, one for their clients"));
+            return Err(Failure::general("two CPUs are required: one for the nodes and one for the clients"));
         }
         let quota = match (cpu < 1_000_000).then(|| Quota::new("nodes", cpu)).transpose() {
             Ok(quota) => quota,
             Err(error) => {
-                output::note(format!("the nodes can't be limited, and get a whole CPU: {error}"));
+                output::note(format!("failed to limit the nodes' CPU usage, so they get a whole CPU: {error}"));
                 None
             }
         };
@@ -133,6 +133,6 @@ impl Drop for Quota {
                 Err(_) => std::thread::sleep(Duration::from_millis(10)),
             }
         }
-        output::note(format!("{} can't be removed", self.0.display()));
+        output::note(format!("failed to remove {}", self.0.display()));
     }
 }

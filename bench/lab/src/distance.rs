@@ -86,7 +86,7 @@ impl Arguments {
     pub async fn run(self, output: Output) -> Result<(), Failure> {
         let jangbud = dev::jangbud(self.jangbud.as_deref())?;
         let directory = nodes::new_directory(&self.dir)?;
-        let mut shutdown = interruption::graceful_shutdown("the nodes are stopped, and complete runs are reported");
+        let mut shutdown = interruption::graceful_shutdown("stopping the nodes and reporting the completed runs");
         let mut report = Report { machine: machine(), rate: self.rate, callers: self.callers, ..Report::default() };
         let mut ended = shutdown.or(self.measure_all(&jangbud, directory.path(), &mut report)).await;
         drop(directory);
@@ -127,7 +127,7 @@ impl Arguments {
         bar.set_message(format!("{round_trip_ms} ms: latency, idle"));
         let idle = measure_latency(&data_centers, duration, measured).await;
 
-        bar.set_message(format!("{round_trip_ms} ms: latency beside {} requests a second", self.rate));
+        bar.set_message(format!("{round_trip_ms} ms: latency at {} requests per second", self.rate));
         let offering = calls::offer_load(&data_centers, self.rate, SETTLING_TIME + duration);
         let measuring = async {
             sleep(SETTLING_TIME).await;
@@ -136,11 +136,11 @@ impl Arguments {
         let (load, beside_load) = tokio::join!(offering, measuring);
         let (last_leader, last_term) = leader_and_term(&cluster).await?;
         if last_leader.id != leader.id || last_term != term {
-            let message = format!("at {round_trip_ms} ms, a leader was elected while latency was measured");
+            let message = format!("at {round_trip_ms} ms, a leader was elected during the latency measurement");
             return Err(Failure::general(message).advise("run it again on an idle machine, or lower --rate"));
         }
 
-        bar.set_message(format!("{round_trip_ms} ms: rides by {} callers", self.callers));
+        bar.set_message(format!("{round_trip_ms} ms: rides with {} callers", self.callers));
         let began = Instant::now();
         let rides = calls::book_rides(&data_centers, self.callers, duration / 2).await;
         let rides_per_second = rides.latencies.len() as f64 / began.elapsed().as_secs_f64();
@@ -228,7 +228,7 @@ async fn measure_latency(data_centers: &[DataCenter], duration: Duration, round_
 /// Stops the leader's process, which resets no connection, and measures the pause in each other data centre.
 async fn lose_leader(cluster: &LocalCluster, data_centers: &[DataCenter]) -> Result<Vec<Failover>, Failure> {
     let leader = dev::leader(cluster, TIMEOUT).await?;
-    let process = cluster.process(leader).ok_or_else(|| Failure::general("the leader's process has ended"))?;
+    let process = cluster.process(leader).ok_or_else(|| Failure::general("the leader's process has exited"))?;
     process.signal(libc::SIGSTOP).during(|| "stopping the leader".into())?;
     let survivors = data_centers.iter().filter(|data_center| data_center.node.id != leader.id);
     try_join_all(survivors.map(|data_center| measure_pause(cluster, data_center, leader.id))).await

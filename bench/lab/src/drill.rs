@@ -120,13 +120,13 @@ impl Arguments {
         })?;
         if self.check {
             let lasts = plan.lasts().as_secs();
-            return output::line(&format!("{} is valid, and lasts {lasts} s", self.plan.display()));
+            return output::line(&format!("{} is valid; the drill takes {lasts} s", self.plan.display()));
         }
         let jangbud = dev::jangbud(self.jangbud.as_deref())?;
         let vouchers = vouchers()?;
         let has_tools = ["ip", "nft"].iter().all(|tool| Command::new(tool).arg("-V").output().is_ok());
         if has_tools && let Err(error) = network::leave_the_host() {
-            output::note(format!("no network namespace can be made, so all nodes use loopback: {error}"));
+            output::note(format!("failed to create a network namespace, so all nodes use loopback: {error}"));
         }
         dev::clear(&self.dir, STOP_TIMEOUT).await?;
         let made = std::fs::create_dir_all(&self.dir).and_then(|()| std::fs::canonicalize(&self.dir));
@@ -151,14 +151,14 @@ impl Arguments {
         output::note(format!("\nreport: {}", self.report.display()));
         match summary.verdict.passed {
             true => Ok(()),
-            false => Err(Failure::new(Kind::Unhealthy, "a check has failed")),
+            false => Err(Failure::new(Kind::Unhealthy, "one or more checks failed")),
         }
     }
 
     async fn story(&self, plan: Plan, setting: Setting, confinement: &Confinement) -> Result<Summary, Failure> {
         let has_overload_control = setting.has_overload_control;
         let stage = Stage::set(setting, confinement).await?;
-        output::note("three data centres, and two instances of the voucher service are ready");
+        output::note("three data centres and two instances of the voucher service are ready");
         let imported_max = plan.event.iter().filter_map(|event| event.accounts).max().unwrap_or_default();
         let wallets = stage.wallets(plan.people + imported_max).await?;
         let (of_people, of_other_operator) = wallets.split_at(plan.people as usize);
@@ -168,7 +168,7 @@ impl Arguments {
         let (capacity, mut payments) = find_capacity(&stage, &plan).await?;
         let whole: f64 = capacity.iter().sum();
         output::note(format!(
-            "the service can answer {whole:.0} requests a second; {:.0} are payments",
+            "the service's capacity is {whole:.0} requests per second, of which {:.0} are payments",
             capacity[Ask::Payment as usize]
         ));
 
@@ -186,7 +186,7 @@ impl Arguments {
         let (experience, (shops, offers), happened, (), ()) =
             tokio::join!(people, trade, events, announce(&plan, began), timeline.probe_machine(&services));
         let mut experience = experience?;
-        output::note("the people have gone; now the books are checked");
+        output::note("the load has finished; verifying the ledger");
         payments.append(&mut experience.payments);
 
         let has_status_recovered = status::becomes_ok(&services).await;
@@ -240,8 +240,8 @@ async fn find_capacity(stage: &Stage<'_>, plan: &Plan) -> Result<(ByAsk<f64>, Ve
     };
     let whole = f64::from(capacity::find(trial).await?);
     if !payments.iter().any(|payment| payment.is_confirmed) {
-        let failure = Failure::general("the voucher service made no payment");
-        return Err(failure.advise("read service-1.log in the drill's directory"));
+        let failure = Failure::general("the voucher service didn't confirm any payments");
+        return Err(failure.advise("check service-1.log in the drill's directory"));
     }
     let Requests { balance, payment, purchase, refund } = plan.requests;
     let by_ask = [balance, payment, purchase, refund].map(|percent| whole * f64::from(percent) / 100.0);

@@ -121,7 +121,7 @@ impl Arguments {
         leave_the_host_or_exit();
         let table = self.measure().await;
         output::line(&table.text())?;
-        if table.has_broken_bounds { Err(Failure::general("a wait is above its bound")) } else { Ok(()) }
+        if table.has_broken_bounds { Err(Failure::general("a client's wait time exceeded its limit")) } else { Ok(()) }
     }
 
     fn selects(&self, name: &str) -> bool {
@@ -192,14 +192,17 @@ impl Arguments {
             table.add(fault.name, distance, fault.recovery.bound_ms(distance), &all, longest);
         }
         check_history(&mut cluster.nodes, &history).await;
-        eprintln!("{distance:<9} {} transfers are acknowledged once, on every node", history.acknowledged_count());
+        eprintln!(
+            "{distance:<9} {} acknowledged transfers exist exactly once on every node",
+            history.acknowledged_count()
+        );
     }
 }
 
 /// Moves this program into its own namespaces, or exits with 77 if this user may not make them.
 pub(crate) fn leave_the_host_or_exit() {
     if let Err(error) = network::leave_the_host() {
-        Failure::general(format!("no network namespace can be made: {error}")).advise("run it as root").report();
+        Failure::general(format!("failed to create a network namespace: {error}")).advise("run it as root").report();
         std::process::exit(CANNOT_RUN);
     }
 }

@@ -109,7 +109,7 @@ const RECOVERY: f64 = 0.5;
 impl Arguments {
     pub async fn run(self, output: Output) -> Result<(), Failure> {
         let directory = nodes::new_directory(&self.dir)?;
-        let mut shutdown = interruption::graceful_shutdown("the nodes are stopped, and what was measured is reported");
+        let mut shutdown = interruption::graceful_shutdown("stopping the nodes and reporting the results so far");
         let mut report = Report::new(self.connections, self.seconds);
         let mut ended = self.measure(directory.path(), &mut report, &mut shutdown).await;
         drop(directory);
@@ -168,7 +168,11 @@ impl Experiment<'_> {
         let multiples = self.multiples();
         let seconds = self.arguments.seconds;
         let steps: Vec<Step> = multiples.iter().map(|multiple| step(multiple * capacity, seconds)).collect();
-        phase(format!("{} steps of {seconds} s, from {:.0} requests a second", steps.len(), steps[0].per_second));
+        phase(format!(
+            "{} steps of {seconds} s, starting at {:.0} requests per second",
+            steps.len(),
+            steps[0].per_second
+        ));
         let counted = Arc::new(CountingTransport::new(self.observer.transport.clone()));
         let crowd = load::Arguments { ack_log: Some(self.ack_log.clone()), ..self.load(READ, TWO_PHASE) };
         let crowd = shutdown.or(self.prepare(crowd)).await?;
@@ -198,7 +202,7 @@ impl Experiment<'_> {
         let verified = shutdown.or(self.verify()).await;
         let problems = match verified {
             Ok(problems) => problems,
-            Err(_) if shutdown.check().is_err() => vec!["not verified, as the run was interrupted".into()],
+            Err(_) if shutdown.check().is_err() => vec!["not verified because the run was interrupted".into()],
             Err(failure) => vec![format!("not verified: {}", failure.message)],
         };
         // An interrupted run has fewer.

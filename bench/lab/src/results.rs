@@ -18,7 +18,7 @@ pub fn machine() -> String {
     let memory_gib = usage::field("/proc/meminfo", "MemTotal:").unwrap_or(0) as f64 / f64::from(1 << 20);
     let kernel = read("/proc/sys/kernel/osrelease");
     let load = read("/proc/loadavg").split_whitespace().take(3).collect::<Vec<_>>().join(" ");
-    format!("{cores} cores ({cpu}), {memory_gib:.1} GiB, Linux {}, load average before {load}", kernel.trim())
+    format!("{cores} cores ({cpu}), {memory_gib:.1} GiB, Linux {}, initial load average {load}", kernel.trim())
 }
 
 /// Returns after how many seconds a cluster has recovered for good, or `None` if it hasn't by the last second.

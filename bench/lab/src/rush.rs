@@ -102,7 +102,7 @@ impl Arguments {
         let sources = self.sources.canonicalize().during(|| self.sources.display().to_string())?;
         let directory = nodes::new_directory(&self.dir)?;
         let paths = Paths { sources, directory: directory.path().to_owned() };
-        let mut shutdown = interruption::graceful_shutdown("the nodes are stopped, and complete runs are reported");
+        let mut shutdown = interruption::graceful_shutdown("stopping the nodes and reporting the completed runs");
         let machine = machine();
         let mut runs = Vec::new();
         let mut ended = shutdown.or(self.measure(&paths, &mut runs)).await;
@@ -151,13 +151,13 @@ impl Arguments {
             let capacity = match self.capacity {
                 Some(capacity) => capacity,
                 None => {
-                    bar.set_message(format!("{}: searching for the capacity", library.name()));
+                    bar.set_message(format!("{}: measuring the capacity", library.name()));
                     let mut generator = Generator::start(library, paths, &access)?;
                     find_capacity(&mut generator, &mut planner).await?
                 }
             };
             for &factor in self.factors_of(library) {
-                bar.set_message(format!("{}: {factor} times {capacity} rides a second", library.name()));
+                bar.set_message(format!("{}: {factor} times {capacity} rides per second", library.name()));
                 let load = Load { capacity, factor, rush_seconds: self.seconds };
                 let warm_up = planner.plan(&[Phase::warm_up(capacity)])?;
                 let plan = planner.plan(&load.phases())?;
@@ -175,7 +175,7 @@ impl Arguments {
         let confinement = Confinement::new(directory, &dev::jangbud(self.jangbud.as_deref())?, self.cpu)?;
         // With a whole CPU the nodes serve the load easily, and would seem to meet every target.
         if self.cpu < WHOLE_CPU && confinement.cpu_percent >= 100.0 {
-            let failure = Failure::general("the nodes' share of the CPU can't be limited");
+            let failure = Failure::general("failed to limit the nodes' CPU share");
             return Err(failure.advise("run it as root with a share of at least 10%, or use --cpu 100%"));
         }
         Ok(confinement)

@@ -100,7 +100,7 @@ impl Arguments {
         let deployment = run_phase(Deployment::start(&network, directory.path(), &logs)).await?;
         let mut soak = Soak { arguments: &self, deployment, report };
 
-        let _shutdown = interruption::graceful_shutdown("finishing the rides in flight, and writing the report");
+        let _shutdown = interruption::graceful_shutdown("finishing in-flight rides and writing the report");
         let advice = format!("see the chart and the logs in {}", self.report.display());
         let ended = soak.run().await;
         if let Err(failure) = &ended {
@@ -111,7 +111,7 @@ impl Arguments {
         output::show(output, &soak.report, Report::text)?;
         ended?;
         if !soak.report.verdict.passed {
-            return Err(Failure::new(Kind::Unhealthy, "a check has failed").advise(advice));
+            return Err(Failure::new(Kind::Unhealthy, "one or more checks failed").advise(advice));
         }
         output::note(advice);
         Ok(())
@@ -148,8 +148,8 @@ impl Soak<'_> {
         let nodes = &self.deployment.cluster.nodes;
         let rides = run_phase(Rides::start(nodes, self.arguments.rate, self.arguments.seed, ack_log)).await?;
         interruption::rolled_back();
-        interruption::progress("the soak is incomplete");
-        interruption::advise(format!("what was measured is in {}", self.arguments.report.display()));
+        interruption::progress("the soak test is incomplete");
+        interruption::advise(format!("partial results are in {}", self.arguments.report.display()));
 
         let recovered = run_phase(self.inject_faults(&rides)).await;
         let finished = rides.finish().await;
@@ -158,16 +158,16 @@ impl Soak<'_> {
         }
         self.record("recovery from each fault", recovered)?;
         let booked = finished?;
-        self.record("enough rides", run_phase(async { booked.check() }).await)?;
+        self.record("enough rides booked", run_phase(async { booked.check() }).await)?;
 
         // After a failure, a fault may still be present. The books are worth checking all the same.
         output::note("verifying the cluster, restoring the backup, and verifying the SQL copy");
         let once = run_phase(checks::acknowledged_steps(&self.deployment, booked.steps_count())).await;
         self.record("each acknowledged step exists once", once)?;
         let restored = run_phase(checks::backup(&self.deployment)).await;
-        self.record("the restored backup agrees", restored)?;
+        self.record("the restored backup matches", restored)?;
         let copied = run_phase(checks::sql_copy(&self.deployment)).await;
-        self.record("the SQL copy agrees", copied)?;
+        self.record("the SQL copy matches", copied)?;
         let running = run_phase(async { self.deployment.check_running() }).await;
         self.record("no process has exited", running.map(|()| "all are running".to_owned()))
     }
@@ -228,7 +228,7 @@ async fn run_phase<T>(phase: impl Future<Output = Result<T>>) -> Result<T, Failu
         Ok(ended) => ended.map_err(|error| Failure::general(format!("{error:#}"))),
         Err(panic) => match panic.downcast::<String>() {
             Ok(message) => Err(Failure::general(*message)),
-            Err(_) => Err(Failure::general("an assertion has failed: see standard error")),
+            Err(_) => Err(Failure::general("an assertion failed: see standard error")),
         },
     }
 }

@@ -67,7 +67,7 @@ pub fn disk_bytes(directory: &Path) -> Result<u64> {
     let output = Command::new("du").args(["--summarize", "--block-size=1"]).arg(directory).output().context("du")?;
     let text = String::from_utf8_lossy(&output.stdout);
     let sum = text.split_whitespace().next().unwrap_or_default();
-    sum.parse::<u64>().with_context(|| format!("du can't measure {}", directory.display()))
+    sum.parse::<u64>().with_context(|| format!("du failed to measure {}", directory.display()))
 }
 
 /// The most physical memory that a process has used.

@@ -151,7 +151,7 @@ async fn create_accounts(client: &Client, accounts: &[Account]) -> Result<()> {
         .map(|result| result.status)
         .find(|status| !matches!(status, CreateAccountStatus::Created | CreateAccountStatus::Exists));
     match refused {
-        Some(status) => bail!("an account is refused: {}", status.name()),
+        Some(status) => bail!("an account was refused: {}", status.name()),
         None => Ok(()),
     }
 }
@@ -230,9 +230,9 @@ impl JangbuCaller {
             }
         };
         let is_booked = matches!(result.status, StepStatus::Created | StepStatus::Exists);
-        ensure!(is_booked, "a step is refused: {}", result.status);
+        ensure!(is_booked, "a step was refused: {}", result.status);
         let expected = [(Name::EMPTY, Amount(amount.into()))];
-        ensure!(result.items == expected, "a step has booked {:?} instead of {amount}", result.items);
+        ensure!(result.items == expected, "a step booked {:?} instead of {amount}", result.items);
         Ok(())
     }
 
@@ -249,7 +249,7 @@ impl JangbuCaller {
             .iter()
             .map(|result| result.status)
             .find(|status| !matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists));
-        refused.map_or(Ok(()), |status| Err(anyhow!("a transfer is refused: {}", status.name())))
+        refused.map_or(Ok(()), |status| Err(anyhow!("a transfer was refused: {}", status.name())))
     }
 }
 

@@ -48,7 +48,7 @@ pub struct Outcome {
 impl Outcome {
     pub fn text(&self) -> String {
         let Outcome { row, system, per_second, latency, .. } = self;
-        format!("{system:<11} {row:<42} {per_second:>7.0} a second, {}", latency.text())
+        format!("{system:<11} {row:<42} {per_second:>7.0}/s, {}", latency.text())
     }
 }
 
@@ -83,7 +83,7 @@ pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, tim
 fn check_measurement(system: &dyn System, answers: &Answers) -> Result<()> {
     let replicas_count = system.replicas().len();
     ensure!(replicas_count == REPLICAS_COUNT, "only {replicas_count} of {REPLICAS_COUNT} replicas are running");
-    ensure!(!answers.answers.is_empty(), "no request was answered in the measured time");
+    ensure!(!answers.answers.is_empty(), "no requests completed during the measurement");
     Ok(())
 }
 
@@ -202,6 +202,6 @@ mod tests {
     #[tokio::test]
     async fn a_system_that_answers_nothing_has_no_rate() {
         let error = error_of(FakeSystem { replicas_count: 3, callers_count: 0 }).await;
-        assert_eq!(error, "no request was answered in the measured time");
+        assert_eq!(error, "no requests completed during the measurement");
     }
 }

@@ -152,7 +152,7 @@ impl Postgres {
             };
             if began.elapsed() > START_TIMEOUT {
                 let last_line = dev::last_log_message(&self.directory.join(format!("replica-{replica}.log")));
-                bail!("PostgreSQL does not serve: {error}; {last_line}");
+                bail!("PostgreSQL isn't accepting queries: {error}; {last_line}");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -164,7 +164,7 @@ impl Postgres {
         let following = "select count(*) from pg_stat_replication where state = 'streaming' and sync_state = 'quorum'";
         while client.query_one(following, &[]).await?.get::<_, i64>(0) < 2 {
             if began.elapsed() > START_TIMEOUT {
-                bail!("PostgreSQL's standbys do not follow");
+                bail!("PostgreSQL's standbys aren't replicating");
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

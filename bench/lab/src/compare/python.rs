@@ -43,7 +43,7 @@ impl PythonLoad {
 
         let mut lines = BufReader::new(child.stdout.take().expect("the output is a pipe")).lines();
         let first_line = lines.next_line().await?;
-        ensure!(first_line.as_deref() == Some("ready"), "compare.py failed to start; its error is above");
+        ensure!(first_line.as_deref() == Some("ready"), "compare.py failed to start; see the error above");
         Ok(PythonLoad { began: Instant::now(), child, lines })
     }
 
@@ -57,7 +57,7 @@ impl PythonLoad {
             tally.record(0, sent, latency, Outcome::Answered);
         }
         let status = self.child.wait().await?;
-        ensure!(status.success(), "compare.py failed ({status}); its error is above");
+        ensure!(status.success(), "compare.py failed ({status}); see the error above");
         Ok(tally.answers(|_| true))
     }
 }

@@ -110,7 +110,7 @@ impl Report {
     pub fn text(&self) -> String {
         let Report { machine, rounds, seconds, .. } = self;
         let minutes = self.seconds_taken.div_ceil(60);
-        let heading = format!("{machine}; {rounds} rounds, each measurement {seconds} s, {minutes} min in all");
+        let heading = format!("{machine}; {rounds} rounds, {seconds} s per measurement, {minutes} min in total");
         let mut parts = vec![format!("{heading}\nmedian (min–max)")];
         if let Some(cause) = &self.cut_short {
             parts.push(format!("Incomplete: {cause}"));
@@ -125,7 +125,7 @@ impl Report {
         for system in SYSTEMS {
             let failovers = self.failovers.iter().filter(|failover| failover.system == system);
             if let Some(pause) = Spread::of(failovers.map(|failover| failover.pause_ms)) {
-                parts.push(format!("Pause of {system} when its leader is killed: {} ms", pause.text()));
+                parts.push(format!("Failover time of {system} after its leader is killed: {} ms", pause.text()));
             }
         }
         parts.join("\n\n")

@@ -85,7 +85,7 @@ impl TigerBeetle {
         let began = std::time::Instant::now();
         while let Some(replica) = (0..3).find(|replica| self.view(*replica).is_none()) {
             if began.elapsed() > TIMEOUT || !self.processes[replica].is_some_and(|process| process.is_running()) {
-                bail!("TigerBeetle does not serve: {}", dev::last_log_message(&self.log(replica)));
+                bail!("TigerBeetle failed to start: {}", dev::last_log_message(&self.log(replica)));
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -105,8 +105,11 @@ impl TigerBeetle {
 
     /// Kills the leader. Replicas lead in turn, view by view.
     async fn kill(&mut self) -> Result<()> {
-        let view = (0..3).filter_map(|replica| self.view(replica)).max().context("no log names a view")?;
-        let process = self.processes[view % 3].take().context("it was killed before")?;
+        let view = (0..3)
+            .filter_map(|replica| self.view(replica))
+            .max()
+            .context("no view number found in the replicas' logs")?;
+        let process = self.processes[view % 3].take().context("the leader was already killed")?;
         process::end(process, libc::SIGKILL, TIMEOUT).await
     }
 }
@@ -150,7 +153,7 @@ impl System for TigerBeetle {
             let new: Vec<_> = (0..ACCOUNTS_COUNT).map(account).collect();
             for accounts in new.chunks(LARGEST as usize) {
                 for result in timeout(TIMEOUT, self.client.create_accounts(accounts)).await?? {
-                    ensure!(result.status == CreateAccountStatus::Created, "an account is refused: {}", result.status);
+                    ensure!(result.status == CreateAccountStatus::Created, "an account was refused: {}", result.status);
                 }
             }
             Ok(())
@@ -218,7 +221,7 @@ impl BeetleCaller {
 
     async fn create(&self, transfers: &[Transfer]) -> Result<()> {
         for result in self.client.create_transfers(transfers).await? {
-            ensure!(result.status == CreateTransferStatus::Created, "a transfer is refused: {}", result.status);
+            ensure!(result.status == CreateTransferStatus::Created, "a transfer was refused: {}", result.status);
         }
         Ok(())
     }

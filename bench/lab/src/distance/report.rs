@@ -141,7 +141,7 @@ impl Report {
         failed_count += run.load.failed_count;
         if failed_count > 0 {
             let distance = run.round_trip_ms;
-            self.problems.push(format!("at {distance} ms, {failed_count} calls failed while latency was measured"));
+            self.problems.push(format!("at {distance} ms, {failed_count} calls failed during the latency measurement"));
         }
         if run.round_trip_ms == TARGET_ROUND_TRIP_MS && self.rate == TARGET_RATE {
             self.target_measured = true;
@@ -152,15 +152,15 @@ impl Report {
 
     pub fn text(&self) -> String {
         let Report { machine, rate, callers, .. } = self;
-        let mut parts = vec![format!("{machine}\nload: {rate} requests a second; rides: {callers} callers")];
+        let mut parts = vec![format!("{machine}\nload: {rate} requests per second; rides: {callers} callers")];
         parts.extend(self.runs.iter().map(Run::text));
         parts.extend(self.problems.iter().map(|problem| format!("problem: {problem}")));
         if !self.target_measured {
             parts.push(format!(
-                "the target wasn't measured: it needs {TARGET_ROUND_TRIP_MS} ms and --rate {TARGET_RATE}"
+                "the target wasn't checked: it requires a {TARGET_ROUND_TRIP_MS} ms round trip and --rate {TARGET_RATE}"
             ));
         } else if self.problems.is_empty() {
-            parts.push("the target is met".to_owned());
+            parts.push("the target was met".to_owned());
         }
         if let Some(reason) = &self.cut_short {
             parts.push(format!("incomplete: {reason}"));
@@ -187,14 +187,14 @@ impl Run {
 
     fn text(&self) -> String {
         let mut rows = Vec::new();
-        for (condition, latencies) in [("idle", &self.idle), ("beside the load", &self.beside_load)] {
+        for (condition, latencies) in [("idle", &self.idle), ("under load", &self.beside_load)] {
             for Latency { data_center, call, summary } in latencies {
                 let call = if *call == Call::Transaction { "transaction" } else { "read" };
                 let role = if *data_center == self.leader { "leader" } else { "follower" };
                 rows.push(summary.row(&format!("{call}, {condition}"), &format!("{data_center} ({role})")));
             }
         }
-        rows.push(self.load.row("the load itself", "all"));
+        rows.push(self.load.row("background load", "all"));
         rows.push(self.rides.row("ride", "all"));
 
         let Run { round_trip_ms, measured_round_trip_ms, network, .. } = self;
@@ -203,7 +203,7 @@ impl Run {
                 "round trip (RTT) of {round_trip_ms} ms, measured {measured_round_trip_ms:.2} ms, preset {network}"
             ),
             output::table(&["call", "from", "median", "p99", "calls", "failed"], rows),
-            format!("throughput: {} rides a second", short(self.rides_per_second)),
+            format!("throughput: {} rides per second", short(self.rides_per_second)),
         ];
         for Failover { data_center, pause_ms, errors } in &self.failovers {
             let failed = errors.len();
@@ -220,7 +220,7 @@ impl Summary {
             None => "failed".to_owned(),
         };
         let failed = match &self.example_error {
-            Some(error) => format!("{}, such as: {error}", self.failed_count),
+            Some(error) => format!("{}, e.g. {error}", self.failed_count),
             None => self.failed_count.to_string(),
         };
         [call.to_owned(), from.to_owned(), cell(self.median), cell(self.p99), self.calls_count.to_string(), failed]
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn at_other_distances_only_failed_calls_are_a_problem() {
         assert!(problems(2, "seoul", 100, 0).is_empty());
-        assert_eq!(problems(2, "seoul", 100, 2), ["at 2 ms, 2 calls failed while latency was measured"]);
+        assert_eq!(problems(2, "seoul", 100, 2), ["at 2 ms, 2 calls failed during the latency measurement"]);
     }
 
     #[test]

@@ -119,8 +119,8 @@ impl Outcome {
         let checks: Vec<ClassSummary> = seconds.map(|seconds| self.shops.summary(CHECK, seconds)).collect();
         let found: Vec<String> = checks.iter().map(|it| format!("{} of {}", it.answered, it.offered)).collect();
         Check {
-            what: "notes checked while a data centre was silent",
-            found: if found.is_empty() { "none was silent".into() } else { found.join("; ") },
+            what: "note checks during a data centre outage",
+            found: if found.is_empty() { "no outage".into() } else { found.join("; ") },
             passed: checks.iter().all(|it| it.answered > 0 || it.offered == 0),
         }
     }
@@ -143,25 +143,25 @@ impl Outcome {
         let (outages, are_shown): (Vec<String>, Vec<bool>) = status_outages(self).into_iter().unzip();
         Verdict::of(vec![
             Check {
-                what: "payments confirmed to people",
+                what: "payments confirmed to users",
                 found: text::grouped(self.books.confirmed),
                 passed: self.books.confirmed > 0,
             },
-            count("of these lost", self.books.lost),
-            count("payments made twice, or not asked for", self.books.duplicated),
-            count("payments with another amount or receiver", self.books.altered),
+            count("confirmed payments lost", self.books.lost),
+            count("duplicate or unrequested payments", self.books.duplicated),
+            count("payments with the wrong amount or account", self.books.altered),
             Check {
-                what: "paper notes paid to shops",
-                found: format!("{paid} of {sold}; {copied} were offered twice, and {refused} offers refused"),
+                what: "paper notes redeemed by shops",
+                found: format!("{paid} of {sold}; {copied} presented twice, {refused} attempts refused"),
                 passed: paid > 0,
             },
-            count("notes paid twice, or not asked for", duplicated),
-            count("results for notes that the ledger contradicts", wrong),
+            count("duplicate or unrequested redemptions", duplicated),
+            count("redemption results that contradict the ledger", wrong),
             count("redemptions without a result", unanswered),
-            listed("rules of the vouchers", &self.breaches, "all are kept"),
+            listed("voucher rules", &self.breaches, "no violations"),
             Check {
-                what: "payments at the highest load",
-                found: format!("{:.0} % of the capacity", 100.0 * paid_share),
+                what: "payment rate at peak load",
+                found: format!("{:.0} % of capacity", 100.0 * paid_share),
                 passed: paid_share >= PAID_SHARE_MIN,
             },
             Check {
@@ -174,11 +174,11 @@ impl Outcome {
                 found: format!("{:.0} ms", payments.p99_ms),
                 passed: payments.answered > 0 && payments.p99_ms <= P99_MS_MAX,
             },
-            count("seconds in which no balance was shown", self.seconds_unserved(Ask::Balance) as u64),
+            count("seconds with no balance inquiry served", self.seconds_unserved(Ask::Balance) as u64),
             self.checks_in_silence(),
             Check {
-                what: "outages that the status showed in time",
-                found: if outages.is_empty() { "callers saw none".into() } else { outages.join("; ") },
+                what: "outages reported in time by the status",
+                found: if outages.is_empty() { "no outages seen by clients".into() } else { outages.join("; ") },
                 passed: !are_shown.contains(&false),
             },
             Check {
@@ -186,8 +186,8 @@ impl Outcome {
                 found: if self.has_status_recovered { "ok".into() } else { "not ok".into() },
                 passed: self.has_status_recovered,
             },
-            listed("what the plan did", &failed, "everything"),
-            listed("replicas, balances and sums", &self.problems, "agree"),
+            listed("planned events", &failed, "all succeeded"),
+            listed("replicas, balances and totals", &self.problems, "consistent"),
         ])
     }
 }
@@ -224,7 +224,7 @@ fn status_outages(outcome: &Outcome) -> Vec<(String, bool)> {
             let end = seconds[0] + seconds.len();
             let mut samples = outcome.timeline.iter().skip(start).take(DELAY_MAX);
             let delay = samples.position(|sample| sample.status[index] > Some(State::Ok));
-            let shown = delay.map_or("not shown".into(), |delay| format!("shown after {delay} s"));
+            let shown = delay.map_or("not reported".into(), |delay| format!("reported after {delay} s"));
             outages.push((format!("{} from {start} to {end} s: {shown}", FUNCTIONS[index]), delay.is_some()));
         }
     }
@@ -300,7 +300,7 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
         let wrong: Vec<&str> =
             bad.verdict().checks.iter().filter(|check| !check.passed).map(|check| check.what).collect();
         let expected =
-            ["payments at the highest load", "longest time without a payment", "seconds in which no balance was shown"];
+            ["payment rate at peak load", "longest time without a payment", "seconds with no balance inquiry served"];
         assert_eq!(wrong, expected);
 
         let lost = Outcome { books: Books { lost: 1, ..outcome(0..0).books }, ..outcome(0..0) };
@@ -311,7 +311,7 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
     fn a_drill_fails_if_the_status_hides_an_outage() {
         let mut drill = outcome(0..0);
         drill.timeline[..4].iter_mut().for_each(|sample| sample.status[0] = Some(State::Ok));
-        assert_eq!(status_outages(&drill)[0], (String::from("payment from 0 to 10 s: shown after 4 s"), true));
+        assert_eq!(status_outages(&drill)[0], (String::from("payment from 0 to 10 s: reported after 4 s"), true));
         let text = status::text(&status_changes(&drill));
         assert!(text.starts_with("status of payment: ok from 0 s, degraded from 4 s\n"), "{text}");
         drill.timeline.iter_mut().for_each(|sample| sample.status[0] = Some(State::Ok));

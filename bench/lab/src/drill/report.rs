@@ -26,17 +26,18 @@ pub fn html(outcome: &Outcome) -> String {
     let summary = escaped(&summary(outcome));
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" content=\"width=device-width\">\n\
-         <title>{title}</title>\n<style>\n{STYLE}</style>\n<h1>{title}{defence}</h1>\n<p class=\"quiet\">A drill on real servers. {}</p>\n\
+         <title>{title}</title>\n<style>\n{STYLE}</style>\n<h1>{title}{defence}</h1>\n\
+         <p class=\"quiet\">This drill ran on real servers. {}</p>\n\
          <p class=\"{class}verdict\">{summary}</p>\n",
         escaped(outcome.plan.about.trim())
     );
     page += &result_tiles(outcome);
-    page += "<h2>What people could do at each moment</h2>\n";
+    page += "<h2>Availability over time</h2>\n";
     page += &moments(outcome);
     page += &key();
-    page += "<h2>What the service said of itself</h2>\n";
+    page += "<h2>Status reported by the service</h2>\n";
     page += &states(outcome);
-    page += "<h2>Payments in each second</h2>\n";
+    page += "<h2>Payments per second</h2>\n";
     page += &payments(outcome);
     page += &events(outcome);
     page += &rules(outcome);
@@ -52,21 +53,20 @@ fn summary(outcome: &Outcome) -> String {
     let peak = outcome.summary(Ask::Payment, outcome.highest_phase().1);
     let [paid, failed] = [peak.answered, peak.failed].map(|count| 100 * count / peak.offered.max(1));
     let paying = if pause >= Duration::from_secs(10) {
-        format!("The service stood still: for {} nobody could pay.", spoken(pause))
+        format!("The service had an outage: no payments succeeded for {}.", spoken(pause))
     } else if failed > 50 {
-        format!("The service broke down: while most people came, {failed} of 100 who wanted to pay waited in vain.")
+        format!("The service broke down: at peak load, {failed} % of payments failed or timed out.")
     } else {
         format!(
-            "Payments went on, with a pause of {} at most. While most people came, {paid} of 100 could pay.",
+            "Payments continued, and the longest pause was {}. At peak load, {paid} % of payments succeeded.",
             spoken(pause)
         )
     };
     let money = match (books.lost, books.duplicated + books.altered) {
-        (0, 0) => "No payment was lost, and none was made twice.".into(),
-        (lost, wrong) => format!("{lost} payments were lost, and {wrong} were wrong."),
+        (0, 0) => "No payments were lost or duplicated.".into(),
+        (lost, wrong) => format!("{lost} payments were lost, and {wrong} were duplicated or altered."),
     };
-    let rest =
-        if outcome.verdict().passed { "" } else { " Not every target was met: the table at the end says which." };
+    let rest = if outcome.verdict().passed { "" } else { " Some targets were missed: see the table at the end." };
     format!("{paying} {money}{rest}")
 }
 
@@ -83,12 +83,12 @@ fn result_tiles(outcome: &Outcome) -> String {
     let (_, share) = outcome.peak();
     let results = [
         (grouped(outcome.books.confirmed), "payments confirmed"),
-        (grouped(outcome.books.lost), "of them lost"),
-        (grouped(outcome.books.duplicated), "made twice"),
-        (grouped(outcome.books.notes.paid), "paper notes paid"),
-        (grouped(outcome.books.notes.duplicated), "of them paid twice"),
-        (format!("{:.1} s", pause.as_secs_f64()), "longest time in which nobody could pay"),
-        (format!("{:.0} %", 100.0 * share), "of the capacity: payments while most people came"),
+        (grouped(outcome.books.lost), "confirmed payments lost"),
+        (grouped(outcome.books.duplicated), "payments duplicated"),
+        (grouped(outcome.books.notes.paid), "paper notes redeemed"),
+        (grouped(outcome.books.notes.duplicated), "notes redeemed twice"),
+        (format!("{:.1} s", pause.as_secs_f64()), "longest time without a payment"),
+        (format!("{:.0} %", 100.0 * share), "payment rate at peak load, relative to capacity"),
     ];
     let tiles: String = results.iter().map(|(value, what)| format!("<div><b>{value}</b>{what}</div>\n")).collect();
     format!("<div class=\"results\">\n{tiles}</div>\n")
@@ -131,11 +131,11 @@ impl Fared {
 
     fn meaning(self) -> &'static str {
         match self {
-            Fared::NoRequests => "nobody came",
-            Fared::All => "everybody was served",
-            Fared::AsPossible => "as many as the service can serve; the others were asked to come back",
-            Fared::Fewer => "fewer than that",
-            Fared::NoneServed => "nobody was served",
+            Fared::NoRequests => "no requests",
+            Fared::All => "all requests served",
+            Fared::AsPossible => "served at capacity; the rest were told to retry",
+            Fared::Fewer => "served below capacity",
+            Fared::NoneServed => "no requests served",
         }
     }
 }
@@ -151,10 +151,10 @@ fn x(outcome: &Outcome, at: f64) -> f64 {
 
 fn named(ask: Ask) -> &'static str {
     match ask {
-        Ask::Balance => "See the balance",
+        Ask::Balance => "View balance",
         Ask::Payment => "Pay",
         Ask::Purchase => "Buy vouchers",
-        Ask::Refund => "Get money back",
+        Ask::Refund => "Get a refund",
     }
 }
 
@@ -221,8 +221,8 @@ fn states(outcome: &Outcome) -> String {
         .concat();
     format!(
         "{chart}</svg>\n<p class=\"key quiet\">{key}</p>\n\
-         <p class=\"quiet\">The status that the pages show, of the instance that fared worse. Paper is the redemption of notes; \
-         their check is an inquiry.</p>\n"
+         <p class=\"quiet\">The status shown on the service's pages, for the less healthy instance. \
+         Paper refers to redeeming notes; checking a note counts as an inquiry.</p>\n"
     )
 }
 
@@ -242,7 +242,8 @@ fn key() -> String {
     let colour = |fared: Fared| format!("<span style=\"background: {}\"></span>{}", fared.colour(), fared.meaning());
     let colours: String = Fared::SHOWN.map(colour).concat();
     format!(
-        "<p class=\"key quiet\">{colours}</p>\n<p class=\"quiet\">Above: how many people came, in multiples of what the service can serve.</p>\n"
+        "<p class=\"key quiet\">{colours}</p>\n\
+         <p class=\"quiet\">The numbers above the chart show the load as a multiple of the service's capacity.</p>\n"
     )
 }
 
@@ -293,9 +294,9 @@ fn events(outcome: &Outcome) -> String {
         let what = escaped(&sentence(message));
         [format!("{}:{:02}", at / 60, at % 60), format!("{failed}{what}"), felt(Ask::Payment), felt(Ask::Balance)]
     };
-    let heading = ["At", "What", "Nobody could pay for", "Nobody saw a balance for"];
+    let heading = ["Time", "Event", "Pause in payments", "Pause in balance inquiries"];
     let table = table(heading, 2, outcome.happened.iter().map(row));
-    format!("<h2>What happened meanwhile, and how long it was felt</h2>\n{table}")
+    format!("<h2>Events and their impact</h2>\n{table}")
 }
 
 fn sentence(text: &str) -> String {
@@ -306,28 +307,29 @@ fn sentence(text: &str) -> String {
 
 /// What the audit of the voucher service checks.
 const RULES: [&str; 8] = [
-    "Nobody holds more than the terms allow.",
-    "Nobody bought more in a month than the terms allow.",
-    "Each discount is that of the terms.",
-    "Nobody spent more than came in.",
-    "Each refund is by the terms.",
-    "Each note that was paid had been sold, and was paid once, with its amount.",
-    "The money in trust is exactly what is owed to people, merchants and the state.",
-    "The bank has moved exactly what the ledger says.",
+    "No wallet exceeds the holding cap.",
+    "No wallet exceeded the monthly purchase limit.",
+    "Every discount matches the terms.",
+    "No wallet spent more than it received.",
+    "Every refund complies with the terms.",
+    "Every redeemed note had been sold, and was redeemed once, at face value.",
+    "The funds held in trust equal the total owed to users, merchants and the state.",
+    "The bank's transfers match the ledger exactly.",
 ];
 
 fn rules(outcome: &Outcome) -> String {
     let breaches = &outcome.breaches;
     let list = |items: &[String]| items.iter().map(|item| format!("<li>{item}\n")).collect::<String>();
     let rules = match breaches.is_empty() {
-        true => format!("<ul>\n{}</ul>\n", list(&RULES.map(|rule| format!("{rule} <b>Kept.</b>")))),
+        true => format!("<ul>\n{}</ul>\n", list(&RULES.map(|rule| format!("{rule} <b>Passed.</b>")))),
         false => {
             let broken: Vec<String> = breaches.iter().map(|breach| escaped(breach)).collect();
-            format!("<p><b>Broken:</b></p>\n<ul>\n{}</ul>\n", list(&broken))
+            format!("<p><b>Violations:</b></p>\n<ul>\n{}</ul>\n", list(&broken))
         }
     };
     format!(
-        "<h2>The rules of the vouchers</h2>\n<p class=\"quiet\">Checked over everything that is in the ledger, by a program of its own.</p>\n{rules}"
+        "<h2>Voucher rules</h2>\n\
+         <p class=\"quiet\">A separate audit tool checked these rules against the entire ledger.</p>\n{rules}"
     )
 }
 
@@ -335,8 +337,8 @@ fn rules(outcome: &Outcome) -> String {
 fn beside(outcome: &Outcome, day: &RealDay) -> String {
     let served = |ask: Ask| match outcome.seconds_unserved(ask) {
         _ if outcome.summary(ask, 0..outcome.seconds()).offered == 0 => "Not part of this drill".into(),
-        0 => "Possible in every second".into(),
-        seconds => format!("Impossible in {seconds} of {} seconds", outcome.seconds()),
+        0 => "Available in every second".into(),
+        seconds => format!("Unavailable for {seconds} of {} seconds", outcome.seconds()),
     };
     let highest = outcome.plan.phase.iter().map(|phase| phase.load).fold(0.0, f64::max);
     let pause = outcome.payment_pause();
@@ -345,13 +347,16 @@ fn beside(outcome: &Outcome, day: &RealDay) -> String {
         (named(Ask::Payment), &day.payment, served(Ask::Payment)),
         (named(Ask::Purchase), &day.purchase, served(Ask::Purchase)),
         (named(Ask::Refund), &day.refund, served(Ask::Refund)),
-        ("Longest time in which nobody could pay", &day.pause, spoken(pause)),
-        ("Most people at once", &day.traffic, format!("{highest} times as many as the service can serve")),
+        ("Longest time without a payment", &day.pause, spoken(pause)),
+        ("Peak load", &day.traffic, format!("{highest} times the service's capacity")),
         ("Payments lost", &day.lost, grouped(outcome.books.lost)),
-        ("Payments made twice", &day.duplicated, grouped(outcome.books.duplicated)),
+        ("Payments duplicated", &day.duplicated, grouped(outcome.books.duplicated)),
     ];
     let rows = rows.map(|(what, known, here)| [what.into(), known.as_ref().map_or("Not known".into(), cited), here]);
-    format!("<h2>The real day, and this drill</h2>\n{}", table(["", &escaped(&day.name), "This drill"], 3, rows))
+    format!(
+        "<h2>The real incident compared with this drill</h2>\n{}",
+        table(["", &escaped(&day.name), "This drill"], 3, rows)
+    )
 }
 
 fn cited(known: &Known) -> String {
@@ -367,7 +372,7 @@ fn details(outcome: &Outcome) -> String {
         let result = if check.passed { "ok" } else { "<b>WRONG</b>" };
         [sentence(check.what), escaped(&check.found), result.into()]
     };
-    let checks = table(["Checked", "Found", ""], 3, verdict.checks.iter().map(check));
+    let checks = table(["Check", "Result", ""], 3, verdict.checks.iter().map(check));
     let rows = outcome.phases().flat_map(|(phase, seconds)| {
         Ask::ALL.map(|ask| {
             let summary = outcome.summary(ask, seconds.clone());
@@ -379,17 +384,19 @@ fn details(outcome: &Outcome) -> String {
             [name, named(ask).into(), asked, answered, refused, failed, p50, p99]
         })
     });
-    let phases = table(["Phase", "", "asked a second", "answered", "refused", "failed", "p50 ms", "p99 ms"], 2, rows);
+    let phases = table(["Phase", "", "requests/s", "served", "refused", "failed", "p50 ms", "p99 ms"], 2, rows);
     let failures: Vec<String> =
         outcome.experience.tally.failures.iter().map(|(why, count)| format!("{why}: {}", grouped(*count))).collect();
     let failures = if failures.is_empty() { "none".into() } else { escaped(&failures.join("; ")) };
     format!(
         "<details open>\n<summary>For engineers</summary>\n{checks}{phases}\
-         <p>Each request was sent when it was due, whether or not earlier ones were answered, through two instances of the voucher \
-         service; times count from when it was due. A person waits for {} s. Refused: status 429 or 503, nothing was done. The capacity \
-         is the highest goodput in trials before the drill. Every confirmed payment was compared with the events of \
-         the ledger; {} more were made although their answer came too late or not at all, and the next look at the balance shows them. \
-         Requests that failed: {failures}.</p>\n<p>{}</p>\n<pre>\n{}</pre>\n</details>\n</html>\n",
+         <p>Requests were sent to two instances of the voucher service on a fixed schedule, without waiting for \
+         earlier responses. Latency is measured from the scheduled time. Clients time out after {} s. A refused \
+         request received status 429 or 503 and had no effect. The capacity is the highest goodput measured in \
+         trials before the drill. Every confirmed payment was checked against the ledger's events. Another {} \
+         payments were booked, but their responses arrived too late or not at all; users see these payments the \
+         next time they check their balance. \
+         Failed requests: {failures}.</p>\n<p>{}</p>\n<pre>\n{}</pre>\n</details>\n</html>\n",
         super::people::PATIENCE.as_secs(),
         grouped(outcome.books.made_without_answer),
         escaped(&outcome.machine),
@@ -401,7 +408,7 @@ fn details(outcome: &Outcome) -> String {
 pub fn timeline_table(outcome: &Outcome) -> String {
     let mut table = String::from(
         "        payments                         balances          generator       service\n\
-         second  answered  failed  p50 ms  p99 ms  answered  p99 ms  lag ms  CPU 1 %  queue ms  CPU 0 %\n",
+         second    served  failed  p50 ms  p99 ms    served  p99 ms  lag ms  CPU 1 %  queue ms  CPU 0 %\n",
     );
     for (second, Sample { lag, queue, busy_percent: [cpu_0, cpu_1], .. }) in outcome.timeline.iter().enumerate() {
         let [payments, balances] = [Ask::Payment, Ask::Balance].map(|ask| outcome.summary(ask, second..second + 1));
@@ -424,15 +431,15 @@ mod tests {
     #[test]
     fn a_report_is_whole_and_says_what_happened() {
         let good = html(&outcome(0..0));
-        assert!(good.contains("10 of 100 could pay") && !good.contains("WRONG"), "{good}");
-        assert!(good.contains("Redeem a note") && good.contains("What the service said of itself"), "{good}");
+        assert!(good.contains("10 % of payments succeeded") && !good.contains("WRONG"), "{good}");
+        assert!(good.contains("Redeem a note") && good.contains("Status reported by the service"), "{good}");
         assert_eq!(good.matches("<svg").count(), good.matches("</svg>").count());
         for external in ["<script", "<link", "<img", "@import", "url("] {
             assert!(!good.contains(external), "it needs nothing else: {external}");
         }
-        assert!(html(&outcome(2..8)).contains("60 of 100 who wanted to pay waited in vain"));
+        assert!(html(&outcome(2..8)).contains("60 % of payments failed or timed out"));
         let bad = html(&outcome(0..10));
-        assert!(bad.contains("nobody could pay") && bad.contains("WRONG"), "{bad}");
+        assert!(bad.contains("no payments succeeded") && bad.contains("WRONG"), "{bad}");
     }
 
     #[test]

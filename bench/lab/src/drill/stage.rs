@@ -155,8 +155,8 @@ impl<'a> Stage<'a> {
         // An instance listens before the ledger has answered it.
         match status::becomes_ok(&stage.services()).await {
             true => Ok(stage),
-            false => Err(Failure::general("the status of the voucher service isn't ok before any load")
-                .advise("read service-1.log and service-2.log in the drill's directory")),
+            false => Err(Failure::general("the voucher service's status isn't ok, even without load")
+                .advise("check service-1.log and service-2.log in the drill's directory")),
         }
     }
 
@@ -210,7 +210,7 @@ impl Stage<'_> {
         while http::get(&service.address, "/livez", TIMEOUT).await.is_none() {
             if Instant::now() > deadline || !service.process.get().is_some_and(|process| process.is_running()) {
                 let log = self.setting.dir.join(format!("{name}.log"));
-                return Err(Failure::general(format!("{name} doesn't answer: {}", dev::last_log_message(&log))));
+                return Err(Failure::general(format!("{name} isn't responding: {}", dev::last_log_message(&log))));
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -262,7 +262,7 @@ impl Stage<'_> {
         let numbers = self.write_numbers("wallets", count)?;
         let csv = self.prepare(&["ids", "--wallets", &numbers], &self.options(&self.reader, 0)).await?;
         let wallets = Wallet::parse_all(&csv).filter(|wallets| wallets.len() as u64 == count);
-        wallets.ok_or_else(|| Failure::general("jangbu-vouchers ids: the output isn't one row for each wallet"))
+        wallets.ok_or_else(|| Failure::general("jangbu-vouchers ids: expected one row of output per wallet"))
     }
 
     /// Prints notes, and sells them to the first of the wallets from 1 to `buyers_count`. Returns their codes: signed
@@ -275,7 +275,7 @@ impl Stage<'_> {
         // serial,amount,short_code,url; the signed code is the URL's fragment.
         let rows: Vec<Vec<&str>> = csv.lines().skip(1).map(|row| row.split([',', '#']).collect()).collect();
         if rows.len() as u64 != count || rows.iter().any(|row| row.len() != 5) {
-            return Err(Failure::general("jangbu-vouchers paper print: the output isn't one row for each note"));
+            return Err(Failure::general("jangbu-vouchers paper print: expected one row of output per note"));
         }
         let counter = people::pools(std::slice::from_ref(&self.counter));
         let fields = people::fields(&self.token(OPERATOR_TOKEN)?, "operator");
@@ -337,21 +337,21 @@ impl Stage<'_> {
             if lines != planted.lines || !is_named {
                 return Err(Failure::new(
                     Kind::Unhealthy,
-                    format!("errors on lines {:?} were not named", planted.lines),
+                    format!("the import didn't report the errors on lines {:?}", planted.lines),
                 ));
             }
             named =
-                format!("{} errors were named before anything was loaded; after their correction, ", lines.len() + 1);
+                format!("{} errors were reported before any data was loaded; once they were fixed, ", lines.len() + 1);
         }
         let (arguments, _) = balances::write(&self.setting.dir, name, wallets, false)?;
         let report: import::report::Report = arguments.report_of(&importer).await?;
         if report.check().is_err() {
             return Err(Failure::new(
                 Kind::Unhealthy,
-                format!("the import of {name} isn't complete:\n{}", report.text()),
+                format!("the import of {name} is incomplete:\n{}", report.text()),
             ));
         }
-        Ok(format!("{named}{} balances were imported, and agree", text::grouped(wallets.len() as u64)))
+        Ok(format!("{named}{} balances were imported and reconciled", text::grouped(wallets.len() as u64)))
     }
 
     /// Adds two nodes, and makes voters of them in one change.
@@ -372,7 +372,7 @@ impl Stage<'_> {
             sleep(Duration::from_millis(200)).await;
         }
         self.until_ready(nodes).await?;
-        Ok(format!("two servers joined, and the cluster has {NODES_COUNT} voters"))
+        Ok(format!("two nodes joined, and the cluster now has {NODES_COUNT} voters"))
     }
 
     /// Cuts off the data centre of the leader for some time.
@@ -392,9 +392,9 @@ impl Stage<'_> {
             signal(libc::SIGCONT)?;
         }
         Ok(match processes.len() {
-            1 => format!("the leading server, in {}, couldn't be reached", leader.data_center),
+            1 => format!("the leader, in {}, was unreachable", leader.data_center),
             count => {
-                format!("{count} servers in {}, among them the leading one, couldn't be reached", leader.data_center)
+                format!("{count} nodes in {}, including the leader, were unreachable", leader.data_center)
             }
         })
     }
@@ -406,7 +406,7 @@ impl Stage<'_> {
         }
         sleep(lasts).await;
         self.start_service(0).await?;
-        Ok("one of the two instances that people's phones talk to was killed".into())
+        Ok("one of the two user-facing service instances was killed".into())
     }
 
     /// The rules that were broken, as the voucher service's own audit of the whole ledger finds. Waits until the
@@ -429,9 +429,9 @@ impl Stage<'_> {
 
     /// Describes the conditions under which the results were measured.
     pub fn machine(&self) -> String {
-        let silence = if self.network.is_some() { "packets are lost" } else { "processes are paused" };
+        let silence = if self.network.is_some() { "packets are dropped" } else { "processes are paused" };
         format!(
-            "Each node has {:.1} % of a CPU. In a silent data centre, {silence}.",
+            "Each node has {:.1} % of a CPU. During a data centre outage, {silence}.",
             self.confinement.cpu_percent / INITIAL_MEMBERS_COUNT as f64
         )
     }

@@ -45,10 +45,11 @@ impl Table {
 
     pub(crate) fn text(&self) -> String {
         format!(
-            "{}\nMilliseconds from the fault to the next acknowledged payment, median / worst. The bound is for the \
-             median; the worst may be twice that. The longest pause covers the whole time that the fault lasted.",
+            "{}\nTime from the fault to the next acknowledged payment, in milliseconds (median / worst). The limit \
+             applies to the median; the worst case may be up to twice the limit. The longest pause is measured over \
+             the entire duration of the fault.",
             output::table(
-                &["network", "fault", "plain gRPC", "client library", "bound", "longest pause"],
+                &["network", "fault", "plain gRPC", "client library", "limit", "longest pause"],
                 self.rows.clone()
             )
         )

@@ -76,7 +76,7 @@ impl Report {
 
     fn settings(&self) -> String {
         format!(
-            "three nodes with {:.0} % of one CPU, {} connections, {} s a step",
+            "three nodes with {:.0} % of one CPU, {} connections, {} s per step",
             self.cpu_percent, self.connections, self.seconds
         )
     }
@@ -153,11 +153,11 @@ impl Curve {
             "cpu µs/call",
         ];
         let mut pairs = vec![
-            ("back to 95 %", self.recovered_after_s.map_or("no".into(), |after| format!("after {after} s"))),
+            ("recovered to 95 %", self.recovered_after_s.map_or("no".into(), |after| format!("after {after} s"))),
             ("elections", self.elections.to_string()),
             ("failed health probes", self.probes_failed.to_string()),
-            ("accounts imported beside", text::grouped(self.imported)),
-            ("memory of a node", format!("up to {} MiB", self.memory_mib)),
+            ("accounts imported under load", text::grouped(self.imported)),
+            ("memory per node", format!("up to {} MiB", self.memory_mib)),
         ];
         match self.problems.is_empty() {
             true => pairs.push(("verification", "no problems found".into())),
@@ -171,7 +171,7 @@ impl Curve {
             output::pairs(pairs)
         );
         if self.steps.iter().any(StepResult::is_beyond_this_program) {
-            text += "\n* limited by the load generator; offered/s is what it sent";
+            text += "\n* limited by the load generator; offered/s is the rate actually sent";
         }
         text
     }

@@ -61,7 +61,7 @@ async fn create_token(cluster: &LocalCluster) -> Result<Secret, Failure> {
 
 /// Creates accounts that may go below zero, so that the ledger's rules refuse no ride.
 async fn create_accounts(cluster: &LocalCluster) -> Result<(), Failure> {
-    let failed = |error: ClientError| Failure::general(format!("the accounts can't be created: {error}"));
+    let failed = |error: ClientError| Failure::general(format!("failed to create the accounts: {error}"));
     let config = ClientConfig { transport: cluster.transport()?, deadline: TIMEOUT, ..ClientConfig::default() };
     let client = Client::connect(cluster.client_addresses(), config).map_err(failed)?;
 

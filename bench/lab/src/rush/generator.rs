@@ -83,10 +83,12 @@ async fn run_in_child(child: &mut Child, plan: &[Ride]) -> Result<Vec<RideResult
     let mut results = Vec::with_capacity(plan.len());
     while results.len() < plan.len() {
         let Some(line) = lines.next_line().await.during(|| "reading from the load generator".into())? else {
-            return Err(Failure::general("the load generator ended before it had reported all rides"));
+            return Err(Failure::general("the load generator exited before reporting all rides"));
         };
         let Some(result) = parse_result(&line) else {
-            return Err(Failure::general(format!("the load generator wrote `{line}`, which is not a ride's result")));
+            return Err(Failure::general(format!(
+                "the load generator wrote `{line}`, which is not a valid ride result"
+            )));
         };
         results.push(result);
     }

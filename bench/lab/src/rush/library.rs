@@ -132,5 +132,5 @@ async fn compile(compiler: &str, mut command: Command) -> Result<(), Failure> {
     if status.success() {
         return Ok(());
     }
-    Err(Failure::general(format!("{compiler} can't build the load generator ({status}); its error is above")))
+    Err(Failure::general(format!("{compiler} failed to build the load generator ({status}); see the error above")))
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::run::{Run, percent};
 
 const HEADING: [&str; 10] =
-    ["run", "capacity", "before rush", "in rush", "share", "captured", "unknown", "p99", "recovery", "started late"];
+    ["run", "capacity", "pre-spike", "in spike", "share", "captured", "unknown", "p99", "recovery", "started late"];
 
 #[derive(Debug, Serialize)]
 pub struct Report {
@@ -36,7 +36,7 @@ impl Report {
         ];
         for run in self.runs.iter().filter(|run| !run.errors.is_empty()) {
             let counts: Vec<String> = run.errors.iter().map(|(error, count)| format!("{error} {count}")).collect();
-            lines.push(format!("Errors of {}: {}", run.name(), counts.join(", ")));
+            lines.push(format!("Errors for {}: {}", run.name(), counts.join(", ")));
         }
         if let Some(cause) = &self.cut_short {
             lines.push(format!("Incomplete: {cause}"));

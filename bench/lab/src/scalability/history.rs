@@ -85,10 +85,11 @@ pub(super) async fn measure(transfers_count: u64, report: &mut Report) -> Result
     if restored != state {
         return Err(Failure::general(format!("the restored state is {restored}, but the cluster's was {state}")));
     }
-    output::note(format!("the restored state equals the cluster's: {state}"));
+    output::note(format!("the restored state matches the cluster's: {state}"));
     if transfers_count >= TRANSFERS_COUNT && cpu_ratio > CPU_RATIO_MAX {
-        let message =
-            format!("a tenth took {cpu_ratio:.2} times the CPU time of the second; the target is {CPU_RATIO_MAX}");
+        let message = format!(
+            "one tenth of the run used {cpu_ratio:.2} times the CPU time of the second tenth (target: {CPU_RATIO_MAX})"
+        );
         return Err(Failure::general(message));
     }
     Ok(())
@@ -123,7 +124,7 @@ async fn fill(cluster: &mut Cluster, accounts_count: u64, count: u64, report: &m
     }
     let acknowledged = all_acknowledged(&load::finish(&run, workers).await?)?;
     if let Some(id) = cluster.ids().into_iter().find(|id| !cluster.node_mut(*id).runs()) {
-        return Err(Failure::general(format!("node {id} has ended: {}", cluster.node(id).log_tail(5))));
+        return Err(Failure::general(format!("node {id} has exited: {}", cluster.node(id).log_tail(5))));
     }
     cluster.until_serving().await;
     Ok(acknowledged)
@@ -143,7 +144,7 @@ async fn replace(cluster: &mut Cluster, accounts_count: u64, report: &mut Report
     let began = Instant::now();
     let survivors = cluster.ids();
     cluster.new_node(REPLACEMENT_ID).start();
-    until("the new node answers", async || cluster.client(REPLACEMENT_ID).status().await.ok()).await;
+    until("the new node responds", async || cluster.client(REPLACEMENT_ID).status().await.ok()).await;
     let peer_address = cluster.node(REPLACEMENT_ID).addresses.peer.clone();
     command(cluster, &survivors, &["node", "replace", &lost.to_string(), &peer_address]).await?;
     cluster.until_serving().await;
@@ -173,7 +174,7 @@ async fn back_up_and_restore(cluster: Cluster, report: &mut Report) -> Result<Cl
     ]);
     drop(cluster);
 
-    output::note("the cluster is deleted; restoring");
+    output::note("deleted the cluster; restoring from the backup");
     let mut restored = Cluster::not_started(Settings { nodes_count: 0, ..SETTINGS });
     let node = restored.new_node(RESTORED_ID);
     let options = [
@@ -202,7 +203,7 @@ async fn verified(cluster: &Cluster, acknowledged: u64) -> Result<Value, Failure
     let replica = &report["replicas"]["replicas"][0];
     if replica["events"].as_u64() != Some(acknowledged) {
         return Err(Failure::general(format!(
-            "{acknowledged} transfers were acknowledged, but a replica is {replica}"
+            "{acknowledged} transfers were acknowledged, but a replica reports {replica}"
         )));
     }
     let fields = ["digest", "accounts", "events", "ledgers"].map(|name| (name.to_owned(), replica[name].clone()));
@@ -277,7 +278,7 @@ pub(super) fn all_acknowledged(load: &load::report::Report) -> Result<u64, Failu
 }
 
 pub fn table(tenths: &[Tenth]) -> String {
-    let heading = ["transfers", "per second", "cpu us each", "ratio to second", "largest rss mib"];
+    let heading = ["transfers", "per second", "cpu µs each", "vs. 2nd tenth", "max rss MiB"];
     output::table(&heading, tenths.iter().map(|tenth| tenth.cells(tenths)))
 }
 
@@ -304,7 +305,7 @@ pub(super) async fn restarted_ms(cluster: &mut Cluster, id: u64, by: Signal) -> 
         Signal::Kill => cluster.node_mut(id).kill(),
         by => {
             cluster.node(id).signal(by);
-            cluster.node_ended(id, "it was told to").await.assert_clean();
+            cluster.node_ended(id, "it was signalled to stop").await.assert_clean();
         }
     }
     let started = Instant::now();

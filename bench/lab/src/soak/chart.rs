@@ -35,9 +35,9 @@ pub fn svg(report: &Report) -> String {
 
     let height = TOP + PANEL_PITCH * panels.len() as f64;
     let mut svg = head(height);
-    let title = format!("Soak test: {} rides a second under {} faults", report.rate, report.faults.len());
+    let title = format!("Soak test: {} rides per second with {} faults", report.rate, report.faults.len());
     heading(&mut svg, 26.0, 15, &title);
-    legend(&mut svg, 16.0, FAULT_COLOUR, "a fault begins");
+    legend(&mut svg, 16.0, FAULT_COLOUR, "fault injected");
     for (row, panel) in panels.iter().enumerate() {
         let top = TOP + PANEL_PITCH * row as f64;
         time_axis(&mut svg, report, top, seconds);

@@ -29,7 +29,7 @@ pub async fn acknowledged_steps(deployment: &Deployment<'_>, booked_count: u64) 
     // The ack log also has the holds that were booked before the load.
     let checked_count = verified["audit"]["acknowledged_steps"].as_u64().context("the ack log has no steps")?;
     ensure!(checked_count >= booked_count, "the ack log has only {checked_count} of {booked_count} steps");
-    Ok(format!("{} steps, on equal replicas", grouped(checked_count)))
+    Ok(format!("{} steps; all replicas match", grouped(checked_count)))
 }
 
 /// Checks that the archived log has no gap, and that a node with the restored backup has the cluster's digest.
@@ -40,12 +40,12 @@ pub async fn backup(deployment: &Deployment<'_>) -> Result<String> {
     let location = deployment.backup_location.as_str();
     let directory = deployment.directory.display().to_string();
     let restored = jangbu(deployment, "restore", &["backup", "test-restore", location, "--dir", &directory]).await?;
-    let digest = restored["digest"].as_str().context("the restore has reported no digest")?;
-    ensure!(digest == books.digest, "the backup has the digest {digest}, and the cluster {}", books.digest);
+    let digest = restored["digest"].as_str().context("the restore didn't report a digest")?;
+    ensure!(digest == books.digest, "the backup's digest is {digest}, but the cluster's is {}", books.digest);
 
     let verified = jangbu(deployment, "verify-backup", &["backup", "verify", location]).await?;
     let gaps = &verified["gaps"];
-    ensure!(gaps.as_array().is_some_and(Vec::is_empty), "the archived log lacks the entries {gaps}");
+    ensure!(gaps.as_array().is_some_and(Vec::is_empty), "the archived log is missing entries {gaps}");
     Ok(format!("digest {digest}"))
 }
 
@@ -97,7 +97,7 @@ fn archived_index(deployment: &Deployment<'_>) -> u64 {
 async fn until_caught_up(name: &str, end: u64, position: impl AsyncFn() -> u64) {
     let attempt = async || {
         let reached = position().await;
-        if reached >= end { Ok(()) } else { Err(format!("it is at {reached} of {end}")) }
+        if reached >= end { Ok(()) } else { Err(format!("reached {reached} of {end}")) }
     };
     until_ok_with_progress(format!("{name} has caught up"), attempt, &position).await;
 }
@@ -111,10 +111,11 @@ async fn run(deployment: &Deployment<'_>, program: &Program, log_name: &str, arg
     let mut command = Command::new(&program.binary);
     command.args(arguments).args(["--output=json", CALL_TIMEOUT_OPTION]);
     command.envs(program.environment.clone()).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(COMMAND_TIMEOUT, command.output()).await.with_context(|| format!("{log_name} hangs"))??;
+    let output =
+        timeout(COMMAND_TIMEOUT, command.output()).await.with_context(|| format!("{log_name} timed out"))??;
 
     let log = deployment.logs.join(format!("{log_name}.log"));
     fs::write(&log, [output.stdout.as_slice(), output.stderr.as_slice()].concat())?;
-    ensure!(output.status.success(), "the command has failed ({}): see {}", output.status, log.display());
+    ensure!(output.status.success(), "the command failed ({}): see {}", output.status, log.display());
     serde_json::from_slice(&output.stdout).with_context(|| format!("the result in {} is not JSON", log.display()))
 }

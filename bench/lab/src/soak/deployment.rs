@@ -139,7 +139,7 @@ impl Drop for Deployment<'_> {
         for id in self.cluster.nodes.ids() {
             let path = self.logs.join(format!("node-{id}.log"));
             if let Err(error) = fs::write(&path, self.cluster.nodes.node(id).log_tail(usize::MAX)) {
-                output::note(format!("{} can't be written: {error}", path.display()));
+                output::note(format!("failed to write {}: {error}", path.display()));
             }
         }
     }

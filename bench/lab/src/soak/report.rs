@@ -124,7 +124,7 @@ impl Report {
                 at_end.disk_bytes.map(megabytes).unwrap_or_default(),
             ]
         });
-        let table = output::table(&["process", "restarted", "memory", "open files", "disk at the end"], rows);
+        let table = output::table(&["process", "restarted", "memory", "open files", "final disk use"], rows);
         format!("{}\n\nIn the second half of the run:\n\n{table}\n{}", self.machine, self.verdict.text())
     }
 }

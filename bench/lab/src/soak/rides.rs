@@ -63,7 +63,7 @@ impl Rides {
             () = until_progress(&run) => {}
             ended = &mut sending => {
                 ended?;
-                bail!("the load has ended before it booked a step");
+                bail!("the load stopped before booking any steps");
             }
         }
         Ok(Rides { run, began: Instant::now(), sending })
@@ -136,7 +136,7 @@ impl Booked {
     /// Fails if the ledger has refused a step, or if too few steps were booked.
     pub fn check(&self) -> Result<String> {
         let steps = self.summary.steps.as_ref().expect("the load sends steps");
-        ensure!(steps.refused.is_empty(), "the ledger has refused steps: {:?}", steps.refused);
+        ensure!(steps.refused.is_empty(), "the ledger refused steps: {:?}", steps.refused);
 
         let due_count = self.summary.total.all(|class| class.offered);
         let rides = grouped(self.summary.total.classes.finish.answered);
