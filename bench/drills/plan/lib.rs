@@ -82,10 +82,10 @@ impl What {
     /// In a chart.
     pub fn spoken(self) -> &'static str {
         match self {
-            What::Import => "balances arrive from another operator",
-            What::Grow => "two servers join",
-            What::SilenceLeader => "a data centre falls silent",
-            What::KillService => "an instance of the service dies",
+            What::Import => "balances are imported",
+            What::Grow => "two nodes join",
+            What::SilenceLeader => "a data centre is unreachable",
+            What::KillService => "a service instance is killed",
         }
     }
 
@@ -131,7 +131,7 @@ impl Plan {
         plan.terms = path.parent().unwrap_or(Path::new("")).join(&plan.terms);
         match plan.terms.is_file() {
             true => Ok(plan),
-            false => Err(wrong(format!("terms: there is no {}", plan.terms.display()))),
+            false => Err(wrong(format!("terms: {} not found", plan.terms.display()))),
         }
     }
 
@@ -145,30 +145,30 @@ impl Plan {
         let Requests { balance, payment, purchase, refund } = self.requests;
         let sum: u64 = [balance, payment, purchase, refund].into_iter().map(u64::from).sum();
         if sum != 100 {
-            return Err(format!("requests: they are shares of 100, and their sum is {sum}"));
+            return Err(format!("requests: the percentages must add up to 100, not {sum}"));
         }
         if payment == 0 {
-            return Err("requests.payment: without payments there is nothing to judge".into());
+            return Err("requests.payment: must be greater than 0".into());
         }
         if refund > 0 && purchase == 0 {
             return Err(
-                "requests.refund: only what was purchased in the drill is refunded, so requests.purchase can't be 0"
+                "requests.refund: only purchases made during the drill are refunded, so requests.purchase can't be 0"
                     .into(),
             );
         }
         if !(100..=10_000_000).contains(&self.people) {
-            return Err(format!("people: {} isn't between 100 and 10,000,000", self.people));
+            return Err(format!("people: must be between 100 and 10,000,000, not {}", self.people));
         }
         if self.phase.is_empty() {
-            return Err("phase: the plan needs at least one".into());
+            return Err("phase: at least one is required".into());
         }
         for (number, phase) in (1..).zip(&self.phase) {
             let wrong = |field: &str, why: &str| Err(format!("phase {number} (`{}`), {field}: {why}", phase.name));
             if phase.lasts < Duration::from_secs(1) || phase.lasts.subsec_nanos() != 0 {
-                return wrong("lasts", "write whole seconds, at least one");
+                return wrong("lasts", "must be a whole number of seconds, and at least 1");
             }
             if !(phase.load > 0.0 && phase.load <= LOAD_MAX) {
-                return wrong("load", &format!("a multiple of the capacity is above 0, and at most {LOAD_MAX}"));
+                return wrong("load", &format!("must be greater than 0 and at most {LOAD_MAX}"));
             }
         }
         self.check_events()
@@ -182,30 +182,30 @@ impl Plan {
             if event.at + event.lasts.unwrap_or_default() + RECOVERY_MIN > ends {
                 return wrong(
                     "at",
-                    format!("it must end {RECOVERY_MIN:?} before the phases do, which is after {ends:?}"),
+                    format!("must end at least {RECOVERY_MIN:?} before the last phase ends at {ends:?}"),
                 );
             }
             if event.what.is_failure() != event.lasts.is_some() {
-                let why = if event.what.is_failure() { "is missing" } else { "only failures have it" };
+                let why = if event.what.is_failure() { "is missing" } else { "applies only to failures" };
                 return wrong("lasts", why.into());
             }
             if (event.what == What::Import) != event.accounts.is_some() {
-                let why = if event.what == What::Import { "is missing" } else { "only an import has it" };
+                let why = if event.what == What::Import { "is missing" } else { "applies only to imports" };
                 return wrong("accounts", why.into());
             }
             if event.accounts.is_some_and(|accounts| !(10..=10_000_000).contains(&accounts)) {
-                return wrong("accounts", "write a number from 10 to 10,000,000".into());
+                return wrong("accounts", "must be between 10 and 10,000,000".into());
             }
             if event.what == What::Grow && busy.iter().any(|(what, _)| *what == What::Grow) {
-                return wrong("what", "a plan can grow the cluster once".into());
+                return wrong("what", "a plan can grow the cluster only once".into());
             }
             if event.what.is_failure() && busy.iter().any(|(what, until)| *what == event.what && event.at < *until) {
-                return wrong("at", "the same failure before it hasn't ended".into());
+                return wrong("at", "overlaps an earlier failure of the same kind".into());
             }
             busy.push((event.what, event.at + event.lasts.unwrap_or_default()));
         }
         if !self.event.is_sorted_by_key(|event| event.at) {
-            return Err("event: write them in the order in which they happen".into());
+            return Err("event: events must be listed in chronological order".into());
         }
         Ok(())
     }
@@ -223,7 +223,7 @@ fn duration<'de, D: Deserializer<'de>>(value: D) -> Result<Duration, D::Error> {
         (Ok(number), "s" | "") => number * 1e3,
         (Ok(number), "m") => number * 60e3,
         (Ok(number), "h") => number * 3_600e3,
-        _ => return Err(D::Error::custom(format!("`{text}`: write a duration as 500ms, 5s, 2m or 1h"))),
+        _ => return Err(D::Error::custom(format!("`{text}`: expected a duration such as 500ms, 5s, 2m or 1h"))),
     };
     Ok(Duration::from_millis(ms.round() as u64))
 }
@@ -269,8 +269,8 @@ lasts = "4s"
             ("load = 0.5", "load = 0", "phase 1 (`calm`), load"),
             ("lasts = \"10s\"", "lasts = \"10 seconds\"", "10 seconds"),
             ("people = 1000", "", "people"),
-            ("payment = 7", "payment = 8", "requests: they are shares of 100, and their sum is 101"),
-            ("at = \"1s\"", "at = \"5s\"", "event 1 at 5s, at: it must end"),
+            ("payment = 7", "payment = 8", "requests: the percentages must add up to 100, not 101"),
+            ("at = \"1s\"", "at = \"5s\"", "event 1 at 5s, at: must end"),
             ("lasts = \"4s\"", "", "event 1 at 1s, lasts: is missing"),
             ("silence-leader", "silence", "silence"),
         ] {
