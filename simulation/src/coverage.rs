@@ -92,7 +92,7 @@ pub fn table(coverage: &Coverage) -> String {
         let cells = ops.iter().map(|op| cell(by_op.get(op)));
         out.push_str(&row(fault, cells));
     }
-    out.push_str("    A answered, R refused as malformed, U unavailable, ? outcome unknown, . never met\n");
+    out.push_str("    A answered, R refused as malformed, U unavailable, ? outcome unknown, . not observed\n");
     out
 }
 

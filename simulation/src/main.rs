@@ -152,11 +152,11 @@ impl Which {
 }
 
 fn parse_seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
-    let (first, end) = text.split_once("..").ok_or("seeds are given as A..B")?;
+    let (first, end) = text.split_once("..").ok_or("expected a range A..B")?;
     let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text}: {error}"));
     let seeds = number(first)?..number(end)?;
     if seeds.is_empty() {
-        return Err("A..B doesn't include B, so B must be greater than A".into());
+        return Err("B must be greater than A, because A..B excludes B".into());
     }
     Ok(seeds)
 }
@@ -214,7 +214,7 @@ fn replay(options: ReplayOptions) -> anyhow::Result<bool> {
     log_if_asked();
     let plan = which.plan()?;
     if let Some(file) = save_scenario {
-        save(&file, &format!("The plan of {}.", origin(&plan)), &plan)?;
+        save(&file, &format!("Plan for {}.", origin(&plan)), &plan)?;
     }
     println!("{}", printer::plan(&plan));
 
@@ -225,7 +225,7 @@ fn replay(options: ReplayOptions) -> anyhow::Result<bool> {
     print_summary(&recorded.outcome, which.scenario.as_deref());
     if let Some(file) = history {
         std::fs::write(&file, jangbu_simulation::auditor::history::json_lines(&recorded.history))
-            .with_context(|| format!("the history could not be written to {}", file.display()))?;
+            .with_context(|| format!("failed to write the history to {}", file.display()))?;
     }
     if json {
         println!("{}", serde_json::to_string(&recorded.outcome)?);
@@ -242,7 +242,7 @@ fn write_report(which: &Which, out: Option<PathBuf>) -> anyhow::Result<bool> {
 
     let command = replay_command(which.seed, which.scenario.as_deref());
     let html = report::html(&recorded, &runner::commit(), &command);
-    std::fs::write(&out, html).context("the report could not be written")?;
+    std::fs::write(&out, html).context("failed to write the report")?;
     println!("{}", out.display());
     Ok(recorded.outcome.violations.is_empty())
 }
@@ -283,14 +283,13 @@ fn find(name: &str) -> anyhow::Result<Scenario> {
     match scenarios::find(name) {
         Some(scenario) => Ok(scenario),
         None if Path::new(name).is_file() => Scenario::read(name),
-        None => Err(anyhow!("there is no scenario {name}; `{} list` names them", invocation())),
+        None => Err(anyhow!("unknown scenario `{name}`; see `{} list`", invocation())),
     }
 }
 
 fn save(path: &Path, description: &str, plan: &Plan) -> anyhow::Result<()> {
     let plan = Plan { allows_skipped_faults: true, ..plan.clone() };
-    std::fs::write(path, file::write(description, &plan))
-        .with_context(|| format!("{} could not be written", path.display()))
+    std::fs::write(path, file::write(description, &plan)).with_context(|| format!("failed to write {}", path.display()))
 }
 
 /// Names the seed and the scenario of a plan.
@@ -436,7 +435,7 @@ fn describe_build(bug: Option<String>) -> String {
     match bug {
         Some(bug) => format!("with the planted bug {bug}"),
         // `gate.toml` turns the assertions of openraft on, and those of this crate with them.
-        None if cfg!(debug_assertions) => "gate: openraft's assertions are checked".into(),
+        None if cfg!(debug_assertions) => "gate: openraft assertions enabled".into(),
         None => "sweep: as shipped".into(),
     }
 }
@@ -452,7 +451,7 @@ fn describe_failure(outcome: &Outcome, scenario: Option<&str>) -> String {
     if outcome.violations.len() > VIOLATIONS_MAX {
         lines.push(format!("  and {}", counted(outcome.violations.len() - VIOLATIONS_MAX, "more violation")));
     }
-    lines.push(format!("  again: {}", replay_command(outcome.seed, scenario)));
+    lines.push(format!("  to reproduce: {}", replay_command(outcome.seed, scenario)));
     lines.join("\n")
 }
 
@@ -462,8 +461,8 @@ fn describe_failure(outcome: &Outcome, scenario: Option<&str>) -> String {
 fn fail_on_panic(which: &Which, output: Option<&Path>, prints_json: bool) -> anyhow::Result<()> {
     let mut note = String::new();
     if let Some(path) = output {
-        std::fs::write(path, "").with_context(|| format!("{} could not be written", path.display()))?;
-        note = format!("\n  {} is empty, because the run didn't finish. `replay` prints its trace.", path.display());
+        std::fs::write(path, "").with_context(|| format!("failed to write {}", path.display()))?;
+        note = format!("\n  {} is empty because the run didn't finish. Use `replay` for the trace.", path.display());
     }
 
     let seed = which.seed;
@@ -490,23 +489,23 @@ fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Re
     let minimized = minimize::minimize(plan, until, runner::run_in_child, |tries, smaller| {
         let size = describe_size(smaller);
         if size != last_size {
-            eprintln!("try {tries}: {size}");
+            eprintln!("attempt {tries}: {size}");
             last_size = size;
         }
     });
     let Some(found) = minimized else {
-        bail!("there is nothing to shrink: {} violates no invariant (missed marks are ignored)", origin(plan));
+        bail!("nothing to minimize: {} violates no invariant (missed marks are ignored)", origin(plan));
     };
 
     let out = out.unwrap_or_else(|| format!("seed-{}-minimal.toml", plan.seed).into());
-    let description = format!("Shrunk from {}, which violates {}.", origin(plan), found.invariant);
+    let description = format!("Minimized from {}, which violates {}.", origin(plan), found.invariant);
     save(&out, &description, &found.plan)?;
-    println!("{} after {} tries:\n  {}", found.invariant, found.tries, found.text);
+    println!("{} after {} attempts:\n  {}", found.invariant, found.tries, found.text);
     print!("{}", printer::plan(&found.plan));
     if found.unfinished {
         println!("  stopped at the time limit");
     }
-    println!("  again: {}", replay_command(plan.seed, out.to_str()));
+    println!("  to reproduce: {}", replay_command(plan.seed, out.to_str()));
     Ok(false)
 }
 
@@ -521,16 +520,16 @@ fn list() {
     for scenario in scenarios::all() {
         println!("  {:<28} {}", scenario.name, scenario.description);
     }
-    println!("\nFaults, and the fields that each has beside `at_ms` and `kind`\n{}", reference::faults());
+    println!("\nFaults and their fields (in addition to `at_ms` and `kind`)\n{}", reference::faults());
     println!("\nClient habits\n{}", reference::habits());
     println!("\nInvariants");
     for invariant in invariants::TABLE {
         println!("  {:<44} {}", invariant.name, invariant.about);
     }
-    println!("\nMarks, and within how many seeds each must be reached");
+    println!("\nMarks, and the number of seeds within which each must be reached");
     for mark in marks::TABLE {
         let within = match mark.within_seeds {
-            marks::NEVER => "not required of random seeds".to_owned(),
+            marks::NEVER => "not required for random plans".to_owned(),
             seeds => seeds.to_string(),
         };
         println!("  {:<64} {within}", mark.name);

@@ -34,7 +34,7 @@ const TIMELINE_HEAD: &str = "<h2>Timeline</h2>\n<div class=\"tools\">\
     <label>zoom <input id=\"zoom\" type=\"range\" min=\"1\" max=\"60\" value=\"1\"></label>\
     <span class=\"key leader\">leader</span><span class=\"key follower\">follower</span>\
     <span class=\"key candidate\">candidate</span><span class=\"key learner\">learner</span>\
-    <span class=\"key starting\">blank: a node has no role yet, or a client has no open call</span>\
+    <span class=\"key starting\">blank: a node has no role yet, or a client has no call in flight</span>\
     <span class=\"key down\">down</span><span class=\"key answered\">answered</span>\
     <span class=\"key refused\">refused</span>\
     <span class=\"key unavailable\">unavailable</span><span class=\"key unknown\">outcome unknown</span>\
@@ -82,7 +82,7 @@ fn write_summary(out: &mut String, run: &RecordedRun, commit: &str) {
         ("calls", outcome.calls.to_string()),
         ("transfers checked", outcome.transfers.to_string()),
         ("faults", outcome.faults.values().sum::<u64>().to_string()),
-        ("unknown, resolved", outcome.unknown_resolved.to_string()),
+        ("unknown outcomes resolved", outcome.unknown_resolved.to_string()),
         ("trace", outcome.trace.clone()),
     ];
     out.push_str("<dl class=\"summary\">");
@@ -120,12 +120,13 @@ fn write_violations(out: &mut String, run: &RecordedRun, replay_command: &str) {
     if count > 1 {
         out.push_str("</details>\n");
     }
-    writeln!(out, "<p class=\"again\">To repeat it: <code>{}</code></p>", escape(replay_command)).expect(WRITES);
+    writeln!(out, "<p class=\"again\">To reproduce: <code>{}</code></p>", escape(replay_command)).expect(WRITES);
 }
 
 fn write_race(out: &mut String, run: &RecordedRun) {
     if !run.outcome.race_summary.is_empty() {
-        writeln!(out, "<h2>The race</h2>\n<pre>{}</pre>", escape(&run.outcome.race_summary.join("\n"))).expect(WRITES);
+        writeln!(out, "<h2>Race summary</h2>\n<pre>{}</pre>", escape(&run.outcome.race_summary.join("\n")))
+            .expect(WRITES);
     }
 }
 
@@ -181,8 +182,8 @@ fn write_timeline(out: &mut String, run: &RecordedRun) {
 
     out.push_str("<i id=\"cursor\" hidden></i>\n</div></div>\n");
     out.push_str(
-        "<p>A bar under a node shows a fault that struck it. A lane shows the role that its node reports, so a leader \
-         that is cut off can stay green beside the leader of a higher term. Without a quorum, the old leader can \
+        "<p>A bar under a node shows a fault that affected it. Each lane shows the role its node reports, so a leader \
+         that is cut off can stay green alongside the leader of a higher term. Without a quorum, the old leader can \
          neither commit a write nor confirm a read.</p>\n",
     );
 }
@@ -361,7 +362,7 @@ fn write_plan(out: &mut String, run: &RecordedRun) {
     let json = serde_json::to_string_pretty(&run.plan).expect("a plan is serializable");
     write!(
         out,
-        "<h2>The plan</h2>\n<pre>{}</pre>\n<details><summary>as JSON</summary><pre>{}</pre></details>\n",
+        "<h2>Plan</h2>\n<pre>{}</pre>\n<details><summary>as JSON</summary><pre>{}</pre></details>\n",
         escape(&printer::plan(&run.plan)),
         escape(&json)
     )
@@ -379,9 +380,9 @@ fn write_marks(out: &mut String, run: &RecordedRun) {
 /// Writes the whole trace as a table, with the controls that filter it.
 fn write_trace(out: &mut String, run: &RecordedRun) {
     out.push_str(
-        "<h2>The trace</h2>\n<div class=\"tools\">\
-         <label>only lines with <input id=\"filter\" placeholder=\"n1, unknown, …\"></label>\
-         <label><input id=\"usual\" type=\"checkbox\"> also calls that were answered</label>\
+        "<h2>Trace</h2>\n<div class=\"tools\">\
+         <label>filter <input id=\"filter\" placeholder=\"n1, unknown, …\"></label>\
+         <label><input id=\"usual\" type=\"checkbox\"> include answered calls</label>\
          <span id=\"shown\"></span></div>\n\
          <table id=\"trace\" class=\"brief\"><tbody>\n",
     );

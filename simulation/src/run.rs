@@ -76,7 +76,7 @@ impl Outcome {
     pub fn print_race_summary(&self) {
         if !self.race_summary.is_empty() {
             let verdict = if self.violations.is_empty() { "passed" } else { "failed" };
-            println!("\nThe race of seed {}, which {verdict}\n  {}\n", self.seed, self.race_summary.join("\n  "));
+            println!("\nRace summary for seed {} ({verdict})\n  {}\n", self.seed, self.race_summary.join("\n  "));
         }
     }
 }
@@ -257,7 +257,7 @@ impl<'a> FinishedRun<'a> {
         let mut texts = Vec::from_iter(unreached.map(|mark| format!("never reached: {mark}")));
         if !self.plan.allows_skipped_faults {
             for skipped in count_skipped(&data.trace).keys() {
-                texts.push(format!("skipped {skipped}; to accept that, set `allows_skipped_faults = true`"));
+                texts.push(format!("skipped {skipped}; to allow this, set `allows_skipped_faults = true`"));
             }
         }
 

@@ -58,7 +58,7 @@ pub fn run_in_child(plan: &Plan) -> Outcome {
     let began = Instant::now();
     let outcome = match spawn_child(plan) {
         Ok(child) => wait(child, plan.seed),
-        Err(error) => failed(plan.seed, "process", format!("the run could not be started: {error}"), 0),
+        Err(error) => failed(plan.seed, "process", format!("failed to start the run: {error}"), 0),
     };
     Outcome { real_ms: began.elapsed().as_millis() as u64, ..outcome }
 }
@@ -187,7 +187,7 @@ fn describe_crash(exit: &ChildExit, stderr: &str) -> String {
     };
     let lines = stderr.lines().filter(|line| !line.trim().is_empty());
     let first_lines = Vec::from_iter(lines.take(ERROR_LINES_MAX));
-    format!("the run ended with {status}: {}", first_lines.join(" | "))
+    format!("the process terminated with {status}: {}", first_lines.join(" | "))
 }
 
 /// Waits until a child has ended. It uses `wait4`, because the standard library doesn't report a child's CPU time.

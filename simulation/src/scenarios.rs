@@ -59,15 +59,15 @@ const SEEDED: &[SeededScenario] = &[
     SeededScenario {
         name: "stalls-with-one-dead",
         description: "One of three nodes is dead, and the disks of the other two hang at random, one or both, for 0.1 \
-            to 10 seconds. No node can do better than the leader, so the leadership must not swing: it changes at most \
-            once for each long stall, and not for short ones. After each stall payments go on.",
+            to 10 seconds. No node would be a better leader, so leadership must not flap: it changes at most \
+            once per long stall, and never for a short one. Payments resume after each stall.",
         plan: stalls_with_one_dead,
     },
     SeededScenario {
         name: "purged-under-a-paused-follower",
         description: "A follower is paused for two seconds while the log that it needs is purged, and its connections \
                 survive. A replication command from before the purge must neither reach the follower with \
-                a gap nor keep the leader busy for ever.",
+                a gap nor keep the leader busy indefinitely.",
         plan: purged_under_a_paused_follower,
     },
 ];
@@ -144,7 +144,7 @@ pub fn all() -> Vec<Scenario> {
     });
     let alone = KINDS.iter().map(|kind| Scenario {
         name: format!("only-{}", kind.name),
-        description: format!("By itself: {}.", kind.about),
+        description: format!("Single fault: {}.", kind.about),
         plan: Box::new(|seed| Plan::of_single_fault(seed, kind.name)),
     });
     let drills = DRILLS.iter().map(|(name, text)| {
@@ -169,7 +169,7 @@ impl Scenario {
     pub fn read(path: &str) -> anyhow::Result<Scenario> {
         let text = fs::read_to_string(path).with_context(|| path.to_owned())?;
         if is_drill(&text) {
-            return Scenario::read_drill(path).context("the plan of a drill is wrong");
+            return Scenario::read_drill(path).context("invalid drill plan");
         }
         Scenario::parse(path, &text).with_context(|| path.to_owned())
     }

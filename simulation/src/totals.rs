@@ -126,10 +126,10 @@ impl Totals {
         row("build", &self.build);
         row("determinism checks", &self.determinism_checks);
         row("simulated hours", &format!("{:.3}", self.simulated_hours));
-        row("real seconds", &format!("{:.1}", self.real_seconds));
+        row("wall-clock seconds", &format!("{:.1}", self.real_seconds));
         row("CPU seconds", &format!("{:.1}", self.cpu_seconds));
         row("simulated / CPU time", &format!("{:.1}", self.ratio_cpu));
-        row("simulated / real, per run", &format!("{:.1}", self.ratio_wall));
+        row("simulated / wall, per run", &format!("{:.1}", self.ratio_wall));
         row("calls", &self.calls);
         row("transfers checked", &format!("{} ({:.0} per CPU second)", self.transfers, self.transfers_per_cpu_second));
         row("change events", &self.change_events);
@@ -146,13 +146,13 @@ impl Totals {
             write_counts(&mut out, "skipped faults", &self.faults_skipped);
         }
         if !self.failed_scenarios.is_empty() {
-            write_counts(&mut out, "failed scenarios, by seeds", &self.failed_scenarios);
+            write_counts(&mut out, "failed seeds per scenario", &self.failed_scenarios);
         }
         if !self.violations.is_empty() {
-            write_counts(&mut out, "violations, by seeds", &self.violations);
+            write_counts(&mut out, "failed seeds per invariant", &self.violations);
         }
         for mark in &self.marks_missing {
-            let _ = writeln!(out, "  NEVER REACHED  {mark}: a run of {} seeds must have reached it", self.seeds);
+            let _ = writeln!(out, "  NEVER REACHED  {mark}: expected at least once in {} seeds", self.seeds);
         }
         out
     }
@@ -169,7 +169,7 @@ impl Totals {
         let mut unreached: Vec<&str> = marks::TABLE.iter().map(|mark| mark.name).collect();
         unreached.retain(|name| !self.marks.contains_key(*name) && !self.marks_missing.contains(name));
         if !unreached.is_empty() {
-            let _ = writeln!(out, "  not reached, and not required in so few runs: {}", unreached.join("; "));
+            let _ = writeln!(out, "  not reached (not required for this number of runs): {}", unreached.join("; "));
         }
     }
 }

@@ -32,7 +32,7 @@ pub struct ScenarioFile {
 /// Parses and validates a scenario file. An error begins with the field that is wrong.
 pub fn parse(text: &str) -> Result<ScenarioFile> {
     let mut given: Fields = toml::from_str(text)?;
-    ensure!(!given.contains_key("seed"), "seed: a scenario has no seed; give it on the command line");
+    ensure!(!given.contains_key("seed"), "seed: not allowed in a scenario file; pass it on the command line");
     let mut fields = plan_fields(&default_plan());
     fields.insert("description".into(), json!(""));
     if let Some(unknown) = given.keys().find(|name| !fields.contains_key(name.as_str())) {
@@ -167,7 +167,7 @@ fn fault_fields(fault: &Fault) -> Fields {
 
 /// Replaces each table of the list `name` by its conversion.
 fn convert_tables(name: &str, list: &mut Value, convert: fn(Fields) -> Result<Value>) -> Result<()> {
-    let Value::Array(tables) = list else { bail!("{name}: begin each {name} with [[{name}]]") };
+    let Value::Array(tables) = list else { bail!("{name}: expected an array of tables; use [[{name}]]") };
     for (index, table) in tables.iter_mut().enumerate() {
         let Value::Object(fields) = table.take() else { bail!("{name}[{index}]: expected a table") };
         *table = convert(fields).map_err(|error| anyhow!("{name}[{index}].{error}"))?;
@@ -186,7 +186,7 @@ fn complete_client(given: Fields) -> Result<Value> {
 /// Converts a fault of a file to the shape of [`Fault`].
 fn nest_fault(mut fields: Fields) -> Result<Value> {
     let Some(Value::String(name)) = fields.remove("kind") else { bail!("kind: expected the name of a fault") };
-    ensure!(KINDS.iter().any(|kind| kind.name == name), "kind: there is no fault `{name}`; `list` names them");
+    ensure!(KINDS.iter().any(|kind| kind.name == name), "kind: unknown fault `{name}`; see `jangbu-sim list`");
     let at_ms = fields.remove("at_ms");
     let for_ms = fields.remove("for_ms").unwrap_or(json!(0));
 
@@ -194,7 +194,7 @@ fn nest_fault(mut fields: Fields) -> Result<Value> {
     if let Some(unknown) = fields.keys().find(|field| !known.contains_key(field.as_str())) {
         let mut names = vec!["at_ms", "for_ms"];
         names.extend(known.keys().map(String::as_str));
-        bail!("{unknown}: unknown field, `{name}` has {}", names.join(", "));
+        bail!("{unknown}: unknown field for `{name}`, expected one of {}", names.join(", "));
     }
     ensure!(at_ms.is_some(), "at_ms: missing field");
 

@@ -24,7 +24,7 @@ impl TryFrom<String> for Target {
         }
         match index_after("n", &name) {
             Some(index) => Ok(Target::Node(index)),
-            None => Err(format!("`{name}` is not a node; write `leader`, `follower-1`, … or `n1`, …")),
+            None => Err(format!("invalid node `{name}`; expected `leader`, `follower-1`, … or `n1`, …")),
         }
     }
 }
@@ -73,7 +73,7 @@ pub(super) mod node_names {
         for name in Vec::<String>::deserialize(deserializer)? {
             let bit = match super::index_after("n", &name) {
                 Some(index) if index < u32::BITS as usize => 1_u32 << index,
-                _ => return Err(D::Error::custom(format!("`{name}` is not the name of a node, such as `n1`"))),
+                _ => return Err(D::Error::custom(format!("invalid node `{name}`; expected a name like `n1`"))),
             };
             if mask & bit != 0 {
                 return Err(D::Error::custom(format!("`{name}` is listed twice")));
@@ -104,7 +104,7 @@ pub(super) mod terms {
             Value::Bool(false) => Ok(None),
             Value::Bool(true) => Ok(Some(TERMS.into())),
             Value::String(text) => Ok(Some(text)),
-            _ => Err(D::Error::custom("write `true`, `false`, or the text of a file of terms")),
+            _ => Err(D::Error::custom("expected `true`, `false`, or the contents of a terms file")),
         }
     }
 }

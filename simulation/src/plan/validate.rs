@@ -48,15 +48,15 @@ impl Shape {
 impl Plan {
     /// Checks that the plan can run as it is written. Its faults need not be sorted.
     pub fn validate(&self) -> Result<()> {
-        ensure!(matches!(self.nodes, 3 | 5), "nodes: a cluster begins with 3 or 5 voters, not {}", self.nodes);
+        ensure!(matches!(self.nodes, 3 | 5), "nodes: must be 3 or 5, not {}", self.nodes);
         within("read_replicas", self.read_replicas, 0..=4)?;
         within("duration_ms", self.duration_ms, 1..=TIME_MS_MAX)?;
         within("callers_sharing", self.callers_sharing, 0..=100)?;
-        ensure!(self.older >> self.nodes == 0, "older: the cluster begins with the voters n1 to n{}", self.nodes);
+        ensure!(self.older >> self.nodes == 0, "older: must list only initial voters, n1 to n{}", self.nodes);
         if let Some(init) = self.interrupted_init {
             ensure!(
                 init.power_off >> self.nodes == 0,
-                "interrupted_init.power_off: the voters are n1 to n{}",
+                "interrupted_init.power_off: must list only initial voters, n1 to n{}",
                 self.nodes
             );
             ensure!(
@@ -64,14 +64,14 @@ impl Plan {
                 "interrupted_init: set `cancels`, or list a node in `power_off`"
             );
         }
-        ensure!(self.leaders_max != Some(0), "leaders_max: the first leader counts too, so write at least 1");
+        ensure!(self.leaders_max != Some(0), "leaders_max: must be at least 1, because the first leader counts");
         for (index, name) in self.must_reach.iter().enumerate() {
             let is_known = marks::TABLE.iter().any(|mark| mark.name == name.as_str());
-            ensure!(is_known, "must_reach[{index}]: there is no mark `{name}`; `list` names them");
+            ensure!(is_known, "must_reach[{index}]: unknown mark `{name}`; see `jangbu-sim list`");
         }
 
         validate_tuning(&self.tuning).map_err(|error| anyhow!("tuning.{error}"))?;
-        ensure!(self.clients.len() <= 100, "client: a plan has at most 100 clients");
+        ensure!(self.clients.len() <= 100, "client: at most 100 clients are allowed");
         for (index, client) in self.clients.iter().enumerate() {
             validate_client(client).map_err(|error| anyhow!("client[{index}].{error}"))?;
         }
@@ -82,22 +82,24 @@ impl Plan {
     /// Checks the optional workloads: the vouchers, the quota of pending transfers, and the changes of members.
     fn validate_workloads(&self) -> Result<()> {
         if let Some(terms) = &self.vouchers {
-            Scheme::parse(terms).map_err(|error| anyhow!("vouchers: expected `true` or the text of terms: {error}"))?;
+            Scheme::parse(terms)
+                .map_err(|error| anyhow!("vouchers: expected `true` or the contents of a terms file: {error}"))?;
         }
         if let Some(crowd) = &self.crowd {
-            ensure!(self.vouchers.is_some(), "crowd: a crowd uses the voucher service, so set `vouchers = true`");
+            ensure!(self.vouchers.is_some(), "crowd: requires the voucher service; set `vouchers = true`");
             validate_crowd(crowd, self.duration_ms).map_err(|error| anyhow!("crowd.{error}"))?;
         }
         if let Some(quota) = &self.pendings_quota {
             within("pendings_quota.max", quota.max, 1..=1_000_000)?;
             let spares_vouchers = self.vouchers.is_none() || quota.scope == QuotaScope::OneLedger;
-            ensure!(spares_vouchers, "pendings_quota.scope: with `vouchers`, the scope must be `one-ledger`");
+            ensure!(spares_vouchers, "pendings_quota.scope: must be `one-ledger` when `vouchers` is set");
         }
         if let Some(from_ms) = self.changes_members_from_ms {
             within("changes_members_from_ms", from_ms, 0..=self.duration_ms - 1)?;
             ensure!(
                 self.allows_member_changes(),
-                "changes_members_from_ms: no fault may then add a node, skip an entry, or destroy synced data"
+                "changes_members_from_ms: can't be combined with faults that add a node, skip an entry, or destroy \
+                 synced data"
             );
         }
         Ok(())
@@ -121,7 +123,7 @@ impl Plan {
     fn validate_liveness_phase(&self, shape: &Shape) -> Result<()> {
         let Some(minority) = &self.stays_faulty else { return Ok(()) };
         let minority_max = shape.voters_count / 2;
-        ensure!(minority.len() <= minority_max, "stays_faulty: list at most {minority_max} of the voters");
+        ensure!(minority.len() <= minority_max, "stays_faulty: must list at most {minority_max} of the voters");
         ensure!(
             self.changes_members_from_ms.is_none() && self.crowd.is_none(),
             "stays_faulty: a liveness phase can't be combined with `changes_members_from_ms` or `crowd`"
@@ -138,16 +140,16 @@ impl Plan {
     /// Checks that a fault has a duration if it needs one, and takes all its steps before the load ends.
     fn validate_times(&self, fault: &Fault, shape: &Shape) -> Result<()> {
         let end_ms = self.duration_ms;
-        ensure!(fault.at_ms < end_ms, "at_ms: {} is not before the end, as `duration_ms` is {end_ms}", fault.at_ms);
+        ensure!(fault.at_ms < end_ms, "at_ms: must be less than `duration_ms` ({end_ms}), not {}", fault.at_ms);
         within("for_ms", fault.for_ms, 0..=TIME_MS_MAX)?;
         let needs_duration = reference::duration(&fault.kind).is_some();
-        ensure!(fault.for_ms > 0 || !needs_duration, "for_ms: `{}` needs a duration above 0", fault.kind.name());
+        ensure!(fault.for_ms > 0 || !needs_duration, "for_ms: must be greater than 0 for `{}`", fault.kind.name());
         if let Kind::GradualPartition(course) = fault.kind {
             let steps_ms = course.one_way_ms + course.retransmitted_ms;
-            ensure!(steps_ms < fault.for_ms, "for_ms: it must exceed `one_way_ms` and `retransmitted_ms` together");
+            ensure!(steps_ms < fault.for_ms, "for_ms: must exceed the sum of `one_way_ms` and `retransmitted_ms`");
         }
         let last_ms = last_step_ms(fault, shape.voters_count);
-        ensure!(last_ms < end_ms, "for_ms: the fault's last step is at {last_ms} ms, but `duration_ms` is {end_ms}");
+        ensure!(last_ms < end_ms, "for_ms: the last step ({last_ms} ms) must come before `duration_ms` ({end_ms})");
         Ok(())
     }
 
@@ -156,48 +158,50 @@ impl Plan {
         let replicas = self.read_replica_indexes();
         if let Some([first, second]) = kind.link_ends() {
             let field = if matches!(kind, Kind::OneWay { .. }) { "to" } else { "b" };
-            ensure!(first != second, "{field}: a link needs two different nodes");
+            ensure!(first != second, "{field}: the two ends of a link must be different nodes");
         }
         match kind {
             Kind::Partition { first } => {
-                ensure!(*first >> shape.nodes_count == 0, "first: the nodes are n1 to n{}", shape.nodes_count);
+                ensure!(*first >> shape.nodes_count == 0, "first: must list only nodes n1 to n{}", shape.nodes_count);
                 let members_count = shape.voters_count + self.read_replicas;
                 let listed_count = first.count_ones() as usize;
-                ensure!((1..members_count).contains(&listed_count), "first: each side needs a node");
+                ensure!((1..members_count).contains(&listed_count), "first: each side must have at least one node");
             }
             Kind::DiskLow { count, .. } => within("count", *count, 1..=shape.voters_count)?,
-            Kind::Ring if shape.voters_count == 3 => bail!("kind: a ring of 3 nodes cuts no link; set `nodes = 5`"),
+            Kind::Ring if shape.voters_count == 3 => bail!("kind: `ring` has no effect on 3 nodes; set `nodes = 5`"),
             Kind::CrashAtStep { step, .. } if !STEPS.contains(&(step.act, step.place)) => {
-                bail!("step: expected one of these acts and places: {}", reference::steps())
+                bail!("step: expected one of these `act` and `place` pairs: {}", reference::steps())
             }
-            Kind::RetryStorm if self.clients.is_empty() => bail!("kind: `retry-storm` needs a `[[client]]`"),
-            Kind::Grow if shape.voters_count > 5 => bail!("kind: a cluster grows to at most 7 voters"),
+            Kind::RetryStorm if self.clients.is_empty() => {
+                bail!("kind: `retry-storm` requires at least one `[[client]]`")
+            }
+            Kind::Grow if shape.voters_count > 5 => bail!("kind: a cluster can't grow beyond 7 voters"),
             Kind::LeaderDeposedGrowing { stages } => {
-                ensure!(shape.voters_count == 3, "kind: `leader-deposed-growing` needs a cluster of 3 voters");
-                let Some((last, earlier)) = stages.split_last() else { bail!("stages: list at least one") };
+                ensure!(shape.voters_count == 3, "kind: `leader-deposed-growing` requires a cluster of 3 voters");
+                let Some((last, earlier)) = stages.split_last() else { bail!("stages: must not be empty") };
                 ensure!(
                     earlier.iter().all(|stage| stage.leaves_learners()),
-                    "stages: no stage can follow `promoting` or `replicated`, which may complete the promotion"
+                    "stages: `promoting` or `replicated` must be the last stage, because it may complete the promotion"
                 );
                 if let GrowthStage::Promoting { after_ms } = last {
                     within("stages.promoting.after_ms", *after_ms, 0..=1_000)?;
                 }
             }
-            Kind::Replace { .. } if shape.has_replaced => bail!("kind: `replace` happens at most once in a run"),
+            Kind::Replace { .. } if shape.has_replaced => bail!("kind: `replace` can be used only once per run"),
             Kind::Replace { node: Target::Node(index) } if replicas.contains(index) => {
-                bail!("node: only a voter can be replaced, and this node is a read replica")
+                bail!("node: must be a voter; a read replica can't be replaced")
             }
             Kind::StateDamaged { node, .. } => {
                 let is_read_replica = matches!(node, Target::Node(index) if replicas.contains(index));
-                ensure!(!is_read_replica, "node: only the state of a voter can be damaged");
-                ensure!(self.engine == Engine::Memory, "kind: `state-damaged` needs the engine `memory`");
+                ensure!(!is_read_replica, "node: must be a voter, not a read replica");
+                ensure!(self.engine == Engine::Memory, "kind: `state-damaged` requires the `memory` engine");
             }
             Kind::DiskRestored { node } => {
-                ensure!(*node != Target::Leader, "node: only the disk of a follower can be restored");
-                ensure!(self.engine == Engine::Memory, "kind: `disk-restored` needs the engine `memory`");
+                ensure!(*node != Target::Leader, "node: must be a follower, not the leader");
+                ensure!(self.engine == Engine::Memory, "kind: `disk-restored` requires the `memory` engine");
             }
             Kind::Finalize | Kind::RollingUpgrade { back: false, .. } if self.older == 0 => {
-                bail!("kind: `{}` needs nodes that begin as the older binary; list them in `older`", kind.name())
+                bail!("kind: `{}` requires nodes that start on the older binary; list them in `older`", kind.name())
             }
             _ => {}
         }
@@ -271,7 +275,7 @@ fn validate_fields(kind: &Kind, shape: &Shape) -> Result<()> {
             Values::Between(min, max) => within(&name, number, min..=max)?,
             Values::Signed(max) => {
                 within(&name, number, -max..=max)?;
-                ensure!(number != 0, "{name}: 0 would have no effect");
+                ensure!(number != 0, "{name}: must not be 0");
             }
             Values::Step | Values::Other(_) => {}
         }
@@ -285,10 +289,10 @@ fn validate_target(field: &str, target: Target, shape: &Shape) -> Result<()> {
     let followers_count = shape.voters_count - 1;
     match target {
         Target::Node(index) if index >= shape.nodes_count => {
-            bail!("{field}: there is no {name} at that time; the nodes are n1 to n{}", shape.nodes_count)
+            bail!("{field}: {name} doesn't exist at that time; the nodes are n1 to n{}", shape.nodes_count)
         }
         Target::Follower(index) if index >= followers_count => {
-            bail!("{field}: there is no {name} at that time; the leader has {followers_count} followers")
+            bail!("{field}: {name} doesn't exist at that time; the leader has {followers_count} followers")
         }
         _ => Ok(()),
     }
@@ -316,12 +320,12 @@ fn validate_tuning(tuning: &Tuning) -> Result<()> {
     optional("expiries_per_entry_max", tuning.expiries_per_entry_max)?;
     optional("cached_pendings_max", tuning.cached_pendings_max)?;
     let has_whole_pages = tuning.accounts_per_stripe.is_none_or(|count| count.is_multiple_of(32));
-    ensure!(has_whole_pages, "accounts_per_stripe: expected a multiple of 32");
+    ensure!(has_whole_pages, "accounts_per_stripe: must be a multiple of 32");
     Ok(())
 }
 
 fn validate_client(client: &ClientPlan) -> Result<()> {
-    ensure!(!client.habits.is_empty(), "habits: a client needs at least one; `list` names them");
+    ensure!(!client.habits.is_empty(), "habits: at least one is required; see `jangbu-sim list`");
     within("think_ms", client.think_ms, 1..=2_000)?;
     within("events_max", client.events_max, 1..=1_000)
 }
@@ -334,36 +338,36 @@ fn validate_crowd(crowd: &Crowd, duration_ms: u64) -> Result<()> {
 
     let RequestMix { balances, payments, purchases } = crowd.requests;
     let percent = u64::from(balances) + u64::from(payments) + u64::from(purchases);
-    ensure!(percent <= 100, "requests: they are shares of 100, and their sum is {percent}");
-    ensure!(payments > 0, "requests: without payments there is nothing to judge");
-    ensure!(percent == 100 || purchases > 0, "requests: the rest are refunds, which need purchases");
+    ensure!(percent <= 100, "requests: the percentages must add up to at most 100, not {percent}");
+    ensure!(payments > 0, "requests: the percentage of payments must be greater than 0");
+    ensure!(percent == 100 || purchases > 0, "requests: the remainder are refunds, so purchases can't be 0");
 
-    ensure!(!crowd.phases.is_empty(), "phases: a crowd needs at least one");
+    ensure!(!crowd.phases.is_empty(), "phases: at least one is required");
     let mut end_ms = MEASURING_MS.end;
     for (index, phase) in crowd.phases.iter().enumerate() {
         within(&format!("phases[{index}].for_ms"), phase.for_ms, 1_000..=TIME_MS_MAX)?;
         within(&format!("phases[{index}].percent"), phase.percent, 1..=2_000)?;
         end_ms += phase.for_ms;
     }
-    ensure!(end_ms <= duration_ms, "phases: they end at {end_ms} ms, but `duration_ms` is {duration_ms}");
+    ensure!(end_ms <= duration_ms, "phases: must end by `duration_ms` ({duration_ms}), not at {end_ms} ms");
 
     for (index, import) in crowd.imports.iter().enumerate() {
         within(&format!("imports[{index}][0]"), import.at_ms, MEASURING_MS.end..=end_ms - 1)?;
         within(&format!("imports[{index}][1]"), import.wallets, 1..=100_000)?;
     }
-    ensure!(crowd.imports.is_sorted_by_key(|import| import.at_ms), "imports: list them in the order of their times");
+    ensure!(crowd.imports.is_sorted_by_key(|import| import.at_ms), "imports: must be in chronological order");
 
     for (index, outage) in crowd.outages_ms.iter().enumerate() {
-        ensure!(crowd.instances > 1, "outages_ms: an outage needs a second instance");
+        ensure!(crowd.instances > 1, "outages_ms: requires at least 2 instances");
         within(&format!("outages_ms[{index}].start"), outage.start, MEASURING_MS.end..=end_ms - 1)?;
         within(&format!("outages_ms[{index}].end"), outage.end, outage.start + 1..=end_ms)?;
     }
     let is_sorted = crowd.outages_ms.is_sorted_by_key(|outage| outage.start);
-    ensure!(is_sorted, "outages_ms: list them in the order of their times");
+    ensure!(is_sorted, "outages_ms: must be in chronological order");
     Ok(())
 }
 
 fn within<T: PartialOrd + Display>(field: &str, value: T, range: RangeInclusive<T>) -> Result<()> {
-    ensure!(range.contains(&value), "{field}: {value} is not between {} and {}", range.start(), range.end());
+    ensure!(range.contains(&value), "{field}: must be between {} and {}, not {value}", range.start(), range.end());
     Ok(())
 }
