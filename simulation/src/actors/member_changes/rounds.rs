@@ -22,6 +22,10 @@ const OUTAGE_MS: u64 = DEADLINE_MS + 100;
 /// The time that the nodes get to rejoin after an outage, before the next outage may begin.
 const REJOINING_MS: u64 = 400;
 
+/// The additional time that a node needs to rejoin if it was cut off. The simulated TCP doesn't retransmit, so the
+/// node's connections stay blocked until their keepalives time out.
+const RECONNECTING_MS: u64 = 1_800;
+
 /// The time that a new process gets to open its ports.
 const STARTING: Duration = Duration::from_millis(60);
 
@@ -136,6 +140,9 @@ impl Operator {
                 self.act(HostAction::CutOff { node, for_ms: OUTAGE_MS }).await;
                 cut_off.push(id);
             }
+        }
+        if !cut_off.is_empty() {
+            self.next_outage_ns += RECONNECTING_MS * NS_PER_MS;
         }
         self.round(requests, &cut_off).await;
     }
