@@ -28,6 +28,9 @@
 //! * A read's attempt on each other node, after a connection was refused.
 //! * The retry after the first unknown outcome. The leader was lost, and the reporting node knows the new leader.
 //!
+//! Only new calls refill the budget, and a client that batches sends none while it waits. If a slow period has used up
+//! the budget, a call that has waited for long may therefore overdraw it by one hedge, which later calls repay.
+//!
 //! Invariants
 //! * A call in doubt (an attempt may have been carried out) never ends with an error that says that nothing was done.
 //! * When everything fails, retries add a tenth to the load instead of multiplying it: each call refills the budget by
@@ -71,6 +74,10 @@ const BUDGET_MAX: f64 = 10.0;
 /// The cost of a hedge, where a retry costs 1. A hedge costs more because it duplicates an attempt that may succeed.
 /// The budget is enough for three hedges, so a call can leave two silent nodes of five.
 const HEDGE_COST: f64 = 3.0;
+
+/// How long a node must be silent before a hedge may overdraw the budget. An overloaded node refuses a call sooner, and
+/// an election usually ends sooner.
+const OVERDRAFT_AFTER: Duration = Duration::from_secs(2);
 
 /// The pause before a call that can't be hedged yet checks again.
 const HOLD_PAUSE: Duration = Duration::from_millis(50);
@@ -456,7 +463,7 @@ impl Retrier {
         (!self.endpoints.has_never_replied(next) || self.is_worth_a_handshake(call))
             && call.attempts.received_count < attempts_max
             && self.has_alternative(&call.attempts)
-            && self.may_leave(call.attempts.in_flight[0].node, next)
+            && self.may_leave(call.attempts.in_flight[0].sent(), next)
     }
 
     /// Returns whether a hedge should open a new connection. It shouldn't if the silent node has replied before, and so
@@ -473,11 +480,16 @@ impl Retrier {
         !attempts.is_in_flight_at(next) && (attempts.count_at(next) == 0 || !self.endpoints.is_avoided(next))
     }
 
-    /// Returns whether a request that the node `silent` hasn't answered may be sent to the node `next` as well. The
-    /// hedge is free if only `silent` is known to have failed. Otherwise it spends from the budget.
-    fn may_leave(&self, silent: usize, next: usize) -> bool {
-        let is_free = self.endpoints.is_avoided(silent) && !self.endpoints.is_avoided(next);
-        is_free || self.budget.spend(HEDGE_COST)
+    /// Returns whether the request of an unanswered attempt may be sent to the node `next` as well. The hedge is free
+    /// if only the silent node is known to have failed. Otherwise it spends from the budget.
+    fn may_leave(&self, silent: Sent, next: usize) -> bool {
+        if self.endpoints.is_avoided(silent.node) && !self.endpoints.is_avoided(next) {
+            true
+        } else if silent.sent_at.elapsed() >= OVERDRAFT_AFTER {
+            self.budget.overdraw(HEDGE_COST)
+        } else {
+            self.budget.spend(HEDGE_COST)
+        }
     }
 
     /// Returns the node for a call's next attempt. It prefers nodes at which the call has no attempt in flight, and
@@ -691,6 +703,16 @@ impl RetryBudget {
             *retries -= count;
         }
         enough
+    }
+
+    /// Takes `count` retries from the budget unless it is overdrawn already, and returns whether it did.
+    fn overdraw(&self, count: f64) -> bool {
+        let mut retries = self.lock();
+        let is_allowed = *retries >= 0.0;
+        if is_allowed {
+            *retries -= count;
+        }
+        is_allowed
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, f64> {

@@ -170,6 +170,28 @@ async fn a_silent_node_delays_one_call_and_is_used_again_when_it_answers() {
     assert_eq!(cluster.moved(), Amount(60));
 }
 
+/// Only new requests refill the retry budget, and a client that batches sends none while it waits.
+#[tokio::test(start_paused = true)]
+async fn a_silent_node_is_left_even_if_a_slow_period_has_used_up_the_budget() {
+    for slow_calls_count in 1..=5 {
+        let cluster = Cluster::start(3).await;
+        let client = cluster.client();
+        pay(&client, 1..=20).await;
+
+        // Hedges are wasted while all nodes are slow.
+        cluster.nodes[1..].iter().for_each(|node| node.set_silent(true));
+        for id in 21..21 + slow_calls_count {
+            cluster.nodes[0].script([Act::Slow(Duration::from_millis(500))]);
+            pay(&client, id..=id).await;
+        }
+        cluster.nodes[1..].iter().for_each(|node| node.set_silent(false));
+
+        cluster.nodes[0].set_silent(true);
+        let longest = pay(&client, 101..=120).await;
+        assert!(longest < Duration::from_millis(2_100), "{longest:?} after {slow_calls_count} slow calls");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_payment_across_a_one_way_partition_moves_money_once() {
     let cluster = Cluster::start(3).await;
@@ -268,6 +290,20 @@ async fn when_all_nodes_are_slow_the_load_is_not_doubled() {
     let hedges_count = received.iter().sum::<usize>() - 420;
     assert!((1..=3 + 420 / 30).contains(&hedges_count), "{received:?}");
     assert!(received[0] >= 400, "it isn't the first node's fault: {received:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn when_all_nodes_are_very_slow_the_budget_is_overdrawn_by_only_one_hedge() {
+    let cluster = Cluster::start(3).await;
+    let client = experienced(&cluster).await;
+    for node in &cluster.nodes {
+        node.script(std::iter::repeat_n(Act::Slow(Duration::from_secs(3)), 1_000));
+    }
+    pay_at_once(&client, 200).await;
+    pay(&client, 21..=120).await;
+    let received = received_counts(&cluster);
+    let hedges_count = received.iter().sum::<usize>() - 320;
+    assert!((1..=4 + 320 / 30).contains(&hedges_count), "{received:?}");
 }
 
 #[tokio::test(start_paused = true)]
