@@ -75,7 +75,7 @@ pub struct FileSet {
     making: PathBuf,
     made: PathBuf,
     /// The lock on `directory`, which is held until the set is dropped.
-    _lock: File,
+    lock: File,
 }
 
 impl FileSet {
@@ -86,7 +86,7 @@ impl FileSet {
         let made = directory.join(format!("{name}.made"));
         let lock = File::open(directory)?;
         lock.try_lock().map_err(|_| io::Error::other("another command is creating files in this directory"))?;
-        let set = FileSet { directory: directory.to_owned(), making, made, _lock: lock };
+        let set = FileSet { directory: directory.to_owned(), making, made, lock };
         set.roll_back()?;
         Ok(set)
     }
@@ -147,6 +147,14 @@ impl FileSet {
             }
         }
         remove_directory(&self.making)
+    }
+}
+
+impl Drop for FileSet {
+    /// Releases the lock explicitly. Closing the file isn't enough if another thread is starting a child process, which
+    /// shares all open files until it executes its program.
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
     }
 }
 
@@ -223,6 +231,15 @@ mod tests {
         std::os::unix::fs::symlink(".", directory.path().join("pair.making")).unwrap();
         FileSet::begin(directory.path(), "pair").unwrap();
         assert!(key.exists());
+    }
+
+    #[test]
+    fn a_child_process_does_not_keep_a_file_set_locked() {
+        let directory = tempfile::tempdir().unwrap();
+        let set = FileSet::begin(directory.path(), "pair").unwrap();
+        let _inherited = set.lock.try_clone().unwrap();
+        drop(set);
+        FileSet::begin(directory.path(), "pair").unwrap();
     }
 
     #[test]
