@@ -41,7 +41,7 @@ java        spare     3        1      clients/java clients/conformance clients/t
 go          spare     3        2      clients/go clients/conformance clients/test.sh
 http        spare     2        1      node/src/api clients docs/guides/recipes docs/concepts ops/deploy/nginx tests/fixtures
 ecosystems  spare     2        2      node/src/api/http/openapi.json clients/conformance/generated clients/typescript
-publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md
+publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md docs/operating/rebooking.md docs/operating/incorrect-payments.md
 tlog        spare     1        1      services/tlog docs/guides/transparency-log.md
 fraud       spare     2        1      services/fraud docs/guides/fraud.md
 vouchers    spare     3        2      services/vouchers tests/browser
@@ -55,6 +55,7 @@ checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
 fuzz        spare     1        8      tests/fuzz proto ops/formats
 liveness    spare     4        1      node/src/group node/src/peers lib/transport bench/lab/src/faults
+recovery    spare     3        0      ops/cli/src/recovery raft-store/src/recover* node/src/group/stop_notice.rs docs/operating/recovery.md
 upgrade     spare     2        13     tests/upgrade
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
 soak        due       4        3      bench/lab"
@@ -129,6 +130,12 @@ suite_liveness() {
     requires root is_root || return 0
     need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime
     stage "payments continue while a majority is healthy" "$binaries/jangbu-lab" faults --times 1 liveness
+}
+
+suite_recovery() {
+    need strace
+    build_for "all tests" --bins --tests
+    stage "the recovery checklist in every layout, and crashes" rust_tests --test cluster -- --ignored recover::
 }
 
 suite_python() { test_library python; }
@@ -286,7 +293,7 @@ test_network() {
 }
 
 test_publisher() {
-    need openssl kcat ps:procps setpriv:util-linux
+    need openssl jq kcat ps:procps setpriv:util-linux
     need_unpacked nats-server
     use_tools postgres:postgresql
     if $full; then

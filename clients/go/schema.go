@@ -103,6 +103,7 @@ const (
 	ReasonShuttingDown     Reason = "SHUTTING_DOWN"
 	ReasonFenced           Reason = "FENCED"
 	ReasonReadReplica      Reason = "READ_REPLICA"
+	ReasonSuspended        Reason = "SUSPENDED"
 	ReasonNotProposed      Reason = "NOT_PROPOSED"
 	ReasonOutcomeUnknown   Reason = "OUTCOME_UNKNOWN"
 	ReasonWrongCluster     Reason = "WRONG_CLUSTER"

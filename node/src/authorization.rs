@@ -65,6 +65,7 @@ const AUTHENTICATED: RequiredRoles = RequiredRoles::AnyOf(Roles::of(Role::ALL));
 pub(crate) const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/cluster.v1.Operator/AddMember", OPERATE),
     ("/cluster.v1.Operator/Audit", AUDIT),
+    ("/cluster.v1.Operator/ChangeSuspension", OPERATE),
     ("/cluster.v1.Operator/CreateToken", GRANT),
     ("/cluster.v1.Operator/Drain", OPERATE),
     ("/cluster.v1.Operator/FinalizeUpgrade", OPERATE),

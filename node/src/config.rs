@@ -454,7 +454,8 @@ pub struct Storage {
     /// The most bytes of log that are kept for a voter that is down or behind, so that it needs no snapshot. The free
     /// disk space and 64 times `snapshot_after_log_bytes` also limit that log. 0 to 1 TiB; 0 keeps no extra log.
     pub absent_voter_log_bytes: u64,
-    /// Milliseconds between comparisons of the replicas' digests, clocks and disk space. 100 to 3,600,000.
+    /// Milliseconds between comparisons of the replicas' digests, clocks and disk space. 100 to 10,000. The same poll
+    /// tells a node that its cluster was superseded, which must not take longer than 15 s.
     pub digest_interval_ms: u64,
     /// The average rate at which the scrubber verifies stored data. 64 KiB to 1 TiB.
     pub scrub_bytes_per_second: u64,
@@ -709,7 +710,7 @@ impl NodeConfig {
         within("storage.log_retention_bytes", storage.log_retention_bytes, 0, 1 << 40)?;
         within("storage.log_retention_entries", storage.log_retention_entries, 0, 10_000_000)?;
         within("storage.absent_voter_log_bytes", storage.absent_voter_log_bytes, 0, 1 << 40)?;
-        within("storage.digest_interval_ms", storage.digest_interval_ms, 100, 3_600_000)?;
+        within("storage.digest_interval_ms", storage.digest_interval_ms, 100, 10_000)?;
         within("storage.scrub_bytes_per_second", storage.scrub_bytes_per_second, 64 << 10, 1 << 40)?;
         within("storage.scrub_pause_ms", storage.scrub_pause_ms, 1, 2_592_000_000)?;
         if let Some(events) = storage.flush_events {

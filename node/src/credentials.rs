@@ -1,7 +1,8 @@
 //! Verifies callers' credentials: certificates of this cluster, API tokens, and the JWTs of OIDC providers.
 //!
 //! Invariants
-//! * A credential that expires or is revoked stops working also on connections and streams that are already open.
+//! * A credential that expires, is revoked or is suspended stops working also on connections and streams that are
+//!   already open.
 //! * A caller with an API token can change nothing at a node that hasn't caught up since its start. Reads, and other
 //!   callers, never wait for the node to catch up.
 //! * A caller that sends a token is authenticated by it alone, whatever its certificate; an invalid token is an error.
@@ -24,15 +25,17 @@ use tokio::time::Instant;
 
 use crate::{
     environment::Clock,
-    error::CallError,
+    error::{CallError, identity_suspended},
     group::read_index::Reader,
     oidc::{Oidc, VerifiedJwt},
 };
 
-/// The tokens that a replica knows, and its log time.
+/// The tokens and suspended identities that a replica knows, and its log time.
 pub trait Tokens: Send + Sync + 'static {
     /// Returns the token with this id, even if it has expired or was revoked.
     fn token(&self, id: &str) -> Option<Token>;
+    /// Returns whether an operator has suspended all calls of the caller with this name.
+    fn is_suspended(&self, name: &str) -> bool;
     /// Returns the time of the last applied entry, in nanoseconds since the Unix epoch.
     fn log_time_ns(&self) -> u64;
     /// Returns whether the replica has caught up since the node started. Until then it may lack even old tokens.
@@ -49,6 +52,10 @@ pub struct ReplicaTokens {
 impl Tokens for ReplicaTokens {
     fn token(&self, id: &str) -> Option<Token> {
         self.state.token(id)
+    }
+
+    fn is_suspended(&self, name: &str) -> bool {
+        self.state.read_suspension(|suspension| suspension.is_identity_suspended(name))
     }
 
     fn log_time_ns(&self) -> u64 {
@@ -82,11 +89,19 @@ impl Credentials {
         client: &ConnectionInfo,
         token: Option<Bearer>,
     ) -> Result<(Arc<Grant>, VerifiedCredential), CallError> {
-        if let Some(token) = token {
-            let (grant, credential) = self.verify_bearer(client, token)?;
-            return Ok((grant, VerifiedCredential { credential, credentials: self.clone() }));
-        }
+        let (grant, credential) = match token {
+            Some(token) => self.verify_bearer(client, token)?,
+            None => self.verify_certificate(client)?,
+        };
+        self.check_not_suspended(&grant)?;
+        Ok((grant.clone(), VerifiedCredential { grant, credential, credentials: self.clone() }))
+    }
 
+    fn check_not_suspended(&self, grant: &Grant) -> Result<(), CallError> {
+        if self.tokens.is_suspended(&grant.name) { Err(identity_suspended(&grant.name)) } else { Ok(()) }
+    }
+
+    fn verify_certificate(&self, client: &ConnectionInfo) -> Result<(Arc<Grant>, Credential), CallError> {
         let Some(certificate) = client.certificate() else {
             let message = "the caller isn't authenticated: use a client certificate for this cluster (jangbu: --cert \
                 and --key), or a token (--token-file)";
@@ -104,8 +119,7 @@ impl Credentials {
                 return Err(error);
             }
         };
-        let credential = Credential::Certificate(certificate.clone());
-        Ok((grant, VerifiedCredential { credential, credentials: self.clone() }))
+        Ok((grant, Credential::Certificate(certificate.clone())))
     }
 
     fn verify_bearer(&self, client: &ConnectionInfo, bearer: Bearer) -> Result<(Arc<Grant>, Credential), CallError> {
@@ -162,6 +176,7 @@ impl Credentials {
 
 /// A credential that was valid, and what to check it against again.
 pub struct VerifiedCredential {
+    grant: Arc<Grant>,
     credential: Credential,
     credentials: Arc<Credentials>,
 }
@@ -201,8 +216,9 @@ impl VerifiedCredential {
         self.verify_again()
     }
 
-    /// Checks that the credential has neither expired nor been revoked since it was first verified.
+    /// Checks that the credential has not expired, or been revoked or suspended, since it was first verified.
     pub fn verify_again(&self) -> Result<(), CallError> {
+        self.credentials.check_not_suspended(&self.grant)?;
         let Credentials { cluster, clock, .. } = &*self.credentials;
         match &self.credential {
             Credential::Certificate(certificate) => verify(certificate, cluster, &**clock).map(drop),

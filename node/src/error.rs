@@ -7,11 +7,12 @@ use std::time::Duration;
 use jangbu_ledger::Cursor;
 use jangbu_proto::{
     Malformed,
+    cluster::v1::StopNotice,
     cluster_id::ClusterId,
     phrases::{DAMAGED_STATE, OVERLOADED, RETRY_IN},
     reason,
 };
-use jangbu_raft_store::{LogId, StoreError};
+use jangbu_raft_store::{StoreError, identity::superseded_message};
 
 /// Why a call failed, by what the caller should do next.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -44,9 +45,9 @@ pub enum CallError {
     /// The caller is authenticated, and not allowed to do this.
     #[error("{message}")]
     Denied { reason: Reason, message: String },
-    /// The calling node was removed from the cluster by the log entry `by`.
-    #[error("node {node} was removed from the cluster")]
-    Removed { node: u64, cluster_id: [u8; 16], by: LogId },
+    /// The calling node isn't a member of this node's cluster. The notice tells the caller whether it must stop.
+    #[error("{message}")]
+    PeerRefused { reason: Reason, message: String, notice: Box<StopNotice> },
     /// The cluster's state doesn't allow an operator's action, or a write has reached a limit. Nothing was done.
     #[error("{message}")]
     Precondition { reason: Reason, message: String },
@@ -59,8 +60,8 @@ pub enum CallError {
     /// The request names another cluster than this node's, or asks for its id. Nothing was done.
     #[error(
         "this node belongs to cluster {cluster_id}, but the client expects a different cluster; nothing was done. \
-         Configure each client with nodes from only one cluster. After a restore, remove the old cluster's nodes from \
-         the list, and restart the application"
+         Configure each client with nodes from only one cluster. After a restore or a recovery, give the client the new \
+         cluster's id and nodes, and restart the application"
     )]
     WrongCluster { cluster_id: ClusterId },
     /// The store or the Raft core has failed. If it can't be trusted any more, the process ends too (`node.rs`). An
@@ -105,7 +106,7 @@ impl CallError {
             Self::Unavailable { .. } => "Unavailable",
             Self::NotProposed | Self::OutcomeUnknown { .. } => "DeadlineExceeded",
             Self::Unauthenticated { .. } => "Unauthenticated",
-            Self::Denied { .. } | Self::Removed { .. } => "PermissionDenied",
+            Self::Denied { .. } | Self::PeerRefused { .. } => "PermissionDenied",
             Self::Precondition { .. } | Self::HistoryChanged { .. } | Self::WrongCluster { .. } => "FailedPrecondition",
             Self::Internal { .. } => "Internal",
         }
@@ -115,6 +116,18 @@ impl CallError {
 /// Returns the error for a call that arrives while the node stops.
 pub fn shutting_down() -> CallError {
     CallError::unavailable(reason::SHUTTING_DOWN, "this node is stopping; use another node")
+}
+
+/// Returns the error for a write that an operator has suspended.
+pub fn writes_suspended(caller: &str) -> CallError {
+    let message = format!("an operator has suspended the writes of `{caller}`; nothing was done");
+    CallError::unavailable(reason::SUSPENDED, message)
+}
+
+/// Returns the error for any call of an identity that an operator has suspended.
+pub fn identity_suspended(caller: &str) -> CallError {
+    let message = format!("an operator has suspended the identity `{caller}`; nothing was done");
+    CallError::unavailable(reason::SUSPENDED, message)
 }
 
 impl From<StoreError> for CallError {
@@ -160,4 +173,7 @@ pub enum NodeError {
          node_id and an empty data_dir, start it, and run: jangbu member add"
     )]
     Removed { node: u64, how: String },
+    /// The member `reported_by` was recovered, and has become the cluster `successor`.
+    #[error("node {reported_by} reports that {}", superseded_message(successor))]
+    Superseded { reported_by: u64, successor: [u8; 16] },
 }

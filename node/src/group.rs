@@ -21,10 +21,10 @@ pub mod log_readers;
 pub mod membership;
 pub mod quotas;
 pub mod read_index;
-pub mod removal_notice;
 pub mod scrubber;
 pub mod snapshot_schedule;
 pub mod step_down;
+pub mod stop_notice;
 pub mod verification;
 pub mod voter_positions;
 pub mod watchdog;
@@ -53,9 +53,9 @@ use crate::{
         membership::Membership,
         quotas::QuotaCheck,
         read_index::Reader,
-        removal_notice::NoticeHandler,
         snapshot_schedule::SnapshotSchedule,
         step_down::StepDown,
+        stop_notice::NoticeHandler,
         watchdog::Watchdog,
         write::{batcher::Batcher, proposer::Proposer},
     },

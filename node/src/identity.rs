@@ -11,6 +11,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
     DataDirectory, StoreError,
@@ -37,6 +38,19 @@ impl Identity {
     /// Returns the id of this node's cluster, or `None` if the node hasn't joined one yet.
     pub fn cluster_id(&self) -> Option<[u8; 16]> {
         self.cluster_id.get().copied()
+    }
+
+    /// Returns the ids of the clusters that recoveries of this node have superseded.
+    pub fn predecessor_ids(&self) -> Vec<Bytes> {
+        self.directory.predecessors().iter().map(|id| Bytes::copy_from_slice(id)).collect()
+    }
+
+    /// Durably records that the cluster `successor` has superseded this node's cluster, so that the node never starts
+    /// again. Blocks on the disk.
+    pub async fn mark_superseded(&self, successor: [u8; 16]) -> Result<(), StoreError> {
+        let directory = self.directory.clone();
+        // The snapshot lane can be busy for minutes, whereas the read lane only has short tasks.
+        run_blocking(&*self.blocking, Lane::Read, move || directory.mark_superseded(successor)).await
     }
 
     /// Joins a cluster durably, and blocks on the disk. Returns false if this node already belongs to another cluster.

@@ -1,7 +1,7 @@
 //! The lifecycle of a node: opens its store and its ports, serves, drains and stops.
 //!
 //! ```text
-//! start ─► monitoring and peer ports open ─► state is loaded ─► ports for clients open ─► Raft runs
+//! start ─► monitoring and peer ports open ─► state is loaded ─► members are asked ─► client ports open ─► Raft runs
 //! stop ─► not ready any more ─► leadership transferred ─► client port closes, its calls end ─► tasks, Raft, store
 //! ```
 //!
@@ -14,6 +14,7 @@
 //! * The ports for clients are closed while the accounts are loaded, so clients turn to another node at once.
 //! * The peer port accepts connections from the start: `jangbu recover` and `jangbu skip-entry` tell by it that a
 //!   member runs, and must not take a loading node for a stopped one.
+//! * Before a node votes, acknowledges or serves anything, it asks its members whether its cluster was superseded.
 //! * Raft campaigns only when all ports are open.
 //! * When Raft or the store can't be trusted any more, [`Node::serve`] closes all ports at once and returns the cause.
 //!   A node that listens but can't commit is worse than one that is gone.
@@ -36,11 +37,11 @@ use crate::{
     config::NodeConfig,
     environment::{Environment, draw_id},
     error::NodeError,
-    group::{Group, scrubber::Scrubber},
+    group::{Group, scrubber::Scrubber, stop_notice},
     identity::Identity,
     loading::log_while_loading,
     monitoring::MonitoringPort,
-    peers::{GROUP, NOTICES_MAX},
+    peers::{GROUP, NOTICES_MAX, PeerNotice},
     ports::{Listeners, bind_peer_port, close_connections, open_monitoring},
     process::Process,
     repair,
@@ -304,7 +305,7 @@ impl Node {
         if may_drain && self.group.fatal.cause().is_none() {
             self.drain().await;
         }
-        self.close().await;
+        tokio::join!(self.close(), record_if_superseded(&self.process.identity, &ended));
         ended
     }
 
@@ -428,8 +429,8 @@ fn store_failed(cause: &StoreError) -> NodeError {
     }
 }
 
-/// Opens the log and the state, and loads all accounts. Repairs the state first if it can't be used. Blocks on the
-/// disk, and during a repair on the peers.
+/// Opens the log and the state, and loads all accounts. Repairs the state first if it can't be used. Fails if a
+/// member reports that the cluster was superseded. Blocks on the disk and on the peers.
 async fn load_store(
     config: &NodeConfig,
     environment: &Environment,
@@ -442,7 +443,7 @@ async fn load_store(
         None => loader.load().await,
     };
     while let Err(StoreError::Corrupt(damage)) = loaded {
-        let process = process_for_repair(config, environment, tls, &loader.directory);
+        let (process, _notices) = process_without_ports(config, environment, tls, &loader.directory);
         repair::repair_before_start(&process, &loader.repair, damage).await?;
         loaded = loader.load().await;
         if loaded.is_err() {
@@ -451,21 +452,37 @@ async fn load_store(
     }
     let mut store = loaded?;
     store.ensure_snapshot_covers_purged_log().await?;
-    Ok(store)
+
+    let membership = store.newest_membership().await?;
+    let (process, notices) = process_without_ports(config, environment, tls, &store.directory);
+    let asked = stop_notice::ask_before_start(&process.peers, notices, &membership).await;
+    record_if_superseded(&process.identity, &asked).await;
+    asked.map(|()| store)
 }
 
-/// Returns the state of a process that calls its peers, but serves no port and handles no notice.
-fn process_for_repair(
+/// Marks the data directory if the node ends because its cluster was superseded. A failure is only logged, because the
+/// node will ask its members again at its next start.
+async fn record_if_superseded(identity: &Identity, ended: &Result<(), NodeError>) {
+    let Err(NodeError::Superseded { successor, .. }) = ended else { return };
+    match timeout(LOG_CLOSE_LIMIT, identity.mark_superseded(*successor)).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::error!(%error, "failed to mark the data directory as superseded"),
+        Err(_) => tracing::error!("failed to mark the data directory as superseded: the disk did not respond in time"),
+    }
+}
+
+/// Returns the state of a process that calls its peers, but serves no port. Also returns the peers' notices.
+fn process_without_ports(
     config: &NodeConfig,
     environment: &Environment,
     tls: Option<&TlsIdentity>,
     directory: &DataDirectory,
-) -> Process {
+) -> (Process, mpsc::Receiver<PeerNotice>) {
     let info = info_without_addresses(config, environment, tls, directory);
     let identity = Identity::new(config.node_id, info, directory.clone(), environment.store.blocking.clone());
-    let (notify, _) = mpsc::channel(NOTICES_MAX);
+    let (notify, notices) = mpsc::channel(NOTICES_MAX);
     let (end, _) = mpsc::unbounded_channel();
-    Process::new(config.clone(), environment.clone(), identity, tls, notify, end)
+    (Process::new(config.clone(), environment.clone(), identity, tls, notify, end), notices)
 }
 
 fn store_config(config: &NodeConfig, environment: &Environment) -> StoreConfig {

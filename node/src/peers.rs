@@ -54,7 +54,7 @@ use bytes::Bytes;
 use jangbu_proto::{
     Malformed, PEER_MESSAGE_BYTES_MAX,
     cluster::v1::{
-        Envelope, ForwardReply, ForwardRequest, ReadIndexReply, ReadIndexRequest, Removal,
+        Envelope, ForwardReply, ForwardRequest, ReadIndexReply, ReadIndexRequest, StopNotice,
         operator_client::OperatorClient, peer_client::PeerClient,
     },
     entry::NodeInfo,
@@ -82,11 +82,11 @@ pub const GROUP: u32 = 0;
 /// The capacity of the queue of notices, which exceeds the number of peers. A peer repeats a notice that was dropped.
 pub const NOTICES_MAX: usize = 16;
 
-/// What a peer reports about this node.
+/// The notice with which the peer `by` has refused this node.
 #[derive(Debug)]
-pub enum PeerNotice {
-    /// This node was removed from the cluster, according to the peer `by`.
-    Removed { by: u64, removal: Removal },
+pub struct PeerNotice {
+    pub by: u64,
+    pub notice: StopNotice,
 }
 
 /// What a connection is for.
@@ -438,14 +438,14 @@ impl Link {
         self.read_indexes.close();
     }
 
-    /// Logs that the peer refused this node's envelope, and acts on a notice of removal.
+    /// Logs that the peer refused this node's envelope, and passes on its notice.
     pub fn note_refusal(&self, status: &Status) {
         if status.code() != Code::PermissionDenied {
             return;
         }
         let details = reason::details(status);
-        if let Some(removal) = details.removal {
-            self.notify(PeerNotice::Removed { by: self.id, removal });
+        if let Some(notice) = details.stop_notice {
+            self.notify(PeerNotice { by: self.id, notice });
         }
         let mut refused_at = self.refused_at.lock().unwrap_or_else(poisoned);
         if refused_at.is_none_or(|at| at.elapsed() >= REFUSAL_EVERY) {

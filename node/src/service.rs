@@ -6,7 +6,7 @@
 //! * A caller changes nothing in a ledger that it wasn't granted, and sees its records as if they didn't exist.
 //! * Each event of a write is allowed by a role of its caller, whichever protocol brought it.
 //! * A write is queued only if its credential is still valid after its body has arrived and it was admitted.
-//! * Once a write is applied, its only error is "outcome unknown".
+//! * Once a write is executed, its only error is "outcome unknown".
 //! * A read is answered only if its credential is still valid after the state was read.
 //!
 //! Not here: what a caller may do (`authorization.rs`), which calls are admitted (`limits.rs`), the accounting rules
@@ -39,7 +39,7 @@ pub use crate::call::CallContext;
 use crate::{
     authorization::Authorization,
     clock_skew::ClockSkew,
-    error::CallError,
+    error::{CallError, writes_suspended},
     group::{
         Group,
         applied_index::AppliedIndex,
@@ -100,6 +100,13 @@ impl EventOutcome {
     }
 }
 
+/// Returns the reply to a call's only request. Fails if the request wasn't executed, because a suspension precedes it in
+/// the log.
+fn only_reply(call: &CallContext, replies: Vec<ReplyView>) -> Result<ReplyView, CallError> {
+    let reply = replies.into_iter().next().expect("one request, one reply");
+    if reply.is_suspended() { Err(writes_suspended(call.caller.name())) } else { Ok(reply) }
+}
+
 impl LedgerService {
     pub fn new(process: &Process, group: &Group) -> Self {
         Self {
@@ -142,7 +149,7 @@ impl LedgerService {
         };
 
         // Respond.
-        let ledger_reply = applied.replies.into_iter().next().expect("one request, one reply");
+        let ledger_reply = only_reply(call, applied.replies)?;
         let mut reply = refused_events.mark(ledger_reply);
         if repeated_chain::has_failed_chain(&reply) {
             // The correction's lookup is admitted as a read, and the call must not count twice.

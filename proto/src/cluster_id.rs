@@ -23,7 +23,7 @@ pub const HEADER: &str = "jangbu-cluster-id";
 /// The header's value while the client has yet to learn its cluster's id. No cluster serves such a request.
 pub const UNKNOWN: &str = "unknown";
 
-/// Identifies a cluster. It is drawn at random when the cluster is created or restored.
+/// Identifies a cluster. It is drawn at random when the cluster is created, restored or recovered.
 ///
 /// Its text is 32 lower-case hexadecimal digits, as `jangbu cluster status -o json` shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

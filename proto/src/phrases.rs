@@ -12,6 +12,9 @@ pub const QUERY_OVER_ALL_LEDGERS: &str = "this query covers all ledgers";
 /// Begins each error about a damaged state.
 pub const DAMAGED_STATE: &str = "damaged state:";
 
+/// Says that a node isn't of the cluster that a command is working with.
+pub const OF_ANOTHER_CLUSTER: &str = "belongs to another cluster";
+
 /// Explains why a data directory can't be locked.
 pub const DIRECTORY_IN_USE: &str = "another process has this data directory open";
 

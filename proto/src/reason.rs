@@ -9,13 +9,13 @@
 //! | INVALID_ARGUMENT    | MALFORMED (with BadRequest)                            | no    | correct the request       |
 //! | RESOURCE_EXHAUSTED  | OVERLOADED (with RetryInfo)                            | no    | retry after the delay     |
 //! | UNAVAILABLE         | NO_LEADER, NO_QUORUM, NOT_LEADER, STALE, NOT_READY,    | no    | retry, here or at another |
-//! |                     | SHUTTING_DOWN, FENCED, READ_REPLICA                    |       | node                      |
+//! |                     | SHUTTING_DOWN, FENCED, READ_REPLICA, SUSPENDED         |       | node                      |
 //! | DEADLINE_EXCEEDED   | NOT_PROPOSED                                           | no    | retry                     |
 //! | DEADLINE_EXCEEDED   | OUTCOME_UNKNOWN (with the ids)                         | maybe | retry with the same ids   |
 //! | UNAUTHENTICATED     | NO_IDENTITY, IDENTITY_EXPIRED, IDENTITY_REVOKED        | no    | use another certificate   |
 //! |                     |                                                        |       | or token                  |
 //! | PERMISSION_DENIED   | WRONG_CLUSTER, WRONG_NODE, WRONG_INCARNATION,          | no    | an operator must look     |
-//! |                     | NOT_A_MEMBER (with a Removal, if it was one)           |       |                           |
+//! |                     | NOT_A_MEMBER (between nodes, with a StopNotice)        |       |                           |
 //! | PERMISSION_DENIED   | ROLE_MISSING, LEDGER_NOT_GRANTED                       | no    | ask for the grant         |
 //! | FAILED_PRECONDITION | ALREADY_INITIALIZED, NOT_INITIALIZED, NODE_IN_USE,     | no    | the message says          |
 //! |                     | UNKNOWN_NODE, MEMBERSHIP_BUSY, LAGGING, NO_QUORUM_LEFT,|       |                           |
@@ -86,6 +86,8 @@ reasons! {
     FENCED,
     /// This node is a read replica, which takes no writes and no administration.
     READ_REPLICA,
+    /// An operator has suspended the cluster's writes, or the caller's identity.
+    SUSPENDED,
 
     /// The deadline passed before the request was proposed.
     NOT_PROPOSED,
@@ -177,9 +179,9 @@ pub fn malformed(malformed: &Malformed) -> Status {
     compose(Code::InvalidArgument, malformed.to_string(), details)
 }
 
-/// Returns the status PERMISSION_DENIED, with the proof for the sender that it was removed.
-pub fn removed(message: impl Into<String>, removal: &cluster::v1::Removal) -> Status {
-    let details = vec![error_info(NOT_A_MEMBER, BTreeMap::new()), any(REMOVAL, removal)];
+/// Returns the status PERMISSION_DENIED for a peer, with the notice that tells the peer whether it must stop.
+pub fn peer_refused(reason: &str, message: impl Into<String>, notice: &cluster::v1::StopNotice) -> Status {
+    let details = vec![error_info(reason, BTreeMap::new()), any(STOP_NOTICE, notice)];
     compose(Code::PermissionDenied, message.into(), details)
 }
 
@@ -237,8 +239,8 @@ pub struct ErrorDetails {
     pub retry_after: Option<Duration>,
     /// The first field that BadRequest names.
     pub field: Option<Malformed>,
-    /// The proof that the sender was removed, which may come with NOT_A_MEMBER.
-    pub removal: Option<cluster::v1::Removal>,
+    /// The notice that comes with a node's refusal of a peer.
+    pub stop_notice: Option<cluster::v1::StopNotice>,
     /// The cursor of the last event that both histories share, which comes with HISTORY_CHANGED.
     pub last_common: Option<Cursor>,
     /// The id of the node's cluster, which comes with WRONG_CLUSTER if the request has named a cluster.
@@ -259,7 +261,7 @@ pub fn details(status: &Status) -> ErrorDetails {
             }
             RETRY_INFO => details.retry_after = decoded(&detail).and_then(retry_delay),
             BAD_REQUEST => details.field = decoded(&detail).and_then(first_violation),
-            REMOVAL => details.removal = decoded(&detail),
+            STOP_NOTICE => details.stop_notice = decoded(&detail),
             _ => {}
         }
     }
@@ -294,7 +296,7 @@ const CLUSTER_ID: &str = "cluster_id";
 const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
 const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
 const BAD_REQUEST: &str = "type.googleapis.com/google.rpc.BadRequest";
-const REMOVAL: &str = "type.googleapis.com/cluster.v1.Removal";
+const STOP_NOTICE: &str = "type.googleapis.com/cluster.v1.StopNotice";
 
 /// A `google.rpc.ErrorInfo` whose metadata is sorted. The type in tonic-types has a HashMap, whose random order would
 /// be encoded.
@@ -367,16 +369,17 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_comes_with_its_proof() {
-        let removal = cluster::v1::Removal {
+    fn the_refusal_of_a_peer_carries_its_notice() {
+        let notice = cluster::v1::StopNotice {
             cluster_id: Bytes::from_static(&[7; 16]),
-            membership: Some(cluster::v1::LogId { term: 3, node_id: 2, index: 40 }),
+            removed_by: Some(cluster::v1::LogId { term: 3, node_id: 2, index: 40 }),
+            predecessor_cluster_ids: vec![Bytes::from_static(&[6; 16])],
         };
-        let status = removed("node 3 was removed", &removal);
+        let status = peer_refused(NOT_A_MEMBER, "node 3 was removed", &notice);
         assert_eq!(status.code(), Code::PermissionDenied);
         assert_eq!(
             details(&status),
-            ErrorDetails { reason: NOT_A_MEMBER.into(), removal: Some(removal), ..ErrorDetails::default() }
+            ErrorDetails { reason: NOT_A_MEMBER.into(), stop_notice: Some(notice), ..ErrorDetails::default() }
         );
     }
 

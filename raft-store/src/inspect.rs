@@ -30,8 +30,8 @@ const GROUP: u32 = 0;
 /// A stopped node's directory, locked.
 pub struct Inspector {
     vfs: Arc<dyn Vfs>,
-    directory: DataDirectory,
-    group: GroupDirectory,
+    pub(crate) directory: DataDirectory,
+    pub(crate) group: GroupDirectory,
     accepts_lost_end: bool,
 }
 
@@ -121,14 +121,7 @@ impl Inspector {
 
     /// Reads and verifies the whole log; returns the entries of `wanted`, at most `entries_max`.
     pub fn log(&self, wanted: Range<u64>, entries_max: usize) -> Result<LogView, StoreError> {
-        let dir = self.group.log();
-        let rules = RecoveryRules {
-            must_exist: self.directory.is_initialized(),
-            snapshot_index: self.snapshot_index()?,
-            accepts_lost_end: self.accepts_lost_end,
-        };
-        let InspectedPart { inspection, held, damaged, lost_end } =
-            inspect_part(&*self.vfs, &dir, GROUP, rules, wanted, entries_max)?;
+        let InspectedPart { inspection, held, damaged, lost_end } = self.log_part(wanted, entries_max)?;
 
         let mut entries: Vec<_> = inspection.entries.into_iter().map(EntryView::of).collect();
         entries.extend(damaged.into_iter().map(EntryView::of_damaged));
@@ -141,6 +134,16 @@ impl Inspector {
             entries,
             lost_end,
         })
+    }
+
+    /// Does what [`Self::log`] does, but returns the entries themselves.
+    pub(crate) fn log_part(&self, wanted: Range<u64>, entries_max: usize) -> Result<InspectedPart, StoreError> {
+        let rules = RecoveryRules {
+            must_exist: self.directory.is_initialized(),
+            snapshot_index: self.snapshot_index()?,
+            accepts_lost_end: self.accepts_lost_end,
+        };
+        inspect_part(&*self.vfs, &self.group.log(), GROUP, rules, wanted, entries_max)
     }
 
     /// Lists the complete snapshots, and a snapshot that is being received.

@@ -41,22 +41,27 @@ pub mod state_machine;
 mod step_lookup;
 pub mod testing;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf, pin::pin, sync::Arc};
 
+use futures_util::TryStreamExt as _;
 use jangbu_ledger::HashKey;
-use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use openraft::{
+    EntryPayload, RaftLogReader as _,
+    storage::{RaftSnapshotBuilder, RaftStateMachine},
+};
 
 use blocking::{Blocking, Lanes};
 use engine::{EngineFactory, rocks::RocksEngines};
+use type_config::StoredMembership;
 use vfs::{StdVfs, Vfs};
 
 pub use engine::Scrubbed;
 pub use flushed_state::FilterUsage;
 pub use jangbu_control as control;
 pub use jangbu_raft_log::{
-    AppliedEntry, ChecksumKey, Command, DataDirectory, Entry, Fatal, Identity, LeaderId, LogConfig, LogId, LogScrub,
-    LogSetup, LogStats, LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, log, log_id, manifest, panics,
-    responder, runtime, type_config, vfs,
+    AppliedEntry, ChecksumKey, Command, DataDirectory, DirectoryStatus, Entry, Fatal, Identity, LeaderId, LogConfig,
+    LogId, LogScrub, LogSetup, LogStats, LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, identity,
+    log, log_id, manifest, panics, responder, runtime, type_config, vfs,
 };
 pub use loader::StoreLoader;
 pub use reader::{MissingStart, Page, Read, ScrubPass, ScrubStep, StateReader, VerifyReport};
@@ -143,6 +148,23 @@ pub struct Store {
 }
 
 impl Store {
+    /// Returns the newest membership, committed or not; to be called before Raft starts. Blocks on the disk: reads the
+    /// entries that the state hasn't applied.
+    pub async fn newest_membership(&mut self) -> Result<StoredMembership, StoreError> {
+        let read = async {
+            let (applied, mut membership) = self.state.applied_state().await?;
+            let first = applied.map_or(0, |applied| applied.index + 1);
+            let mut entries = pin!(self.log.entries_stream(first..).await);
+            while let Some(entry) = entries.try_next().await? {
+                if let EntryPayload::Membership(newer) = entry.payload {
+                    membership = StoredMembership::new(Some(entry.log_id), newer);
+                }
+            }
+            Ok(membership)
+        };
+        read.await.map_err(|error: io::Error| StoreError::Fenced(error.to_string()))
+    }
+
     /// Takes a snapshot if the newest one ends before the purged part of the log does; to be called before Raft starts.
     ///
     /// A damaged snapshot is removed at start-up, and the log that it covered was purged: a follower that lacks that

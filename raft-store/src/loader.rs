@@ -18,6 +18,7 @@ use crate::{
     flush::Flusher,
     flushed_state::FlushedState,
     group_directory::GroupDirectory,
+    restore,
     snapshot::{self, Snapshots},
     state::ReplicaState,
 };
@@ -32,9 +33,22 @@ pub struct StoreLoader {
     config: StoreConfig,
 }
 
+/// What a directory is opened for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Opener {
+    Node,
+    Restore,
+}
+
 impl StoreLoader {
     /// Locks the data directory and recovers the log, or initializes an empty directory. Blocks on the disk.
+    ///
+    /// Refuses a directory that was superseded, or in which a recovery or a restore hasn't finished.
     pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<StoreLoader, StoreError> {
+        StoreLoader::open_as(Opener::Node, config, env).await
+    }
+
+    pub(crate) async fn open_as(opener: Opener, config: StoreConfig, env: StoreEnv) -> Result<StoreLoader, StoreError> {
         let StoreConfig { node_id, group, new_incarnation, .. } = config;
         let group_dir = config.data_dir.join(format!("group-{group}"));
         let group_directory = GroupDirectory::new(env.state_vfs, env.engines, group_dir);
@@ -44,7 +58,11 @@ impl StoreLoader {
             let data_dir = config.data_dir.clone();
             let group_directory = group_directory.clone();
             move || {
-                let directory = DataDirectory::open(vfs, &data_dir, node_id)?;
+                let directory = DataDirectory::open(vfs.clone(), &data_dir, node_id)?;
+                directory.check_active()?;
+                if opener == Opener::Node {
+                    restore::check_finished(&*vfs, &data_dir)?;
+                }
                 if !directory.is_initialized() && has_ledger_data(&group_directory)? {
                     let reason = "the file is missing, although the directory contains state data";
                     return Err(StoreError::damaged(data_dir.join("identity"), 0, reason));

@@ -30,7 +30,7 @@ use std::{
     sync::{self, Arc},
 };
 
-use jangbu_control::Quotas;
+use jangbu_control::{Quotas, Suspension};
 use jangbu_ledger::{
     Account, AccountId, Authors, EventNumber, Head, JournalEvent, QueryFilter, Slot, Transfer, TransferId,
 };
@@ -204,6 +204,11 @@ impl StateReader {
     pub fn read_quotas<T>(&self, read: impl FnOnce(&Quotas, &jangbu_ledger::Usage) -> T) -> T {
         let state = self.shared.read();
         read(state.control.quotas(), state.books.usage())
+    }
+
+    /// Reads what is suspended, at one log index.
+    pub fn read_suspension<T>(&self, read: impl FnOnce(&Suspension) -> T) -> T {
+        read(self.shared.read().control.suspension())
     }
 
     /// Reads the table of authors, at one log index.

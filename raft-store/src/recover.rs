@@ -1,154 +1,226 @@
-//! Recovers from the permanent loss of a majority: makes a stopped survivor the only member of its cluster.
+//! Recovers from the permanent loss of a majority: makes a stopped survivor the only member of a new cluster.
 //!
 //! Raft's guarantees hold as long as a majority keeps its disks. Here an operator declares that it hasn't, and accepts
-//! that what only the lost nodes had may be lost. The survivor keeps everything in its log, also entries that it didn't
-//! know to be committed: they may have been acknowledged.
+//! that what only the lost nodes had may be lost. The survivor keeps its uncommitted entries too, because they may have
+//! been acknowledged.
+//!
+//! ```text
+//! Survivor::open ─► begin ─► add_committed ─► finish: new membership, audit record, writes suspended
+//! reads only        marks    (from a backup)          snapshots relabelled
+//!                   the directory                     new cluster id, and the mark removed, in one write
+//! ```
 //!
 //! Invariants
-//! * Nothing that the state lacks is removed from the log: a membership of this node alone, and an audit record, are
-//!   appended.
-//! * A directory that is in use, that was fenced, that awaits a repair, or whose node had no vote is refused.
-//! * A log that has lost its end is only accepted on request. It gets a new anchor last, so the node can't rejoin its
-//!   old cluster after an interruption.
+//! * No node starts with the directory between `begin` and the last write of `finish`.
+//! * After an interruption, [`Survivor::open`] sees the old cluster's history again, without the entries that `finish`
+//!   has appended. So the recovery can simply be repeated.
+//! * A directory that is in use, that was fenced, or that awaits a repair is refused.
 //!
 //! Not here: whether there is a better survivor, and whether the other nodes are really lost
 //! (`ops/cli/src/recovery/recover.rs`).
 
-use std::{path::Path, pin::pin, sync::Arc};
+mod history;
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
-use jangbu_proto::{
-    Malformed,
-    batch::{Batch, Kind},
-    cluster::v1::{AdminCommand, admin_command},
-};
 use jangbu_raft_log::{
+    DirectoryStatus,
     blocking::Lanes,
     log::{LogSetup, LostEnd},
     log_store::LogStore,
-    type_config::{Command, LogId, StoredMembership},
+    type_config::{LogId, decode_entry},
     vfs::StdVfs,
 };
-use openraft::{EntryPayload, RaftLogReader as _, storage::RaftLogStorage as _};
-use prost::Message as _;
+use openraft::storage::{IOFlushed, RaftLogStorage as _};
 
+pub use self::history::{History, Position};
 use crate::{
     Fatal, Keys, LogConfig, StoreError,
     inspect::Inspector,
-    restore::{AuditNote, GROUP, RestoreError, append_single_member},
-    state_header::StateHeader,
+    restore::{self, AuditNote, GROUP, RestoreError, append_single_member},
+    snapshot,
 };
 
-/// Makes the directory's node the only member of its cluster; returns the last entry that it keeps. Durable when it
-/// returns. Blocks on the disk.
-///
-/// A log that ends before its anchor, or has no anchor, is an error unless `accepts_lost_end` is set.
-pub async fn make_only_member(
-    data_dir: &Path,
-    note: &AuditNote,
-    accepts_lost_end: bool,
-) -> Result<LogId, RestoreError> {
-    // The inspector locks the directory until this function returns, so that no node can start meanwhile.
-    let inspector = Inspector::open(data_dir)?.accept_lost_end(accepts_lost_end);
-    let node_id = inspector.identity().node_id;
-    let refuse = |reason: String| StoreError::Refused { path: data_dir.to_owned(), reason };
-    let state = inspector.state_for_recovery()?;
-    if let Some(reason) = state.fenced {
-        return Err(refuse(format!("this replica was fenced: {reason}")).into());
-    }
-
-    // This read fails on a loss that the caller hasn't accepted.
-    let applied_index = state.header.applied.map_or(0, |applied| applied.index);
-    let view = inspector.log(applied_index..applied_index + 1, 1)?;
-    if view.lost_end.is_some()
-        && let (Some(applied), Some(logged)) = (state.header.applied, view.entries.first())
-        && logged.log_id != applied
-    {
-        // The lost end held a truncation, so the remaining entries don't continue the state.
-        let reason = format!("its log and its state disagree on entry {applied_index}; restore a backup instead");
-        return Err(refuse(reason).into());
-    }
-
-    let setup = LogSetup {
-        dir: data_dir.join(format!("group-{GROUP}")).join("log"),
-        group: GROUP,
-        config: LogConfig::default(),
-        must_exist: true,
-        snapshot_index: inspector.snapshot_index()?,
-        new_key: Keys::random().log,
-    };
-    let lanes = Arc::new(Lanes::new("recover"));
-    let mut log = match view.lost_end {
-        Some(_) => LogStore::open_accepting_lost_end(setup, Arc::new(StdVfs), lanes, Fatal::default()).await?,
-        None => LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await?,
-    };
-    let logged = log.get_log_state().await?.last_log_id;
-    // The state is ahead of the log if the node stopped between the installation of a snapshot and the purge that
-    // follows it, or if the log has lost its end.
-    let ahead = state.header.applied.filter(|applied| logged.is_none_or(|logged| logged.index < applied.index));
-    let last = ahead.or(logged).ok_or_else(|| refuse("its log is empty: there is nothing to recover".into()))?;
-
-    let (membership, version) = as_of_the_log(&mut log, &state.header).await?;
-    let is_voter = membership.voter_ids().any(|id| id == node_id);
-    let node = match membership.membership().get_node(&node_id) {
-        Some(node) if is_voter => node.clone(),
-        _ => {
-            let reason = format!("node {node_id} was not a voter in its cluster: it may be missing committed entries");
-            return Err(refuse(reason).into());
-        }
-    };
-
-    if let Some(applied) = ahead {
-        log.purge(applied).await?;
-    } else if let Some(applied) = state.header.applied
-        && view.lost_end.is_some()
-    {
-        // The lost end may have held a purge. The entries after the snapshot stay, because a repair replays them.
-        let is_continued = |end: &LogId| view.held.start <= end.index + 1 && end.index <= applied.index;
-        log.purge(inspector.snapshot_end()?.filter(is_continued).unwrap_or(applied)).await?;
-    }
-    if let Some(LostEnd::Short { vote: Some(vote), .. }) = view.lost_end {
-        // The new term must be higher than that of any lost entry.
-        log.save_vote(&vote).await?;
-    }
-    append_single_member(&mut log, last, node_id, node, version, note).await?;
-    log.close().await?;
-    Ok(last)
+/// The directory of a stopped node. It stays locked, so that no node can start with it, until this value is dropped.
+pub struct Survivor {
+    pub data_dir: PathBuf,
+    pub node_id: u64,
+    pub cluster_id: [u8; 16],
+    pub status: DirectoryStatus,
+    pub history: History,
+    /// What the log has lost, if the inspector was told to accept such a log.
+    pub lost_end: Option<LostEnd>,
+    /// Whether the node has found damage in its state, and hasn't repaired it yet.
+    pub is_state_damaged: bool,
+    inspector: Inspector,
+    /// The last entry of the flushed state.
+    applied: Option<LogId>,
+    /// The index of the first entry in the log.
+    first_index: u64,
 }
 
-/// Returns the latest membership and cluster version, from the flushed state and all later entries, committed or not.
-pub(crate) async fn as_of_the_log(
-    log: &mut LogStore,
-    header: &StateHeader,
-) -> Result<(StoredMembership, u32), RestoreError> {
-    let mut membership = header.membership.clone();
-    let mut version = header.version;
-    let first = header.applied.map_or(0, |applied| applied.index + 1);
-    let mut entries = pin!(log.entries_stream(first..).await);
-    while let Some(entry) = entries.try_next().await? {
-        match entry.payload {
-            EntryPayload::Blank => {}
-            EntryPayload::Membership(newer) => {
-                membership = StoredMembership::new(Some(entry.log_id), newer);
-                version = crate::state::initial_cluster_version(&membership).unwrap_or(version);
+/// The cluster that a recovery creates.
+pub struct NewCluster {
+    pub id: [u8; 16],
+    /// Whether the survivor tells the old cluster's nodes to stop.
+    pub supersedes_old_cluster: bool,
+    pub note: AuditNote,
+}
+
+/// A recovery that has begun.
+pub struct Recovery {
+    survivor: Survivor,
+    log: LogStore,
+    /// The last entry of the old cluster that the new cluster will have.
+    last: LogId,
+}
+
+impl Survivor {
+    /// Reads the end of the log in the directory that `inspector` has locked, and changes nothing. Blocks on the disk,
+    /// like every method in this module.
+    pub fn open(data_dir: &Path, inspector: Inspector) -> Result<Survivor, RestoreError> {
+        let refuse = |reason: String| StoreError::Refused { path: data_dir.to_owned(), reason };
+        restore::check_finished(&StdVfs, data_dir)?;
+        let state = inspector.state_for_recovery()?;
+        if let Some(reason) = state.fenced {
+            return Err(refuse(format!("this replica was fenced: {reason}")).into());
+        }
+
+        let status = inspector.directory.status();
+        let end = match status {
+            DirectoryStatus::Recovering { last_index } => last_index + 1,
+            DirectoryStatus::Active | DirectoryStatus::Superseded { .. } => u64::MAX,
+        };
+        let applied = state.header.applied;
+        let log = inspector.log_part(state.header.applied_index()..end, usize::MAX)?;
+        let mut entries = log.inspection.entries.as_slice();
+        if let Some(applied) = applied
+            && let [logged, later @ ..] = entries
+            && logged.log_id.index == applied.index
+        {
+            // This happens if the log's lost end held a truncation. The remaining entries don't continue the state.
+            if logged.log_id != applied && log.lost_end.is_some() {
+                return Err(refuse(format!("its log and its state disagree on entry {}", applied.index)).into());
             }
-            EntryPayload::Normal(Command(body)) => version = raised_version(body)?.unwrap_or(version),
+            entries = later;
+        }
+
+        let identity = inspector.identity();
+        let history = History::new(&state.header, entries, log.inspection.committed)?;
+        let (Some(history), Some(cluster_id)) = (history, identity.cluster_id) else {
+            return Err(refuse("its log is empty: there is nothing to recover".into()).into());
+        };
+        Ok(Survivor {
+            data_dir: data_dir.to_owned(),
+            node_id: identity.node_id,
+            cluster_id,
+            status,
+            history,
+            lost_end: log.lost_end,
+            is_state_damaged: state.is_damaged,
+            inspector,
+            applied,
+            first_index: log.held.start,
+        })
+    }
+
+    /// Begins a recovery whose history will end with the entry `last`. From now on, the node can't rejoin its old
+    /// cluster. The caller must supply the entries up to `last` that the survivor is missing.
+    pub async fn begin(self, last: LogId) -> Result<Recovery, RestoreError> {
+        let mut log = self.open_log().await?;
+        // An interrupted attempt may have appended the first entries of a new cluster.
+        let own_last = self.history.last().log_id;
+        let logged = log.get_log_state().await?.last_log_id;
+        if logged.is_some_and(|logged| logged.index > own_last.index) {
+            log.truncate_after(Some(own_last)).await?;
+            log.synced().await?;
+        }
+        self.inspector.directory.begin_recovery(last.index)?;
+
+        if let Some(applied) = self.applied {
+            // The state is ahead of the log if the node stopped between the installation of a snapshot and the purge
+            // that follows it, or if the log has lost its end.
+            if logged.is_none_or(|logged| logged.index < applied.index) {
+                log.purge(applied).await?;
+            } else if self.lost_end.is_some() {
+                // The lost end may have held a purge. The entries after the snapshot stay, because a repair replays
+                // them.
+                let is_continued = |end: &LogId| self.first_index <= end.index + 1 && end.index <= applied.index;
+                log.purge(self.inspector.snapshot_end()?.filter(is_continued).unwrap_or(applied)).await?;
+            }
+        }
+        if let Some(LostEnd::Short { vote: Some(vote), .. }) = self.lost_end {
+            // The new term must be higher than that of any lost entry.
+            log.save_vote(&vote).await?;
+        }
+        Ok(Recovery { survivor: self, log, last })
+    }
+
+    async fn open_log(&self) -> Result<LogStore, StoreError> {
+        let setup = LogSetup {
+            dir: self.inspector.group.log(),
+            group: GROUP,
+            config: LogConfig::default(),
+            must_exist: true,
+            snapshot_index: self.inspector.snapshot_index()?,
+            new_key: Keys::random().log,
+        };
+        let lanes = Arc::new(Lanes::new("recover"));
+        match self.lost_end {
+            Some(_) => LogStore::open_accepting_lost_end(setup, Arc::new(StdVfs), lanes, Fatal::default()).await,
+            None => LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await,
         }
     }
-    Ok((membership, version))
 }
 
-/// Returns the cluster version that an entry asks for, if the entry is a command to raise the version.
-fn raised_version(body: Bytes) -> Result<Option<u32>, Malformed> {
-    let batch = Batch::parse(body)?;
-    if batch.kind() != Kind::Admin {
-        return Ok(None);
+impl Recovery {
+    /// Adds encoded entries that the old cluster has committed, in order. Entries that the survivor knows to be
+    /// committed are skipped, and uncommitted entries that conflict are dropped. Durable when it returns.
+    pub async fn add_committed(&mut self, entries: impl Iterator<Item = Bytes>) -> Result<(), RestoreError> {
+        let history = &mut self.survivor.history;
+        for entry in entries {
+            let entry = decode_entry(entry)?;
+            let previous = history.committed().log_id;
+            if entry.log_id.index <= previous.index {
+                continue;
+            }
+            let is_missing = !history.includes_committed(entry.log_id);
+            let dropped_count = history.add_committed(&entry)?;
+            if dropped_count > 0 {
+                self.log.truncate_after(Some(previous)).await?;
+            }
+            if is_missing {
+                self.log.append([entry], IOFlushed::noop()).await?;
+            }
+        }
+        Ok(self.log.synced().await?)
     }
-    let command =
-        AdminCommand::decode(&batch.admin()[..]).map_err(|error| Malformed::new("admin", error.to_string()))?;
-    Ok(match command.command {
-        Some(admin_command::Command::RaiseVersion(raise)) => Some(raise.version),
-        _ => None,
-    })
+
+    /// Makes the survivor the only member of a new cluster, whose writes are suspended. Durable when it returns.
+    pub async fn finish(self, cluster: &NewCluster) -> Result<(), RestoreError> {
+        let Recovery { survivor, mut log, last } = self;
+        let Survivor { data_dir, node_id, cluster_id, history, inspector, .. } = survivor;
+        let refuse = |reason: String| StoreError::Refused { path: data_dir.clone(), reason };
+        if history.last().log_id != last {
+            return Err(refuse(format!("its log ends at {}, instead of {last}", history.last().log_id)).into());
+        }
+        let Some(node) = history.member(node_id).filter(|node| !node.read_replica) else {
+            return Err(refuse(format!("node {node_id} is neither a voter nor a learner")).into());
+        };
+
+        append_single_member(&mut log, last, node_id, node.clone(), history.last().version, &cluster.note).await?;
+        log.close().await?;
+        snapshot::relabel(&inspector.group, &cluster.id)?;
+
+        let mut predecessors = Vec::new();
+        if cluster.supersedes_old_cluster {
+            predecessors = inspector.directory.predecessors();
+            predecessors.push(cluster_id);
+        }
+        Ok(inspector.directory.finish_recovery(cluster.id, predecessors)?)
+    }
 }

@@ -4,16 +4,16 @@
 //! ```text
 //! snapshot's files -> incoming/ (verified) -> installed -> entries applied, up to the wanted one -> snapshot there
 //!                                                               └ and in memory only, up to the next recorded digest
-//! last: the log begins behind it { vote, members = this node, an audit record }
+//! last: the log begins behind it { vote, members = this node, an audit record, writes suspended }
 //! ```
 //!
 //! This is the code by which a replica receives a snapshot and applies its log; an interrupted restore resumes.
 //!
 //! Invariants
-//! * The log is written last. A directory with an empty log belongs to no cluster, and a node that is started with it
-//!   waits to be added to one.
+//! * No node starts with the directory while it contains the file [`UNFINISHED_FILE`].
 //! * Entries are applied in order and without a gap, each with a log id that may follow the one before.
 //! * A new cluster has an id of its own: the nodes of the old and the new one refuse each other.
+//! * A new cluster suspends writes before it can book anything.
 //!
 //! Not here: where the backup is, and which part of it is wanted (`ops/cli/src/recovery/backup`).
 
@@ -24,16 +24,20 @@ use std::{
 };
 
 use bytes::Bytes;
+use jangbu_control::{NOTE_DONE, VERSION_WITH_ADMIN};
 use jangbu_proto::{
     Malformed,
     batch::{self, Batch, Kind},
-    cluster::v1::{AdminCommand, Note, admin_command},
+    cluster::v1::{
+        AdminCommand, ChangeSuspension, Note, RaiseVersion, SuspendWrites, admin_command, change_suspension::Change,
+    },
     entry::NodeInfo,
 };
 use jangbu_raft_log::{
     log_store::LogStore,
     manifest::{Manifest, hex},
     type_config::{Command, Entry, LeaderId, LogId, Vote, decode_entry, log_id},
+    vfs::Vfs,
 };
 use openraft::{
     EntryPayload, RaftLogReader as _,
@@ -44,14 +48,28 @@ use openraft::{
 use prost::Message as _;
 
 use crate::{
-    Identity, Keys, LogConfig, StateConfig, Store, StoreConfig, StoreEnv, StoreError,
+    Identity, Keys, LogConfig, StateConfig, Store, StoreConfig, StoreEnv, StoreError, StoreLoader,
     export_reader::ExportReader,
+    loader::Opener,
     snapshot::receive::{Incoming, OfferResponse, ReceiveError},
     state::StateMark,
 };
 
 /// A node has one group so far.
 pub(crate) const GROUP: u32 = 0;
+
+/// The file that marks a data directory whose restore hasn't finished. The caller creates it before anything else, and
+/// removes it last.
+pub const UNFINISHED_FILE: &str = "restored-from";
+
+/// Fails if a restore into `data_dir` hasn't finished.
+pub(crate) fn check_finished(vfs: &dyn Vfs, data_dir: &Path) -> Result<(), StoreError> {
+    if !vfs.exists(&data_dir.join(UNFINISHED_FILE)) {
+        return Ok(());
+    }
+    let reason = "a restore was interrupted; run the same `jangbu backup restore` command again to finish it".into();
+    Err(StoreError::Refused { path: data_dir.to_owned(), reason })
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -76,17 +94,6 @@ pub struct AuditNote {
     pub detail: String,
     /// Nanoseconds since the Unix epoch.
     pub time: u64,
-}
-
-/// How far an earlier restore into the directory got.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RestoreProgress {
-    /// The node is not a member of a cluster yet.
-    Incomplete,
-    /// The node is its cluster's only member and was never started: only the directory's final rename is missing.
-    Complete,
-    /// The node was started.
-    Started,
 }
 
 /// A restore in progress.
@@ -118,7 +125,7 @@ impl Restoring {
             log: LogConfig::default(),
             state: StateConfig::default(),
         };
-        let store = crate::open(config, StoreEnv::production()).await?;
+        let store = StoreLoader::open_as(Opener::Restore, config, StoreEnv::production()).await?.load().await?;
         if store.directory.identity().cluster_id.is_none() {
             store.directory.join(cluster_id)?;
         }
@@ -130,6 +137,13 @@ impl Restoring {
             OfferResponse::Wanted(incoming) => Some(incoming),
             OfferResponse::Here => None,
         };
+        // An earlier attempt may have got as far as `complete`. This attempt may restore more entries than that one.
+        let mut log = store.log.clone();
+        let log_state = log.get_log_state().await?;
+        if log_state.last_log_id != log_state.last_purged_log_id {
+            log.truncate_after(log_state.last_purged_log_id).await?;
+        }
+
         let mut restoring = Restoring { store, incoming, last: None };
         restoring.last = restoring.store.state.applied_state().await?.0;
         Ok(restoring)
@@ -182,43 +196,6 @@ impl Restoring {
         self.store.reader.export_reader()
     }
 
-    /// Returns how far an earlier restore into this directory got. A complete restore has left exactly what
-    /// [`Self::complete`] appends to the log, and none of that is applied until the node starts.
-    pub async fn progress(&mut self) -> Result<RestoreProgress, RestoreError> {
-        let mut log = self.store.log.clone();
-        let state = log.get_log_state().await?;
-        let (Some(last), last_purged) = (state.last_log_id, state.last_purged_log_id) else {
-            return Ok(RestoreProgress::Incomplete);
-        };
-        if last_purged == Some(last) {
-            return Ok(RestoreProgress::Incomplete); // interrupted before the first entry
-        }
-
-        let (applied, membership) = self.store.state.applied_state().await?;
-        let is_applied_member = membership.nodes().any(|(id, _)| *id == self.identity().node_id);
-        if is_applied_member || applied.is_none() || applied != last_purged {
-            return Ok(RestoreProgress::Started);
-        }
-
-        let entries = log.try_get_log_entries(last_purged.map_or(0, |id| id.index + 1)..).await?;
-        let is_alone = match &*entries.iter().map(|entry| &entry.payload).collect::<Vec<_>>() {
-            [EntryPayload::Membership(_)] => true,
-            [EntryPayload::Membership(_), EntryPayload::Normal(Command(body))] => {
-                Batch::parse(body.clone())?.kind() == Kind::Admin
-            }
-            _ => false,
-        };
-        Ok(if is_alone { RestoreProgress::Complete } else { RestoreProgress::Started })
-    }
-
-    /// Reopens a [complete](RestoreProgress::Complete) restore: the state remains, and more entries can be applied.
-    /// Durable with the next [`Self::complete`].
-    pub async fn reopen(&self) -> Result<(), RestoreError> {
-        let mut log = self.store.log.clone();
-        let last_purged = log.get_log_state().await?.last_purged_log_id;
-        Ok(log.truncate_after(last_purged).await?)
-    }
-
     /// The log time of the last event in an entry; `None` if it has none.
     pub fn time_of(&self, entry: &[u8]) -> Result<Option<u64>, RestoreError> {
         let EntryPayload::Normal(Command(body)) = decode_entry(Bytes::copy_from_slice(entry))?.payload else {
@@ -269,8 +246,8 @@ impl Restoring {
         Ok(())
     }
 
-    /// Makes this node the only member of its cluster, with an audit record. `at`: the last durable entry. Durable when
-    /// it returns. Closes the log.
+    /// Makes this node the only member of its cluster, with an audit record and with writes suspended. `at` is the
+    /// last durable entry. Durable when it returns. Closes the log.
     pub async fn complete(&self, at: LogId, node: NodeInfo, note: &AuditNote) -> Result<(), RestoreError> {
         let mut log = self.store.log.clone();
         log.purge(at).await?;
@@ -281,8 +258,9 @@ impl Restoring {
     }
 }
 
-/// Appends to a log, in a new term, a membership of this node alone, and an audit record if the cluster version has an
-/// audit trail. Saves the node's vote for itself first. Everything is durable when this function returns.
+/// Appends to a log, in a new term, the first entries of a new cluster: a membership of this node alone, an audit
+/// record, and the suspension of writes. Saves the node's vote for itself first. Everything is durable when this
+/// function returns.
 pub(crate) async fn append_single_member(
     log: &mut LogStore,
     last: LogId,
@@ -298,9 +276,7 @@ pub(crate) async fn append_single_member(
     let alone = openraft::Membership::new(vec![BTreeSet::from([node_id])], BTreeMap::from([(node_id, node)]));
     let alone = alone.map_err(io::Error::other)?;
     let mut payloads = vec![EntryPayload::Membership(alone)];
-    if version >= jangbu_control::VERSION_WITH_ADMIN {
-        let done = Note { action: note.action.clone(), detail: note.detail.clone(), outcome: "done".into() };
-        let command = admin_command::Command::Note(done);
+    for command in first_commands(version, note) {
         let command =
             AdminCommand { actor: note.actor.clone(), node_id, command: Some(command), ..AdminCommand::default() };
         payloads.push(EntryPayload::Normal(Command(batch::admin(&command.encode_to_vec(), note.time))));
@@ -311,4 +287,18 @@ pub(crate) async fn append_single_member(
     let (done, durable) = crate::TypeConfig::oneshot();
     log.append(entries, IOFlushed::signal(done)).await?;
     durable.await.map_err(|_| io::Error::other("the log was closed before it was durable"))?
+}
+
+/// Returns the administrative commands with which a restored or recovered cluster begins.
+fn first_commands(version: u32, note: &AuditNote) -> Vec<admin_command::Command> {
+    let mut commands = Vec::new();
+    // An older cluster version has neither an audit trail nor a suspension.
+    if version < VERSION_WITH_ADMIN {
+        commands.push(admin_command::Command::RaiseVersion(RaiseVersion { version: VERSION_WITH_ADMIN }));
+    }
+    let done = Note { action: note.action.clone(), detail: note.detail.clone(), outcome: NOTE_DONE.into() };
+    commands.push(admin_command::Command::Note(done));
+    let change = Some(Change::SuspendWrites(SuspendWrites::default()));
+    commands.push(admin_command::Command::ChangeSuspension(ChangeSuspension { change }));
+    commands
 }

@@ -40,7 +40,6 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::{
     DataDirectory, Identity, Keys, LogConfig, StateConfig, StateMark, Store, StoreConfig, StoreEnv, StoreError,
     inspect::Inspector,
-    recover::as_of_the_log,
     restore::{GROUP, RestoreError},
 };
 
@@ -98,7 +97,7 @@ pub async fn examine(data_dir: &Path) -> Result<ReplayReport, RestoreError> {
     let refuse = |reason: String| StoreError::Refused { path: data_dir.to_owned(), reason };
     let last = log.get_log_state().await?.last_log_id.ok_or_else(|| refuse("its log is empty".into()))?;
 
-    let (membership, _) = as_of_the_log(&mut log, &header).await?;
+    let membership = store.newest_membership().await?;
     let faulty = match first_failing(&mut store, header.applied.map_or(0, |applied| applied.index + 1)).await? {
         None => None,
         Some(failing) => Some(FaultyEntry::of(failing).map_err(refuse)?),

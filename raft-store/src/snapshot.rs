@@ -366,6 +366,21 @@ pub fn newest_index(directory: &GroupDirectory) -> Result<Option<u64>, StoreErro
     Ok(newest_stored(directory, u64::MAX)?.map(|(_, manifest)| manifest.last_index()))
 }
 
+/// Assigns a stopped node's snapshots to the cluster `cluster_id`, because replicas refuse the snapshots of any other
+/// cluster. Removes the snapshots that the node was still receiving. Blocks on the disk.
+pub(crate) fn relabel(directory: &GroupDirectory, cluster_id: &[u8; 16]) -> Result<(), StoreError> {
+    for dir in directory.io("listing", &directory.snapshots(), directory.vfs.list(&directory.snapshots()))? {
+        let Some(manifest) = read_manifest(directory, &dir)? else { continue };
+        let relabelled = Manifest { cluster_id: hex(cluster_id), ..manifest }.encode();
+        let path = dir.join(manifest::FILE_NAME);
+        directory.io("writing", &path, jangbu_raft_log::vfs::replace_file(&*directory.vfs, &path, &relabelled))?;
+    }
+    for dir in directory.io("listing", &directory.incoming(), directory.vfs.list(&directory.incoming()))? {
+        directory.remove(&dir)?;
+    }
+    directory.remove(&directory.repair())
+}
+
 /// Finds the newest snapshot on disk that ends at or before `index_max`, and has an intact manifest.
 fn newest_stored(directory: &GroupDirectory, index_max: u64) -> Result<Option<(PathBuf, Manifest)>, StoreError> {
     let root = directory.snapshots();

@@ -8,6 +8,7 @@
 //! Invariants
 //! * The effect of an entry follows from it and the entries before: no clock, no randomness, nothing of this machine.
 //!   Time is the entry's, made to ascend.
+//! * A request whose author is suspended at its place in the log isn't executed, whichever node has let it through.
 //! * Every responder is called, after its entry was applied.
 //! * An entry that this binary can't read, and any error of the disk, stops the replica.
 //!
@@ -172,6 +173,16 @@ impl StateMachine {
         let mut accounts = scratch.accounts.as_slice();
         let mut transfers = scratch.transfers.as_slice();
         for (time, request) in batch.stamped(state.books.head().last_timestamp) {
+            if !state.control.suspension().allows_write(request.author.as_str()) {
+                match request.operation {
+                    Operation::CreateAccounts => accounts = &accounts[request.events_count as usize..],
+                    Operation::CreateTransfers => transfers = &transfers[request.events_count as usize..],
+                    Operation::CreateSteps => {}
+                }
+                state.books.advance(time);
+                replies.push_suspended();
+                continue;
+            }
             state.books.set_author(&request.author);
             match request.operation {
                 Operation::CreateAccounts => {

@@ -77,6 +77,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "cluster.v1.Operator/ReadLog"
         | "cluster.v1.Operator/RecordBackup"
         | "cluster.v1.Operator/SetQuota"
+        | "cluster.v1.Operator/ChangeSuspension"
         | "cluster.v1.Operator/TakeSnapshot" => &["operator", "admin"],
         "grpc.reflection.v1.ServerReflection/ServerReflectionInfo" => &ROLES,
         _ => return None,

@@ -3,7 +3,7 @@
 
 use std::{
     fs,
-    os::unix::fs::{PermissionsExt as _, symlink},
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     process::Command,
     sync::Arc,
@@ -17,6 +17,7 @@ use jangbu_proto::{
     cluster::v1::{EntryId, ReadLogRequest, StatusReply},
     reason,
 };
+use jangbu_raft_store::restore::UNFINISHED_FILE;
 use jangbu_tests::{
     Cluster, DEADLINE, Node, NodeClient, Payments, Process, Settings, Signal, Sizes, Storage, StorageFault, Workload,
     check_history, damage, jangbu, jangbud, payment, replicas_agree, until, until_ok,
@@ -143,12 +144,14 @@ fn restore<'a>(location: &'a str, into: &'a str, more: &[&'a str]) -> Vec<&'a st
     [&always[..], more].concat()
 }
 
-/// Starts a restored cluster of one, as node 4.
+/// Starts a restored cluster of one, as node 4, and resumes its writes.
 pub(crate) async fn restored(bank: &Bank) -> Cluster {
     let mut cluster = Cluster::not_started(Settings { nodes_count: 0, ..Settings::default() });
     restore_to(bank, cluster.new_node(4));
     cluster.node_mut(4).start();
     cluster.until_serving().await;
+    assert!(cluster.status(4).await.suspension.is_some_and(|suspension| suspension.writes_suspended));
+    exits(SUCCESS, &cluster, &["resume", "writes"]);
     cluster
 }
 
@@ -229,7 +232,7 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     }
     let into = bank.location.with_file_name("end").display().to_string();
     let (next, _) = exits_standalone(SUCCESS, &restore(&location, &into, &[]));
-    assert!(next.contains("chown -R") && next.contains("verify --deep --endpoints 127.0.0.1:2"), "{next}");
+    assert!(next.contains("histories can differ after") && next.contains("jangbu resume writes"), "{next}");
     let (_, refused) = exits_standalone(CONFLICT, &restore(&location, "/nowhere/x", &["--index", "999999999"]));
     assert!(refused.contains("ends at entry"), "{refused}");
 
@@ -248,12 +251,11 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     workload.stop().await;
     again.until_serving().await;
     replicas_agree(&again).await;
-    // A directory that a node has run with is never removed as a leftover.
+    // A directory that a node has run with is never overwritten.
     again.kill_all();
     let used = again.node(4).data.display().to_string();
-    fs::rename(&used, format!("{used}.restoring")).expect("nobody runs there");
     let (_, refused) = exits_standalone(CONFLICT, &restore(&location, &used, &[]));
-    assert!(refused.contains("a node has already been started from it"), "{refused}");
+    assert!(refused.contains("isn't empty"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -350,8 +352,8 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
                 let (_, refused) = exits_standalone(UNHEALTHY, &restore);
                 assert!(refused.contains(&name), "{harm:?}: {name} isn't in {refused}");
             }
-            assert!(!Path::new(&into).exists(), "nothing is given out");
-            let _ = fs::remove_dir_all(format!("{into}.restoring"));
+            assert!(!is_complete_restore(&into), "no node may start with it");
+            let _ = fs::remove_dir_all(&into);
         }
     }
 
@@ -365,13 +367,11 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     let log = bank.location.with_file_name("restore.log");
     let arguments = restore(&location, &into, &["--key-file", &key]);
     let half = Process::start(&jangbu(), &arguments, &log);
-    until("the restore has begun", async || {
-        Path::new(&format!("{into}.restoring/group-0/incoming")).exists().then_some(())
-    })
-    .await;
+    until("the restore has begun", async || Path::new(&format!("{into}/group-0/incoming")).exists().then_some(()))
+        .await;
     half.kill();
-    assert!(!Path::new(&into).exists(), "half a directory has no name");
-    restore_but_for_the_rename(&location, &into, &["--key-file", &key]);
+    assert!(!is_complete_restore(&into), "no node may start with it");
+    restore_but_for_the_last_step(&location, &into, &["--key-file", &key]);
     let told = json_standalone(&arguments);
     assert_ne!(told["proven_at"], Value::Array(vec![]), "{told}");
     let (_, refused) = exits_standalone(CONFLICT, &arguments);
@@ -767,35 +767,22 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
         bank.cluster.detach(lost).kill();
     }
     let dir = bank.cluster.node(3).data.display().to_string();
-    let (told, _) = ask(&[], CONFLICT, &[], &["recover", &dir, "-o", "json"]);
-    json_standalone(&["recover", &dir, "--accept-data-loss-after", &told["survivor"]["last_index"].to_string()]);
+    crate::recover::recover(&[&dir, "--no-backup"]);
     bank.cluster.node_mut(3).start();
     bank.cluster.until_serving().await;
 
     let old = bank.location();
     let new = format!("{}-new", bank.location());
-    exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &old]);
-    exits(UNHEALTHY, &bank.cluster, &["backup", "test-restore", &old]);
-    exits(CONFLICT, &bank.cluster, &["backup", "run", &old]);
-    following.ended("the cluster was recovered").await.assert_gave_up_saying(&["use a new backup location"]);
+    for step in ["run", "verify", "test-restore"] {
+        exits(CONFLICT, &bank.cluster, &["backup", step, &old]);
+    }
+    following.ended("another cluster answers").await.assert_gave_up_saying(&["contains backups of cluster"]);
     for step in ["run", "run", "verify"] {
         exits(SUCCESS, &bank.cluster, &["backup", step, &new]);
     }
     copy_all(&Path::new(&old).join("log"), &Path::new(&new).join("log"));
     let (mixed, _) = exits_standalone(UNHEALTHY, &["backup", "verify", &new]);
     assert!(mixed.contains("history diverges"), "{mixed}");
-    // It has the same cluster id, and reaches further than what is recorded.
-    std::fs::remove_dir_all(&new).and_then(|()| std::fs::rename(&old, &new)).expect("it is replaced");
-    exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &new]);
-    exits(UNHEALTHY, &bank.cluster, &["backup", "test-restore", &new]);
-    // The node would notice it only while it has the entry that the archived log ends with.
-    let refused = exits(CONFLICT, &bank.cluster, &["backup", "run", &new]);
-    assert!(
-        String::from_utf8_lossy(&refused.stderr).contains("has no intact full backup from after the recovery"),
-        "{refused:?}"
-    );
-    damage::files_under(&Path::new(&new).join("full")).iter().for_each(|record| damage::flip(record, 60));
-    exits(CONFLICT, &bank.cluster, &["backup", "run", &new]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -906,11 +893,11 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
     let bank = Bank::backed_up().await;
     let location = bank.location();
     let out = bank.location.with_file_name("out").display().to_string();
-    for (suffix, command) in
-        [("restoring", restore(&location, &out, &[])), ("exporting", vec!["export", &out, "--from", &location])]
-    {
-        let work = format!("{out}.{suffix}");
-        let elsewhere = bank.location.with_file_name(suffix);
+    let into = bank.location.with_file_name("into").display().to_string();
+    let restore = (into.clone(), restore(&location, &into, &[]));
+    let export = (format!("{out}.exporting"), vec!["export", &out, "--from", &location]);
+    for (work, command) in [restore, export] {
+        let elsewhere = PathBuf::from(format!("{work}.elsewhere"));
         fs::create_dir(&work).expect("a directory");
         fs::set_permissions(&work, fs::Permissions::from_mode(0o777)).expect("it is there");
         let (_, refused) = exits_standalone(USAGE, &command);
@@ -933,22 +920,36 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_link_or_a_mount_point_is_refused_as_a_target_before_any_work() {
+async fn a_link_is_refused_as_a_target_and_only_a_restore_accepts_a_mount_point() {
     let bank = Bank::backed_up().await;
     let location = bank.location();
     let link = bank.location.with_file_name("link").display().to_string();
     let empty = bank.location.with_file_name("empty");
     fs::create_dir(&empty).expect("a directory");
     symlink(&empty, &link).expect("a link");
-    // `/proc` isn't empty, like a new file system with its `lost+found`.
     for target in [link.as_str(), &format!("{link}/"), "/proc"] {
-        for command in [restore(&location, target, &[]), vec!["export", target, "--from", &location]] {
-            let (_, refused) = exits_standalone(USAGE, &command);
-            assert!(refused.contains("specify a subdirectory"), "{refused}");
-        }
+        let (_, refused) = exits_standalone(USAGE, &["export", target, "--from", &location]);
+        assert!(refused.contains("specify a subdirectory"), "{refused}");
     }
-    assert!(!Path::new(&format!("{link}.restoring")).exists());
+    let (_, refused) = exits_standalone(USAGE, &restore(&location, &link, &[]));
+    assert!(refused.contains("it is a link"), "{refused}");
     exits_standalone(SUCCESS, &restore(&location, &format!("{link}/data/."), &[]));
+
+    // A mount point can't be replaced, and a new file system has a `lost+found`.
+    let volume = bank.location.with_file_name("volume");
+    fs::create_dir_all(volume.join("lost+found")).expect("a directory");
+    let inode = fs::metadata(&volume).expect("it exists").ino();
+    exits_standalone(SUCCESS, &restore(&location, &volume.display().to_string(), &[]));
+    assert_eq!(fs::metadata(&volume).expect("it exists").ino(), inode);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_node_starts_with_an_unfinished_restore() {
+    let mut bank = Bank::backed_up().await;
+    let into = bank.cluster.new_node(4).data.display().to_string();
+    restore_but_for_the_last_step(&bank.location(), &into, &[]);
+    bank.cluster.node_mut(4).start();
+    bank.cluster.node_ended(4, "it is unfinished").await.assert_gave_up_saying(&["a restore was interrupted"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -975,11 +976,11 @@ async fn a_restore_does_not_continue_that_of_another_backup() {
     workload.stop().await;
     exits(SUCCESS, &bank.cluster, &["backup", "run", &bank.location()]);
     let into = bank.location.with_file_name("into").display().to_string();
-    let first = restore_but_for_the_rename(&bank.location(), &into, &[]);
+    let first = restore_but_for_the_last_step(&bank.location(), &into, &[]);
 
     let (_, refused) = exits_standalone(CONFLICT, &restore(&other.location(), &into, &[]));
     assert!(refused.contains(&hex(&bank.status().await.cluster_id)), "{refused}");
-    assert_eq!(restore_but_for_the_rename(&bank.location(), &into, &[])["digest"], first["digest"]);
+    assert_eq!(restore_but_for_the_last_step(&bank.location(), &into, &[])["digest"], first["digest"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -998,8 +999,8 @@ async fn a_continued_restore_reports_only_what_it_compared_and_stays_within_the_
 
     let index = full + 2;
     let moment = ["--index", &index.to_string()];
-    restore_but_for_the_rename(&location, &into, &moment);
-    let continued = restore_but_for_the_rename(&location, &into, &moment);
+    restore_but_for_the_last_step(&location, &into, &moment);
+    let continued = restore_but_for_the_last_step(&location, &into, &moment);
     let compared = continued["proven_at"].as_array().and_then(|all| all.first()?.as_u64());
     assert!(compared >= Some(index), "{continued}");
 
@@ -1009,10 +1010,24 @@ async fn a_continued_restore_reports_only_what_it_compared_and_stays_within_the_
 }
 
 /// Leaves what a restore leaves that is killed before its last step, and returns its report.
-fn restore_but_for_the_rename(location: &str, into: &str, more: &[&str]) -> Value {
+fn restore_but_for_the_last_step(location: &str, into: &str, more: &[&str]) -> Value {
     let told = json_standalone(&restore(location, into, more));
-    fs::rename(into, format!("{into}.restoring")).expect("it was made");
+    let key = if more.contains(&"--key-file") { more } else { &[] };
+    let listed = json_standalone(&[&["backup", "list", location], key].concat());
+    let newest = listed["backups"].as_array().and_then(|backups| backups.last()).expect("there is a full backup");
+    let record = damage::files_under(&Path::new(location).join("full")).into_iter().max().expect("it has a record");
+    let source = format!(
+        "full/{} of cluster {} with digest {}",
+        record.file_name().expect("a name").display(),
+        listed["cluster_id"].as_str().expect("an id"),
+        newest["digest"].as_str().expect("a digest")
+    );
+    fs::write(Path::new(into).join(UNFINISHED_FILE), source).expect("it was made");
     told
+}
+
+fn is_complete_restore(directory: &str) -> bool {
+    Path::new(directory).exists() && !Path::new(directory).join(UNFINISHED_FILE).exists()
 }
 
 #[tokio::test(flavor = "multi_thread")]

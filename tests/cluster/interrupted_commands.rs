@@ -66,6 +66,10 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("token create", In("an_interrupted_request_reports_")),
     ("token list", Waiting("token list", UNCHANGED)),
     ("token revoke", Waiting("token revoke shop", UNCHANGED)),
+    ("suspend writes", Waiting("suspend writes", UNCHANGED)),
+    ("suspend identity", Waiting("suspend identity shop", UNCHANGED)),
+    ("resume writes", Waiting("resume writes", UNCHANGED)),
+    ("resume identity", Waiting("resume identity shop", UNCHANGED)),
     ("quota show", Waiting("quota show", UNCHANGED)),
     ("quota set", Waiting("quota set accounts 5", UNCHANGED)),
     ("member list", Waiting("member list", UNCHANGED)),
@@ -88,7 +92,7 @@ const COMMANDS: &[(&str, Tried)] = &[
         "backup restore",
         Waiting(
             "backup restore s3://bank/main --into DIRECTORY/into --node-id 4 --peer-address a:1 --client-address a:2",
-            "DIRECTORY/into.restoring",
+            "DIRECTORY/into",
         ),
     ),
     ("backup test-restore", In("an_interrupted_backup_or_export_")),
@@ -589,7 +593,7 @@ fn send(pid: u32, signal: i32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
+async fn a_killed_recovery_can_be_repeated_and_its_survivor_serves() {
     let mut cluster = Cluster::start().await;
     let workload = Workload::start_at(&cluster, &[1], Payments::default()).await;
     workload.until_progress(100, "before the majority is lost").await;
@@ -598,14 +602,14 @@ async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
     cluster.kill_all();
     let dir = cluster.node(1).data.display().to_string();
     let log = cluster.node(1).data.with_file_name("recover.log");
-    let told = run_command(&cluster, &["recover", &dir]);
+    let told = run_command(&cluster, &["recover", &dir, "--no-backup"]);
     let told = String::from_utf8_lossy(&told.stderr).into_owned();
     let last = told
         .split("--accept-data-loss-after ")
         .nth(1)
         .and_then(|rest| rest.split_whitespace().next())
         .expect("it tells the entry");
-    let recover = ["recover", &dir, "--accept-data-loss-after", last];
+    let recover = ["recover", &dir, "--no-backup", "--accept-data-loss-after", last];
     for signal in [Signal::Kill, Signal::Interrupt] {
         broken_off(cluster.start_command(&[1], &recover, &log), "", signal).await;
     }
@@ -616,6 +620,8 @@ async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
         let _lost = cluster.detach(id);
     }
     cluster.node_mut(1).start();
+    cluster.until_serving().await;
+    assert!(run_command(&cluster, &["resume", "writes"]).status.success());
     check_history(&mut cluster, &history).await;
 }
 

@@ -39,7 +39,8 @@
 //!     wallet                 text, limits, freezes and refunds by command, each with the least privilege
 //!     transactions           a step is booked once and reported truly, also after a crash and in a failover
 //!     older_version          files that an older binary wrote are read as before
-//!     recover                after the loss of a majority, one survivor goes on with all that it has
+//!     recover                a recovery keeps the most recent history, and the old nodes stop when they come back
+//!     suspension             a suspended write is never booked, and a suspended identity can do nothing
 //!     skip_entry             requests that stop every node are skipped on all, and never executed
 //!     inspect                a stopped node's directory can be read without changing it
 //!     checker                the checker that all these tests rely on detects violations
@@ -87,6 +88,7 @@ mod shutdown;
 mod skip_entry;
 mod slow_handshakes;
 mod streams;
+mod suspension;
 mod tenants;
 mod time;
 mod tlog;

@@ -1,70 +1,210 @@
-//! Recovery after the permanent loss of a majority: one survivor goes on, and only after an explicit confirmation.
+//! `jangbu recover`: what it refuses, what it takes from a backup, and that it survives a crash.
 
-use jangbu_tests::{Cluster, Payments, Workload, check_history, replicas_agree};
+mod checklist;
+
+use std::{fs, path::Path, process::Command};
+
+use jangbu_proto::cluster::v1::TakeSnapshotRequest;
+use jangbu_tests::{Cluster, History, Payments, Settings, Sizes, Workload, check_history, jangbu, until};
 use serde_json::Value;
 
-use crate::command::{CONFLICT, SUCCESS, USAGE, exits, exits_standalone, json_standalone};
+use crate::command::{
+    CONFLICT, SUCCESS, USAGE, exits, exits_at, exits_standalone, json_standalone, output_of, run_command, until_healthy,
+};
+
+/// Previews a recovery, and returns the arguments of the command that confirms it.
+fn confirmation(arguments: &[&str]) -> Vec<String> {
+    let (_, advice) = exits_standalone(CONFLICT, &[&["recover"], arguments].concat());
+    let (_, command) = advice.rsplit_once(": jangbu ").expect("the advice ends with a command");
+    command.split_whitespace().map(str::to_owned).collect()
+}
+
+/// Previews and confirms a recovery, and returns its report.
+pub(crate) fn recover(arguments: &[&str]) -> Value {
+    json_standalone(&words(&confirmation(arguments)))
+}
+
+fn words(arguments: &[String]) -> Vec<&str> {
+    arguments.iter().map(String::as_str).collect()
+}
+
+fn refusal(arguments: &[&str]) -> String {
+    exits_standalone(CONFLICT, &[&["recover"], arguments].concat()).1
+}
+
+fn data_dir(cluster: &Cluster, id: u64) -> String {
+    cluster.node(id).data.display().to_string()
+}
+
+fn copy_directory(from: &str, to: &str) {
+    let _ = fs::remove_dir_all(to);
+    assert!(Command::new("cp").args(["-a", from, to]).status().expect("cp starts").success());
+}
+
+/// A cluster whose node 3 is stopped, and is missing payments that the backup has.
+struct Incident {
+    cluster: Cluster,
+    backup: String,
+    history: History,
+}
+
+impl Incident {
+    async fn prepare() -> Incident {
+        let settings = Settings { sizes: Sizes::Shipped, ..Settings::default() };
+        let mut cluster = Cluster::start_with(settings).await;
+        let backup = cluster.node(1).data.with_file_name("backup").display().to_string();
+        let workload = Workload::start_at(&cluster, &[1, 2], Payments::default()).await;
+        workload.until_progress(100, "with all nodes").await;
+        exits(SUCCESS, &cluster, &["backup", "run", &backup]);
+        cluster.until_serving().await;
+        cluster.client(3).operator().take_snapshot(TakeSnapshotRequest {}).await.unwrap();
+
+        cluster.node_mut(3).kill();
+        workload.until_progress(100, "without node 3").await;
+        let history = workload.stop().await;
+        exits_at(SUCCESS, &cluster, &[1, 2], &["backup", "run", &backup]);
+        Incident { cluster, backup, history }
+    }
+
+    fn lose_the_majority(&mut self) {
+        for id in [1, 2] {
+            self.cluster.detach(id).kill();
+        }
+    }
+
+    /// Starts the recovered node 3, and checks that it has every acknowledged payment.
+    async fn assert_nothing_is_lost(&mut self) {
+        self.cluster.node_mut(3).start();
+        self.cluster.until_serving().await;
+        exits(SUCCESS, &self.cluster, &["resume", "writes"]);
+        check_history(&mut self.cluster, &self.history).await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_again() {
-    let mut cluster = Cluster::start().await;
-    let leader = cluster.leader().await;
-    let survivor = cluster.other_than(&[leader]);
-    let other = cluster.other_than(&[leader, survivor]);
-    let workload = Workload::start_at(&cluster, &[leader], Payments::default()).await;
-    workload.until_progress(300, "while all is well").await;
-    let dir = cluster.node(survivor).data.display().to_string();
-    let (_, refused) = exits_standalone(CONFLICT, &["recover", &dir]);
-    assert!(refused.contains("another process has this data directory open"), "{refused}");
+async fn a_recovery_that_would_lose_or_fork_the_ledger_is_refused() {
+    let mut incident = Incident::prepare().await;
+    let backup = incident.backup.clone();
+    let survivor = data_dir(&incident.cluster, 3);
+    let better = data_dir(&incident.cluster, 1);
+    exits_standalone(USAGE, &["recover", &survivor]);
+    exits_standalone(USAGE, &["recover", "/no/such/directory", "--no-backup"]);
+    assert!(refusal(&[&better, "--no-backup"]).contains("another process has this data directory open"));
+    assert!(refusal(&[&survivor, "--no-backup"]).contains("it isn't lost"));
 
-    // First the survivor that has less: choosing wrongly must not lose anything.
-    cluster.node_mut(survivor).kill();
-    workload.until_progress(100, "without the survivor").await;
-    let history = workload.stop().await;
-    let (_, refused) = exits_standalone(CONFLICT, &["recover", &dir]);
-    assert!(refused.contains("it isn't lost"), "the other two serve: {refused}");
-    cluster.node_mut(leader).kill();
-    cluster.node_mut(other).kill();
-    let better = cluster.node(leader).data.display().to_string();
-    let (_, refused) = exits_standalone(CONFLICT, &["recover", &dir, "--compare", &better]);
-    assert!(refused.contains("has a more recent log"), "{refused}");
+    let foreign = incident.cluster.start_foreign().await;
+    let foreign_backup = format!("{backup}-foreign");
+    exits(SUCCESS, &foreign, &["backup", "run", &foreign_backup]);
+    assert!(refusal(&[&survivor, "--backup", &foreign_backup]).contains("is a backup of cluster"));
 
-    // The better one has all that was acknowledged, so it survives.
-    cluster.detach(survivor).wipe();
-    let mut lost = cluster.detach(other);
-    let (said, refused) = exits_standalone(CONFLICT, &["recover", &better, "-o", "json"]);
-    let told: Value = serde_json::from_str(&said).expect("JSON");
-    assert_eq!(told["recovered"], false, "{told}");
-    assert!(refused.contains("confirmation is required"), "{refused}");
-    let last = told["survivor"]["last_index"].as_u64().expect("an index");
-    let (_, refused) =
-        exits_standalone(CONFLICT, &["recover", &better, "--accept-data-loss-after", &(last + 1).to_string()]);
-    assert!(refused.contains("run the command without --accept-data-loss-after first"), "{refused}");
-    let told = json_standalone(&["recover", &better, "--accept-data-loss-after", &last.to_string()]);
-    assert_eq!(told["recovered"], true, "{told}");
-    let (_, refused) = exits_standalone(CONFLICT, &["recover", &lost.data.display().to_string(), "--compare", &better]);
-    assert!(refused.contains("already the only voter in the cluster"), "{refused}");
-    exits_standalone(USAGE, &["recover", "/no/such/directory"]);
+    incident.lose_the_majority();
+    assert!(refusal(&[&survivor, "--no-backup", "--compare", &better]).contains("has a more recent log"));
+    assert!(refusal(&[&survivor, "--backup", &backup, "--accept-data-loss-after", "1"]).contains("not 1"));
 
-    cluster.node_mut(leader).start();
-    cluster.until_serving().await;
+    let with_gap = format!("{backup}-gap");
+    copy_directory(&backup, &with_gap);
+    fs::remove_dir_all(Path::new(&with_gap).join("log")).expect("the log was archived");
+    let advice = refusal(&[&survivor, "--backup", &with_gap]);
+    assert!(advice.contains(&format!("jangbu backup restore {with_gap} --into")), "{advice}");
+
+    let (preview, _) = exits_standalone(CONFLICT, &["recover", &survivor, "--backup", &backup]);
+    assert!(preview.contains("The old cluster will be stopped"), "{preview}");
+    let report = recover(&[&survivor, "--backup", &backup]);
+    assert!(report["backup_entries_count"].as_u64() > Some(0), "{report}");
+    assert!(refusal(&[&survivor, "--backup", &backup]).contains("already the only voter"));
+    assert!(refusal(&[&better, "--no-backup", "--compare", &survivor]).contains("would create a second ledger"));
+    incident.assert_nothing_is_lost().await;
+}
+
+/// The snapshot that the survivor took in the old cluster serves both purposes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovered_node_repairs_its_state_and_is_joined_by_a_new_node() {
+    let mut incident = Incident::prepare().await;
+    incident.lose_the_majority();
+    recover(&[&data_dir(&incident.cluster, 3), "--backup", &incident.backup]);
+    let survivor = incident.cluster.node(3);
+    fs::write(survivor.data.join("group-0/state-0/CURRENT"), "damaged").expect("the state is there");
+    survivor.adjust("[storage]\nlog_retention_entries = 0\nlog_retention_bytes = 0\n");
+    incident.assert_nothing_is_lost().await;
+
+    let Incident { mut cluster, history, .. } = incident;
+    assert_eq!(cluster.status(3).await.recent_repairs_count, 1);
+    until("the log is purged up to the snapshot", async || (cluster.status(3).await.purged_index > 0).then_some(()))
+        .await;
+    cluster.new_node(4).start();
+    cluster.add_member(4).await;
     check_history(&mut cluster, &history).await;
-    let trail = exits(SUCCESS, &cluster, &["audit", "list"]);
-    let trail = String::from_utf8_lossy(&trail.stdout);
-    assert!(trail.contains("recover") && trail.contains(&format!("single member after entry {last}")), "{trail}");
-    exits(SUCCESS, &cluster, &["audit", "verify"]);
+}
 
-    // A node that wasn't lost after all doesn't belong to the new cluster.
-    lost.start();
-    lost.ended("it was removed").await.assert_gave_up_saying(&["was removed from the cluster"]);
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovered_copy_does_not_stop_the_cluster_even_at_a_members_address() {
+    let Incident { mut cluster, .. } = Incident::prepare().await;
+    let original = data_dir(&cluster, 3);
+    let saved = format!("{original}-saved");
+    copy_directory(&original, &saved);
+    recover(&[&original, "--no-backup", "--copy"]);
+    cluster.node_mut(3).start();
 
-    let workload = Workload::start_at(&cluster, &[leader], Payments::default()).await;
-    for id in [4, 5] {
-        cluster.new_node(id).start();
-        cluster.add_member(id).await;
+    cluster.status(3).await;
+    cluster.node_mut(1).kill();
+    cluster.node_mut(1).start();
+    cluster.leader_among(&[1, 2]).await;
+    let health = failing_health_report(&cluster);
+    assert!(health.contains("belongs to another cluster"), "{health}");
+
+    cluster.node_mut(3).kill();
+    copy_directory(&saved, &original);
+    cluster.node_mut(3).start();
+    until_healthy(&cluster).await;
+}
+
+/// Returns the report of `jangbu cluster health`, which must fail.
+fn failing_health_report(cluster: &Cluster) -> String {
+    let output = run_command(cluster, &["cluster", "health"]);
+    assert!(!output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace; runs in the suite `recovery`"]
+async fn a_recovery_that_is_killed_at_any_write_is_finished_by_the_same_command() {
+    let mut incident = Incident::prepare().await;
+    incident.lose_the_majority();
+    let survivor = data_dir(&incident.cluster, 3);
+    let original = format!("{survivor}-original");
+    copy_directory(&survivor, &original);
+    let identity = fs::read(Path::new(&original).join("identity")).expect("a node has an identity");
+    let command = confirmation(&[&survivor, "--backup", &incident.backup]);
+
+    let mut unfinished_count = 0;
+    for system_call in ["pwrite64", "fdatasync", "fsync", "/^rename"] {
+        // strace counts the calls of each thread separately.
+        for call_number in 1.. {
+            copy_directory(&original, &survivor);
+            let kill = format!("inject={system_call}:signal=KILL:when={call_number}");
+            let mut strace = Command::new("strace");
+            strace.args(["-f", "-o", "/dev/null", "-e", &kill]).arg(jangbu()).args(&command);
+            if output_of(&mut strace).status.success() {
+                break;
+            }
+
+            let has_begun = fs::read(Path::new(&survivor).join("identity")).expect("it is replaced whole") != identity;
+            let preview = refusal(&[&survivor, "--backup", &incident.backup]);
+            let has_finished = preview.contains("already the only voter");
+            if has_begun && !has_finished {
+                unfinished_count += 1;
+                incident.cluster.node_mut(3).start();
+                let ended = incident.cluster.node_ended(3, "its recovery is unfinished").await;
+                ended.assert_gave_up_saying(&["a recovery was interrupted"]);
+            }
+            if !has_finished {
+                exits_standalone(SUCCESS, &words(&command));
+            }
+            incident.assert_nothing_is_lost().await;
+            let audit_trail = String::from_utf8(exits(SUCCESS, &incident.cluster, &["audit", "list"]).stdout).unwrap();
+            assert_eq!(audit_trail.matches("histories can differ after").count(), 1, "{kill}: {audit_trail}");
+            incident.cluster.node_mut(3).kill();
+        }
     }
-    workload.until_progress(100, "as a cluster of three").await;
-    workload.stop().await;
-    cluster.until_serving().await;
-    replicas_agree(&cluster).await;
+    assert!(unfinished_count >= 5, "only {unfinished_count} crashes left the recovery unfinished");
 }

@@ -7,7 +7,7 @@ use jangbu_proto::convert::Consistency;
 use jangbu_raft_store::{log, vfs::StdVfs};
 use jangbu_tests::{Cluster, Node, Sizes, open_accounts, payment, until, until_ok};
 
-use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, exits, exits_at, json_output};
+use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, exits, exits_at};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_lost_an_acknowledged_transfer_stops_for_good() {
@@ -51,13 +51,12 @@ async fn a_node_keeps_committed_entries_that_the_others_have_lost() {
     let ended = cluster.node_ended(leader, "it is told to drop committed entries").await;
     ended.assert_gave_up_saying(&["is committed on this node", "only copy", "recovery.md"]);
 
-    // As that page says: the directory is recovered where it can't reach the others, and then shows the transfer.
+    // As that page says: the directory is recovered as a copy, and then shows the transfer.
     cluster.detach(restored).kill();
     cluster.detach(away).kill();
     fs::remove_file(data.join("group-0/FENCED")).unwrap();
     let dir = data.display().to_string();
-    let last_index = json_output(&cluster, &["inspect", "vote", &dir])["last_index"].to_string();
-    exits(SUCCESS, &cluster, &["recover", &dir, "--accept-data-loss-after", &last_index]);
+    crate::recover::recover(&[&dir, "--copy", "--no-backup"]);
     cluster.node_mut(leader).start();
     cluster.until_serving().await;
     exits(SUCCESS, &cluster, &["transfer", "show", &transfer.0.to_string()]);

@@ -11,6 +11,7 @@
 //!     history       what those clients sent, and what was answered
 //!     checker       checks a history against every replica
 //!     damage        disk faults
+//!     relay         cuts or delays the connections to a node
 //!     s3            object storage on loopback, with network faults
 //!     wait          named conditions under a deadline
 //! ```
@@ -37,6 +38,7 @@ mod history;
 mod node;
 mod node_client;
 mod process;
+mod relay;
 mod s3;
 mod wait;
 mod workload;
@@ -51,6 +53,7 @@ pub use jangbu_proto::convert::Consistency;
 pub use node::{Addresses, Node, Sizes};
 pub use node_client::NodeClient;
 pub use process::{Ended, Process, Signal};
+pub use relay::Relay;
 pub use s3::{Storage, StorageFault};
 pub use wait::{DEADLINE, until, until_ok, until_ok_with_progress};
 pub use workload::{ACCOUNTS, AnswerTimes, LEDGER, Latencies, Payments, Workload, open_accounts, payment};

@@ -201,7 +201,7 @@ api = "{api}"
 }
 
 /// Returns a free address that no other test takes, not even while its node is stopped.
-fn free_address() -> String {
+pub(crate) fn free_address() -> String {
     static UNUSED_PORTS: Mutex<Range<u16>> = Mutex::new(0..0);
 
     let mut unused_ports = UNUSED_PORTS.lock().expect("the lock is not poisoned");

@@ -67,6 +67,10 @@ pub fn failure(error: ClientError) -> Failure {
         ClientError::InvalidRequest(_) => Failure::usage(message),
         ClientError::Overloaded { .. } => Failure::new(Kind::Unavailable, message)
             .advise("nothing was done; try again shortly, or use a longer --timeout"),
+        ClientError::Unavailable { reason, .. } if reason == reason::SUSPENDED => {
+            Failure::new(Kind::Unavailable, message)
+                .advise("an operator can see what is suspended: jangbu cluster health")
+        }
         ClientError::Unavailable { reason, .. } => Failure {
             is_handshake_refused: reason == ClientError::HANDSHAKE_REFUSED,
             ..credentials::unavailable(

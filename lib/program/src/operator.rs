@@ -11,7 +11,7 @@ use jangbu_proto::{
     PEER_MESSAGE_BYTES_MAX,
     cluster::v1::{operator_client::OperatorClient, *},
     cluster_id::{self, ClusterId},
-    reason,
+    phrases, reason,
 };
 use jangbu_transport::{Channel, HandshakeRefused, Http2Settings};
 use tonic::{Code, ConnectError, Request, Status, Streaming};
@@ -95,11 +95,8 @@ impl Operator {
             && !status.cluster_id.is_empty()
             && status.cluster_id[..] != expected.0
         {
-            let message = format!(
-                "{} belongs to cluster {}, not to cluster {expected}",
-                self.address,
-                text::hex(&status.cluster_id)
-            );
+            let its_id = text::hex(&status.cluster_id);
+            let message = format!("{} {}, {its_id}, not to {expected}", self.address, phrases::OF_ANOTHER_CLUSTER);
             return Err(Failure::new(Kind::Conflict, message).advise("correct --endpoints or --cluster-id"));
         }
         Ok(status)
@@ -214,6 +211,11 @@ impl Operator {
 
     pub async fn list_quotas(&self) -> Result<ListQuotasReply, Failure> {
         self.answer(self.client().list_quotas(self.request(ListQuotasRequest {})).await)
+    }
+
+    pub async fn change_suspension(&self, change: ChangeSuspension) -> Result<AuditRecord, Failure> {
+        let request = self.request(ChangeSuspensionRequest { change: Some(change) });
+        self.change("the change of the suspension", self.client().change_suspension(request)).await
     }
 
     /// Records in the cluster that a backup has everything up to an entry.
@@ -335,6 +337,8 @@ pub fn failure(address: &str, status: &Status) -> Failure {
         _ if HandshakeRefused::caused(status) => Failure::new(Kind::Denied, message),
         _ if timed_out_connecting(status) => Failure::new(Kind::Unavailable, message).advise(CONNECT_TIMEOUT_ADVICE),
         (_, "OUTCOME_UNKNOWN") => Failure::new(Kind::OutcomeUnknown, message).advise(CHECK_THE_OUTCOME),
+        (_, reason::SUSPENDED) => Failure::new(Kind::Denied, message)
+            .advise("another operator can resume it: jangbu resume identity IDENTITY"),
         (Code::Unavailable, _) => {
             Failure::new(Kind::Unavailable, message).advise("check which nodes are reachable: jangbu cluster health")
         }

@@ -49,6 +49,7 @@ const IDENTIFY: &str = "/cluster.v1.Operator/Identify";
 /// The calls of `cluster.v1.Operator` that only a leader can carry out: other nodes forward them to its peer port.
 const FORWARDED_CALLS: &[&str] = &[
     "/cluster.v1.Operator/AddMember",
+    "/cluster.v1.Operator/ChangeSuspension",
     "/cluster.v1.Operator/CreateToken",
     "/cluster.v1.Operator/FinalizeUpgrade",
     "/cluster.v1.Operator/MoveLeader",
@@ -262,6 +263,9 @@ mod tests {
     impl Tokens for Known {
         fn token(&self, id: &str) -> Option<Token> {
             Some(self.token.lock().unwrap().clone()).filter(|token| token.token_id == id)
+        }
+        fn is_suspended(&self, _name: &str) -> bool {
+            false
         }
         fn log_time_ns(&self) -> u64 {
             self.log_time_ns

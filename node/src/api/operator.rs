@@ -13,7 +13,7 @@ use jangbu_proto::{
     cluster::v1::{self, operator_server::Operator},
     convert, reason,
 };
-use jangbu_raft_store::control::EACH_LEDGER;
+use jangbu_raft_store::control::{EACH_LEDGER, Suspension};
 use openraft::async_runtime::WatchReceiver;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, timeout_at};
@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     authorization::Authorization,
-    error::CallError,
+    error::{CallError, identity_suspended},
     group::{Group, administration::Actor, leadership::Route, read_index::check_has_state, verification::Verifier},
     health::Health,
     peers::{Link, Purpose, envelope},
@@ -81,6 +81,7 @@ impl Operator for OperatorApi {
         let head = self.group.state.head();
         let not_ready = self.health.not_ready_because();
         let index = |id: &Option<jangbu_raft_store::LogId>| id.as_ref().map_or(0, |id| id.index);
+        let caller = valid_authorization_of(&request)?;
         Ok(Response::new(v1::StatusReply {
             node: Some(convert::node_to_wire(self.process.identity.node_id, &self.process.identity.info)),
             cluster_id: self.cluster_id(),
@@ -93,7 +94,7 @@ impl Operator for OperatorApi {
             applied_index: applied.log_index,
             snapshot_index: index(&metrics.snapshot),
             purged_index: index(&metrics.purged),
-            digest: digest_for(&valid_authorization_of(&request)?, applied.digest),
+            digest: digest_for(&caller, applied.digest),
             last_timestamp: applied.timestamp,
             accounts_count: self.group.state.accounts_count(),
             events_count: head.next_event.0,
@@ -112,6 +113,8 @@ impl Operator for OperatorApi {
             highest_node_id: self.group.state.highest_node_id(),
             state_damage: self.group.state.damage().borrow().clone().unwrap_or_default(),
             recent_repairs_count: recent_repairs_count(&self.process, &self.group.repair) as u32,
+            predecessor_cluster_ids: self.process.identity.predecessor_ids(),
+            suspension: Some(suspension_for(&caller, self.group.state.read_suspension(Suspension::to_wire))),
         }))
     }
 
@@ -288,6 +291,15 @@ impl Operator for OperatorApi {
         Ok(Response::new(v1::ListQuotasReply { quotas }))
     }
 
+    async fn change_suspension(
+        &self,
+        request: Request<v1::ChangeSuspensionRequest>,
+    ) -> Result<Response<v1::AuditRecord>, Status> {
+        at_the_leader!(self, request, change_suspension, |caller, asked, deadline| {
+            self.group.administration.change_suspension(&caller, asked.change.unwrap_or_default(), deadline).await
+        })
+    }
+
     async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditReply>, Status> {
         valid_authorization_of(&request)?;
         let asked = request.into_inner();
@@ -373,6 +385,10 @@ impl OperatorApi {
         if let Some(peer) = access.forwarded_by() {
             // The peer is checked again, because it may have held back its message until after its removal.
             self.group.envelope_check.check_member(peer)?;
+            // The peer may be lagging, and not know of the suspension yet.
+            if self.group.state.read_suspension(|suspension| suspension.is_identity_suspended(access.name())) {
+                return Err(identity_suspended(access.name()));
+            }
         }
         match self.group.membership.route() {
             Route::Here => Ok(Leader::ThisNode),
@@ -468,6 +484,14 @@ fn digest_for(caller: &Authorization, digest: [u8; 16]) -> bytes::Bytes {
     match caller.ledgers() {
         None => digest.to_vec().into(),
         Some(_) => Sha256::digest(digest)[..digest.len()].to_vec().into(),
+    }
+}
+
+/// Returns the suspension as the caller may see it. A tenant isn't told the names, which may be other tenants'.
+fn suspension_for(caller: &Authorization, suspension: v1::Suspension) -> v1::Suspension {
+    match caller.ledgers() {
+        None => suspension,
+        Some(_) => v1::Suspension { writes_suspended: suspension.writes_suspended, ..v1::Suspension::default() },
     }
 }
 

@@ -1,9 +1,9 @@
 //! Maps the errors of calls to gRPC statuses. Their details are those of `google.rpc` (`proto::reason`).
 
-use jangbu_proto::{cluster::v1::Removal, reason};
+use jangbu_proto::reason;
 use tonic::{Code, Status};
 
-use crate::{error::CallError, peers::convert::log_id_to_wire, traces::SpanError};
+use crate::{error::CallError, traces::SpanError};
 
 pub fn code(error: &CallError) -> Code {
     match error {
@@ -12,7 +12,7 @@ pub fn code(error: &CallError) -> Code {
         CallError::Unavailable { .. } => Code::Unavailable,
         CallError::NotProposed | CallError::OutcomeUnknown { .. } => Code::DeadlineExceeded,
         CallError::Unauthenticated { .. } => Code::Unauthenticated,
-        CallError::Denied { .. } | CallError::Removed { .. } => Code::PermissionDenied,
+        CallError::Denied { .. } | CallError::PeerRefused { .. } => Code::PermissionDenied,
         CallError::Precondition { .. } | CallError::HistoryChanged { .. } | CallError::WrongCluster { .. } => {
             Code::FailedPrecondition
         }
@@ -42,11 +42,7 @@ pub fn to_status(error: CallError) -> Status {
         | CallError::Unauthenticated { reason, .. }
         | CallError::Denied { reason, .. }
         | CallError::Precondition { reason, .. } => reason::status(code, reason, message),
-        CallError::Removed { cluster_id, by, .. } => {
-            let cluster_id = cluster_id.to_vec().into();
-            let membership = Some(log_id_to_wire(&by));
-            reason::removed(message, &Removal { cluster_id, membership })
-        }
+        CallError::PeerRefused { reason, notice, .. } => reason::peer_refused(reason, message, &notice),
         CallError::Internal { .. } => reason::status(code, reason::INTERNAL, message),
     }
 }

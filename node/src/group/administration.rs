@@ -1,7 +1,7 @@
 //! Performs administrative actions, and records them in the audit trail, which is replicated through the log.
 //!
-//! A change of tokens, quotas or the cluster version is one log entry, which also yields its audit record. An action
-//! that is done by other means is recorded by *notes*, usually one before the action and one after it:
+//! A change of tokens, quotas, the suspension or the cluster version is one log entry, which also yields its audit
+//! record. An action that is done by other means is recorded by *notes*, usually one before the action and one after:
 //!
 //! ```text
 //! operator ─► leader ─► recorded as requested ─► done (`membership.rs`, …) ─► recorded with its outcome
@@ -26,8 +26,8 @@ use std::{sync::Arc, time::Duration};
 use jangbu_proto::{
     Malformed,
     cluster::v1::{
-        AdminCommand, AuditRecord, CreateToken, FinalizeUpgradeReply, Note, Quota, RaiseVersion, RecordRequest,
-        RevokeToken, Token, admin_command::Command,
+        AdminCommand, AuditRecord, ChangeSuspension, CreateToken, FinalizeUpgradeReply, Note, Quota, RaiseVersion,
+        RecordRequest, RevokeToken, Token, admin_command::Command,
     },
     reason,
 };
@@ -259,7 +259,17 @@ impl Administration {
         self.change(caller, Command::SetQuota(quota), deadline).await
     }
 
-    /// Proposes a change of tokens or quotas, unless the state refuses it. Runs on the leader, and blocks on a quorum.
+    pub async fn change_suspension(
+        &self,
+        caller: &Actor,
+        change: ChangeSuspension,
+        deadline: Instant,
+    ) -> Result<AuditRecord, CallError> {
+        self.change(caller, Command::ChangeSuspension(change), deadline).await
+    }
+
+    /// Proposes a change of tokens, quotas or the suspension, unless the state refuses it. Runs on the leader, and
+    /// blocks on a quorum.
     async fn change(&self, caller: &Actor, command: Command, deadline: Instant) -> Result<AuditRecord, CallError> {
         self.require_admin_entries(deadline).await?;
         let command = self.command(caller, command);

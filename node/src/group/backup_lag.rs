@@ -105,16 +105,16 @@ fn time_of_change(entry: Entry) -> Option<u64> {
     let batch = Batch::parse(body).ok()?;
     let is_change = match batch.kind() {
         Kind::Batch | Kind::Expiry | Kind::Skipped => true,
-        Kind::Admin => changes_tokens_or_quotas(batch.admin()),
+        Kind::Admin => changes_settings(batch.admin()),
     };
     is_change.then_some(batch.time())
 }
 
-fn changes_tokens_or_quotas(encoded: &[u8]) -> bool {
-    use admin_command::Command::{CreateToken, Note, RaiseVersion, RevokeToken, SetQuota};
+fn changes_settings(encoded: &[u8]) -> bool {
+    use admin_command::Command::{ChangeSuspension, CreateToken, Note, RaiseVersion, RevokeToken, SetQuota};
     let command = AdminCommand::decode(encoded).ok().and_then(|admin| admin.command);
     match command {
-        Some(CreateToken(_) | RevokeToken(_) | SetQuota(_)) => true,
+        Some(CreateToken(_) | RevokeToken(_) | SetQuota(_) | ChangeSuspension(_)) => true,
         Some(Note(_) | RaiseVersion(_)) | None => false,
     }
 }

@@ -4,6 +4,9 @@
 //! their digests, and compares them at the newest index that it shares with any of them. The replies also carry each
 //! voter's clock, disk space and log position, which this task passes on.
 //!
+//! Learners are asked too, but only because a recovered learner refuses the call and so stops this node
+//! (`stop_notice.rs`).
+//!
 //! Invariants
 //! * A replica *fences* itself if a majority of the voters agrees on a digest that differs from its own. Its process
 //!   then ends, and doesn't start again until its state is rebuilt. A learner counts itself as one more voter when it
@@ -15,11 +18,12 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use jangbu_proto::{
     cluster::v1::{DigestsReply, DigestsRequest},
     entry::NodeInfo,
 };
-use jangbu_raft_store::{DigestHistory, Raft, StateReader};
+use jangbu_raft_store::{DigestHistory, Raft, StateReader, type_config::StoredMembership};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -58,17 +62,25 @@ impl Digests {
         }
     }
 
-    /// Asks the other voters once, and passes their clocks and disk reports on. Then compares their digests with this
-    /// replica's, and fences it if it is outvoted. Blocks on each voter in turn.
+    /// Asks the other members once, and passes the voters' clocks and disk reports on. Then compares their digests with
+    /// this replica's, and fences it if it is outvoted. Blocks on the members, at most for `ASK_LIMIT`.
     async fn compare(&self) {
         let members = self.members();
         let clock = self.clock_skew.read();
         let mut reported = BTreeMap::new();
         let mut offsets = BTreeMap::new();
         let mut disks = BTreeMap::new();
-        for (id, node) in members.iter().filter(|(id, _)| **id != self.peers.common.identity.node_id) {
-            let asked = Instant::now();
-            if let Some(reply) = ask(&self.peers, *id, node, false).await {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let polled = polled_members(&self.peers, &membership);
+        let asked = Instant::now();
+        let mut replies = FuturesUnordered::new();
+        for (id, node) in &polled {
+            replies.push(async move { (id, ask(&self.peers, *id, node, false).await) });
+        }
+        while let Some((id, reply)) = replies.next().await {
+            if let Some(reply) = reply
+                && members.contains_key(id)
+            {
                 if let Some(offset) = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed()) {
                     offsets.insert(*id, offset);
                 }
@@ -124,13 +136,19 @@ impl Digests {
     }
 }
 
+/// Returns the other voters and learners. Read replicas aren't trusted, so they are never asked.
+pub fn polled_members(peers: &Peers, membership: &StoredMembership) -> Vec<(u64, NodeInfo)> {
+    let others = membership.nodes().filter(|(id, _)| **id != peers.common.identity.node_id);
+    others.filter(|(_, node)| !node.read_replica).map(|(id, node)| (*id, node.clone())).collect()
+}
+
 /// Asks a peer for all the digests that it has kept. Returns `None` unless the peer responds in time.
 pub async fn ask_for_history(peers: &Peers, id: u64, node: &NodeInfo) -> Option<DigestHistory> {
     digests_of(ask(peers, id, node, true).await?)
 }
 
 /// Asks a peer for its digests. Returns `None` unless the peer responds in time.
-async fn ask(peers: &Peers, id: u64, node: &NodeInfo, with_history: bool) -> Option<DigestsReply> {
+pub async fn ask(peers: &Peers, id: u64, node: &NodeInfo, with_history: bool) -> Option<DigestsReply> {
     let link = peers.link(id, node, Purpose::Control);
     let request = DigestsRequest { envelope: Some(link.envelope()), with_history };
     let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?;

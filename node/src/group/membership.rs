@@ -25,7 +25,7 @@
 //! * A node's certificate decides whether it is a read replica. A read replica never becomes a voter.
 //!
 //! Not here: refusing calls of nodes that aren't members (`peers/envelope.rs`), how a node learns that it was removed
-//! (`removal_notice.rs`).
+//! (`stop_notice.rs`).
 
 mod answering;
 mod successor;
@@ -525,7 +525,8 @@ impl Membership {
             // A member that was away when this node joined refuses it until it has asked the others
             // (`peers/newcomers.rs`).
             let details = reason::details(&status);
-            let is_temporary = details.reason == reason::NOT_A_MEMBER && details.removal.is_none();
+            let was_removed = details.stop_notice.is_some_and(|notice| notice.removed_by.is_some());
+            let is_temporary = details.reason == reason::NOT_A_MEMBER && !was_removed;
             if !is_temporary || Instant::now() + IDENTIFY_PAUSE >= limit {
                 let message = format!("{peer_address}: {}", status.message());
                 return Err(CallError::precondition(reason::NODE_IN_USE, message));

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     call::CallContext,
-    error::CallError,
+    error::{CallError, writes_suspended},
     group::{
         Group,
         disk_space::Reservation,
@@ -125,6 +125,10 @@ impl Admission {
         steps: &[Step],
     ) -> Result<(Permit<'_>, Refused), CallError> {
         request.author = Author::new(call.caller.name()).map_err(Malformed::from)?;
+        // The state machine enforces the suspension. This check only keeps the refused requests out of the log.
+        if !self.state.read_suspension(|suspension| suspension.allows_write(call.caller.name())) {
+            return Err(writes_suspended(call.caller.name()));
+        }
         let work_slot = self.start_work(call, Demand::write(request)).await?;
 
         // Without this exemption, a writer could use up its tenant's limits and keep out the freeze that stops it.

@@ -25,6 +25,7 @@
 //! Invariants
 //! * A caller is checked for each message of a stream.
 //! * With TLS, the caller has proved to be the node that it names (`api/authentication.rs`).
+//! * A recovered node names the clusters that it has superseded whenever it refuses a node as an outsider.
 //! * A fresh node joins a cluster only if that cluster calls its very incarnation.
 //! * A node whose directory was wiped is refused under its old id, and its process ends with the reason: with its vote
 //!   forgotten it could elect two leaders for one term.
@@ -33,8 +34,13 @@
 
 use std::sync::Arc;
 
-use jangbu_proto::{Malformed, cluster::v1::Envelope, convert::bytes_16, reason};
-use jangbu_raft_store::{Raft, StateReader};
+use jangbu_proto::{
+    Malformed,
+    cluster::v1::{Envelope, StopNotice},
+    convert::bytes_16,
+    reason,
+};
+use jangbu_raft_store::{LogId, Raft, StateReader};
 use openraft::async_runtime::WatchReceiver;
 use prost::Message as _;
 use tokio::sync::mpsc;
@@ -43,9 +49,9 @@ use tonic::{
     metadata::{MetadataMap, MetadataValue},
 };
 
-use super::{GROUP, newcomers::Newcomers};
+use super::{GROUP, convert::log_id_to_wire, newcomers::Newcomers};
 use crate::{
-    error::{CallError, NodeError},
+    error::{CallError, NodeError, Reason},
     identity::{Identity, hex},
 };
 
@@ -176,7 +182,7 @@ impl EnvelopeCheck {
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         match membership.membership().get_node(&node) {
             Some(member) if member.read_replica => Ok(()),
-            Some(_) => Err(CallError::denied(reason::WRONG_NODE, format!("node {node} isn't a read replica"))),
+            Some(_) => Err(self.refuse_outsider(reason::WRONG_NODE, format!("node {node} isn't a read replica"), None)),
             None => Err(self.not_a_member(node)),
         }
     }
@@ -222,7 +228,7 @@ impl EnvelopeCheck {
     fn check_receiver(&self, envelope: &Claim) -> Result<(), CallError> {
         if self.identity.cluster_id() != Some(envelope.cluster_id) {
             let message = format!("a node in cluster {} called a node in another cluster", hex(&envelope.cluster_id));
-            return Err(CallError::denied(reason::WRONG_CLUSTER, message));
+            return Err(self.refuse_outsider(reason::WRONG_CLUSTER, message, None));
         }
         if envelope.to_incarnation != self.identity.info.incarnation {
             let message = format!("the call is for another incarnation of node {}", self.identity.node_id);
@@ -272,13 +278,22 @@ impl EnvelopeCheck {
     /// Returns the error for a caller that isn't a member. If the caller's removal is committed, the error includes the
     /// proof, so that the caller can end its process.
     fn not_a_member(&self, node: u64) -> CallError {
-        match self.reader.removed(node).zip(self.identity.cluster_id()) {
-            Some((by, cluster_id)) => CallError::Removed { node, cluster_id, by },
-            None => {
-                let message = format!("node {node} isn't a member, according to node {}", self.identity.node_id);
-                CallError::denied(reason::NOT_A_MEMBER, message)
-            }
-        }
+        let removed_by = self.reader.removed(node);
+        let message = match removed_by {
+            Some(_) => format!("node {node} was removed from the cluster"),
+            None => format!("node {node} isn't a member, according to node {}", self.identity.node_id),
+        };
+        self.refuse_outsider(reason::NOT_A_MEMBER, message, removed_by)
+    }
+
+    /// Returns the error for a caller from outside this cluster, with the notice that may tell it to stop.
+    fn refuse_outsider(&self, reason: Reason, message: String, removed_by: Option<LogId>) -> CallError {
+        let notice = StopNotice {
+            cluster_id: self.identity.cluster_id().map(|id| id.to_vec()).unwrap_or_default().into(),
+            removed_by: removed_by.as_ref().map(log_id_to_wire),
+            predecessor_cluster_ids: self.identity.predecessor_ids(),
+        };
+        CallError::PeerRefused { reason, message, notice: Box::new(notice) }
     }
 }
 

@@ -25,7 +25,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::Read;
 
-use super::{CallContext, LedgerService};
+use super::{CallContext, LedgerService, only_reply};
 use crate::{
     error::CallError,
     group::{read_index::ReadAt, write::EntryReplies},
@@ -59,7 +59,7 @@ impl LedgerService {
         let queue_slot = permit.take_queue_slot();
         let EntryReplies { log_index, term, replies } =
             self.batcher.submit(vec![request], queue_slot, call.deadline, call.trace.clone()).await?;
-        let reply = replies.into_iter().next().expect("one request, one reply");
+        let reply = only_reply(call, replies)?;
         let timestamp = reply.timestamp;
         let mut outcomes = reply.into_step_outcomes();
         refused_steps.insert_outcomes(&mut outcomes);

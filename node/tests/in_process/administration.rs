@@ -39,6 +39,7 @@ fn told(record: &AuditRecord) -> (String, String) {
         Command::CreateToken(create) => ("token create".into(), create.token.unwrap().token_id),
         Command::RevokeToken(revoke) => ("token revoke".into(), revoke.token_id),
         Command::SetQuota(quota) => ("quota set".into(), quota.max().to_string()),
+        Command::ChangeSuspension(_) => ("suspension".into(), String::new()),
     }
 }
 

@@ -1,9 +1,15 @@
-//! Each `network` setting at its latency: a leader is elected, stays stable, and is replaced when it dies.
+//! Each `network` setting at its latency: a leader is elected, stays stable, and is replaced when it dies. Also a
+//! standby that is much further away than the setting allows for voters.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use jangbu_node::{Environment, config::Network};
+use jangbu_proto::cluster::v1::{AddMemberRequest, StatusReply};
 use jangbu_transport::{Io, Listener, TcpTransport, Transport};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex, split},
@@ -34,6 +40,26 @@ impl Transport for Far {
             tokio::spawn(carry(from_peer, to_node, one_way));
             Ok(Box::new(near) as Io)
         })
+    }
+}
+
+/// The connections of a voter, of which only those to the standby are far.
+struct FarFromStandby {
+    standby_address: Arc<OnceLock<String>>,
+    far: Far,
+}
+
+impl Transport for FarFromStandby {
+    fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
+        TcpTransport.listen(address)
+    }
+
+    fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
+        if self.standby_address.get() == Some(&address) {
+            self.far.connect(address)
+        } else {
+            TcpTransport.connect(address)
+        }
     }
 }
 
@@ -91,4 +117,43 @@ async fn data_centres_of_a_metropolitan_area_elect_and_replace_a_leader() {
 #[tokio::test(flavor = "multi_thread")]
 async fn data_centres_of_a_continent_elect_and_replace_a_leader() {
     elects_holds_and_elects_again(|config| config.network = Network::Continent, Duration::from_millis(50)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_in_another_region_neither_slows_payments_nor_raises_alerts() {
+    const STANDBY: u64 = 4;
+    const ONE_WAY: Duration = Duration::from_millis(50);
+    let standby_address = Arc::new(OnceLock::new());
+    let known_address = standby_address.clone();
+    let world = move |id| {
+        let transport: Arc<dyn Transport> = match id {
+            STANDBY => Arc::new(Far(ONE_WAY)),
+            _ => Arc::new(FarFromStandby { standby_address: known_address.clone(), far: Far(ONE_WAY) }),
+        };
+        Environment { transport, ..Environment::production() }
+    };
+    let mut cluster = Cluster::in_environments(3, |config| config.network = Network::Metro, world).await;
+    cluster.open_accounts().await;
+    cluster.start(STANDBY).await;
+    let peer_address = standby_address.get_or_init(|| cluster.nodes[&STANDBY].peer_address.clone());
+    let request = AddMemberRequest { peer_addresses: vec![peer_address.clone()] };
+    cluster.operator(1).await.add_member(request).await.expect("the standby is added");
+    cluster.until_ready(STANDBY).await;
+
+    let leader = cluster.leader(1).await;
+    let mut fastest = Duration::MAX;
+    for id in 1..=100 {
+        let sent_at = Instant::now();
+        cluster.pay(leader, id, 1).await;
+        fastest = fastest.min(sent_at.elapsed());
+    }
+    assert!(fastest < 2 * ONE_WAY, "every payment took as long as a round trip to the standby");
+
+    // These are the conditions of the alerts about nodes that aren't ready, lag, or have a wrong clock.
+    let is_quiet =
+        |status: &StatusReply| status.ready && status.warnings.is_empty() && status.log_time_ahead_ms < 2_000;
+    cluster.until(STANDBY, "it is ready, without warnings", is_quiet).await;
+    let status = cluster.until(leader, "it is ready, without warnings", is_quiet).await;
+    assert!(status.members.iter().all(|member| member.lag_entries.unwrap_or(0) <= 1_000), "{:?}", status.members);
+    assert_eq!(cluster.paid(STANDBY, None).await.expect("a read"), 100);
 }

@@ -200,6 +200,10 @@ impl Tokens for OneToken {
         Some(self.0.clone())
     }
 
+    fn is_suspended(&self, _name: &str) -> bool {
+        false
+    }
+
     fn log_time_ns(&self) -> u64 {
         0
     }

@@ -19,7 +19,7 @@ use crate::{
     ledger::{account, balances, close_period, events, export, transaction, transfer},
     monitoring::{inspect, support_bundle, top, verify},
     recovery::{backup, recover, skip_entry},
-    security::{audit, cert, oidc, token},
+    security::{audit, cert, oidc, suspend, token},
 };
 
 /// The sections of `jangbu --help`, by task. Every command is in exactly one.
@@ -28,7 +28,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Ledger", &["account", "transaction", "transfer", "balances", "close-period", "events", "export"]),
     ("Import and migration", &["import", "migrate", "reconcile"]),
     ("Cluster", &["cluster", "member", "node", "leader", "upgrade", "quota"]),
-    ("Security", &["cert", "token", "oidc", "audit"]),
+    ("Security", &["cert", "token", "oidc", "suspend", "resume", "audit"]),
     ("Monitoring and diagnostics", &["top", "console", "verify", "inspect", "support-bundle"]),
     ("Backup and recovery", &["backup", "recover", "skip-entry"]),
     ("Other", &["completion", "version"]),
@@ -68,6 +68,12 @@ pub enum Command {
     /// Fetch an OpenID Connect provider's public keys for the nodes: keys.
     #[command(subcommand)]
     Oidc(oidc::Command),
+    /// Suspend all writes, or all calls of one identity: writes, identity.
+    #[command(subcommand)]
+    Suspend(suspend::Suspend),
+    /// Undo a suspension: writes, identity.
+    #[command(subcommand)]
+    Resume(suspend::Resume),
     /// Limit the number of accounts, pending transfers and ledgers: show, set.
     #[command(subcommand)]
     Quota(quota::Command),
@@ -86,7 +92,7 @@ pub enum Command {
     /// Back up and restore a cluster: run, list, verify, restore, test-restore, prune.
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Recover a cluster from one stopped survivor after permanent loss of quorum.
+    /// Create a new cluster from one stopped survivor after permanent loss of quorum.
     Recover(recover::Arguments),
     /// Skip a log entry that crashes every node on startup.
     SkipEntry(skip_entry::Arguments),
@@ -160,6 +166,8 @@ impl Cli {
             Command::Cert(command) => command.run(global.output),
             Command::Token(command) => command.run(&global).await,
             Command::Oidc(command) => command.run(&global).await,
+            Command::Suspend(command) => command.run(&global).await,
+            Command::Resume(command) => command.run(&global).await,
             Command::Quota(command) => command.run(&global).await,
             Command::Member(command) => command.run(&global).await,
             Command::Node(command) => command.run(&global).await,

@@ -5,7 +5,7 @@
 //!     development     dev · demo · load
 //!     ledger          account · transfer · balances · events · export
 //!     cluster_admin   cluster · member · node · leader · upgrade · quota
-//!     security        cert · token · audit
+//!     security        cert · token · suspend · audit
 //!     monitoring      top · verify · inspect · support_bundle
 //!     recovery        backup · recover · skip_entry
 //!     common          what the commands share

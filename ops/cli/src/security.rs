@@ -3,4 +3,5 @@
 pub mod audit;
 pub mod cert;
 pub mod oidc;
+pub mod suspend;
 pub mod token;

@@ -8,7 +8,7 @@ use jangbu_program::{
 };
 use serde::Serialize;
 
-use crate::nodes::{self, Node, NodeStatus, newest_status, statuses};
+use crate::nodes::{self, Node, NodeStatus, Suspension, newest_status, statuses};
 
 /// The result of `jangbu cluster health`.
 #[derive(Debug, Default, Serialize)]
@@ -33,8 +33,10 @@ pub struct Health {
     log_time_ahead_ms: u64,
     pub problems: Vec<String>,
     pub read_replicas: usize,
-    /// The read replicas that are silent or behind. They don't make the cluster unhealthy.
+    /// The read replicas that are silent or behind, and the suspended identities. They don't make the cluster
+    /// unhealthy.
     pub warnings: Vec<String>,
+    pub suspension: Suspension,
 }
 
 impl Health {
@@ -49,7 +51,9 @@ impl Health {
 
         let with_lost_entries: BTreeSet<u64> =
             statuses(nodes).flat_map(|status| status.members_with_lost_entries.iter().copied()).collect();
-        let mut problems: Vec<String> = with_lost_entries.iter().copied().map(lost_entries_problem).collect();
+        let suspension = newest.suspension.clone();
+        let mut problems = Vec::from_iter(suspended_writes_problem(&suspension));
+        problems.extend(with_lost_entries.iter().copied().map(lost_entries_problem));
         problems.extend(absence_problems(nodes));
         problems.extend(reported_problems(nodes, newest));
         if leader_id.is_none() {
@@ -73,12 +77,18 @@ impl Health {
 
         let members_count = newest.voters.len() + newest.learners.len();
         let member_statuses = || statuses(nodes).filter(|status| newest.is_member(status.node_id));
+        let nodes_writable = match suspension.writes_suspended {
+            true => 0,
+            false => member_statuses().filter(|status| status.pays()).count(),
+        };
+        let mut warnings = nodes::read_replica_warnings(nodes);
+        warnings.extend(suspension.suspended_identities.iter().map(|name| suspended_identity_warning(name)));
         Health {
             healthy: Some(problems.is_empty()),
             uninitialized: statuses(nodes).all(|status| status.cluster_id.is_empty()),
             leader_id,
             nodes_count: if members_count == 0 { statuses(nodes).count() } else { members_count },
-            nodes_writable: member_statuses().filter(|status| status.pays()).count(),
+            nodes_writable,
             nodes_readable: member_statuses().filter(|status| status.ready).count(),
             voters: voters.len(),
             voters_serving,
@@ -86,7 +96,8 @@ impl Health {
             log_time_ahead_ms: log_time_ahead_ms(nodes),
             problems,
             read_replicas: newest.read_replicas.len(),
-            warnings: nodes::read_replica_warnings(nodes),
+            warnings,
+            suspension,
         }
     }
 
@@ -109,6 +120,10 @@ impl Health {
         if self.leader_id.is_none() {
             return Err(Failure::new(Kind::Unavailable, "no leader: writes fail, but local reads continue")
                 .advise(no_leader_advice(self.quorum_margin)));
+        }
+        if self.suspension.writes_suspended && self.problems.len() == 1 {
+            return Err(Failure::new(Kind::Unhealthy, "writes are suspended")
+                .advise("when the applications may write again, run: jangbu resume writes"));
         }
         if self.healthy != Some(true) {
             return Err(Failure::new(Kind::Unhealthy, format!("{} problem(s)", self.problems.len()))
@@ -158,6 +173,11 @@ fn absence_problems(nodes: &[Node]) -> Vec<String> {
     let members_are_known = newest_status(nodes).is_some_and(|newest| !newest.voters.is_empty());
     let mut problems = Vec::new();
     for node in nodes.iter().filter(|node| node.status.is_none()) {
+        if node.is_of_another_cluster() {
+            let error = node.error.as_deref().unwrap_or("");
+            problems.push(format!("{error}: stop that node, or remove it from the endpoints of every client"));
+            continue;
+        }
         let what = if node.refusal.is_some() { "refused the call" } else { "isn't responding" };
         let is_stray = members_are_known && node.member.is_none();
         let hint =
@@ -167,13 +187,17 @@ fn absence_problems(nodes: &[Node]) -> Vec<String> {
     problems
 }
 
-/// Describes what the nodes report about themselves: that they aren't ready, that payments fail, and their warnings.
+/// Describes what the nodes report about themselves: that they aren't ready, that they are ready without being members,
+/// that payments fail, and their warnings.
 fn reported_problems(nodes: &[Node], newest: &NodeStatus) -> Vec<String> {
     let mut problems = Vec::new();
     for status in statuses(nodes).filter(|status| !status.ready) {
         let was_removed = status.draining && !newest.is_member(status.node_id);
         let why = if was_removed { "it is not a member" } else { &status.not_ready_because };
         problems.push(format!("node {} isn't ready: {why}", status.node_id));
+    }
+    for status in statuses(nodes).filter(|status| status.ready && newest.is_outsider(status.node_id)) {
+        problems.push(format!("node {} is ready, but isn't a member of the cluster: stop it", status.node_id));
     }
     for status in statuses(nodes).filter(|status| status.ready && !status.pays()) {
         problems.push(format!("payments are failing on node {}: {}", status.node_id, status.payments_fail_because));
@@ -194,6 +218,21 @@ fn digest_problems(nodes: &[Node]) -> Vec<String> {
     differing.map(|(index, _)| format!("replicas differ at log index {index}: run `jangbu verify`")).collect()
 }
 
+fn suspended_writes_problem(suspension: &Suspension) -> Option<String> {
+    if !suspension.writes_suspended {
+        return None;
+    }
+    let exceptions = match suspension.allowed_writers.as_slice() {
+        [] => String::new(),
+        writers => format!(", except for {}", writers.join(", ")),
+    };
+    Some(format!("writes are suspended{exceptions}; to resume them, run: jangbu resume writes"))
+}
+
+fn suspended_identity_warning(identity: &str) -> String {
+    format!("{identity} is suspended; to resume it, run: jangbu resume identity {}", output::shell_word(identity))
+}
+
 fn lost_entries_problem(node_id: u64) -> String {
     format!(
         "node {node_id} has lost entries that it had acknowledged, for example after a restore from a disk snapshot, \
@@ -206,7 +245,7 @@ pub fn health_text(health: &Health) -> String {
     let mut lines = vec![match (health.healthy, health.quorum_margin) {
         (Some(healthy), Some(margin)) => output::pairs([
             ("healthy", if healthy { "yes".into() } else { "no".into() }),
-            ("writes available on", format!("{} of {} nodes", health.nodes_writable, health.nodes_count)),
+            ("writes available on", writable_text(health)),
             ("reads available on", format!("{} of {} nodes", health.nodes_readable, health.nodes_count)),
             ("leader", health.leader_id.map_or_else(|| "none".into(), |id| format!("node {id}"))),
             ("voters serving", format!("{} of {}", health.voters_serving, health.voters)),
@@ -221,6 +260,11 @@ pub fn health_text(health: &Health) -> String {
     lines.extend(health.log_time_note());
     lines.extend(health.problems.iter().map(|problem| format!("- {problem}")));
     lines.join("\n")
+}
+
+fn writable_text(health: &Health) -> String {
+    let text = format!("{} of {} nodes", health.nodes_writable, health.nodes_count);
+    if health.suspension.writes_suspended { format!("{text}: WRITES ARE SUSPENDED") } else { text }
 }
 
 fn margin_text(quorum_margin: i64, leader_id: Option<u64>) -> String {
@@ -312,6 +356,31 @@ mod tests {
         };
         assert_eq!(counts(gone("127.0.0.1:3")), (2, 2, 3));
         assert_eq!(counts(node(4, "Follower", 7)), (2, 2, 3), "node 4 is not a member");
+    }
+
+    #[test]
+    fn a_ready_node_that_is_not_a_member_is_a_problem() {
+        let health = Health::of(&[node(4, "Follower", 7), node(1, "Follower", 7), node(2, "Leader", 7)]);
+        assert_eq!(health.problems, ["node 4 is ready, but isn't a member of the cluster: stop it"]);
+
+        let mut leader = node(2, "Leader", 8);
+        let replica = nodes::ReadReplica { node_id: 4, lag_entries: Some(0), last_contact_age_ms: Some(0) };
+        leader.status.as_mut().unwrap().read_replicas.push(replica);
+        let health = Health::of(&[node(4, "Learner", 7), node(1, "Follower", 7), leader]);
+        assert!(health.problems.is_empty(), "a read replica belongs to the cluster: {:?}", health.problems);
+    }
+
+    #[test]
+    fn suspended_writes_are_a_problem_and_a_suspended_identity_is_a_warning() {
+        let mut leader = node(1, "Leader", 7);
+        leader.status.as_mut().unwrap().suspension.suspended_identities = vec!["token:shop".into()];
+        let health = Health::of(&[leader.clone()]);
+        assert!(health.verdict().is_ok() && health.warnings[0].contains("jangbu resume identity token:shop"));
+
+        leader.status.as_mut().unwrap().suspension.writes_suspended = true;
+        let health = Health::of(&[leader]);
+        assert_eq!((health.nodes_writable, health.nodes_readable), (0, 1));
+        assert!(health.verdict().unwrap_err().advice.unwrap().ends_with("jangbu resume writes"));
     }
 
     #[test]

@@ -17,7 +17,10 @@ use jangbu_program::{
     operator::{ConnectLimit, Operator, USE_A_CERTIFICATE, is_connect_timeout},
     output, text,
 };
-use jangbu_proto::cluster::v1::{MemberStatus, NodeInfo, StatusReply};
+use jangbu_proto::{
+    cluster::v1::{self, MemberStatus, NodeInfo, StatusReply},
+    phrases::OF_ANOTHER_CLUSTER,
+};
 use serde::Serialize;
 use tokio::{
     task::JoinSet,
@@ -134,6 +137,9 @@ struct Fallbacks {
 
 /// A node's client, with the node's status or the error of the request for it.
 type Answer = (Operator, Result<StatusReply, Failure>);
+
+/// The status or the error of each node, by client address.
+type Answers = BTreeMap<String, Result<StatusReply, Failure>>;
 
 impl Fallbacks {
     fn record(&mut self, operator: Operator, answer: Result<StatusReply, Failure>) {
@@ -266,6 +272,11 @@ impl Node {
             (None, None) => self.endpoint.clone(),
         }
     }
+
+    /// Returns whether the node has responded, but belongs to another cluster than the other nodes.
+    pub fn is_of_another_cluster(&self) -> bool {
+        self.error.as_ref().is_some_and(|error| error.contains(OF_ANOTHER_CLUSTER))
+    }
 }
 
 /// Returns the statuses of the nodes that responded.
@@ -319,6 +330,24 @@ pub struct NodeStatus {
     pub log_time_ahead_ms: u64,
     /// The port for metrics and health checks, or 0 if they are disabled.
     pub metrics_port: u32,
+    pub suspension: Suspension,
+}
+
+/// What an operator has suspended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Suspension {
+    /// Whether the ledger refuses the writes of all identities except `allowed_writers`.
+    pub writes_suspended: bool,
+    pub allowed_writers: Vec<String>,
+    /// The identities whose calls are all refused.
+    pub suspended_identities: Vec<String>,
+}
+
+impl From<v1::Suspension> for Suspension {
+    fn from(suspension: v1::Suspension) -> Suspension {
+        let v1::Suspension { writes_suspended, allowed_writers, suspended_identities } = suspension;
+        Suspension { writes_suspended, allowed_writers, suspended_identities }
+    }
 }
 
 /// What a node knows of a read replica. Only a leader knows more than its id.
@@ -393,6 +422,11 @@ impl NodeStatus {
     pub fn is_member(&self, id: u64) -> bool {
         self.voters.contains(&id) || self.learners.contains(&id)
     }
+
+    /// Returns whether node `id` is neither a member nor a read replica, as far as this node knows.
+    pub fn is_outsider(&self, id: u64) -> bool {
+        !self.is_member(id) && self.read_replicas.iter().all(|replica| replica.node_id != id)
+    }
 }
 
 impl From<StatusReply> for NodeStatus {
@@ -440,13 +474,30 @@ impl From<StatusReply> for NodeStatus {
             warnings: reply.warnings,
             log_time_ahead_ms: reply.log_time_ahead_ms,
             metrics_port: reply.metrics_port,
+            suspension: reply.suspension.unwrap_or_default().into(),
         }
     }
 }
 
-/// Asks the named nodes and every member that they know, except read replicas, concurrently.
+/// Asks the named nodes and every member that they know, except read replicas, concurrently. Fails if the named nodes
+/// belong to different clusters.
 pub async fn ask_all(global: &GlobalOptions) -> Result<Vec<Node>, Failure> {
-    let mut answers = collect_statuses(global).await?;
+    let (named, limit) = ask_named(global).await?;
+    let answers = by_address(named);
+    let cluster_id = common_cluster_id(&answers)?;
+    Ok(list_nodes(ask_members(global, answers, cluster_id, limit).await?))
+}
+
+/// Does what [`ask_all`] does, for a health report. If the named nodes belong to different clusters, this function
+/// chooses one of the clusters, and lists the other nodes with an error.
+pub async fn ask_all_for_health(global: &GlobalOptions) -> Result<Vec<Node>, Failure> {
+    let (named, limit) = ask_named(global).await?;
+    let answers = by_address(named);
+    let cluster_id = main_cluster_id(&answers);
+    Ok(list_nodes(ask_members(global, answers, cluster_id, limit).await?))
+}
+
+fn list_nodes(mut answers: Answers) -> Vec<Node> {
     let members: BTreeMap<String, Member> = answers
         .values()
         .flatten()
@@ -478,30 +529,35 @@ pub async fn ask_all(global: &GlobalOptions) -> Result<Vec<Node>, Failure> {
     }
     nodes.extend(displaced);
     nodes.sort_by_key(|node| node.status.as_ref().map_or(u64::MAX, |status| status.node_id));
-    Ok(nodes)
+    nodes
 }
 
-/// Returns the status or the error of each node, by client address. The first round asks the named nodes, and each
-/// further round asks the members that the replies have revealed.
-async fn collect_statuses(global: &GlobalOptions) -> Result<BTreeMap<String, Result<StatusReply, Failure>>, Failure> {
-    let mut answers: BTreeMap<String, Result<StatusReply, Failure>> = BTreeMap::new();
-    let (mut round, limit) = ask_named(global).await?;
-    let mut cluster_id = None;
+fn by_address(answers: Vec<Answer>) -> Answers {
+    answers.into_iter().map(|(operator, answer)| (operator.address, answer)).collect()
+}
+
+/// Completes the answers of the named nodes in rounds, each of which asks the members that the replies have revealed.
+/// The status of a node that isn't of the cluster `cluster_id` is replaced with an error.
+async fn ask_members(
+    global: &GlobalOptions,
+    named: Answers,
+    cluster_id: Option<String>,
+    limit: ConnectLimit,
+) -> Result<Answers, Failure> {
+    let mut answers = Answers::new();
+    let mut round = named;
     while !round.is_empty() {
-        for (operator, answer) in round {
-            let endpoint = operator.address;
+        for (endpoint, answer) in round {
             let answer = answer.and_then(|status| of_cluster(cluster_id.as_deref(), &endpoint, status));
             answers.insert(endpoint, answer);
         }
-        cluster_id = common_cluster_id(&answers)?;
-        let to_ask = members_to_ask(&answers);
-        round = ask_each(global, &to_ask, limit).await?;
+        round = by_address(ask_each(global, &members_to_ask(&answers), limit).await?);
     }
     Ok(answers)
 }
 
 /// Returns the client addresses of the members that the statuses list, and that haven't been asked yet.
-fn members_to_ask(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> BTreeSet<String> {
+fn members_to_ask(answers: &Answers) -> BTreeSet<String> {
     let members = answers.values().flatten().flat_map(full_members);
     let known = members.filter_map(|member| Some(member.node.as_ref()?.client_address.clone()));
     known.filter(|address| !answers.contains_key(address)).collect()
@@ -543,7 +599,7 @@ async fn ask_each(
 
 /// Returns the id of the nodes' cluster, or `None` if no node is in a cluster. Fails if there are two clusters: their
 /// nodes can have the same id, and one would hide the other.
-fn common_cluster_id(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Result<Option<String>, Failure> {
+fn common_cluster_id(answers: &Answers) -> Result<Option<String>, Failure> {
     let mut ids = BTreeMap::new();
     for (endpoint, answer) in answers {
         if let Ok(status) = answer
@@ -562,6 +618,15 @@ fn common_cluster_id(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -
         .advise("specify nodes from a single cluster"))
 }
 
+/// Returns the id of the cluster that most of the nodes belong to, among the clusters that no node has superseded.
+fn main_cluster_id(answers: &Answers) -> Option<String> {
+    let statuses = || answers.values().flatten();
+    let is_superseded = |id| statuses().any(|status| status.predecessor_cluster_ids.contains(id));
+    let nodes_count = |id| statuses().filter(|status| status.cluster_id == id).count();
+    let ids = statuses().map(|status| &status.cluster_id).filter(|id| !id.is_empty());
+    ids.max_by_key(|id| (!is_superseded(*id), nodes_count(*id))).map(|id| text::hex(id))
+}
+
 /// Returns the status, unless it comes from a node of another cluster than `cluster_id`. The member at that address
 /// then counts as unavailable. A node that is in no cluster passes, and so does any node if `cluster_id` is `None`.
 fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> Result<StatusReply, Failure> {
@@ -569,12 +634,12 @@ fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> R
     if its_id.is_empty() || cluster_id.is_none_or(|id| id == its_id) {
         return Ok(status);
     }
-    Err(Failure::new(Kind::Unavailable, format!("the node at {address} belongs to another cluster, {its_id}")))
+    Err(Failure::new(Kind::Unavailable, format!("the node at {address} {OF_ANOTHER_CLUSTER}, {its_id}")))
 }
 
 /// Replaces a node's status with an error if the node is in no cluster but has a member's id, as a wiped node has.
 /// Otherwise that node would be taken for the member.
-fn reject_reused_ids(answers: &mut BTreeMap<String, Result<StatusReply, Failure>>) {
+fn reject_reused_ids(answers: &mut Answers) {
     let members = answers.values().flatten().flat_map(full_members);
     let ids: BTreeSet<u64> = members.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
     for (address, answer) in answers {
@@ -590,7 +655,7 @@ fn reject_reused_ids(answers: &mut BTreeMap<String, Result<StatusReply, Failure>
 
 /// Returns the members that haven't responded because another node responds at their address. Nothing else would show
 /// that they are absent.
-fn displaced_members(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Vec<Node> {
+fn displaced_members(answers: &Answers) -> Vec<Node> {
     let id_of = |status: &StatusReply| status.node.as_ref().map(|node| node.node_id);
     let newest = answers.values().flatten().max_by_key(|status| NodeStatus::from((*status).clone()).recency());
     let members = newest.into_iter().flat_map(full_members).filter_map(|member| member.node.as_ref());
@@ -654,6 +719,19 @@ mod tests {
                 .is_ok()
         };
         assert_eq!([is_taken(&[1]), is_taken(&[]), is_taken(&[2])], [true, true, false]);
+    }
+
+    #[test]
+    fn a_successor_is_the_main_cluster_even_if_more_old_nodes_respond() {
+        let status = |id: u8, predecessors: &[u8]| {
+            let predecessor_cluster_ids = predecessors.iter().map(|id| vec![*id].into()).collect();
+            Ok(StatusReply { cluster_id: vec![id].into(), predecessor_cluster_ids, ..StatusReply::default() })
+        };
+        let mut answers = Answers::from([("a".into(), status(1, &[])), ("b".into(), status(1, &[]))]);
+        answers.insert("c".into(), status(2, &[]));
+        assert_eq!(main_cluster_id(&answers).unwrap(), "01");
+        answers.insert("c".into(), status(2, &[1]));
+        assert_eq!(main_cluster_id(&answers).unwrap(), "02");
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub struct Sample {
 impl Sample {
     /// Queries all nodes concurrently.
     pub async fn take(global: &GlobalOptions) -> Result<Sample, Failure> {
-        let nodes = nodes::ask_all(global).await?;
+        let nodes = nodes::ask_all_for_health(global).await?;
         let at = Instant::now();
         let mut asking = JoinSet::new();
         for (place, node) in nodes.iter().enumerate() {

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::{
     health::Health,
-    nodes::{Node, NodeStatus},
+    nodes::{Node, NodeStatus, Suspension},
     sample::{Bucket, Metrics, NodeSample, Sample, merge_buckets},
 };
 
@@ -41,8 +41,9 @@ pub struct View {
     /// A remark about an unusual condition that needs no action.
     pub note: Option<String>,
     pub problems: Vec<String>,
-    /// The read replicas that are silent or behind.
+    /// The read replicas that are silent or behind, and the suspended identities.
     pub warnings: Vec<String>,
+    pub suspension: Suspension,
     pub nodes: Vec<Row>,
 }
 
@@ -118,6 +119,7 @@ impl View {
             note: health.log_time_note(),
             problems: health.problems,
             warnings: health.warnings,
+            suspension: health.suspension,
             nodes,
         }
     }

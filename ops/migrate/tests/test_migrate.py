@@ -757,7 +757,7 @@ class Run(Case):
         bank.assert_equal()
 
     def test_rows_that_the_same_cluster_loses_within_a_pass_are_copied_again(self):
-        """As after `jangbu recover` from a survivor that was behind: the cluster's id stays."""
+        """As after a node is started from a disk snapshot: the cluster's id stays."""
         bank = self.bank()
         proxy = bank.enter_context(Proxy())
         bank.configure(port=proxy.port)

@@ -4,6 +4,7 @@
 //! reply 16      { timestamp u64, events_count u32, exceptions_count u32 }, then its exceptions, 16 bytes each
 //! exception 16  { index u32, status u32, timestamp u64 }
 //! or, to steps  { timestamp u64, steps_count u32, 0xFFFFFFFF, outcomes_bytes u32 }, then each `StepOutcome`
+//! or, if the request's author is suspended and nothing was executed: 16 zero bytes
 //! ```
 //!
 //! An event that was created at its own time costs no bytes: its result follows from the reply's timestamp and the
@@ -96,9 +97,17 @@ impl RepliesBuilder {
         self.replies.put_slice(&encoded);
     }
 
+    /// Adds the reply to a request that wasn't executed, because its author's writes are suspended.
+    pub fn push_suspended(&mut self) {
+        self.replies.put_u64_le(0);
+        self.replies.put_u32_le(0);
+        self.replies.put_u32_le(0);
+    }
+
     /// Adds a copy of the reply to any kind of request.
     pub fn push_view(&mut self, reply: &ReplyView) {
         match &reply.outcomes {
+            _ if reply.is_suspended() => self.push_suspended(),
             Some(outcomes) => self.push_steps(reply.timestamp, outcomes),
             None => self.push(reply.timestamp, reply.results()),
         }
@@ -123,6 +132,10 @@ impl Replies {
             let timestamp = reader.u64("timestamp")?;
             let events_count = reader.u32("events_count")?;
             let exceptions_count = reader.u32("exceptions_count")? as usize;
+            if timestamp == 0 && events_count == 0 && exceptions_count == 0 {
+                views.push(ReplyView::SUSPENDED);
+                continue;
+            }
             if exceptions_count == OUTCOMES_FOLLOW as usize {
                 let outcomes = Some(read_outcomes(&mut reader, events_count)?);
                 views.push(ReplyView { timestamp, events_count, exceptions: Bytes::new(), outcomes });
@@ -180,6 +193,8 @@ pub struct ReplyView {
 }
 
 impl ReplyView {
+    const SUSPENDED: ReplyView = ReplyView { timestamp: 0, events_count: 0, exceptions: Bytes::new(), outcomes: None };
+
     /// Creates a reply from its parts. Fails unless the count of events is allowed, each event has a time of its own,
     /// and `exceptions` holds whole exceptions whose indexes ascend within the request.
     pub fn new(timestamp: u64, events_count: u32, exceptions: Bytes) -> Result<Self, Malformed> {
@@ -203,6 +218,12 @@ impl ReplyView {
             index_min = exception.index + 1;
         }
         Ok(view)
+    }
+
+    /// Returns whether the request wasn't executed, because its author's writes are suspended. Such a reply has no time
+    /// and no results.
+    pub fn is_suspended(&self) -> bool {
+        self.events_count == 0
     }
 
     /// Iterates over the results other than "created, at the event's own time".

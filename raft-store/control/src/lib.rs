@@ -1,5 +1,5 @@
-//! The replicated control state of a cluster: its version, the API tokens, the quotas and the audit trail. Pure rules,
-//! without I/O.
+//! The replicated control state of a cluster: its version, the API tokens, the quotas, what is suspended, and the
+//! audit trail. Pure rules, without I/O.
 //!
 //! ```text
 //! entry `admin` -> apply -> change, and one more record of the audit trail -> reply: that record
@@ -11,23 +11,29 @@
 //! * The texts of refusals are under that hash, so they are part of the format: nodes of two binary versions must write
 //!   the same.
 //! * The version only rises. A command of a version that this binary doesn't know stops the replica.
+//! * Every command of a suspended identity is refused, whichever node has let it through.
 //! * A tenant (an admin of some ledgers) and the admins that descend from it share one limit of tokens.
 //! * Memory holds the tokens, the quotas and the records since the last flush; the audit trail itself is on disk.
 //!
 //! Not here: who may send a command (`node`), and the rules of money (`ledger`).
 
 mod quotas;
+mod suspension;
 
 use std::collections::BTreeMap;
 
 use jangbu_proto::{
     Malformed, audit_chain,
-    cluster::v1::{AdminCommand, AdminState, AuditRecord, Note, Role, Token, admin_command::Command},
+    cluster::v1::{
+        AdminCommand, AdminState, AuditRecord, ChangeSuspension, Note, Role, Token, admin_command::Command,
+        change_suspension::Change,
+    },
     identity::LEDGERS_MAX,
     token,
 };
 use prost::Message;
 pub use quotas::{EACH_LEDGER, Quotas};
+pub use suspension::Suspension;
 
 /// The first cluster version, and that of a replica which has applied no entry yet.
 pub const VERSION_MIN: u32 = 1;
@@ -105,6 +111,7 @@ pub struct ControlState {
     last_hash: [u8; audit_chain::HASH_BYTES],
     tokens: BTreeMap<String, Token>,
     quotas: Quotas,
+    suspension: Suspension,
     backed_up_at: u64,
     backed_up_index: u64,
     /// The audit records that are not flushed yet, oldest first.
@@ -121,6 +128,7 @@ impl Default for ControlState {
             last_hash: [0; audit_chain::HASH_BYTES],
             tokens: BTreeMap::new(),
             quotas: Quotas::default(),
+            suspension: Suspension::default(),
             backed_up_at: 0,
             backed_up_index: 0,
             recent: Vec::new(),
@@ -162,6 +170,10 @@ impl ControlState {
         &self.quotas
     }
 
+    pub fn suspension(&self) -> &Suspension {
+        &self.suspension
+    }
+
     /// Returns when the last backup was completed, in log time, or 0 if there was none. Only the metrics use this.
     pub fn backed_up_at(&self) -> u64 {
         self.backed_up_at
@@ -194,6 +206,7 @@ impl ControlState {
         let asked = parsed.command.ok_or_else(|| ControlError::Unreadable("unknown command".into()))?;
 
         let outcome = match asked {
+            _ if self.suspension.is_identity_suspended(&parsed.actor) => Err(actor_is_suspended(&parsed.actor)),
             Command::Note(note) => {
                 if note.action == NOTE_BACKUP && note.outcome == NOTE_DONE {
                     self.note_backup(&note, log_index, timestamp);
@@ -207,6 +220,7 @@ impl ControlState {
             Command::CreateToken(create) => self.create_token(create.token.unwrap_or_default(), timestamp),
             Command::RevokeToken(revoke) => self.revoke_token(&revoke.token_id, timestamp),
             Command::SetQuota(quota) => self.quotas.set(quota),
+            Command::ChangeSuspension(change) => self.change_suspension(&parsed.actor, change),
         };
 
         // The record of an accepted command has an empty refusal.
@@ -215,16 +229,20 @@ impl ControlState {
         Ok(self.recent.last().expect("it was recorded a moment ago"))
     }
 
-    /// Returns the refusal that [`Self::apply`] would record now for a command on tokens or quotas. Also refuses the
-    /// command of a revoked token, which a node that lags may have forwarded.
+    /// Returns the refusal that [`Self::apply`] would record now for a command on tokens, quotas or the suspension.
+    /// Also refuses the command of a revoked token, which a node that lags may have forwarded.
     pub fn check(&self, command: &AdminCommand) -> Result<(), String> {
         if self.token_of(&command.actor).is_some_and(|token| token.revoked_at > 0) {
             return Err(format!("{} is revoked", command.actor));
+        }
+        if self.suspension.is_identity_suspended(&command.actor) {
+            return Err(actor_is_suspended(&command.actor));
         }
         match &command.command {
             Some(Command::CreateToken(create)) => self.check_create(create.token.as_ref().unwrap_or(&Token::default())),
             Some(Command::RevokeToken(revoke)) => self.check_revoke(&revoke.token_id),
             Some(Command::SetQuota(quota)) => self.quotas.check(quota),
+            Some(Command::ChangeSuspension(change)) => self.check_suspension(&command.actor, change),
             Some(Command::Note(_) | Command::RaiseVersion(_)) | None => Ok(()),
         }
     }
@@ -313,6 +331,24 @@ impl ControlState {
         }
     }
 
+    fn change_suspension(&mut self, actor: &str, change: ChangeSuspension) -> Result<(), String> {
+        self.check_suspension(actor, &change)?;
+        self.suspension.apply(change);
+        Ok(())
+    }
+
+    fn check_suspension(&self, actor: &str, change: &ChangeSuspension) -> Result<(), String> {
+        self.suspension.check(actor, change)?;
+        // A misspelt token would stop nothing, although the command had succeeded.
+        if let Some(Change::SuspendIdentity(identity)) = &change.change
+            && let Some(id) = identity.strip_prefix(token::NAME_PREFIX)
+            && self.token(id).is_none()
+        {
+            return Err(format!("identity: there is no token {id}"));
+        }
+        Ok(())
+    }
+
     /// Appends a record to the audit trail, chained to the record before by its hash. `refused` is empty if the command
     /// was accepted.
     fn record(&mut self, log_index: u64, timestamp: u64, command: &[u8], refused: String) {
@@ -345,6 +381,7 @@ impl ControlState {
 
     /// Encodes the whole state except the audit records.
     pub fn encode(&self) -> Vec<u8> {
+        let is_anything_suspended = self.suspension != Suspension::default();
         AdminState {
             version: self.version,
             records_count: self.records_count,
@@ -353,6 +390,7 @@ impl ControlState {
             quotas: self.quotas.iter().collect(),
             backed_up_at: self.backed_up_at,
             backed_up_index: self.backed_up_index,
+            suspension: is_anything_suspended.then(|| self.suspension.to_wire()),
         }
         .encode_to_vec()
     }
@@ -366,12 +404,17 @@ impl ControlState {
             last_hash: state.last_hash[..].try_into().ok()?,
             tokens: state.tokens.into_iter().map(|token| (token.token_id.clone(), token)).collect(),
             quotas: Quotas::of(state.quotas),
+            suspension: Suspension::from_wire(state.suspension.unwrap_or_default()),
             backed_up_at: state.backed_up_at,
             backed_up_index: state.backed_up_index,
             recent: Vec::new(),
             sealed: 0,
         })
     }
+}
+
+fn actor_is_suspended(actor: &str) -> String {
+    format!("{actor} is suspended")
 }
 
 /// Checks that every field of a command is bounded and has no control characters. Called before it is proposed: the
@@ -387,6 +430,7 @@ pub fn check_fields(command: &AdminCommand) -> Result<(), Malformed> {
         }
         Some(Command::CreateToken(create)) => check_token(create.token.as_ref().unwrap_or(&Token::default())),
         Some(Command::RevokeToken(revoke)) => token::check_id(&revoke.token_id),
+        Some(Command::ChangeSuspension(change)) => suspension::check_fields(change),
         Some(Command::RaiseVersion(_) | Command::SetQuota(_)) => Ok(()),
         None => Err(Malformed::new("command", "is missing")),
     }
@@ -538,6 +582,21 @@ mod tests {
             assert_eq!(apply(&mut control, &token(&number.to_string())).refused, "");
         }
         assert_eq!(apply(&mut control, &token("more")).refused, "there are 10000 tokens already");
+    }
+
+    #[test]
+    fn of_two_operators_that_suspend_each_other_only_the_first_succeeds() {
+        let mut control = ControlState::default();
+        let mut suspend = |actor: &str, identity: &str| {
+            let change = ChangeSuspension { change: Some(Change::SuspendIdentity(identity.into())) };
+            let command = Some(Command::ChangeSuspension(change));
+            apply(&mut control, &AdminCommand { actor: actor.into(), command, ..Default::default() }.encode_to_vec())
+        };
+        assert_eq!(suspend("lee", "token:typo").refused, "identity: there is no token typo");
+        assert_eq!(suspend("lee", "kim").refused, "");
+        assert_eq!(suspend("kim", "lee").refused, "kim is suspended");
+        assert_eq!(apply(&mut control, &note("member remove")).refused, "kim is suspended");
+        assert_eq!(ControlState::decode(&control.encode()).unwrap().suspension(), control.suspension());
     }
 
     #[test]

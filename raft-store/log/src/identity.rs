@@ -3,7 +3,8 @@
 //! ```text
 //! <data_dir>/lock        held while a node runs
 //! <data_dir>/identity    { magic u32, version u32, node_id u64, incarnation [u8; 16],
-//!                          has_cluster u8, zero [u8; 7], cluster_id [u8; 16], checksum u32 }
+//!                          has_cluster u8, status u8, zero [u8; 6], cluster_id [u8; 16],
+//!                          the data of the status, predecessor ids [[u8; 16]], checksum u32 }
 //! ```
 //!
 //! The incarnation is drawn once, when the directory is initialized: a node that was wiped returns with another one,
@@ -13,7 +14,8 @@
 //! A log is only used once the identity exists. So a missing identity next to a log with records is a loss too.
 //!
 //! Invariants
-//! * One directory, one node id, one incarnation, at most one cluster, for ever.
+//! * A directory keeps its node id and its incarnation permanently. Only a recovery changes its cluster.
+//! * A directory that was superseded, or whose recovery has begun, never becomes active in its old cluster again.
 //! * Two processes never have the same directory open.
 //!
 //! Not here: which nodes belong to the cluster (membership, in the log).
@@ -38,10 +40,10 @@ const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
 /// is refused before they are read. It is also raised when a rule changes, because an older log would be replayed with
 /// other results.
 const FORMAT_VERSION: u32 = 9;
-/// The length of the identity file. It is checked before the version, so a format of another length counts as damage.
-const BYTES: usize = 60;
-/// The number of zeros between `has_cluster` and the cluster id.
-const PADDING_BYTES: usize = 7;
+/// The length of the identity file of an active directory without predecessors.
+const BYTES_MIN: usize = 60;
+/// The number of zeros between the status and the cluster id.
+const PADDING_BYTES: usize = 6;
 
 /// The contents of a data directory's identity file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +55,30 @@ pub struct Identity {
     pub cluster_id: Option<[u8; 16]>,
 }
 
+/// Whether a node may start with a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DirectoryStatus {
+    Active,
+    /// The directory's cluster was replaced by the cluster `successor` in a recovery. The data can still be read.
+    Superseded {
+        successor: [u8; 16],
+    },
+    /// A recovery has begun in this directory and hasn't finished. Any log entries after `last_index` were written by
+    /// that recovery, and aren't part of the old cluster's history.
+    Recovering {
+        last_index: u64,
+    },
+}
+
+/// Everything that the identity file holds.
+#[derive(Debug, Clone)]
+struct IdentityFile {
+    identity: Identity,
+    status: DirectoryStatus,
+    /// The ids of the clusters that recoveries of this directory have superseded, oldest first.
+    predecessors: Vec<[u8; 16]>,
+}
+
 /// A locked data directory; unlocked when the last clone is dropped.
 #[derive(Clone)]
 pub struct DataDirectory(Arc<Inner>);
@@ -61,8 +87,8 @@ struct Inner {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
     node_id: u64,
-    /// The identity that is on disk, or `None` until the directory is initialized.
-    identity: Mutex<Option<Identity>>,
+    /// The identity file as it is on disk, or `None` until the directory is initialized.
+    file: Mutex<Option<IdentityFile>>,
     _lock: Box<dyn Send + Sync>,
 }
 
@@ -77,7 +103,7 @@ impl DataDirectory {
         })?;
 
         let path = dir.join("identity");
-        let identity = if vfs.exists(&path) {
+        let file = if vfs.exists(&path) {
             // The process that wrote the file may have crashed before its name was durable.
             vfs.sync_dir(dir).map_err(|error| StoreError::io("sync", dir, error))?;
             Some(read(&*vfs, &path)?)
@@ -86,7 +112,7 @@ impl DataDirectory {
         } else {
             None
         };
-        if let Some(Identity { node_id: other, .. }) = identity
+        if let Some(other) = file.as_ref().map(|file| file.identity.node_id)
             && other != node_id
         {
             let reason = format!(
@@ -96,7 +122,7 @@ impl DataDirectory {
             return Err(refused(&path, reason));
         }
 
-        let inner = Inner { vfs, dir: dir.into(), node_id, identity: Mutex::new(identity), _lock: lock };
+        let inner = Inner { vfs, dir: dir.into(), node_id, file: Mutex::new(file), _lock: lock };
         Ok(Self(Arc::new(inner)))
     }
 
@@ -106,7 +132,7 @@ impl DataDirectory {
         if !vfs.exists(&path) {
             return Err(refused(dir, "this is not a node's data directory: it has no `identity` file"));
         }
-        let node_id = read(&*vfs, &path)?.node_id;
+        let node_id = read(&*vfs, &path)?.identity.node_id;
         Self::open(vfs, dir, node_id)
     }
 
@@ -117,13 +143,36 @@ impl DataDirectory {
 
     /// Returns the directory's identity. Panics if the directory isn't initialized.
     pub fn identity(&self) -> Identity {
-        self.get().expect("a store initializes its directory before it returns it")
+        self.file().identity
+    }
+
+    /// Returns whether a node may start with this directory. One that isn't initialized is active.
+    pub fn status(&self) -> DirectoryStatus {
+        self.get().map_or(DirectoryStatus::Active, |file| file.status)
+    }
+
+    /// Returns the ids of the clusters that recoveries of this directory have superseded, oldest first.
+    pub fn predecessors(&self) -> Vec<[u8; 16]> {
+        self.file().predecessors
+    }
+
+    /// Fails unless a node may start with this directory.
+    pub fn check_active(&self) -> Result<(), StoreError> {
+        let reason = match self.status() {
+            DirectoryStatus::Active => return Ok(()),
+            DirectoryStatus::Superseded { successor } => superseded_message(&successor),
+            DirectoryStatus::Recovering { .. } => {
+                "a recovery was interrupted; run the same `jangbu recover` command again to finish it".to_owned()
+            }
+        };
+        Err(refused(&self.0.dir, reason))
     }
 
     /// Records that log and state were created: from now on their absence is a loss. Blocks on a disk.
     pub fn initialize(&self, incarnation: [u8; 16]) -> Result<(), StoreError> {
         assert!(!self.is_initialized(), "a directory is initialized once");
-        self.write(Identity { node_id: self.0.node_id, incarnation, cluster_id: None })
+        let identity = Identity { node_id: self.0.node_id, incarnation, cluster_id: None };
+        self.write(IdentityFile { identity, status: DirectoryStatus::Active, predecessors: Vec::new() })
     }
 
     /// Binds the directory to a cluster. Blocks on a disk. Does nothing if the directory belongs to that cluster
@@ -136,8 +185,28 @@ impl DataDirectory {
                 &self.0.dir,
                 format!("this directory belongs to cluster {}, not to {}", Hex(&other), Hex(&cluster_id)),
             )),
-            None => self.write(Identity { cluster_id: Some(cluster_id), ..identity }),
+            None => {
+                let identity = Identity { cluster_id: Some(cluster_id), ..identity };
+                self.write(IdentityFile { identity, ..self.file() })
+            }
         }
+    }
+
+    /// Records that the cluster `successor` has superseded this directory's cluster. Blocks on a disk.
+    pub fn mark_superseded(&self, successor: [u8; 16]) -> Result<(), StoreError> {
+        self.write(IdentityFile { status: DirectoryStatus::Superseded { successor }, ..self.file() })
+    }
+
+    /// Records that a recovery has begun, which keeps the log up to `last_index`. Blocks on a disk.
+    pub fn begin_recovery(&self, last_index: u64) -> Result<(), StoreError> {
+        self.write(IdentityFile { status: DirectoryStatus::Recovering { last_index }, ..self.file() })
+    }
+
+    /// Atomically moves the directory to a new cluster, and lets a node start with it again. Blocks on a disk.
+    pub fn finish_recovery(&self, cluster_id: [u8; 16], predecessors: Vec<[u8; 16]>) -> Result<(), StoreError> {
+        assert!(matches!(self.status(), DirectoryStatus::Recovering { .. }), "the recovery has begun");
+        let identity = Identity { cluster_id: Some(cluster_id), ..self.identity() };
+        self.write(IdentityFile { identity, status: DirectoryStatus::Active, predecessors })
     }
 
     /// Returns whether a clone of this value also keeps the directory locked.
@@ -145,16 +214,30 @@ impl DataDirectory {
         Arc::strong_count(&self.0) > 1
     }
 
-    fn get(&self) -> Option<Identity> {
-        *self.0.identity.lock().expect("only copies are made under this lock")
+    fn get(&self) -> Option<IdentityFile> {
+        self.0.file.lock().expect("only copies are made under this lock").clone()
     }
 
-    fn write(&self, identity: Identity) -> Result<(), StoreError> {
+    fn file(&self) -> IdentityFile {
+        self.get().expect("a store initializes its directory before it returns it")
+    }
+
+    fn write(&self, file: IdentityFile) -> Result<(), StoreError> {
         let path = self.0.dir.join("identity");
-        replace_file(&*self.0.vfs, &path, &encode(&identity)).map_err(|error| StoreError::io("write", path, error))?;
-        *self.0.identity.lock().expect("only copies are made under this lock") = Some(identity);
+        replace_file(&*self.0.vfs, &path, &encode(&file)).map_err(|error| StoreError::io("write", path, error))?;
+        *self.0.file.lock().expect("only copies are made under this lock") = Some(file);
         Ok(())
     }
+}
+
+/// Returns the reason why a node of a superseded cluster doesn't run, and what the operator should do.
+pub fn superseded_message(successor: &[u8; 16]) -> String {
+    format!(
+        "this node's cluster was superseded by cluster {} in a recovery, so the node has stopped permanently. Its data \
+         directory may hold payments that the new cluster is missing: see docs/operating/rebooking.md before you \
+         destroy it",
+        Hex(successor)
+    )
 }
 
 /// Returns whether the log of any group in the data directory has records.
@@ -175,21 +258,31 @@ fn refused(path: &Path, reason: impl Into<String>) -> StoreError {
     StoreError::Refused { path: path.into(), reason: reason.into() }
 }
 
-fn encode(identity: &Identity) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(BYTES);
+fn encode(file: &IdentityFile) -> Vec<u8> {
+    let IdentityFile { identity, status, predecessors } = file;
+    let (status_code, status_data) = match status {
+        DirectoryStatus::Active => (0, Vec::new()),
+        DirectoryStatus::Superseded { successor } => (1, successor.to_vec()),
+        DirectoryStatus::Recovering { last_index } => (2, last_index.to_le_bytes().to_vec()),
+    };
+
+    let mut bytes = Vec::with_capacity(BYTES_MIN);
     bytes.put_u32_le(MAGIC);
     bytes.put_u32_le(FORMAT_VERSION);
     bytes.put_u64_le(identity.node_id);
     bytes.put_slice(&identity.incarnation);
     bytes.put_u8(identity.cluster_id.is_some() as u8);
+    bytes.put_u8(status_code);
     bytes.put_bytes(0, PADDING_BYTES);
     bytes.put_slice(&identity.cluster_id.unwrap_or_default());
+    bytes.put_slice(&status_data);
+    bytes.put_slice(predecessors.as_flattened());
     bytes.put_u32_le(crc32c::crc32c(&bytes));
     bytes
 }
 
 /// Reads an identity file. A wrong checksum, length or magic number is damage, and a file of another format is refused.
-fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
+fn read(vfs: &dyn Vfs, path: &Path) -> Result<IdentityFile, StoreError> {
     let bytes = read_file(vfs, path).map_err(|error| StoreError::io("read", path, error))?;
     let damaged = |reason| Err(StoreError::damaged(path, 0, reason));
     let Some((contents, checksum)) = bytes.split_last_chunk() else { return damaged("the file is too short") };
@@ -198,7 +291,7 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
     }
 
     let mut rest = contents;
-    if bytes.len() != BYTES || rest.get_u32_le() != MAGIC {
+    if bytes.len() < BYTES_MIN || rest.get_u32_le() != MAGIC {
         return damaged("this is not an identity file");
     }
     let version = rest.get_u32_le();
@@ -210,14 +303,36 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
         return Err(refused(path, reason));
     }
 
+    match decode(rest) {
+        Some(file) => Ok(file),
+        None => damaged("the status is unknown, or the length is wrong"),
+    }
+}
+
+/// Decodes the fields between the version and the checksum.
+fn decode(mut rest: &[u8]) -> Option<IdentityFile> {
     let node_id = rest.get_u64_le();
-    let mut incarnation = [0; 16];
-    rest.copy_to_slice(&mut incarnation);
+    let incarnation = take_id(&mut rest)?;
     let has_cluster = rest.get_u8() == 1;
+    let status_code = rest.get_u8();
     rest.advance(PADDING_BYTES);
-    let mut cluster_id = [0; 16];
-    rest.copy_to_slice(&mut cluster_id);
-    Ok(Identity { node_id, incarnation, cluster_id: has_cluster.then_some(cluster_id) })
+    let cluster_id = take_id(&mut rest)?;
+    let identity = Identity { node_id, incarnation, cluster_id: has_cluster.then_some(cluster_id) };
+
+    let status = match status_code {
+        0 => DirectoryStatus::Active,
+        1 => DirectoryStatus::Superseded { successor: take_id(&mut rest)? },
+        2 => DirectoryStatus::Recovering { last_index: rest.try_get_u64_le().ok()? },
+        _ => return None,
+    };
+    let (predecessors, []) = rest.as_chunks() else { return None };
+    Some(IdentityFile { identity, status, predecessors: predecessors.to_vec() })
+}
+
+fn take_id(bytes: &mut &[u8]) -> Option<[u8; 16]> {
+    let mut id = [0; 16];
+    bytes.try_copy_to_slice(&mut id).ok()?;
+    Some(id)
 }
 
 struct Hex<'a>(&'a [u8]);
@@ -253,6 +368,25 @@ mod tests {
     }
 
     #[test]
+    fn a_superseded_directory_is_inactive_until_a_recovery_has_finished() {
+        let dir = tempfile::tempdir().unwrap();
+        let reopen = || open(dir.path(), 7).unwrap();
+        reopen().initialize([1; 16]).unwrap();
+        reopen().join([2; 16]).unwrap();
+
+        reopen().mark_superseded([3; 16]).unwrap();
+        assert!(reopen().check_active().unwrap_err().to_string().contains("superseded by cluster 03030303"));
+        reopen().begin_recovery(40).unwrap();
+        assert_eq!(reopen().status(), DirectoryStatus::Recovering { last_index: 40 });
+        assert!(reopen().check_active().is_err());
+
+        reopen().finish_recovery([4; 16], vec![[2; 16]]).unwrap();
+        let recovered = reopen();
+        recovered.check_active().unwrap();
+        assert_eq!((recovered.identity().cluster_id, recovered.predecessors()), (Some([4; 16]), vec![[2; 16]]));
+    }
+
+    #[test]
     fn a_directory_is_refused_under_another_id_and_while_in_use() {
         let dir = tempfile::tempdir().unwrap();
         let directory = open(dir.path(), 7).unwrap();
@@ -265,9 +399,10 @@ mod tests {
     #[test]
     fn a_directory_of_another_format_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let mut bytes = encode(&Identity { node_id: 7, incarnation: [1; 16], cluster_id: None });
+        let identity = Identity { node_id: 7, incarnation: [1; 16], cluster_id: None };
+        let mut bytes = encode(&IdentityFile { identity, status: DirectoryStatus::Active, predecessors: Vec::new() });
         bytes[4] = 1;
-        bytes.truncate(BYTES - 4);
+        bytes.truncate(BYTES_MIN - 4);
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         replace_file(&StdVfs, &dir.path().join("identity"), &bytes).unwrap();
         assert!(open(dir.path(), 7).err().unwrap().to_string().contains("has format 1, but this binary reads only"));
@@ -278,9 +413,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         open(dir.path(), 7).unwrap().initialize([1; 16]).unwrap();
         let file = StdVfs.open(&dir.path().join("identity"), OpenMode::Write).unwrap();
-        let mut bytes = [0; BYTES];
-        assert_eq!(file.read_at(&mut bytes, 0).unwrap(), BYTES);
-        for bit in 0..BYTES * 8 {
+        let mut bytes = [0; BYTES_MIN];
+        assert_eq!(file.read_at(&mut bytes, 0).unwrap(), BYTES_MIN);
+        for bit in 0..BYTES_MIN * 8 {
             let mut flipped = bytes;
             flipped[bit / 8] ^= 1 << (bit % 8);
             file.write_all_at(&flipped, 0).unwrap();

@@ -30,7 +30,7 @@ pub mod testing;
 pub mod vfs;
 
 pub use error::{Fatal, StoreError};
-pub use identity::{DataDirectory, Identity};
+pub use identity::{DataDirectory, DirectoryStatus, Identity};
 pub use log::{ChecksumKey, LogConfig, LogScrub, LogSetup, LogStats, SyncHistogram};
 pub use log_store::LogStore;
 pub use type_config::{AppliedEntry, Command, Entry, LeaderId, LogId, TypeConfig, Vote, log_id};

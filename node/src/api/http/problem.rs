@@ -334,7 +334,7 @@ impl From<CallError> for Problem {
             }
             CallError::Unauthenticated { reason, .. } => new(StatusCode::UNAUTHORIZED, reason, Done::No),
             CallError::Denied { reason, .. } => new(StatusCode::FORBIDDEN, reason, Done::No),
-            CallError::Removed { .. } => new(StatusCode::FORBIDDEN, reason::NOT_A_MEMBER, Done::No),
+            CallError::PeerRefused { .. } => new(StatusCode::FORBIDDEN, reason::NOT_A_MEMBER, Done::No),
             CallError::Internal { .. } => new(StatusCode::INTERNAL_SERVER_ERROR, reason::INTERNAL, Done::Perhaps),
         }
     }

@@ -26,8 +26,8 @@ pub enum Command {
     /// Show the status of each node.
     #[command(after_help = "Examples:\n  jangbu cluster status\n  jangbu cluster status -o json")]
     Status,
-    /// Check that every node is ready, a leader is elected, and the replicas agree. Exits with code 3 if a check fails,
-    /// 4 if there is no leader, and 4 or 5 if no node could be queried.
+    /// Check that every node is ready, a leader is elected, writes aren't suspended, and the replicas agree. Exits with
+    /// code 3 if a check fails, 4 if there is no leader, and 4 or 5 if no node could be queried.
     #[command(after_help = "Example:\n  jangbu cluster health && echo healthy")]
     Health,
 }
@@ -49,7 +49,7 @@ impl Command {
                 nodes::check_any_answer(&nodes)
             }
             Command::Health => {
-                let nodes = nodes::ask_all(global).await?;
+                let nodes = nodes::ask_all_for_health(global).await?;
                 let health = Health::of(&nodes);
                 output::show(global.output, &health, health_text)?;
                 nodes::check_any_answer(&nodes)?;

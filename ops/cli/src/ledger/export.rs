@@ -48,7 +48,7 @@ use serde::Serialize;
 use self::state_copy::StateCopy;
 use crate::recovery::backup::{
     LocationArguments, megabytes,
-    restore::{Moment, finish_directory},
+    restore::{Moment, sync_directory},
 };
 
 #[derive(Debug, Args)]
@@ -167,6 +167,16 @@ fn text_of(report: &Report) -> String {
     }
     pairs.push(("took", format!("{seconds:.1} s, {}; {of_transfers:.0} transfers per second", megabytes(bytes))));
     output::pairs(pairs)
+}
+
+/// Renames a complete directory to its final name. Durable when it returns.
+fn finish_directory(work: &Path, into: &Path) -> Result<(), Failure> {
+    // `DIR/.` can't be removed or replaced.
+    let into = into.components().as_path();
+    // The target is empty or doesn't exist.
+    let _ = fs::remove_dir(into);
+    fs::rename(work, into).during(|| format!("renaming {}", work.display()))?;
+    sync_directory(into.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))
 }
 
 /// The directory to write to, `OUT.exporting`, locked until this is dropped.

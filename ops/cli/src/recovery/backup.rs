@@ -80,8 +80,8 @@ delete objects.")]
   # as of that log time
   … --time 2026-11-23T09:00:00Z
 
-Doesn't need a running cluster. The restored node is the only member of a new cluster.
-Start it, check it, and then add other nodes (jangbu member add).
+Doesn't need a running cluster. The restored node is the only member of a new cluster, whose writes are suspended.
+Continue with the checklist in docs/operating/recovery.md.
 If a restore is interrupted, run the command again to resume it.")]
     Restore(restore::Arguments),
     /// Test the newest backup: restore it into a temporary directory, start a node from it, and verify the state.

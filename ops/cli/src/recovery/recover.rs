@@ -1,62 +1,89 @@
-//! `jangbu recover`: makes one survivor the only member of its cluster, after a majority was lost permanently.
+//! `jangbu recover`: makes one survivor the only member of a new cluster, after a majority was lost permanently.
 //!
-//! The first call shows what the survivor has and what may be lost, and changes nothing. The second call, with the
-//! index that the first one showed, appends a membership of that node alone to the log, and a record to the audit
-//! trail.
+//! The first call shows what would be kept and what may be lost, and changes nothing. The second call, with the index
+//! that the first one showed, performs the recovery. Both calls make the same checks, and so does a call that finishes
+//! an interrupted recovery.
 //!
 //! Invariants
-//! * It is refused if the node is running, another member can be reached, or a better survivor is at hand.
+//! * The new cluster has the most recent history among the survivor, the compared survivors and the backup.
+//! * Except for a copy, the recovery is refused while another voter or learner can be reached.
 //! * The index must be given, and still be the last one.
 //!
-//! Not here: a cluster without survivors (`jangbu backup restore`).
+//! Not here: the changes to the directory (`raft-store/src/recover.rs`), how the old nodes stop
+//! (`node/src/group/stop_notice.rs`), a cluster without survivors (`jangbu backup restore`).
 
-use std::{collections::BTreeSet, path::PathBuf, time::Duration};
+mod archive;
+mod report;
 
-use clap::Args;
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::{ArgGroup, Args};
+use futures_util::future::join_all;
 use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{
     clock,
     failure::{Failure, Kind},
-    interruption, output, text,
+    interruption,
+    output::{self, shell_word},
+    text,
 };
 use jangbu_raft_store::{
-    LogId, StoreError,
-    inspect::{EntryView, PayloadView},
-    recover,
+    DirectoryStatus, StoreError,
+    recover::{History, NewCluster, Survivor},
     restore::{AuditNote, RestoreError},
 };
 use jangbu_transport::{TcpTransport, Transport as _};
-use serde::Serialize;
 use tokio::time::timeout;
 
+use self::{
+    archive::{Addition, Archive},
+    report::Report,
+};
+use super::{Divergence, backup::LocationArguments};
 use crate::monitoring::inspect::{self, DataDir};
 
 /// The time limit for a connection to another member, which is on the same network or lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The action by which the audit trail names a recovery.
-pub const ACTION: &str = "recover";
+const USE_ANOTHER_SOURCE: &str = "recover another survivor, or restore a backup (jangbu backup restore)";
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
+#[command(group = ArgGroup::new("source").required(true), after_help = "Examples:
   # show what would be kept and what may be lost
-  jangbu recover /var/lib/jangbu
-  # check whether another survivor has more data
-  jangbu recover /var/lib/jangbu --compare /mnt/node-2
-  # recover; 120345 is the last entry, as shown by the first command
-  jangbu recover /var/lib/jangbu --accept-data-loss-after 120345
+  jangbu recover /var/lib/jangbu --backup s3://bank-backup/main --key-file k --compare /mnt/node-2
+  # recover; the first command prints this command, with the index
+  … --accept-data-loss-after 120345
+  # rehearse with a copy of a directory, or read the data of a superseded node
+  jangbu recover /tmp/copy --copy --no-backup
 
-If a majority of the voters can be restarted with their disks intact, do that instead, because nothing is lost. If a \
-backup is more recent than the survivor, restore the backup instead (jangbu backup list).")]
+The survivor becomes the only member of a new cluster, whose writes are suspended. Without --copy, the old cluster is \
+stopped: each of its nodes stops permanently as soon as it reaches the survivor. If a majority of the voters can be \
+restarted with their disks intact, do that instead. If the command is interrupted, run it again. See \
+docs/operating/recovery.md for the whole procedure.")]
 pub struct Arguments {
-    /// The survivor's data_dir. The node must be stopped.
+    /// The data_dir of a stopped voter or learner. Run the command as its owner.
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
-    /// Another survivor's data_dir, or a copy of it. May be repeated.
+    /// The cluster's backup: a directory, or s3://BUCKET/PREFIX. Entries that only the backup has are kept too.
+    #[arg(long, value_name = "LOCATION", group = "source")]
+    pub backup: Option<String>,
+    /// Recover without a backup, and lose any entries that only the backup has.
+    #[arg(long, group = "source")]
+    pub no_backup: bool,
+    /// A file containing the backup encryption key (64 hexadecimal digits).
+    #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
+    pub key_file: Option<PathBuf>,
+    /// The data_dir of another stopped survivor, or a copy that was made after it was disabled. May be repeated.
     #[arg(long, value_name = "DIR")]
     pub compare: Vec<PathBuf>,
-    /// The last entry, as shown when you run the command without this option. Confirms that you accept losing any later
-    /// transfers on the lost nodes.
+    /// DIR is a copy of a node's directory. The old cluster isn't stopped, and may be running.
+    #[arg(long)]
+    pub copy: bool,
+    /// The last entry that is kept, as shown when you run the command without this option. Confirms the recovery.
     #[arg(long, value_name = "INDEX")]
     pub accept_data_loss_after: Option<u64>,
     /// Accept a log whose tail or anchor file is missing, and report the loss. Also applies to --compare.
@@ -64,160 +91,278 @@ pub struct Arguments {
     pub accept_short_log: bool,
 }
 
-/// The data of a surviving node.
-#[derive(Debug, Serialize)]
-struct Survivor {
-    directory: PathBuf,
-    node_id: u64,
-    cluster_id: String,
-    #[serde(skip)]
-    last: LogId,
-    last_index: u64,
-    last_term: u64,
-    /// The last index that the node knew to be committed.
-    committed_index: u64,
-    /// The time of the last log entry after the flushed state, RFC 3339.
-    last_time: Option<String>,
-    /// What the node's own log has lost, if `--accept-short-log` was needed to read it.
-    log_loss: Option<String>,
-    voters: Vec<u64>,
-    /// The id and peer address of each other member.
-    #[serde(skip)]
-    others: Vec<(u64, String)>,
-}
-
-#[derive(Serialize)]
-struct Report {
+/// A recovery that has passed all checks.
+struct Plan {
     survivor: Survivor,
-    /// Whether the survivor was made the only member. Otherwise nothing was changed.
-    recovered: bool,
+    archive: Option<Archive>,
+    addition: Addition,
+    /// The history that the new cluster will have.
+    history: History,
+    is_lossless: bool,
 }
 
 impl Arguments {
-    /// Shows what the survivor has, and recovers if `--accept-data-loss-after` names its last entry. Without that
-    /// option, it changes nothing, and fails with the command that confirms.
+    /// Shows what the new cluster would have, and recovers if `--accept-data-loss-after` names its last entry. Without
+    /// that option, it changes nothing, and fails with the command that confirms.
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        inspect::check_owner(&self.dir)?;
-        let survivor = Survivor::read(self.dir.clone(), self.accept_short_log)?;
-        global.check_cluster_id(self.dir.display(), &survivor.cluster_id)?;
-        self.check(&survivor).await?;
-        let last = survivor.last_index;
-        let recovered = match self.accept_data_loss_after {
-            None => false,
-            Some(confirmed) if confirmed != last => {
-                return Err(Failure::new(Kind::Conflict, format!("the last entry is {last}, not {confirmed}"))
-                    .advise("run the command without --accept-data-loss-after first"));
+        let plan = self.plan(global).await?;
+        let mut report = self.report(&plan);
+        let last = report.last_index;
+        match self.accept_data_loss_after {
+            None => {
+                output::show(global.output, &report, Report::text)?;
+                let effect = if self.copy { "recover the copy" } else { "recover, and stop the old cluster" };
+                Err(conflict(
+                    "nothing was changed: confirmation is required",
+                    format!("to {effect}: {} --accept-data-loss-after {last}", self.preview_command()),
+                ))
             }
+            Some(confirmed) if confirmed != last => Err(conflict(
+                format!("the last entry is {last}, not {confirmed}"),
+                "run the command without --accept-data-loss-after first; if the backup is still growing, the old \
+                 cluster is running",
+            )),
             Some(_) => {
-                self.make_only_member(&survivor).await?;
-                true
+                let recovery = self.recover(plan, report.audit_detail());
+                let new_cluster_id = interruption::track("the recovery", recovery).await?;
+                report.recovered = true;
+                report.new_cluster_id = Some(text::hex(&new_cluster_id));
+                output::show(global.output, &report, Report::text)
             }
-        };
-        output::show(global.output, &Report { survivor, recovered }, text_of)?;
-        if recovered {
-            return Ok(());
         }
-        Err(Failure::new(Kind::Conflict, "nothing was changed: confirmation is required")
-            .advise(format!("to recover: {} --accept-data-loss-after {last}", self.preview_command())))
     }
 
-    /// Returns the command that shows what the survivor has.
-    fn preview_command(&self) -> String {
-        let flag = if self.accept_short_log { " --accept-short-log" } else { "" };
-        format!("jangbu recover {}{flag}", output::shell_word(self.dir.display()))
-    }
+    /// Works out the new cluster's history, and fails if this survivor must not be recovered. Changes nothing.
+    async fn plan(&self, global: &GlobalOptions) -> Result<Plan, Failure> {
+        inspect::check_owner(&self.dir)?;
+        let survivor = self.open(&self.dir)?;
+        self.check_survivor(&survivor)?;
+        global.check_cluster_id(self.dir.display(), &text::hex(&survivor.cluster_id))?;
+        let archive = self.open_backup(global, &survivor).await?;
 
-    /// Fails if this survivor must not be recovered: it is not a voter or is the only voter; a compared directory is of
-    /// another cluster, is its only voter, or has a newer log; or another member still accepts connections.
-    async fn check(&self, survivor: &Survivor) -> Result<(), Failure> {
-        let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Conflict, why).advise(advice));
-        let node_id = survivor.node_id;
-        // A sole voter does need a recovery if its log is short, because it refuses to start.
-        if survivor.voters == [node_id] && survivor.log_loss.is_none() {
-            return refuse(
-                format!("node {node_id} is already the only voter"),
-                "start the node: it doesn't need any other nodes",
-            );
-        }
-        if !survivor.voters.contains(&node_id) {
-            return refuse(
-                format!("node {node_id} was not a voter: it may be missing committed entries"),
-                "specify the directory of a voter, or restore a backup (jangbu backup restore)",
-            );
+        let mut intact_logs = BTreeSet::new();
+        if survivor.lost_end.is_none() {
+            intact_logs.insert(survivor.node_id);
         }
         for dir in &self.compare {
-            let other = Survivor::read(dir.clone(), self.accept_short_log)?;
-            if other.cluster_id != survivor.cluster_id {
-                return refuse(
-                    format!(
-                        "{} belongs to cluster {}, but {} belongs to cluster {}",
-                        dir.display(),
-                        other.cluster_id,
-                        self.dir.display(),
-                        survivor.cluster_id
-                    ),
-                    "compare directories from the same cluster",
-                );
-            }
-            if other.voters == [other.node_id] {
-                return refuse(
-                    format!("{} is already the only voter in the cluster", dir.display()),
-                    "if that node was recovered, start it instead: two sole voters would create two separate ledgers",
-                );
-            }
-            if (other.last.leader_id, other.last.index) > (survivor.last.leader_id, survivor.last.index) {
-                return refuse(
-                    format!(
-                        "{} has a more recent log: entry {}, compared with entry {}",
-                        dir.display(),
-                        other.last_entry(),
-                        survivor.last_entry()
-                    ),
-                    match other.voters.contains(&other.node_id) {
-                        true => "recover that node instead",
-                        false => {
-                            "that node was not a voter and can't be recovered: restore a backup that \
-                             includes its entries, or omit it from --compare to discard them"
-                        }
-                    },
-                );
+            let other = self.open(dir)?;
+            check_compared(&survivor, &other, archive.as_ref())?;
+            if other.lost_end.is_none() {
+                intact_logs.insert(other.node_id);
             }
         }
-        for (id, address) in &survivor.others {
-            if is_running(address).await {
-                return refuse(
-                    format!("node {id} is accepting connections at {address}, so it isn't lost"),
-                    "if a majority can be started, do that; otherwise stop that node, and compare its directory with \
-                     --compare",
-                );
-            }
+
+        let mut history = survivor.history.clone();
+        let addition = match &archive {
+            Some(archive) => self.complete_from_backup(&survivor, archive, &mut history).await?,
+            None => Addition::default(),
+        };
+        if !self.copy {
+            check_others_are_lost(survivor.node_id, &history).await?;
+        }
+
+        // If the backup has more than the survivors, a compared directory is out of date, and proves nothing.
+        let is_lossless = !self.copy && addition.entries_count == 0 && history.intersects_every_quorum(&intact_logs);
+        Ok(Plan { survivor, archive, addition, history, is_lossless })
+    }
+
+    /// Locks and reads the directory of a stopped voter or learner.
+    fn open(&self, dir: &Path) -> Result<Survivor, Failure> {
+        let inspector = inspect::open(&DataDir { dir: dir.to_owned() })?.accept_lost_end(self.accept_short_log);
+        let survivor = Survivor::open(dir, inspector).map_err(store_failure)?;
+        if survivor.history.member(survivor.node_id).is_some_and(|node| node.read_replica) {
+            return Err(conflict(
+                format!("{} belongs to a read replica, which is never a survivor", dir.display()),
+                "specify only the directories of voters and learners",
+            ));
+        }
+        if survivor.is_state_damaged {
+            output::note(format!(
+                "warning: {} has damaged state. After a recovery, the node can be repaired only from its own snapshot. \
+                 Start the node once before you recover it, and keep the directories of all other survivors",
+                dir.display()
+            ));
+        }
+        Ok(survivor)
+    }
+
+    /// Fails if the survivor isn't a member, or can run by itself.
+    fn check_survivor(&self, survivor: &Survivor) -> Result<(), Failure> {
+        let node_id = survivor.node_id;
+        if survivor.history.member(node_id).is_none() {
+            let why = format!("node {node_id} isn't a member: it was removed, or hadn't finished joining");
+            return Err(conflict(why, USE_ANOTHER_SOURCE));
+        }
+        let can_start = survivor.status == DirectoryStatus::Active && survivor.lost_end.is_none();
+        let voters: BTreeSet<u64> = survivor.history.membership().voter_ids().collect();
+        if voters == BTreeSet::from([node_id]) && can_start && !self.copy {
+            return Err(conflict(
+                format!("node {node_id} is already the only voter of cluster {}", text::hex(&survivor.cluster_id)),
+                "start the node: it doesn't need any other nodes",
+            ));
         }
         Ok(())
     }
 
-    /// Makes the survivor the only member, and records in the audit trail which voters were given up.
-    async fn make_only_member(&self, survivor: &Survivor) -> Result<(), Failure> {
-        let lost: Vec<String> =
-            survivor.voters.iter().filter(|id| **id != survivor.node_id).map(ToString::to_string).collect();
-        let mut detail = format!("single member after entry {}", survivor.last_index);
-        if !lost.is_empty() {
-            detail = format!("{detail}, without nodes {}", lost.join(", "));
+    /// Opens the backup, if one was given. Fails if it is of another cluster than the survivor.
+    async fn open_backup(&self, global: &GlobalOptions, survivor: &Survivor) -> Result<Option<Archive>, Failure> {
+        let Some(location) = &self.backup else { return Ok(None) };
+        let arguments = LocationArguments { location: location.clone(), key_file: self.key_file.clone() };
+        let repository = arguments.existing(global).await?;
+        let cluster_id = text::hex(&survivor.cluster_id);
+        if repository.cluster_id() != cluster_id {
+            return Err(conflict(
+                format!("{location} is a backup of cluster {}, not of {cluster_id}", repository.cluster_id()),
+                "specify the backup of the survivor's cluster",
+            ));
         }
-        if let Some(loss) = &survivor.log_loss {
-            detail = format!("{detail}; {loss}");
-        }
-        let record = AuditNote { actor: super::operator_name(), action: ACTION.into(), detail, time: clock::now_ns() };
-        interruption::advise(format!("check whether the recovery completed: {}", self.preview_command()));
-        let recovery = async {
-            let recovered = recover::make_only_member(&self.dir, &record, self.accept_short_log).await;
-            recovered.map(drop).map_err(|error| match error {
-                RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string()),
-                error => Failure::new(Kind::Unhealthy, error.to_string())
-                    .advise("recover another survivor, or restore a backup (jangbu backup restore)"),
-            })
-        };
-        interruption::track(format!("node {} is the only member", survivor.node_id), recovery).await
+        Archive::read(repository).await.map(Some)
     }
+
+    /// Adds the backup's entries to the survivor's history. Fails if only a restore can keep them.
+    async fn complete_from_backup(
+        &self,
+        survivor: &Survivor,
+        archive: &Archive,
+        history: &mut History,
+    ) -> Result<Addition, Failure> {
+        let restore_instead = |why: String| {
+            let message = format!("the backup is more recent than node {}, but {why}", survivor.node_id);
+            conflict(message, format!("restore the backup instead: {}", self.restore_command(survivor)))
+        };
+        if archive.has_gap_after(history) {
+            let committed = history.committed().log_id.index;
+            return Err(restore_instead(format!(
+                "its log has a gap after the node's last committed entry, {committed}"
+            )));
+        }
+        let addition = archive.complete(history).await?;
+        if history.member(survivor.node_id).is_none() {
+            return Err(restore_instead("it shows that the node was removed from the cluster".into()));
+        }
+        Ok(addition)
+    }
+
+    /// Creates the new cluster, and returns its id.
+    async fn recover(&self, plan: Plan, detail: String) -> Result<[u8; 16], Failure> {
+        let mut recovery = plan.survivor.begin(plan.history.last().log_id).await.map_err(store_failure)?;
+        if let Some(archive) = &plan.archive {
+            archive.copy(&plan.addition, &mut recovery).await?;
+        }
+        let note = AuditNote { actor: super::operator_name(), action: "recover".into(), detail, time: clock::now_ns() };
+        let cluster = NewCluster { id: rand::random(), supersedes_old_cluster: !self.copy, note };
+        recovery.finish(&cluster).await.map_err(store_failure)?;
+        Ok(cluster.id)
+    }
+
+    fn report(&self, plan: &Plan) -> Report {
+        let committed = plan.history.committed();
+        Report {
+            survivor: (&plan.survivor).into(),
+            backup_entries_count: plan.archive.as_ref().map(|_| plan.addition.entries_count),
+            dropped_entries_count: plan.addition.dropped_count,
+            last_index: plan.history.last().log_id.index,
+            diverges_after: Divergence::new(committed.log_id.index, committed.time),
+            is_lossless: plan.is_lossless,
+            is_copy: self.copy,
+            recovered: false,
+            new_cluster_id: None,
+        }
+    }
+
+    /// Returns this command without its confirmation.
+    fn preview_command(&self) -> String {
+        let mut command = format!("jangbu recover {}", shell_word(self.dir.display()));
+        command += &match self.backup_arguments() {
+            Some(arguments) => format!(" --backup {arguments}"),
+            None => " --no-backup".to_owned(),
+        };
+        for dir in &self.compare {
+            command += &format!(" --compare {}", shell_word(dir.display()));
+        }
+        if self.copy {
+            command += " --copy";
+        }
+        if self.accept_short_log {
+            command += " --accept-short-log";
+        }
+        command
+    }
+
+    /// Returns the command that restores the backup for a new node on the survivor's machine.
+    fn restore_command(&self, survivor: &Survivor) -> String {
+        let backup = self.backup_arguments().unwrap_or_default();
+        let node = survivor.history.member(survivor.node_id).cloned().unwrap_or_default();
+        let member_ids = survivor.history.membership().nodes().map(|(id, _)| *id);
+        format!(
+            "jangbu backup restore {backup} --into EMPTY_DIR --node-id {} --peer-address {} --client-address {}",
+            member_ids.max().unwrap_or(0) + 1,
+            shell_word(node.peer_address),
+            shell_word(node.client_address),
+        )
+    }
+
+    /// Returns the backup's location and its key file as they are typed, or `None` without a backup.
+    fn backup_arguments(&self) -> Option<String> {
+        let location = shell_word(self.backup.as_ref()?);
+        Some(match &self.key_file {
+            Some(key_file) => format!("{location} --key-file {}", shell_word(key_file.display())),
+            None => location,
+        })
+    }
+}
+
+/// Fails if another survivor is of another cluster, or would give the new cluster a more recent history.
+fn check_compared(survivor: &Survivor, other: &Survivor, archive: Option<&Archive>) -> Result<(), Failure> {
+    let dir = other.data_dir.display();
+    if other.cluster_id != survivor.cluster_id {
+        return Err(conflict(
+            format!(
+                "{dir} belongs to cluster {}, but {} belongs to cluster {}",
+                text::hex(&other.cluster_id),
+                survivor.data_dir.display(),
+                text::hex(&survivor.cluster_id)
+            ),
+            "if that node was recovered already, start it: a second recovery would create a second ledger",
+        ));
+    }
+    if matches!(other.status, DirectoryStatus::Recovering { .. }) {
+        return Err(conflict(format!("a recovery of {dir} has begun"), "finish that recovery instead"));
+    }
+
+    let last_entry = |history: &History| match archive {
+        Some(archive) => archive.last_entry_with(history),
+        None => history.last().log_id,
+    };
+    let theirs = last_entry(&other.history);
+    let ours = last_entry(&survivor.history);
+    if theirs <= ours {
+        return Ok(());
+    }
+    let advice = match other.history.member(other.node_id) {
+        Some(_) => "recover that node instead",
+        None => "that node isn't a member, so it can't be recovered: omit it from --compare to discard its entries",
+    };
+    let why = format!(
+        "{dir} has a more recent log: entry {} of term {}, compared with entry {} of term {}",
+        theirs.index, theirs.leader_id.term, ours.index, ours.leader_id.term
+    );
+    Err(conflict(why, advice))
+}
+
+/// Fails if another voter or learner accepts connections.
+async fn check_others_are_lost(node_id: u64, history: &History) -> Result<(), Failure> {
+    let others = history.membership().nodes().filter(|(id, node)| **id != node_id && !node.read_replica);
+    let checks = others.map(|(id, node)| async move {
+        if !is_running(&node.peer_address).await {
+            return Ok(());
+        }
+        Err(conflict(
+            format!("node {id} is accepting connections at {}, so it isn't lost", node.peer_address),
+            "if a majority can be started, do that; otherwise disable that node, and add its directory with --compare",
+        ))
+    });
+    join_all(checks).await.into_iter().collect()
 }
 
 /// Returns whether a process accepts connections at a member's peer address.
@@ -226,135 +371,19 @@ pub async fn is_running(peer_address: &str) -> bool {
     timeout(CONNECT_TIMEOUT, connecting).await.is_ok_and(|connected| connected.is_ok())
 }
 
-impl Survivor {
-    /// Describes the last entry with the whole leader id, by which logs are compared: one term can have several
-    /// leaders.
-    fn last_entry(&self) -> String {
-        format!("{} (term {}, proposed by node {})", self.last_index, self.last_term, self.last.leader_id.node_id)
-    }
+fn conflict(why: impl Into<String>, advice: impl Into<String>) -> Failure {
+    Failure::new(Kind::Conflict, why).advise(advice)
+}
 
-    /// Reads the end of the log and the newest membership from a stopped node's directory. Fails if the replica is
-    /// fenced, or has no entry.
-    fn read(directory: PathBuf, accept_short_log: bool) -> Result<Survivor, Failure> {
-        let inspector = inspect::open(&DataDir { dir: directory.clone() })?.accept_lost_end(accept_short_log);
-        let unreadable = |error: StoreError| {
-            Failure::new(Kind::Unhealthy, error.to_string())
-                .advise("recover another survivor, or restore a backup (jangbu backup restore)")
-        };
-        let state = inspector.state_for_recovery().map_err(|error| match error {
-            StoreError::Refused { .. } => Failure::new(Kind::Unhealthy, error.to_string())
-                .advise("if the node can't repair itself, recover another survivor, or restore a backup"),
-            error => unreadable(error),
-        })?;
-        if state.is_damaged {
-            output::note(format!(
-                "warning: {} has damaged state. After a recovery, the node can be repaired only from its own snapshot. \
-                 Start the node once before you recover it, and keep the directories of all other survivors",
-                directory.display()
-            ));
+/// Converts an error of the survivor's directory to a failure with advice.
+fn store_failure(error: RestoreError) -> Failure {
+    match &error {
+        RestoreError::Store(StoreError::Refused { .. }) => {
+            conflict(error.to_string(), format!("if that can't be fixed, {USE_ANOTHER_SOURCE}"))
         }
-        if let Some(reason) = state.fenced {
-            return Err(Failure::new(
-                Kind::Conflict,
-                format!("{}: this replica was fenced: {reason}", directory.display()),
-            )
-            .advise("its state is invalid: recover another survivor, or restore a backup"));
+        RestoreError::Store(StoreError::Io { .. } | StoreError::Fenced(_)) | RestoreError::Io(_) => {
+            Failure::general(error.to_string()).advise("check the disk, and then run the same command again")
         }
-        // The members may have changed after the state was flushed.
-        let first = state.header.applied.map_or(0, |applied| applied.index + 1);
-        let log = inspector.log(first..u64::MAX, usize::MAX).map_err(unreadable)?;
-        let newest = log.entries.last().map(|entry| entry.log_id).or(state.header.applied);
-        let last = newest.ok_or_else(|| {
-            Failure::new(Kind::Conflict, format!("{}: its log is empty", directory.display()))
-                .advise("recover another survivor, or restore a backup")
-        })?;
-        let identity = inspector.identity();
-        let changed = log.entries.iter().rev().find_map(members);
-        let Members { voters, nodes: mut others } = changed.unwrap_or_else(|| {
-            let nodes = state.header.membership.nodes().map(|(id, node)| (*id, node.peer_address.clone()));
-            Members { voters: state.header.voters(), nodes: nodes.collect() }
-        });
-        others.retain(|(id, _)| *id != identity.node_id);
-        Ok(Survivor {
-            node_id: identity.node_id,
-            cluster_id: text::hex(&identity.cluster_id.unwrap_or_default()),
-            last,
-            last_index: last.index,
-            last_term: last.leader_id.term,
-            committed_index: log.committed.map_or(0, |committed| committed.index),
-            last_time: log.entries.iter().rev().find_map(time).map(text::timestamp_text),
-            log_loss: log.lost_end.map(|lost_end| lost_end.to_string()),
-            voters,
-            others,
-            directory,
-        })
-    }
-}
-
-struct Members {
-    /// The ids of the voters. During a membership change, they are those of both configurations, as a quorum of each is
-    /// needed.
-    voters: Vec<u64>,
-    /// All nodes with their peer addresses.
-    nodes: Vec<(u64, String)>,
-}
-
-fn members(entry: &EntryView) -> Option<Members> {
-    match &entry.payload {
-        PayloadView::Membership { configs, nodes } => {
-            let voters: BTreeSet<u64> = configs.iter().flatten().copied().collect();
-            Some(Members { voters: voters.into_iter().collect(), nodes: nodes.clone() })
-        }
-        _ => None,
-    }
-}
-
-fn time(entry: &EntryView) -> Option<u64> {
-    match entry.payload {
-        PayloadView::Batch { time, .. } | PayloadView::Expiry { time } | PayloadView::Admin { time, .. } => Some(time),
-        _ => None,
-    }
-}
-
-fn text_of(report: &Report) -> String {
-    let survivor = &report.survivor;
-    let voters: Vec<String> = survivor.voters.iter().map(ToString::to_string).collect();
-    let pairs = output::pairs([
-        ("survivor", format!("node {} of cluster {}", survivor.node_id, survivor.cluster_id)),
-        ("voters", voters.join(", ")),
-        ("last entry", survivor.last_entry()),
-        ("last entry time", survivor.last_time.clone().unwrap_or_else(|| "-".into())),
-        ("known committed", survivor.committed_index.to_string()),
-    ]);
-    let what = if report.recovered {
-        "Node {id} is now the only member. Issue its certificates from a new peer CA.
-Start the node, then run jangbu verify --deep, jangbu audit list, and:
-  jangbu member add PEER PEER --promote   two more nodes, each with a new id and an empty directory
-  jangbu token list                       tokens that were revoked after that entry are valid again: revoke them
-
-Before clients reconnect, rebook everything that was lost after that entry. Otherwise money can be paid out twice.
-Destroy the directories of the lost nodes: if two of them were restarted, they would revive the old cluster.
-See docs/operating/recovery.md for these steps."
-    } else {
-        "May be lost: an unknown number of payments that the other nodes acknowledged after that entry.\n\
-         Kept: all entries up to that entry, including any that this node hadn't seen committed."
-    };
-    let warning = match &survivor.log_loss {
-        Some(loss) => format!("Warning: {loss}.\nPayments that this node acknowledged may be lost.\n\n"),
-        None => String::new(),
-    };
-    format!("{pairs}\n\n{warning}{}", what.replace("{id}", &survivor.node_id.to_string()))
-}
-
-#[cfg(test)]
-mod tests {
-    use jangbu_raft_store::log_id;
-
-    use super::*;
-
-    #[test]
-    fn the_voters_of_a_joint_membership_are_those_of_both_configurations() {
-        let payload = PayloadView::Membership { configs: vec![vec![1, 2], vec![1]], nodes: Vec::new() };
-        assert_eq!(members(&EntryView { log_id: log_id(1, 1, 5), payload }).unwrap().voters, [1, 2]);
+        _ => Failure::new(Kind::Unhealthy, error.to_string()).advise(USE_ANOTHER_SOURCE),
     }
 }

@@ -82,7 +82,7 @@ impl From<AuditRecord> for Record {
 
 /// Returns the texts that a list shows for a command: its action, its detail and its outcome, in this order.
 fn describe(command: &AdminCommand) -> (String, String, String) {
-    use admin_command::Command::{CreateToken, Note, RaiseVersion, RevokeToken, SetQuota};
+    use admin_command::Command::{ChangeSuspension, CreateToken, Note, RaiseVersion, RevokeToken, SetQuota};
     match &command.command {
         Some(Note(note)) => {
             let outcome = if note.outcome.is_empty() { "requested" } else { &note.outcome };
@@ -101,6 +101,10 @@ fn describe(command: &AdminCommand) -> (String, String, String) {
         }
         Some(RevokeToken(revoke)) => ("token revoke".into(), revoke.token_id.clone(), "done".into()),
         Some(SetQuota(quota)) => ("quota set".into(), crate::cluster_admin::quota::describe(quota), "done".into()),
+        Some(ChangeSuspension(change)) => {
+            let (action, detail) = super::suspend::describe(change);
+            (action.into(), detail, "done".into())
+        }
         None => ("?".into(), "unknown to this version".into(), String::new()),
     }
 }

@@ -1,36 +1,33 @@
 //! `jangbu backup restore`: creates the data directory of a new cluster's first node from a backup.
 //!
 //! 1. Picks the newest full backup before the wanted moment, and the log segments after it.
-//! 2. Copies the files into a directory beside the final one, and applies log entries up to the moment.
+//! 2. Marks the directory as unfinished, copies the files into it, and applies log entries up to the moment.
 //! 3. Compares the digest with the recorded one at the end of each segment, and with the next one after the moment.
-//! 4. Makes the node its new cluster's only member, and renames the directory to its final name.
+//! 4. Makes the node its new cluster's only member, with writes suspended, and removes the mark.
 //!
 //! Invariants
 //! * If a digest differs from the recorded one, the restore fails.
 //! * It reaches the wanted moment, or fails: it never stops at a gap unless `--index` names an entry before it.
 //! * It continues only a restore of the same full backup, and only one that hasn't passed the wanted moment.
-//! * A directory under its final name is complete.
+//! * No node starts with the directory until the restore is complete.
 //! * The cluster has a new id, and its audit trail records what it was restored from.
 //!
 //! Not here: how snapshot and entries become a state (`raft_store::restore`).
 
 use std::{
+    fs,
     path::{Path, PathBuf},
     time::Instant,
 };
 
 use bytes::Bytes;
 use clap::Args;
-use jangbu_cluster::{
-    connection::GlobalOptions,
-    private_directory::{self, is_taken},
-};
+use jangbu_cluster::{connection::GlobalOptions, private_directory};
 use jangbu_formats::backup::{
     repository::Repository,
     segment::{Segment, Span, StateMark},
 };
 use jangbu_program::{
-    atomic_file,
     clock::now_ns,
     failure::{Failure, IoContext as _, Kind},
     interruption, output, progress, text,
@@ -38,8 +35,8 @@ use jangbu_program::{
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
     Identity, LogId, StoreError,
-    restore::{AuditNote, RestoreError, RestoreProgress, Restoring},
-    vfs::{StdVfs, create_dir_durable},
+    restore::{AuditNote, RestoreError, Restoring, UNFINISHED_FILE},
+    vfs::{StdVfs, create_dir_durable, replace_file},
 };
 use serde::Serialize;
 
@@ -48,19 +45,21 @@ use super::{
     catalog::{Catalog, FullBackup, PIECE_BYTES},
     verify,
 };
+use crate::{
+    monitoring::inspect,
+    recovery::{Divergence, next_steps},
+};
 
 /// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in
 /// memory.
 const SEGMENTS_AHEAD_MAX: usize = 16;
 
-/// The file in the work directory that names the full backup from which it is restored. Nodes ignore it.
-const SOURCE_FILE: &str = "restored-from";
-
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     pub location: LocationArguments,
-    /// The node's data_dir. It must be empty or not yet exist, and can't be a symbolic link or a mount point.
+    /// The node's data_dir. It must be empty or not yet exist, and may be a mount point. If it exists, run the
+    /// command as its owner.
     #[arg(long, value_name = "DIR")]
     pub into: PathBuf,
     /// The id of the new node. Ids are never reused, so it must be higher than any id that the old cluster used.
@@ -150,49 +149,40 @@ impl Arguments {
         let moment = Moment::of(self.index, self.time);
         let node = NodeInfo {
             peer_address: self.peer_address,
-            client_address: self.client_address.clone(),
+            client_address: self.client_address,
             data_center: self.data_center,
             ..NodeInfo::default()
         };
-        interruption::progress(format!("restored so far: {}", work_directory(&self.into)?.display()));
+        inspect::check_owner(&self.into)?;
+        check_target(&self.into)?;
+        interruption::progress(format!("restored so far: {}", self.into.display()));
         let repository = self.location.existing(global).await?;
         let restored = restore(&repository, moment, &self.into, self.node_id, node).await?;
-        output::show(global.output, &restored, |restored| text_of(restored, &self.client_address))
+        output::show(global.output, &restored, text_of)
     }
 }
 
 /// Returns the report of a restore, followed by the operator's next steps.
-fn text_of(restored: &Restored, client_address: &str) -> String {
+fn text_of(restored: &Restored) -> String {
     let pairs = output::pairs([
         ("directory", restored.directory.display().to_string()),
-        ("cluster", format!("{} (new)", restored.cluster_id)),
+        ("new cluster", restored.cluster_id.clone()),
         ("backup of cluster", restored.source_cluster_id.clone()),
-        ("as of", format!("entry {}, log time {}", text::grouped(restored.log_index), restored.time)),
+        (Divergence::LABEL, Divergence { log_index: restored.log_index, time: restored.time.clone() }.to_string()),
         ("digest", restored.digest.clone()),
         ("verified", restored.proof()),
         ("took", format!("{:.1} s", restored.seconds)),
     ]);
     let node_id = restored.node_id;
     let directory = restored.directory.display();
-    let directory_argument = output::shell_word(&directory);
     format!(
-        r#"{pairs}
-
-Next, set node_id = {node_id} and data_dir = "{directory}" in the node's configuration
-(and tls.client_certificates = "optional" if clients use tokens). Make the node's user the owner of the directory:
-  chown -R jangbu:jangbu {directory_argument}
-Issue the node's certificates from a new peer CA. Start jangbud, then run:
-  jangbu verify --deep --endpoints {client_address}
-  jangbu token list                       tokens that were revoked after that entry are valid again: revoke them
-  jangbu member add PEER PEER --promote   two more nodes, each with a new id above {node_id} and an empty directory
-
-Before clients reconnect, rebook everything that was lost after that entry. Otherwise money can be paid out twice.
-See docs/operating/recovery.md for these steps, and for those covering backups, publishers and the transparency log."#
+        "{pairs}\n\nIn the node's configuration, set node_id = {node_id} and data_dir = \"{directory}\". Issue its \
+         certificates\nfrom a new peer CA.\n{}",
+        next_steps(node_id)
     )
 }
 
-/// Creates the data directory of a new cluster's only node, with the state at `moment`. The directory gets the name
-/// `into` only when it is complete.
+/// Creates the data directory of a new cluster's only node, with the state at `moment`.
 pub async fn restore(
     repository: &Repository,
     moment: Moment,
@@ -203,29 +193,29 @@ pub async fn restore(
     let began = Instant::now();
     let plan = Plan::make(repository, moment).await?;
     plan.check_node_id(node_id)?;
-    let work = work_directory(into)?;
-    let mut restorer = Restorer::open(repository, &plan, &work, node_id).await?;
+    let mut restorer = Restorer::open(repository, &plan, into, node_id).await?;
     restorer.copy_files().await?;
     let (at, mark) = restorer.apply_entries().await?;
+    let divergence = Divergence::new(at.index, mark.timestamp);
     let detail = format!(
-        "of cluster {} from {} as of entry {}, digest {}",
+        "of cluster {} from {}, digest {}; {} {divergence}",
         repository.cluster_id(),
         repository.location(),
-        at.index,
-        mark.digest
+        mark.digest,
+        Divergence::LABEL,
     );
     let identity = restorer.create_cluster(at, node, detail).await?;
     let verified_at = restorer.verified_at;
     let events_count = restorer.events_count;
     drop(restorer.restoring);
-    finish_directory(&work, into)?;
+    mark_finished(into)?;
     Ok(Restored {
         directory: into.to_owned(),
         node_id,
         cluster_id: text::hex(&identity.cluster_id.unwrap_or_default()),
         source_cluster_id: repository.cluster_id().to_owned(),
         log_index: at.index,
-        time: text::timestamp_text(mark.timestamp),
+        time: divergence.time,
         digest: mark.digest,
         events_count,
         verified_at,
@@ -348,42 +338,58 @@ fn check_node_id(node_id: u64, used: u64) -> Result<(), Failure> {
         .advise(format!("use an id above {used}, both here and in the node's configuration")))
 }
 
-fn work_directory(into: &Path) -> Result<PathBuf, Failure> {
-    private_directory::work_path(into, "restoring")
+/// Fails unless the directory doesn't exist, is empty, or holds an unfinished restore.
+fn check_target(directory: &Path) -> Result<(), Failure> {
+    if !directory.exists() || directory.join(UNFINISHED_FILE).exists() {
+        return Ok(());
+    }
+    let listing = || directory.display().to_string();
+    for entry in fs::read_dir(directory).during(listing)? {
+        // A new file system has `lost+found`, and a crash can leave the mark under its temporary name.
+        let path = entry.during(listing)?.path();
+        if !path.ends_with("lost+found") && path.file_stem() != Some(UNFINISHED_FILE.as_ref()) {
+            return Err(Failure::new(
+                Kind::Conflict,
+                format!("{} already exists and isn't empty", directory.display()),
+            )
+            .advise("specify another directory: existing files are never overwritten"));
+        }
+    }
+    Ok(())
 }
 
-/// Creates the work directory and records its source, or accepts one with the same source. The store can't tell: it
-/// takes any state at a later index for a continuation of the snapshot.
-fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup) -> Result<(), Failure> {
-    if let Some(parent) = work.parent() {
-        create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
-    }
-    private_directory::create(work)?;
-    let path = work.join(SOURCE_FILE);
+/// Marks the directory as an unfinished restore of this full backup, or accepts one with the same source. The store
+/// can't tell: it takes any state at a later index for a continuation of the snapshot.
+fn claim_directory(directory: &Path, repository: &Repository, full: &FullBackup) -> Result<(), Failure> {
+    let parent = directory.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
+    private_directory::create(directory)?;
+    sync_directory(parent)?;
+    check_target(directory)?;
+
+    let mark = directory.join(UNFINISHED_FILE);
     let source = format!("{} of cluster {} with digest {}", full.name(), repository.cluster_id(), full.digest);
-    if !is_taken(work)? {
-        // `atomic_file::create` isn't used, because it needs a file system with hard links.
-        let line = format!("{source}\n");
-        return atomic_file::replace(&path, line.as_bytes(), 0o600).during(|| path.display().to_string());
+    if !mark.exists() {
+        return replace_file(&StdVfs, &mark, format!("{source}\n").as_bytes()).during(|| mark.display().to_string());
     }
-    let recorded = std::fs::read_to_string(&path).unwrap_or_else(|_| "an unknown backup".to_owned());
+    let recorded = fs::read_to_string(&mark).during(|| mark.display().to_string())?;
     let recorded = recorded.trim_end();
     if recorded == source {
         return Ok(());
     }
-    Err(Failure::new(Kind::Conflict, format!("{} was restored from {recorded}, not from {source}", work.display()))
-        .advise("rename it if you need it; otherwise remove it to start again"))
+    let message = format!("{} was restored from {recorded}, not from {source}", directory.display());
+    Err(Failure::new(Kind::Conflict, message).advise("empty it to start again"))
 }
 
-/// Renames a complete directory to its final name. Durable when it returns.
-pub fn finish_directory(work: &Path, into: &Path) -> Result<(), Failure> {
-    // `DIR/.` can't be removed or replaced.
-    let into = into.components().as_path();
-    // The target is empty or doesn't exist.
-    let _ = std::fs::remove_dir(into);
-    std::fs::rename(work, into).during(|| format!("renaming {}", work.display()))?;
-    let parent = into.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(parent).and_then(|directory| directory.sync_all()).during(|| parent.display().to_string())
+/// Lets a node start with the restored directory. Durable when it returns.
+fn mark_finished(directory: &Path) -> Result<(), Failure> {
+    let mark = directory.join(UNFINISHED_FILE);
+    fs::remove_file(&mark).during(|| mark.display().to_string())?;
+    sync_directory(directory)
+}
+
+pub fn sync_directory(directory: &Path) -> Result<(), Failure> {
+    fs::File::open(directory).and_then(|opened| opened.sync_all()).during(|| directory.display().to_string())
 }
 
 /// A restore in progress.
@@ -398,32 +404,17 @@ struct Restorer<'a> {
 }
 
 impl Restorer<'_> {
-    /// Opens the work directory for a new restore, or to continue an earlier attempt. Fails if a node has already
-    /// started with that directory.
+    /// Opens the directory for a new restore, or to continue an earlier attempt.
     async fn open<'a>(
         repository: &'a Repository,
         plan: &'a Plan,
         work: &'a Path,
         node_id: u64,
     ) -> Result<Restorer<'a>, Failure> {
-        claim_work_directory(work, repository, &plan.full)?;
+        claim_directory(work, repository, &plan.full)?;
         let random_ids = (rand::random(), rand::random());
         let opened = Restoring::open(work, node_id, random_ids, plan.full.manifest_bytes()).await;
-        let mut restoring = opened.map_err(|error| failed(work, error))?;
-        match restoring.progress().await.map_err(|error| failed(work, error))? {
-            RestoreProgress::Incomplete => {}
-            // An earlier attempt was interrupted before the directory was renamed. This attempt may restore more, so
-            // the cluster is created again.
-            RestoreProgress::Complete => restoring.reopen().await.map_err(|error| failed(work, error))?,
-            RestoreProgress::Started => {
-                let why = format!(
-                    "{} was restored by an earlier attempt, and a node has already been started from it",
-                    work.display()
-                );
-                return Err(Failure::new(Kind::Conflict, why)
-                    .advise("rename it if you need it; otherwise remove it to start again"));
-            }
-        }
+        let restoring = opened.map_err(|error| failed(work, error))?;
         Ok(Restorer { repository, plan, restoring, work, verified_at: Vec::new(), events_count: 0 })
     }
 
@@ -499,7 +490,7 @@ impl Restorer<'_> {
                 Kind::Conflict,
                 format!("{} has already been restored to entry {resumed_index}", self.work.display()),
             )
-            .advise("remove it to start again")
+            .advise("empty it to start again")
         };
         match self.plan.moment {
             // The plan knows the time of the last segment only if that has a recorded digest.
@@ -609,11 +600,11 @@ fn failed(work: &Path, error: RestoreError) -> Failure {
             .advise("nothing was restored. See \"A damaged backup\" in docs/operating/recovery.md"),
         RestoreError::Store(StoreError::Refused { .. }) => {
             Failure::new(Kind::Conflict, error.to_string()).advise(format!(
-                "check whether another restore is running in {}; if not, remove the directory to start again",
+                "check whether another restore is running in {}; if not, empty the directory to start again",
                 work.display()
             ))
         }
         _ => Failure::general(error.to_string())
-            .advise(format!("run the command again to resume, or remove {} to start again", work.display())),
+            .advise(format!("run the command again to resume, or empty {} to start again", work.display())),
     }
 }

@@ -11,8 +11,7 @@
 //! * A piece that is stored already is read and checked before a new full backup relies on it.
 //! * A lost marker, piece or segment is reported. Without --follow, the command fails after its backup is stored.
 //! * A segment is stored, and progress is recorded in the cluster, only while the location has this cluster's marker.
-//! * Nothing of another cluster is stored, though one may come to answer at the same address; and nothing after a
-//!   recovery.
+//! * Nothing of another cluster is stored, though one may come to answer at the same address.
 //! * With --follow, a node, a leader or the storage may be away for a while: it retries, and changes to another node.
 //! * With --follow, a refused token ends nothing: the backup waits for a new token in the token file.
 //!
@@ -52,7 +51,6 @@ use super::{
     LocationArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
-    recorded_end::{Newest, is_abandoned, recovered_after_full, recovered_since},
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource, is_snapshot_replaced},
 };
 
@@ -176,7 +174,6 @@ impl Arguments {
             newest_full: LogId { term: 0, node_id: 0, index: 0 },
             recorded_at: tokio::time::Instant::now(),
             recorded_index: 0,
-            began_after: None,
         };
         let mut shutdown = interruption::graceful_shutdown("storing the log entries that were read");
         let catalog = shutdown.or(Catalog::read(&repository)).await?;
@@ -523,8 +520,6 @@ fn name(file: &FileInfo, piece: u64) -> String {
     piece_name(&file.xxh3_128, file.bytes, piece)
 }
 
-const KEEP_ABANDONED: &str = "keep this backup: it may contain transfers that were lost in the recovery";
-
 /// Copies log entries into the repository, in segments.
 struct LogArchiver<'a> {
     repository: &'a Repository,
@@ -546,9 +541,6 @@ struct LogArchiver<'a> {
     recorded_at: tokio::time::Instant,
     /// The last entry that the cluster has recorded as archived by this run.
     recorded_index: u64,
-    /// The audit trail's newest record for this location when the run began, if the location had no full backup then. A
-    /// recovery in that record came before this backup, and so doesn't invalidate it.
-    began_after: Option<Newest>,
 }
 
 impl LogArchiver<'_> {
@@ -560,14 +552,7 @@ impl LogArchiver<'_> {
         shutdown: &mut Shutdown,
     ) -> Result<(), Failure> {
         self.spinner.suspend(|| catalog.warn_of_damage());
-        // The audit trail knows a location by its name, which another disk may have had meanwhile.
-        if shutdown.or(is_abandoned(&source.operator, &catalog)).await? {
-            return Err(Failure::new(Kind::Conflict, recovered_after_full(&self.location)).advise(KEEP_ABANDONED));
-        }
-        let Some(newest) = catalog.newest() else {
-            self.began_after = shutdown.or(Newest::find(&source.operator, &self.location)).await?;
-            return Ok(());
-        };
+        let Some(newest) = catalog.newest() else { return Ok(()) };
         self.newest_full = newest.last;
         self.last_archived = newest.last;
         if let Some(span) = catalog.segments_after(newest.last.index).last() {
@@ -608,8 +593,8 @@ impl LogArchiver<'_> {
     ) -> Result<Option<tonic::Streaming<ReadLogReply>>, Failure> {
         let opened = async {
             let replies = source.operator.read_log(self.last_archived.into(), self.follow).await?;
-            // The history is checked after the stream is open, because from then on the stream stays with one node.
-            self.check_history(source).await.map(|()| replies)
+            // The cluster is checked after the stream is open, because from then on the stream stays with one node.
+            self.check_cluster(source).await.map(|()| replies)
         };
         tokio::select! {
             biased;
@@ -697,15 +682,10 @@ impl LogArchiver<'_> {
         self.recorded_at + interval
     }
 
-    /// Fails if the node that answers now has another history. A restored cluster even continues the archived log, and
-    /// a recovered one looks like a replica that is behind.
-    async fn check_history(&self, source: &SnapshotSource) -> Result<(), Failure> {
-        self.repository.check_cluster(&text::hex(&source.operator.status().await?.cluster_id))?;
-        let newest = Newest::find(&source.operator, &self.location).await?;
-        if matches!(newest, Some(Newest::Recovery(_))) && newest != self.began_after {
-            return Err(Failure::new(Kind::Conflict, recovered_since(&self.location)).advise(KEEP_ABANDONED));
-        }
-        Ok(())
+    /// Fails if the node that answers now belongs to another cluster. The log of a restored or recovered cluster may
+    /// even continue the archived log.
+    async fn check_cluster(&self, source: &SnapshotSource) -> Result<(), Failure> {
+        self.repository.check_cluster(&text::hex(&source.operator.status().await?.cluster_id))
     }
 
     /// Records the backup in the cluster, for the metrics of all nodes and the audit trail. The backup is valid without
@@ -714,7 +694,7 @@ impl LogArchiver<'_> {
         self.repository.check_marker().await?;
         self.recorded_at = tokio::time::Instant::now();
         let recorded = async {
-            self.check_history(source).await?;
+            self.check_cluster(source).await?;
             source.operator.record_backup(self.archived_to(), self.location.clone()).await
         };
         let outcome = recorded.await;
@@ -747,7 +727,7 @@ fn log_failure(address: &str, status: &tonic::Status) -> Failure {
     let failure = operator::failure(address, status);
     match reason::details(status).reason.as_str() {
         reason::HISTORY_DIFFERS => {
-            failure.advise("the cluster has since been recovered or restored: start a new backup in another location")
+            failure.advise("the node's history isn't the one in this backup: start a new backup in another location")
         }
         _ => failure,
     }

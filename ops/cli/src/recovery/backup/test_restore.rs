@@ -349,7 +349,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let directory = WorkDirectory::create(parent.path()).unwrap();
         let corrected = |advice: &str| directory.correct_advice(Failure::general("").advise(advice)).advice.unwrap();
-        let advice = corrected(&format!("remove {}/data.restoring to start again", directory.path().display()));
+        let advice = corrected(&format!("empty {}/data to start again", directory.path().display()));
         assert!(advice.contains("--dir") && !advice.contains(DIRECTORY_PREFIX), "{advice}");
         assert_eq!(corrected(&format!("rerun the command{RESUMES}")), "rerun the command");
     }

@@ -102,7 +102,7 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
         }
         bar.inc(1);
     }
-    // The history that a recovery has abandoned has the same cluster id and indexes; only its log ids differ.
+    // A cluster whose nodes were rolled back to disk snapshots reuses its indexes; only the log ids differ.
     let mut ends: BTreeMap<u64, LogId> = catalog.fulls.iter().map(|full| (full.last.index, full.last)).collect();
     for span in &catalog.spans {
         match segment(repository, *span).await {

@@ -16,6 +16,7 @@ final class Reason {
     static final String SHUTTING_DOWN = "SHUTTING_DOWN";
     static final String FENCED = "FENCED";
     static final String READ_REPLICA = "READ_REPLICA";
+    static final String SUSPENDED = "SUSPENDED";
     static final String NOT_PROPOSED = "NOT_PROPOSED";
     static final String OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN";
     static final String WRONG_CLUSTER = "WRONG_CLUSTER";
