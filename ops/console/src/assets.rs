@@ -148,13 +148,15 @@ mod tests {
     }
 
     #[test]
-    fn every_problem_has_texts_and_a_runbook_page() {
+    fn every_problem_has_texts_and_its_runbook_page_is_served() {
         let english = messages("en.js");
         for (kind, page) in crate::cluster::PAGES {
             for part in ["title", "effect", "do"] {
                 assert!(english.contains_key(&format!("problem.{kind}.{part}")), "{kind}: {part}");
             }
-            assert!(get(&format!("runbook/{page}.md")).is_some(), "{page}");
+            if let Some(page) = page {
+                assert!(get(&format!("runbook/{page}.md")).is_some(), "{page}");
+            }
         }
     }
 }

@@ -1,5 +1,4 @@
-//! The status screen: the cluster's state now and in the last ten minutes, and its problems, each with its runbook
-//! page.
+//! The status screen: the cluster's state now and in the last ten minutes, and its problems with their runbook pages.
 //!
 //! Invariants
 //! * The nodes are asked when a browser asks, and not more often than every two seconds for one credential.
@@ -14,6 +13,7 @@ use std::{
 
 use jangbu_cluster::{
     connection::GlobalOptions,
+    nodes::{Node, Suspension, newest_status, read_replica_warnings},
     sample::{Metrics, NodeSample, Sample},
     view::{Replicas, View},
 };
@@ -27,29 +27,42 @@ const HISTORY: Duration = Duration::from_secs(600);
 /// The time limit for a node's response, so that an unreachable node doesn't keep the page waiting.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Each kind of problem, and the runbook's page about it.
-pub const PAGES: &[(&str, &str)] = &[
-    ("no_answer", "JangbuNodeDown"),
-    ("no_leader", "JangbuNoLeader"),
-    ("payments_stalled", "JangbuPaymentsStalled"),
-    ("replicas_diverged", "JangbuReplicasDiverged"),
-    ("turned_away", "JangbuSheddingPayments"),
-    ("node_down", "JangbuNodeDown"),
-    ("margin_zero", "JangbuQuorumMarginZero"),
-    ("not_ready", "JangbuNodeNotReady"),
-    ("near_capacity", "JangbuNearCapacity"),
-    ("disk_stalled", "JangbuDiskStalled"),
-    ("clock_skew_exceeded", "JangbuClockSkewExceeded"),
-    ("disk_filling", "JangbuDiskFilling"),
-    ("log_time_ahead", "JangbuLogTimeAhead"),
-    ("certificate_ends", "JangbuCertificateExpires"),
-    ("read_replica_away", "JangbuReplicaBehind"),
-    ("backup_stale", "JangbuBackupStale"),
-    ("backup_never", "JangbuBackupStale"),
+/// Each kind of problem, and the runbook's page about it, if there is one.
+pub const PAGES: &[(&str, Option<&str>)] = &[
+    ("no_answer", Some("JangbuNodeDown")),
+    ("no_leader", Some("JangbuNoLeader")),
+    ("writes_suspended", None),
+    ("other_cluster", None),
+    ("not_a_member", None),
+    ("payments_stalled", Some("JangbuPaymentsStalled")),
+    ("replicas_diverged", Some("JangbuReplicasDiverged")),
+    ("turned_away", Some("JangbuSheddingPayments")),
+    ("node_down", Some("JangbuNodeDown")),
+    ("margin_zero", Some("JangbuQuorumMarginZero")),
+    ("not_ready", Some("JangbuNodeNotReady")),
+    ("near_capacity", Some("JangbuNearCapacity")),
+    ("disk_stalled", Some("JangbuDiskStalled")),
+    ("clock_skew_exceeded", Some("JangbuClockSkewExceeded")),
+    ("disk_filling", Some("JangbuDiskFilling")),
+    ("log_time_ahead", Some("JangbuLogTimeAhead")),
+    ("certificate_ends", Some("JangbuCertificateExpires")),
+    ("read_replica_away", Some("JangbuReplicaBehind")),
+    ("backup_stale", Some("JangbuBackupStale")),
+    ("backup_never", Some("JangbuBackupStale")),
+    ("identities_suspended", None),
 ];
 
 /// The kinds of problems that need action at once.
-const CRITICAL: &[&str] = &["no_answer", "no_leader", "payments_stalled", "replicas_diverged", "turned_away"];
+const CRITICAL: &[&str] = &[
+    "no_answer",
+    "no_leader",
+    "writes_suspended",
+    "other_cluster",
+    "not_a_member",
+    "payments_stalled",
+    "replicas_diverged",
+    "turned_away",
+];
 
 // These thresholds are those of the alerts (ops/deploy/prometheus/alerts.yaml).
 const BACKUP_AGE_S_MAX: f64 = 26.0 * 3_600.0;
@@ -82,7 +95,7 @@ pub struct Status {
     has_rates: bool,
     #[serde(flatten)]
     view: View,
-    /// The number of nodes at which writes are available.
+    /// The number of nodes that can commit writes, whether or not writes are suspended.
     nodes_writable: usize,
     accounts_count: u64,
     /// The number of transfers and expiries since the ledger began.
@@ -97,7 +110,7 @@ pub struct Status {
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Problem {
     kind: &'static str,
-    page: &'static str,
+    page: Option<&'static str>,
     critical: bool,
     /// The id or the address of the affected node. It is empty for a problem of the whole cluster.
     node: String,
@@ -107,7 +120,7 @@ pub struct Problem {
 
 impl Problem {
     fn new(kind: &'static str, node: impl ToString, detail: impl ToString) -> Problem {
-        let (_, page) = PAGES.iter().find(|(known, _)| *known == kind).expect("every kind has a page");
+        let (_, page) = *PAGES.iter().find(|(known, _)| *known == kind).expect("every kind is listed");
         let critical = CRITICAL.contains(&kind);
         Problem { kind, page, critical, node: node.to_string(), detail: detail.to_string() }
     }
@@ -198,14 +211,13 @@ fn problems(view: &View, nodes: &[NodeSample], now_s: f64) -> Vec<Problem> {
     }
 
     let mut wrong = cluster_problems(view, nodes);
+    wrong.extend(suspension_problems(&view.suspension));
+    wrong.extend(membership_problems(nodes));
     wrong.extend(capacity_problem(view));
     for sample in nodes {
         wrong.extend(node_problems(view, sample, now_s));
     }
     wrong.extend(backup_problem(nodes));
-    if !view.warnings.is_empty() {
-        wrong.push(Problem::new("read_replica_away", "", view.warnings.len()));
-    }
     wrong.sort_by_key(|problem| PAGES.iter().position(|(kind, _)| *kind == problem.kind));
     wrong
 }
@@ -230,6 +242,36 @@ fn cluster_problems(view: &View, nodes: &[NodeSample]) -> Vec<Problem> {
     }
     if view.leader_id.is_some() && view.quorum_margin == Some(0) && view.voters > 1 {
         wrong.push(Problem::new("margin_zero", "", ""));
+    }
+    wrong
+}
+
+/// Returns a problem if writes are suspended, and another that lists the suspended identities.
+fn suspension_problems(suspension: &Suspension) -> Vec<Problem> {
+    let mut wrong = Vec::new();
+    if suspension.writes_suspended {
+        wrong.push(Problem::new("writes_suspended", "", ""));
+    }
+    if !suspension.suspended_identities.is_empty() {
+        wrong.push(Problem::new("identities_suspended", "", suspension.suspended_identities.join(", ")));
+    }
+    wrong
+}
+
+/// Returns a problem for each ready node that isn't a member, and one for the read replicas that are silent or behind.
+fn membership_problems(samples: &[NodeSample]) -> Vec<Problem> {
+    let nodes: Vec<Node> = samples.iter().map(|sample| sample.node.clone()).collect();
+    let Some(newest) = newest_status(&nodes) else { return Vec::new() };
+
+    let mut wrong = Vec::new();
+    for status in samples.iter().filter_map(NodeSample::status).filter(|status| status.ready) {
+        if newest.is_outsider(status.node_id) {
+            wrong.push(Problem::new("not_a_member", status.node_id, ""));
+        }
+    }
+    let away_count = read_replica_warnings(&nodes).len();
+    if away_count > 0 {
+        wrong.push(Problem::new("read_replica_away", "", away_count));
     }
     wrong
 }
@@ -259,6 +301,9 @@ fn backup_problem(nodes: &[NodeSample]) -> Option<Problem> {
 /// Returns the problems that one node's status and metrics show.
 fn node_problems(view: &View, sample: &NodeSample, now_s: f64) -> Vec<Problem> {
     let node = &sample.node;
+    if node.is_of_another_cluster() {
+        return vec![Problem::new("other_cluster", &node.endpoint, "")];
+    }
     let Some(status) = &node.status else {
         return vec![Problem::new("node_down", node.name(), node.error.as_deref().unwrap_or_default())];
     };
@@ -371,6 +416,34 @@ mod tests {
         });
         assert_eq!(found, [("payments_stalled", String::new())]);
         assert!(Problem::new("payments_stalled", "", "").critical);
+    }
+
+    #[test]
+    fn suspended_writes_are_critical_and_a_suspended_identity_is_not() {
+        let found = three(|nodes| {
+            for NodeSample { node, .. } in nodes {
+                let suspension = &mut node.status.as_mut().unwrap().suspension;
+                suspension.writes_suspended = true;
+                suspension.suspended_identities = vec!["shop".into()];
+            }
+        });
+        assert_eq!(found, [("writes_suspended", String::new()), ("identities_suspended", String::new())]);
+        assert!(Problem::new("writes_suspended", "", "").critical);
+        assert!(!Problem::new("identities_suspended", "", "").critical);
+    }
+
+    #[test]
+    fn a_node_of_another_cluster_is_not_reported_as_down() {
+        let error = format!("the node at d:7400 {}, 02", phrases::OF_ANOTHER_CLUSTER);
+        let foreign = Node { error: Some(error), ..gone("d:7400") };
+        let found = three(|nodes| nodes.push(NodeSample { node: foreign, metrics: None }));
+        assert_eq!(found, [("other_cluster", "d:7400".into())]);
+    }
+
+    #[test]
+    fn a_ready_node_that_is_not_a_member_is_a_problem() {
+        let found = three(|nodes| nodes.push(NodeSample { node: node(4, "Follower", 7), metrics: None }));
+        assert_eq!(found, [("not_a_member", "4".into())]);
     }
 
     #[test]

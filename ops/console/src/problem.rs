@@ -11,7 +11,7 @@ use serde::Serialize;
 pub(crate) struct Problem {
     #[serde(skip)]
     pub(crate) status: StatusCode,
-    /// The kind of failure: `sign_in`, `denied`, `absent`, `unavailable`, `busy`, `too_long` or `error`.
+    /// The kind of failure: `sign_in`, `denied`, `suspended`, `absent`, `unavailable`, `busy`, `too_long` or `error`.
     kind: &'static str,
     message: String,
 }
@@ -53,10 +53,31 @@ impl From<ClientError> for Problem {
             ClientError::NotAllowed { reason, message } if NO_LONGER_VALID.contains(&reason.as_str()) => {
                 Problem::new(StatusCode::UNAUTHORIZED, "sign_in", message)
             }
+            _ if is_suspended(&error) => Problem::new(StatusCode::FORBIDDEN, "suspended", error.to_string()),
             ClientError::HistoryChanged { .. } => {
                 Problem::new(StatusCode::CONFLICT, "history_changed", error.to_string())
             }
             _ => connection::failure(error).into(),
         }
+    }
+}
+
+/// Returns whether a read has failed because an operator has suspended the caller's identity.
+pub(crate) fn is_suspended(error: &ClientError) -> bool {
+    matches!(error, ClientError::Unavailable { reason, .. } if reason == reason::SUSPENDED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspended_identity_is_not_reported_as_an_outage() {
+        let kind = |reason: &str| {
+            let error = ClientError::Unavailable { reason: reason.into(), message: String::new() };
+            Problem::from(error).kind
+        };
+        assert_eq!(kind(reason::SUSPENDED), "suspended");
+        assert_eq!(kind(reason::NO_LEADER), "unavailable");
     }
 }

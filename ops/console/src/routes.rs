@@ -41,7 +41,7 @@ use crate::{
     lists,
     names::{Names, may_read, readable_names},
     parties,
-    problem::Problem,
+    problem::{Problem, is_suspended},
     sign_in::SignIn,
     transaction::{self, Extent},
     viewers::{Viewer, Viewers, lock, may_see_cluster},
@@ -285,6 +285,7 @@ impl Console {
     async fn session(&self, viewer: &Viewer) -> Result<Session, Problem> {
         let client = viewer.reader().await;
         let see_ledger = match &client {
+            Err(error) if is_suspended(error) => return Err(error.clone().into()),
             Ok(_) | Err(ClientError::Unavailable { .. }) => true,
             Err(ClientError::NotAllowed { reason, .. }) if reason == reason::ROLE_MISSING => false,
             Err(error) => return Err(error.clone().into()),

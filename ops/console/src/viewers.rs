@@ -23,7 +23,10 @@ use jangbu_program::failure::{Failure, Kind};
 use jangbu_proto::{Secret, token::BearerToken};
 use tokio::{sync::Semaphore, task::JoinSet};
 
-use crate::{cluster::Watch, problem::Problem};
+use crate::{
+    cluster::Watch,
+    problem::{Problem, is_suspended},
+};
 
 /// The most tokens whose viewers are kept. A token that is no longer accepted is evicted first, then the least recently
 /// used token.
@@ -126,6 +129,7 @@ impl Viewer {
             Err(ClientError::NotAllowed { reason, message }) if connection::is_denial(&reason) => {
                 Err(ClientError::NotAllowed { reason, message })
             }
+            Err(error) if is_suspended(&error) => Err(error),
             Err(_) if self.is_accepted() => Ok(()),
             Err(_) => {
                 let message = "failed to verify the token: no node is responding".into();
@@ -156,6 +160,7 @@ impl Viewer {
         }
         let unavailable = match check(&self.client).await {
             Ok(_) => return Ok(self.client.clone()),
+            Err(error) if is_suspended(&error) => return Err(error),
             Err(error @ ClientError::Unavailable { .. }) => error,
             // The client reports a foreign node only if none of its own cluster has served the call.
             Err(ClientError::NotAllowed { reason, message }) if reason == reason::WRONG_CLUSTER => {

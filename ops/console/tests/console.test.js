@@ -864,6 +864,55 @@ test("a token decides what a team's browser sees", async () => {
   await auditor.end();
 });
 
+/** Runs a command of `jangbu` as the cluster's admin, and returns its output. */
+function asAdmin(...words) {
+  const env = { ...process.env, ...credentialsOf("admin"), JANGBU_GRPC_ENDPOINTS: cluster.endpoints.join(",") };
+  return execFileSync(join(BINARIES, "jangbu"), words, { env, encoding: "utf8" });
+}
+
+test("suspended writes are the headline, with the command that resumes them", async () => {
+  const address = await serve("--port", "0");
+  asAdmin("suspend", "writes", "--except", "writer");
+  try {
+    for (const language of ["ko", "en"]) {
+      const { page, words, visit, see, end } = await open(address, { language });
+      await visit("");
+      await page.locator(".verdict.bad", { hasText: words["verdict.suspended"] }).waitFor();
+      await see(words["suspended.except"].replace("{names}", "writer"));
+      await page.locator(".problem.bad code", { hasText: "jangbu resume writes" }).waitFor();
+      assert.doesNotMatch(await page.locator("main").innerText(), /Payments are available/);
+      await inspect(page, `suspended-${language}`);
+      await end();
+    }
+  } finally {
+    asAdmin("resume", "writes");
+  }
+});
+
+test("a suspended identity is told so, and is only a notice for others", async () => {
+  // A second attempt of this test needs a token of its own.
+  const id = `leaked-${Date.now()}`;
+  const file = join(WORK, `${id}.token`);
+  asAdmin("token", "create", id, "--role", "auditor", "--ledgers", "all", "--out", file);
+  const user = await open(await serve("--listen", "127.0.0.1:0"));
+  await user.visit("");
+  await user.page.getByLabel(user.words["token.label"], { exact: true }).fill(readFileSync(file, "utf8"));
+  await user.page.keyboard.press("Enter");
+  await user.see(user.words["verdict.well"]);
+
+  asAdmin("suspend", "identity", `token:${id}`);
+  try {
+    await user.see(user.words["why.suspended"].split("`")[0]);
+    const other = await open(await serve("--port", "0"));
+    await other.visit("");
+    await other.see(other.words["verdict.well"]);
+    await other.page.locator(".problem:not(.bad)", { hasText: `token:${id}` }).waitFor();
+    await Promise.all([user.end(), other.end()]);
+  } finally {
+    asAdmin("resume", "identity", `token:${id}`);
+  }
+});
+
 /** Opens each screen in both languages, on a cluster that lacks nodes. */
 async function seeAll(address, verdict) {
   for (const language of ["ko", "en"]) {

@@ -27,7 +27,7 @@ function view(status) {
   return html`
     <div class="verdict ${style}">
       <h1 aria-live="polite">${t(key)}</h1>
-      <p>${margin(status)}</p>
+      <p>${key === "verdict.suspended" ? allowedWriters(status.suspension) : margin(status)}</p>
     </div>
     ${notices(above)}
     <div class="tiles">
@@ -72,6 +72,7 @@ function view(status) {
 function verdict(status) {
   if (status.quorum_margin === null) return { style: "bad", key: "verdict.unknown" };
   if (!status.leader_id) return { style: "bad", key: "verdict.no_leader" };
+  if (status.suspension.writes_suspended) return { style: "bad", key: "verdict.suspended" };
   if (status.nodes_writable === 0) return { style: "bad", key: "verdict.stalled" };
   if (status.wrong.some((problem) => problem.critical)) return { style: "bad", key: "verdict.partly" };
   if (status.quorum_margin > 0) return { style: "well", key: "verdict.well" };
@@ -84,6 +85,11 @@ function margin({ quorum_margin: margin, leader_id: leader, voters }) {
   if (!leader) return margin < 0 ? t("margin.missing", { count: -margin }) : t("margin.electing");
   if (margin <= 0) return t("margin.none");
   return t(margin === 1 ? "margin.one" : "margin.more", { count: margin, voters });
+}
+
+/** Returns the sentence that names the identities that can write while writes are suspended. */
+function allowedWriters({ allowed_writers: names }) {
+  return names.length ? t("suspended.except", { names: names.join(", ") }) : t("suspended.all");
 }
 
 /** Renders one notice for each kind of problem, however many nodes have it. */
@@ -104,11 +110,11 @@ function notice(problems) {
   const affected = [...new Set(problems.map((problem) => problem.node))];
   const values = { node: affected.join(", "), detail: commonDetail(problems) };
   const isPlural = affected.length > 1 && hasMessage(`problem.${kind}.title_many`);
+  const link = html`<a href="/runbook/${page}">${t("runbook")}<span class="hidden">: ${page}</span></a>`;
   return html`<section class="problem ${critical ? "bad" : ""}">
     <h2>${t(`problem.${kind}.${isPlural ? "title_many" : "title"}`, values)}</h2>
     <p>${t(`problem.${kind}.effect`, values)}</p>
-    <p>${rich(t(`problem.${kind}.do`, values))}
-      <a href="/runbook/${page}">${t("runbook")}<span class="hidden">: ${page}</span></a></p>
+    <p>${rich(t(`problem.${kind}.do`, values))} ${page ? link : nothing}</p>
   </section>`;
 }
 
