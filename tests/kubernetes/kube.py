@@ -44,6 +44,10 @@ PULL_POLICY = "Never" if REPOSITORY == LOCAL_REPOSITORY else "IfNotPresent"
 CURL = "/opt/test/curl"
 PATIENCE_S = 240
 
+#: Exit codes of `jangbu`.
+UNHEALTHY = 3
+UNAVAILABLE = 4
+
 #: The values of every release, over those of values-small.yaml.
 VALUES = {
     "image": {"repository": REPOSITORY, "tag": "test", "pullPolicy": PULL_POLICY},
@@ -375,6 +379,13 @@ class Release(Namespace):
     def health(self):
         """Returns the report of `jangbu cluster health`, and fails if it has a problem."""
         return self.jangbu("cluster", "health")
+
+    def resume_writes(self):
+        """Checks that writes are suspended, as they are after a recovery or a restore, and resumes them."""
+        report = self.jangbu("cluster", "health", code=UNHEALTHY)
+        assert report["suspension"]["writes_suspended"], report
+        self.jangbu("account", "create", "--ledger=800", "--code=1", "--timeout=2s", code=UNAVAILABLE)
+        self.toolbox("resume", "writes")
 
     def wait_until_healthy(self):
         wait_for("ready voters", lambda: sum(map(is_ready, self.pods("voter"))) == self.voters_count)

@@ -4,26 +4,9 @@ import json
 import secrets
 import unittest
 
-from harness import ROOT, free_port, is_listening, run
-from kube import Release, is_ready, own_address, wait_for
-
-LOCATION = {"enabled": True, "s3": "s3://bank-backup/main", "s3Secret": "s3", "keySecret": "backup-key"}
-UNAVAILABLE = 4
-
-
-def start_s3(namespace):
-    """Starts an S3 server with the bucket of `LOCATION`, and returns the environment of its clients."""
-    (namespace.directory / "s3/bank-backup").mkdir(parents=True)
-    port, key = free_port(), secrets.token_hex(16)
-    namespace.spawn("rclone", "serve", "s3", "s3", f"--addr=:{port}", f"--auth-key=bank,{key}", "--config=")
-    wait_for("the S3 server", lambda: is_listening(port))
-    return {
-        "AWS_ACCESS_KEY_ID": "bank",
-        "AWS_SECRET_ACCESS_KEY": key,
-        "AWS_REGION": "us-east-1",
-        "AWS_ALLOW_HTTP": "true",
-        "AWS_ENDPOINT": f"http://{own_address()}:{port}",
-    }
+from backups import LOCATION, archived_index, start_s3
+from harness import ROOT, run
+from kube import UNAVAILABLE, Release, is_ready, wait_for
 
 
 def assert_alert_fires(release, alert):
@@ -49,10 +32,10 @@ class Disaster(unittest.TestCase):
         old.install()
         token = old.token("reader")
         with old.under_load("a continuous backup") as load:
-            wait_for("a full backup", lambda: self.archived_index(old, LOCATION["s3"]))
+            wait_for("a full backup", lambda: archived_index(old, LOCATION["s3"]))
             load.wait_for_payments()
         last_index = max(node["status"]["applied_index"] for node in old.jangbu("cluster", "status"))
-        wait_for("the archive of all payments", lambda: self.archived_index(old, LOCATION["s3"]) >= last_index)
+        wait_for("the archive of all payments", lambda: archived_index(old, LOCATION["s3"]) >= last_index)
 
         with old.explaining_failure():
             self.lose_all_volumes(old)
@@ -64,6 +47,7 @@ class Disaster(unittest.TestCase):
         self.assertEqual(new.members(), {1000: True, 1001: True, 1002: True})
         old_token = ["--endpoints", new.endpoints, "--ca", new.directory / "ca.crt", "--token-file", token]
         run("jangbu", *old_token, "transfer", "list", "--ledger=700")
+        new.resume_writes()
         self.resume_backups(new)
 
     def lose_all_volumes(self, release):
@@ -92,11 +76,4 @@ class Disaster(unittest.TestCase):
             del release.values["restore"]
             release.upgrade({"backup": location})
             wait_for("voters without the old backup's key", is_upgraded)
-            wait_for("a new backup", lambda: self.archived_index(release, location["s3"]))
-
-    def archived_index(self, release, location):
-        """Returns the index of the last entry that can be restored, or 0."""
-        listing = release.kubectl(
-            "exec", "deploy/jangbu-backup", "--", "jangbu", "backup", "list", location, "-o", "json"
-        )
-        return max((backup["restorable_to"] for backup in json.loads(listing)["backups"]), default=0)
+            wait_for("a new backup", lambda: archived_index(release, location["s3"]))

@@ -14,6 +14,7 @@
 //! * `enrolled.json` is written after the certificates, and the node never starts without it.
 //! * With `enrolled.json`, `enroll` doesn't call the controller, even if the certificates have expired. The node then
 //!   starts, and serves as soon as `renew` has replaced them.
+//! * An unfinished restore doesn't count as data, so the controller asks for the restore again, which resumes it.
 //! * Only `enroll` deletes data, because then no node runs. `renew` only deletes `enrolled.json`, so that the next pod
 //!   asks the controller.
 
@@ -44,6 +45,9 @@ const POLL_PAUSE: Duration = Duration::from_secs(10);
 const VOLUME_ID_FILE: &str = "volume-id";
 const ENROLLED_FILE: &str = "enrolled.json";
 const RESTORE_FILE: &str = "restore.json";
+
+/// The file that `jangbu backup restore` keeps in the data directory until it has finished.
+const UNFINISHED_RESTORE_FILE: &str = "restored-from";
 
 pub(crate) async fn enroll(pod: &PodOptions, settings: &Path, restore_command: &[String]) -> Result<(), Failure> {
     let parsed = small_file::read(settings)?.parse::<Table>();
@@ -128,7 +132,7 @@ async fn request(pod: &PodOptions, volume: &Volume, renew_at: Instant) -> Result
     Ok(reply)
 }
 
-/// Runs the command that restores a backup. It creates the data directory only when that is complete.
+/// Runs the command that restores a backup. The command resumes an interrupted restore.
 async fn restore(command: &[String], data: &Path, assignment: &Assignment) -> Result<(), Failure> {
     let Some((program, arguments)) = command.split_first() else {
         return Err(Failure::usage("the controller requested a restore, but no restore command was given after `--`"));
@@ -177,15 +181,32 @@ impl Volume {
     fn contents(&self) -> Result<Contents, Failure> {
         Ok(match self.read::<Enrolled>(ENROLLED_FILE)? {
             Some(enrolled) => Contents::Node { id: enrolled.assignment.node_id },
-            None if exists(&self.data)? => Contents::Data,
+            None if self.has_data()? => Contents::Data,
             None => Contents::Empty,
         })
+    }
+
+    /// Returns whether the data directory has any contents other than an unfinished restore.
+    fn has_data(&self) -> Result<bool, Failure> {
+        if !exists(&self.data)? {
+            return Ok(false);
+        }
+        let mut is_empty = true;
+        for entry in fs::read_dir(&self.data).during(|| self.data.display().to_string())? {
+            let name = entry.during(|| self.data.display().to_string())?.file_name();
+            // This also matches the temporary name under which the file is written.
+            if name.to_string_lossy().contains(UNFINISHED_RESTORE_FILE) {
+                return Ok(false);
+            }
+            is_empty = false;
+        }
+        Ok(!is_empty)
     }
 
     /// Refuses data that an earlier pod has restored from another backup, or up to another time.
     fn check_restored_by(&self, command: &[String]) -> Result<(), Failure> {
         match self.read::<Vec<String>>(RESTORE_FILE)? {
-            Some(earlier) if earlier != command && exists(&self.data)? => {
+            Some(earlier) if earlier != command && self.has_data()? => {
                 Err(Failure::usage(format!("the volume contains data from a different restore: {}", earlier.join(" ")))
                     .advise("revert the `restore` values, or delete this pod and its claim to start again"))
             }
@@ -283,13 +304,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_volume_counts_as_empty_until_its_restore_has_finished() {
+        let root = tempfile::tempdir().unwrap();
+        let volume = Volume::open(root.path()).unwrap();
+        fs::create_dir(&volume.data).unwrap();
+        assert!(matches!(volume.contents(), Ok(Contents::Empty)));
+
+        let marker = volume.data.join(UNFINISHED_RESTORE_FILE);
+        fs::write(&marker, "monday").unwrap();
+        fs::create_dir(volume.data.join("group-0")).unwrap();
+        assert!(matches!(volume.contents(), Ok(Contents::Empty)));
+
+        fs::remove_file(&marker).unwrap();
+        assert!(matches!(volume.contents(), Ok(Contents::Data)));
+    }
+
+    #[test]
     fn a_restore_can_be_changed_only_until_it_has_produced_data() {
         let root = tempfile::tempdir().unwrap();
         let volume = Volume::open(root.path()).unwrap();
         volume.write(RESTORE_FILE, r#"["monday"]"#).unwrap();
         assert!(volume.check_restored_by(&["tuesday".into()]).is_ok());
 
-        fs::create_dir(&volume.data).unwrap();
+        fs::create_dir_all(volume.data.join("group-0")).unwrap();
         assert!(volume.check_restored_by(&["monday".into()]).is_ok());
         assert!(volume.check_restored_by(&["tuesday".into()]).is_err());
     }

@@ -68,7 +68,8 @@ pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
             .or_else(|| replace_unhealthy_voter(state, seen));
         return Vec::from_iter(action);
     };
-    if !matches!(state.phase, Phase::Running { .. }) {
+    // The id of a new cluster, or of a recovered cluster, is stored before any of its members change.
+    if state.cluster_id() != Some(leader.cluster_id.as_str()) {
         return vec![Action::EnterPhase(Phase::Running { cluster_id: leader.cluster_id.clone() })];
     }
     let for_voters = recreate_down_voter(state, seen)

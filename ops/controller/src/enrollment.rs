@@ -54,13 +54,12 @@ pub(crate) struct EnrollRequest {
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Contents {
+    /// The volume has no data, or only an unfinished restore.
     Empty,
     /// The volume has a data directory and no identity, as after a restore.
     Data,
     /// The volume has the identity of this node.
-    Node {
-        id: u64,
-    },
+    Node { id: u64 },
 }
 
 #[derive(Serialize, Deserialize)]

@@ -49,7 +49,7 @@ pub(crate) struct Observation {
     pub(crate) surplus_voters: Vec<Voter>,
     /// The replicas' pods that haven't ended.
     pub(crate) replicas: Vec<Pod>,
-    /// The leader, if it has a quorum and belongs to the recorded cluster.
+    /// The leader, if it has a quorum and belongs to the recorded cluster or to a successor of that cluster.
     pub(crate) leader: Option<Leader>,
 }
 
@@ -105,6 +105,8 @@ pub(crate) struct Leader {
     pub(crate) id: u64,
     pub(crate) client_address: String,
     pub(crate) cluster_id: String,
+    /// The clusters that the leader's cluster has superseded. Only the node that was recovered reports them.
+    pub(crate) predecessor_ids: Vec<String>,
     pub(crate) highest_node_id: u64,
     pub(crate) members: Vec<Member>,
 }
@@ -189,6 +191,10 @@ impl Voter {
 }
 
 impl Leader {
+    fn supersedes(&self, cluster_id: &str) -> bool {
+        self.predecessor_ids.iter().any(|id| id == cluster_id)
+    }
+
     pub(crate) fn member(&self, id: u64) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
@@ -217,13 +223,11 @@ impl Leader {
 }
 
 /// Asks Kubernetes and the voters. Blocks on both, and fails only if Kubernetes does.
-///
-/// If `cluster_id` is known, the leader of any other cluster is ignored.
 pub(crate) async fn observe(
     config: &Config,
     kubernetes: &Kubernetes,
     transport: &SharedTransport,
-    cluster_id: Option<&str>,
+    recorded_id: Option<&str>,
 ) -> Result<Observation, Failure> {
     let stateful_set = kubernetes.stateful_set().await?;
     let pods = kubernetes.list("pods").await?;
@@ -245,11 +249,6 @@ pub(crate) async fn observe(
         leaders.extend(leader(node.id, voter, &status));
         voter.node = Some(node);
     }
-    if let Some(cluster_id) = cluster_id {
-        leaders.retain(|leader| leader.cluster_id == cluster_id);
-    }
-    // Two nodes claim to lead only around an election. The next round will know which of them does.
-    let leader = if leaders.len() == 1 { leaders.pop() } else { None };
     Ok(Observation {
         now_s,
         canary_s: config.canary_seconds.into(),
@@ -258,8 +257,24 @@ pub(crate) async fn observe(
         voters,
         surplus_voters,
         replicas,
-        leader,
+        leader: choose_leader(leaders, recorded_id),
     })
+}
+
+/// Returns the leader that the controller works with, given all nodes that lead a quorum and the recorded cluster id.
+///
+/// A successor of the recorded cluster takes precedence, because the old voters can elect a leader until they learn of
+/// the recovery. The leader of any other cluster is ignored.
+pub(crate) fn choose_leader(mut leaders: Vec<Leader>, recorded_id: Option<&str>) -> Option<Leader> {
+    if let Some(recorded_id) = recorded_id {
+        if leaders.iter().any(|leader| leader.supersedes(recorded_id)) {
+            leaders.retain(|leader| leader.supersedes(recorded_id));
+        } else {
+            leaders.retain(|leader| leader.cluster_id == recorded_id);
+        }
+    }
+    // Two nodes claim to lead only around an election. The next round will know which of them does.
+    if leaders.len() == 1 { leaders.pop() } else { None }
 }
 
 async fn status(transport: &SharedTransport, voter: &Voter) -> Option<StatusReply> {
@@ -288,6 +303,7 @@ fn leader(id: u64, voter: &Voter, status: &StatusReply) -> Option<Leader> {
         id,
         client_address: voter.client_address(),
         cluster_id: text::hex(&status.cluster_id),
+        predecessor_ids: status.predecessor_cluster_ids.iter().map(|id| text::hex(id)).collect(),
         highest_node_id: status.highest_node_id,
         members: status.members.iter().filter_map(|status| member(status, id)).collect(),
     })

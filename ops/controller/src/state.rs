@@ -3,6 +3,7 @@
 //! Invariants
 //! * A change is stored before anything is done or issued because of it (`controller.rs`).
 //! * The phase never goes back, and the highest id never falls.
+//! * The cluster id changes only to that of a successor, which `jangbu recover` creates (`observation.rs`).
 //! * Neither the name nor the origin of a cluster changes once it has a voter.
 
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use crate::{
     admission::{Admission, Refusal, accept_restore, admit},
     decision::{Action, decide, disruption_budget, learn},
     enrollment::{Contents, EnrollRequest},
-    observation::{Leader, Member, Node, Observation, Pod, Role, Voter},
+    observation::{Leader, Member, Node, Observation, Pod, Role, Voter, choose_leader},
     problems::{Problem, Reason, diagnose},
     rollout::HealthHistory,
     state::{Phase, State},
@@ -36,6 +36,18 @@ fn pod(name: &str) -> Pod {
 
 fn member(id: u64, peer_address: String, role: Role) -> Member {
     Member { id, peer_address, role, answers: true, has_caught_up: true }
+}
+
+/// Returns the leader that voter 1 becomes after `jangbu recover`.
+fn survivor(cluster_id: &str, predecessor_ids: &[&str]) -> Leader {
+    Leader {
+        id: 1,
+        cluster_id: cluster_id.into(),
+        predecessor_ids: predecessor_ids.iter().copied().map(String::from).collect(),
+        highest_node_id: 3,
+        members: vec![member(1, "v1:7401".into(), Role::Voter)],
+        ..Leader::default()
+    }
 }
 
 fn problem(reason: Reason, name: &str) -> Result<u64, Refusal> {
@@ -162,6 +174,11 @@ impl World {
         let highest_node_id = members.last().unwrap().id;
         self.seen.leader =
             Some(Leader { id: members[0].id, cluster_id: "c".into(), highest_node_id, members, ..Leader::default() });
+    }
+
+    /// Observes several nodes, or one, that each lead a quorum.
+    fn observe_leaders(&mut self, leaders: Vec<Leader>) {
+        self.seen.leader = choose_leader(leaders, self.state.cluster_id());
     }
 
     /// Takes the most urgent action, and returns its description.
@@ -567,6 +584,53 @@ fn a_restored_cluster_is_adopted_and_never_restored_again() {
     world.elect(vec![member(1_000, "v1:7401".into(), Role::Voter)]);
     world.enroll_and_start(2, 2);
     assert_eq!(world.settle(), ["record cluster id c", "add node 1001 at v2:7401", "promote node 1001 to voter"]);
+}
+
+#[test]
+fn a_recovered_cluster_is_adopted_and_gets_new_voters_on_empty_volumes() {
+    let mut world = World::running(3);
+    world.stop(2);
+    world.stop(3);
+    world.observe_leaders(vec![survivor("d", &["c"])]);
+    assert_eq!(world.settle(), ["record cluster id d"]);
+    assert_eq!(world.reasons(), [Reason::VoterDown; 2]);
+    assert_eq!(world.enroll("v2", 2, Contents::Node { id: 2 }), Ok(2), "a superseded volume keeps its data");
+
+    world.enroll_and_start(2, 77);
+    assert_eq!(world.settle(), ["add node 4 at v2:7401", "promote node 4 to voter"]);
+}
+
+#[test]
+fn a_cluster_that_was_recovered_twice_is_adopted() {
+    let mut world = World::running(3);
+    world.observe_leaders(vec![survivor("e", &["c", "d"])]);
+    assert_eq!(world.settle(), ["record cluster id e"]);
+}
+
+#[test]
+fn a_recovered_copy_and_the_successor_of_another_cluster_are_ignored() {
+    for foreign_leader in [survivor("copy", &[]), survivor("y", &["x"])] {
+        let mut world = World::running(3);
+        let own_leader = world.leader().clone();
+        world.observe_leaders(vec![foreign_leader.clone()]);
+        assert_eq!(world.step(), None);
+        assert_eq!(world.reasons(), [Reason::QuorumLost]);
+
+        world.observe_leaders(vec![foreign_leader, own_leader]);
+        assert_eq!(world.leader().cluster_id, "c");
+    }
+}
+
+#[test]
+fn a_successor_is_preferred_to_the_old_leader_and_is_never_given_up_for_it() {
+    let mut world = World::running(3);
+    let old_leader = Leader { id: 2, ..world.leader().clone() };
+    world.observe_leaders(vec![old_leader.clone(), survivor("d", &["c"])]);
+    assert_eq!(world.settle(), ["record cluster id d"]);
+
+    world.observe_leaders(vec![old_leader]);
+    assert_eq!(world.step(), None);
+    assert_eq!(world.state.cluster_id(), Some("d"));
 }
 
 #[test]

@@ -189,6 +189,8 @@ restore:
 maintenance:
   # If this list isn't empty, ALL VOTERS STOP. Each listed voter's volume is then mounted in the pod RELEASE-maintenance-N.
   voters: []
+  # Gives those pods the backup's key, credentials and claim, for `jangbu recover --backup`. The backup stops meanwhile.
+  readBackup: false
 
 # The web console. Users paste a token or sign in with OIDC.
 console:

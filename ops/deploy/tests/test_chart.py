@@ -93,6 +93,7 @@ class Chart(unittest.TestCase):
             "restore.enabled=true,restore.s3=s3://a/b,restore.existingClaim=c": "restore.s3",
             "publisher.enabled=true": "publisher.args",
             "backup.retention.keep=3": "backup.retention",
+            "maintenance.readBackup=true": "maintenance.voters",
             "console.service.type=LoadBalancer": "console.tlsSecret",
             "controller.service.type=LoadBalancer": "service",
             "toolbox.podLabel.a=b": "podLabel",
@@ -142,7 +143,7 @@ class Chart(unittest.TestCase):
         objects = render("--set=maintenance.voters={1,3}")
         self.assertEqual(objects["StatefulSet", "books"]["spec"]["replicas"], 0)
         pod = objects["Pod", "books-maintenance-3"]
-        self.assertEqual(pod["spec"]["volumes"][-1]["persistentVolumeClaim"]["claimName"], "data-books-3")
+        self.assertEqual(pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"], "data-books-3")
         for (kind, name), item in objects.items():
             if kind == "Service":
                 self.assertFalse(item["spec"]["selector"].items() <= pod["metadata"]["labels"].items(), name)
@@ -375,6 +376,24 @@ class Backup(unittest.TestCase):
         self.assertEqual(annotations["example.com/role"], "read-backups")
         afterwards = render("--set=restore.serviceAccount.annotations.role=read-backups")
         self.assertNotIn("annotations", afterwards["ServiceAccount", "books-voter"]["metadata"])
+
+    def test_a_maintenance_pod_takes_the_place_of_the_backup_only_if_it_reads_the_backup(self):
+        maintenance = ["--set=maintenance.voters={1},backup.podLabels.egress=s3"]
+        objects = render(ALL_OPTIONS, *maintenance, "--set=maintenance.readBackup=true")
+        pod, backup = objects["Pod", "books-maintenance-1"], self.pods["books-backup"]["spec"]
+        (container,) = containers(pod)
+        self.assertEqual(pod["spec"]["serviceAccountName"], "books-backup")
+        self.assertIn(("ServiceAccount", "books-backup"), objects)
+        self.assertEqual(container["envFrom"], backup["containers"][0]["envFrom"])
+        self.assertIn("JANGBU_BACKUP_KEY_FILE", [variable["name"] for variable in container["env"]])
+        self.assertIn(backup["volumes"][-1], pod["spec"]["volumes"])
+        self.assertEqual(pod["metadata"]["labels"]["egress"], "s3")
+        (own_pods,) = objects["NetworkPolicy", "books-ingress"]["spec"]["ingress"][0]["from"]
+        self.assertTrue(selects(own_pods["podSelector"], pod["metadata"]["labels"]))
+        self.assertFalse({"books-backup", "books-full-backup"} & set(pod_templates(objects)))
+
+        pod = render(self.ON_A_CLAIM, *maintenance)["Pod", "books-maintenance-1"]
+        self.assertEqual([volume["name"] for volume in pod["spec"]["volumes"]], ["data", "tmp"])
 
     def test_jobs_never_overlap_and_have_a_deadline(self):
         cron_job = self.objects["CronJob", "books-full-backup"]["spec"]

@@ -55,6 +55,8 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   {{- include "jangbu.metadata" (list . "backup" "" (dict "annotations" $identity)) | nindent 2 }}
+{{- /* The backup stops while a maintenance pod reads it, so that it doesn't change and its claim can be attached. */}}
+{{- if not (.Values.maintenance).readBackup }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -152,5 +154,6 @@ spec:
                 - --keep-days={{ int64 . }}
                 {{- end }}
           {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}

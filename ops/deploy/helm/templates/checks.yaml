@@ -29,6 +29,10 @@
 {{- fail "backup.retention has no effect: set backup.enabled=true and a backup.schedule, or remove the value" }}
 {{- end }}
 
+{{- if and (.Values.maintenance).readBackup (not (and .Values.maintenance.voters .Values.backup.enabled)) }}
+{{- fail "maintenance.readBackup needs maintenance.voters and backup.enabled=true: set them, or remove the value" }}
+{{- end }}
+
 {{- $consoleService := .Values.console.service | default dict }}
 {{- $isConsoleExposed := ne ($consoleService.type | default "ClusterIP") "ClusterIP" }}
 {{- if and (or $isConsoleExposed $consoleService.annotations) (not .Values.console.tlsSecret) }}

@@ -1,6 +1,8 @@
 {{- $policy := .Values.networkPolicy }}
 {{- $nodes := list "voter" "replica" }}
 {{- $components := concat $nodes (list "controller" "toolbox" "backup" "full-backup" "console" "publisher") }}
+{{- /* `jangbu recover` connects to the other voters, to check that none of them is running. */}}
+{{- $components = append $components "maintenance" }}
 {{- $monitoring := dict "matchLabels" (dict "kubernetes.io/metadata.name" $policy.monitoringNamespace) }}
 {{- if or $policy.enabled (dig "controller" true $policy) }}
 ---
