@@ -47,7 +47,7 @@ NEEDS = {
     "ops/migrate/tests": Needs("migration", CLUSTER, [*POSTGRESQL, "pgbouncer"]),
     "services/fraud/tests": Needs("fraud", [*CLUSTER, "jangbu-fraud", "jangbu-vouchers"], ["faketime", "taskset"]),
     "services/publish/tests": Needs(
-        "publisher", [*CLUSTER, "jangbu-publish"], [*POSTGRESQL, "nats-server", "kcat", "ps"]
+        "publisher", [*CLUSTER, "jangbu-publish"], [*POSTGRESQL, "nats-server", "kcat", "jq", "ps"]
     ),
     "services/tlog/tests": Needs("tlog", [*CLUSTER, "jangbu-tlog"], ["go"]),
     "services/vouchers/tests/acceptance": Needs("vouchers", [*CLUSTER, "jangbu-vouchers"], ["curl", "faketime"]),

@@ -16,6 +16,11 @@ def read_guide(name):
     return (ROOT / "docs/guides" / name).read_text("utf-8")
 
 
+def section(page, heading):
+    """Returns the text between this heading and the next heading."""
+    return re.search(rf"^#+ {re.escape(heading)}\n(.*?)(?=^##+ |\Z)", page, re.M | re.S)[1]
+
+
 def commands(guide):
     """Returns the `sh` blocks as one script."""
     return "".join(re.findall(r"^```sh\n(.*?)^```", guide, re.M | re.S))

@@ -226,7 +226,9 @@ class World(contextlib.ExitStack):
         return reply["results"][0]["legs"]
 
     def restore(self, backup, node):
-        """Replaces the cluster's only node by a node that is restored from a backup, at the same addresses."""
+        """Replaces the cluster's only node by a node that is restored from a backup, at the same addresses.
+        Resumes writes.
+        """
         self.jangbu("dev", "stop")
         config = (self.directory / "jangbu-dev/node-1/config.toml").read_text()
         peer = re.search(r'^peer = "(.*)"', config, re.M)[1]
@@ -240,4 +242,25 @@ class World(contextlib.ExitStack):
         (self.directory / f"node-{node}.toml").write_text(config)
         process = self.spawn("jangbud", "--config", f"node-{node}.toml")
         self.jangbu("account", "list", "--ledger", 700)  # waits until it serves
+        self.jangbu("resume", "writes")
         return process
+
+    def recover(self):
+        """Stops all nodes, and recovers the cluster from node 1. Returns the report. Writes remain suspended."""
+        self.jangbu("dev", "stop")
+        command = ["recover", "jangbu-dev/node-1/data", "--no-backup"]
+        preview = json.loads(run("jangbu", *command, "-o", "json", code=7, cwd=self.directory).stdout)
+        report = json.loads(self.jangbu(*command, "--accept-data-loss-after", preview["last_index"]))
+        self.spawn("jangbud", "--config", "jangbu-dev/node-1/config.toml")
+        self.jangbu("account", "list", "--ledger", 700)  # waits until it serves
+        return report
+
+    def recover_without_loss(self):
+        """Recovers the cluster once node 1 has all acknowledged writes, and resumes writes. Returns the new id."""
+        self.jangbu("events", "--latest-cursor", "--endpoints", self.endpoints[0])
+        cluster_id = self.recover()["new_cluster_id"]
+        self.jangbu("resume", "writes")
+        return cluster_id
+
+    def cluster_id(self):
+        return json.loads(self.jangbu("cluster", "status"))[0]["status"]["cluster_id"]

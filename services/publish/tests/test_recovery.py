@@ -1,6 +1,7 @@
-"""Tests that a shop which follows the guides neither pays nor ships twice after a restore.
+"""Tests that a shop which follows the guides finds its lost payments, neither pays nor ships twice after a restore,
+and can undo incorrect payments.
 
-The code under test is read from the payout recipe, the publishing guide and the recovery guide.
+The commands and the code under test are read from the guides.
 """
 
 import contextlib
@@ -10,17 +11,20 @@ import re
 import subprocess
 import sys
 import unittest
+from pathlib import Path
 from types import ModuleType
 from unittest import mock
 
-from documents import commands, read_guide
-from harness import ROOT, run, wait_for
-from jangbu import ALL, Item, Source, StepRefused, Steps, Transfer
+from books import Books
+from documents import commands, read_guide, section
+from harness import ROOT, free_port, run, wait_for
+from jangbu import ALL, Account, Item, Source, Split, StepRefused, Steps, Transfer, Unavailable
 from sinks import Publishing, execute
 
 RECIPES = read_guide("recipes/README.md")
 PAYOUT = read_guide("recipes/payout.md").partition("## Try it")[0]
-RECOVERY = (ROOT / "docs/operating/recovery.md").read_text("utf-8")
+REBOOKING = (ROOT / "docs/operating/rebooking.md").read_text("utf-8")
+INCORRECT_PAYMENTS = (ROOT / "docs/operating/incorrect-payments.md").read_text("utf-8")
 
 #: The ledger and the code are those of the payout recipe.
 LEDGER = 106
@@ -55,14 +59,15 @@ class Bank:
         return True
 
 
-class Recovery(unittest.TestCase):
-    def setUp(self):
-        self.world = self.enterContext(Publishing())
+class Shop(unittest.TestCase):
+    """The application of the recipes, in the directory and the shell of a cluster."""
+
+    def open_shop(self, world):
+        self.world = self.enterContext(world)
         self.enterContext(contextlib.chdir(self.world.directory))
         shell = json.loads(self.world.jangbu("dev", "env"))
         self.enterContext(mock.patch.dict(os.environ, shell))
         run("sh", "-ec", commands(RECIPES) + commands(PAYOUT))
-        self.recovery = load(RECOVERY)
         self.start_application()
 
     def start_application(self):
@@ -71,6 +76,12 @@ class Recovery(unittest.TestCase):
         self.transactions = self.client.transactions(LEDGER)
         sys.modules["common"] = self.common
         self.payouts = load(PAYOUT)
+
+
+class Recovery(Shop):
+    def setUp(self):
+        self.open_shop(Publishing())
+        self.rebooking = load(REBOOKING)
 
     def restore(self, location="backup"):
         self.world.restore(location, node=2)
@@ -143,10 +154,10 @@ class Recovery(unittest.TestCase):
         wait_for("the hold's expiry", lambda: self.client.get_account(bob).debits_pending == 0)
         replacement = goods(20_00, bob, shop)
         with self.common.refused("debit_account_frozen"):
-            self.recovery.capture_again(self.transactions, order, ALL, replacement)
+            self.rebooking.capture_again(self.transactions, order, ALL, replacement)
         self.control("unfreeze", bob)
         for status in ("created", "exists"):
-            result = self.recovery.capture_again(self.transactions, order, ALL, replacement, attempt=2)
+            result = self.rebooking.capture_again(self.transactions, order, ALL, replacement, attempt=2)
             self.assertEqual(result.status, status)
         self.control("freeze", bob)
         self.transactions.pay("order-1", goods(10_00, alice, shop))
@@ -182,7 +193,7 @@ class Recovery(unittest.TestCase):
         self.restore()
         for chain, old_timestamp in zip(chains, old_timestamps, strict=True):
             self.client.chain(chain)
-            self.recovery.backdate(self.client, chain, old_timestamp)
+            self.rebooking.backdate(self.client, chain, old_timestamp)
         self.assertEqual(balances_at(end), saved_report)
         self.assertEqual(self.common.balance(carol), 2_00)
         self.assertEqual(self.common.balance(shop), 3_70)
@@ -194,11 +205,11 @@ class Recovery(unittest.TestCase):
         purchase = self.client.get_transfer(1)
         self.control("freeze", bob)
         with self.common.refused("debit_account_frozen"):
-            self.recovery.backdate(self.client, [purchase], purchase.timestamp)
+            self.rebooking.backdate(self.client, [purchase], purchase.timestamp)
         self.assertEqual(self.common.balance(shop), 20_00)
 
         self.control("unfreeze", bob)
-        self.recovery.backdate(self.client, [purchase], purchase.timestamp, attempt=2)
+        self.rebooking.backdate(self.client, [purchase], purchase.timestamp, attempt=2)
         self.assertEqual(self.common.balance(shop), 20_00)
 
     def test_cancelling_releases_a_hold_that_was_rebooked_behind_an_expired_hold(self):
@@ -209,7 +220,7 @@ class Recovery(unittest.TestCase):
             recipe.transactions.hold("order:1", goods(50_00, bob, shop), timeout=1)
             wait_for("the hold's expiry", lambda wallet=bob: self.common.held(wallet) == 0)
 
-            # This is the lost group of a partial capture, as the recovery guide changes it.
+            # This is the lost group of a partial capture, as the rebooking guide changes it.
             steps = Steps(recipe.LEDGER)
             replacement = steps.pay("order:1:rebooked", goods(30_00, bob, shop))
             self.client.together(replacement, steps.hold("order:2", goods(20_00, bob, shop)))
@@ -251,3 +262,158 @@ class Recovery(unittest.TestCase):
     def control(self, action, account):
         """Freezes or unfreezes an account."""
         self.world.jangbu("account", action, account, "--against", self.payouts.bank, "--code", 20)
+
+
+class NewClusterId(Shop):
+    def setUp(self):
+        self.open_shop(Books(nodes=3))
+
+    def test_the_publisher_and_the_sql_copy_continue_after_a_lossless_recovery(self):
+        books = self.world
+        old_id = books.cluster_id()
+        books.pay(5)
+        # The first publisher is pinned to the id, and the second learns it.
+        running = [books.publisher(*execute("--from", "start"), JANGBU_CLUSTER_ID=old_id), books.start()]
+        wait_for("the consumer", lambda: books.applied_count() == 5)
+        wait_for("the copy", lambda: "publishing" in running[1].output())
+        books.wait_for_rows("transfers", 5, *running)
+
+        new_id = books.recover_without_loss()
+        books.pay(3)
+        for publisher in running:
+            self.assertIn(f"belongs to cluster {new_id}", publisher.finish(7))
+        books.copy(code=7, JANGBU_CLUSTER_ID=old_id)
+        self.assertEqual((books.applied_count(), books.count("transfers")), (5, 5))
+
+        books.publisher(*execute("--once"), JANGBU_CLUSTER_ID=new_id).finish()
+        books.copy(JANGBU_CLUSTER_ID=new_id)
+        cursors = [event["cursor"] for event in books.events()]
+        self.assertEqual([message["cursor"] for message in books.applied()], cursors)
+        self.assertEqual(books.count("transfers"), 8)
+        books.verify()
+
+    def test_the_sql_copy_and_a_superseded_node_list_exactly_the_missing_payments(self):
+        books = self.world
+        bank = self.payouts.bank
+        alice = self.common.wallet_with(LEDGER, "alice", 50_00)
+        shop = self.common.open_account(LEDGER, "shop")
+        self.transactions.hold("held", goods(5_00, alice, shop))
+        self.transactions.pay("kept", goods(1_00, alice, shop))
+        books.jangbu("events", "--latest-cursor", "--endpoints", books.endpoints[0])
+        books.jangbu("dev", "kill", 1)
+
+        def book_lost_requests(client):
+            transactions = client.transactions(LEDGER)
+            client.create_account(Account(7, LEDGER, code=1))
+            client.create_transfer(Transfer(9001, bank, 7, 10_00, ledger=LEDGER, code=1))
+            transactions.pay("lost", goods(2_00, 7, shop))
+            transactions.capture("held", ALL)
+            transactions.refund("kept", "case-4", ALL)
+            transactions.hold("cancelled", goods(3_00, alice, shop))
+            transactions.void("cancelled")
+            transactions.hold("expired", goods(4_00, alice, shop), timeout=1)
+
+        book_lost_requests(self.client)
+        acknowledged = [
+            ("account", LEDGER, 7),
+            ("transfer", LEDGER, 9001, "", bank, 7, 10_00, 1),
+            ("pay", LEDGER, "lost", "", 7, shop, 2_00, PURCHASE),
+            ("capture", LEDGER, "held", "", alice, shop, 5_00, PURCHASE),
+            ("refund", LEDGER, "kept", "case-4", shop, alice, 1_00, PURCHASE),
+            ("hold", LEDGER, "cancelled", "", alice, shop, 3_00, PURCHASE),
+            ("void", LEDGER, "cancelled", "", alice, shop, 3_00, PURCHASE),
+            ("hold", LEDGER, "expired", "", alice, shop, 4_00, PURCHASE),
+        ]
+        expected = ["\t".join(map(str, record)) for record in acknowledged]
+        wait_for("the hold's expiry", lambda: self.common.held(alice) == 0)
+        books.copy()
+
+        os.environ["TIME"] = books.recover()["diverges_after"]["time"]
+        old_node = books.spawn("jangbud", "--config", "jangbu-dev/node-2/config.toml")
+        self.assertIn("was superseded by cluster", old_node.finish(1))
+        Path("list-records.sh").write_text(re.search(r"^```bash\n(.*?)^```", REBOOKING, re.M | re.S)[1])
+
+        self.follow("From the SQL copy", DATABASE=books.address)
+        self.assertEqual(self.missing_records(), expected)
+        Path("old.tsv").unlink()
+        with mock.patch.dict(os.environ):
+            for name in [name for name in os.environ if name.startswith("JANGBU_")]:
+                del os.environ[name]
+            self.follow("From a superseded node", DIR="jangbu-dev/node-2/data", NODE="2")
+        self.assertEqual(self.missing_records(), expected)
+
+        self.follow("Rebook the payments")
+        book_lost_requests(self.enterContext(self.common.connect("rebooking")))
+        self.assertEqual(self.missing_records(code=1), [])  # grep exits with 1 if it selects no line
+
+    def follow(self, heading, code=0, **variables):
+        """Runs the commands in a section of the rebooking guide, with free ports."""
+        script = re.sub(r":7601\b", f":{free_port()}", commands(section(REBOOKING, heading)))
+        script = re.sub(r":7600\b", f":{free_port()}", script)
+        self.world.spawn("bash", "-euc", script, **variables).finish(code)
+
+    def missing_records(self, code=0):
+        self.follow("Compare the lists", code)
+        return Path("missing.tsv").read_text().splitlines()
+
+
+class IncorrectPayments(Shop):
+    def follow(self, heading, code=0, **variables):
+        script = commands(section(INCORRECT_PAYMENTS, heading))
+        return run("bash", "-euc", script, code=code, env=os.environ | variables).stdout
+
+    def test_each_incorrect_payment_is_refunded_once_even_if_the_money_was_spent(self):
+        self.open_shop(Publishing())
+        chargeback = load(read_guide("recipes/chargeback.md").partition("## Try it")[0])
+        ledger = chargeback.LEDGER
+        names = ["alice", "bob", "carol", "dave", "shop", "fees"]
+        accounts = [self.common.open_account(ledger, name, self.common.NO_OVERDRAFT) for name in names]
+        alice, bob, carol, dave, shop, fees = accounts
+        bank = self.common.open_account(ledger, "bank")
+        self.world.jangbu(
+            "token", "create", "billing", "--role", "writer", "--ledgers", ledger, "--out", "billing.token"
+        )
+        billing = self.enterContext(self.common.connect("billing"))
+        incorrect = billing.transactions(ledger)
+        correct = self.client.transactions(ledger)
+
+        def balances():
+            return [self.common.balance(account) for account in accounts]
+
+        incorrect.pay("before-the-incident", goods(1_00, bank, alice))
+        since = self.client.get_account(self.common.open_account(ledger, "marker")).timestamp
+        fee = Split(fees, code=PURCHASE, amount=1_00)
+        incorrect.pay("split", [Item(amount=10_00, code=PURCHASE, sources=[Source(bank)], to=alice, splits=[fee])])
+        incorrect.hold("passed-on", goods(9_00, alice, shop))
+        incorrect.capture("passed-on", ALL)
+        billing.create_transfer(Transfer(1, bank, alice, 5_00, ledger=ledger, code=PURCHASE))
+        billing.create_transfer(Transfer(2, bank, bob, 10_00, ledger=ledger, code=PURCHASE))
+        incorrect.pay("to-carol", goods(10_00, bank, carol))
+        incorrect.pay("to-dave", goods(10_00, bank, dave))
+        for wallet in (bob, carol, dave):
+            correct.pay(f"spent:{wallet}", goods(4_00, wallet, shop))
+        incorrect.refund(f"spent:{dave}", "case-1", {"": 1_00})  # The script must not refund the rest of this payment.
+
+        self.follow("1. Suspend the identity")
+        with self.assertRaises(Unavailable):
+            incorrect.pay("too-late", goods(1_00, bank, alice))
+        self.follow("2. Select its payments", SINCE=str(since))
+        Path("refund.py").write_text(re.search(r"^```python\n(.*?)^```", INCORRECT_PAYMENTS, re.M | re.S)[1])
+        refused = self.follow("3. Refund the payments", code=1).splitlines()[-3:]
+        self.assertEqual(refused, [f"{ledger} {payment} exceeds_credits" for payment in ("to-dave", "to-carol", 2)])
+
+        run_again = ["python3", "refund.py", "incident-42", "incorrect.jsonl"]
+        self.assertEqual(run(*run_again, code=1).stdout.splitlines(), refused)
+        self.assertEqual(balances(), [1_00, 6_00, 6_00, 7_00, 11_00, 0])
+
+        for wallet in (bob, carol):
+            correct.pay(f"top-up:{wallet}", goods(20_00, bank, wallet))
+        debt = chargeback.open_debt("dave")
+        chargeback.charge_back("incident-42:dave", "to-dave", dave, debt, 10_00)
+        for _ in range(2):
+            run(*run_again)
+            self.assertEqual(balances(), [1_00, 16_00, 16_00, 0, 11_00, 0])
+        self.assertEqual(self.common.balance(debt), -3_00)
+
+        self.follow("5. Resume the identity")
+        incorrect.pay("after-the-fix", goods(1_00, bank, alice))

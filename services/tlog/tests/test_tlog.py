@@ -515,6 +515,25 @@ class Operations(WithCluster):
             self.log.run("audit", "--full")
             shutil.rmtree(location)
 
+    def test_the_log_continues_after_a_lossless_recovery(self):
+        cluster = Cluster(self.world, nodes_count=3)
+        log = Log(cluster)
+        log.env["JANGBU_CLUSTER_ID"] = cluster.dev.cluster_id()
+        first = cluster.pay(5)
+        log.publish()
+        running = [log.follow(command, "100ms") for command in ["write", "audit"]]
+
+        new_id = cluster.dev.recover_without_loss()
+        last = cluster.pay(3)
+        self.assertEqual([process.wait(PATIENCE_S) for process in running], [7, 7])
+        self.assertEqual(log.checkpoint()[0], 5)
+
+        log.env["JANGBU_CLUSTER_ID"] = new_id
+        self.assertEqual(log.publish(), f"8 {roots(cluster.records())(8)}")
+        log.run("audit", "--full")
+        for id in [first, last]:
+            self.assertEqual(len(self.world.verify(*log.receipts("--transfer", id))), 1)
+
     def test_an_old_checkpoint_in_the_log_hides_no_change_from_a_second_auditor(self):
         self.cluster.pay(2)
         self.log.publish()
