@@ -25,7 +25,9 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use jangbu_proto::entry::NodeInfo;
-use jangbu_raft_store::{DataDirectory, Fatal, Keys, Raft, Store, StoreConfig, StoreError, StoreLoader};
+use jangbu_raft_store::{
+    DataDirectory, Fatal, Keys, Raft, Store, StoreConfig, StoreError, StoreLoader, type_config::StoredMembership,
+};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::{mpsc, watch},
@@ -447,6 +449,9 @@ async fn load_store(
         repair::repair_before_start(&process, &loader.repair, damage).await?;
         loaded = loader.load().await;
         if loaded.is_err() {
+            // The voters of a superseded cluster never come back, so the repair could wait forever.
+            check_not_superseded(config, environment, tls, &loader.directory, &loader.repair.membership().await?)
+                .await?;
             sleep(repair::RETRY_PAUSE).await;
         }
     }
@@ -454,10 +459,22 @@ async fn load_store(
     store.ensure_snapshot_covers_purged_log().await?;
 
     let membership = store.newest_membership().await?;
-    let (process, notices) = process_without_ports(config, environment, tls, &store.directory);
-    let asked = stop_notice::ask_before_start(&process.peers, notices, &membership).await;
+    check_not_superseded(config, environment, tls, &store.directory, &membership).await?;
+    Ok(store)
+}
+
+/// Asks the members whether the cluster was superseded. If so, marks the data directory and fails.
+async fn check_not_superseded(
+    config: &NodeConfig,
+    environment: &Environment,
+    tls: Option<&TlsIdentity>,
+    directory: &DataDirectory,
+    membership: &StoredMembership,
+) -> Result<(), NodeError> {
+    let (process, notices) = process_without_ports(config, environment, tls, directory);
+    let asked = stop_notice::ask_before_start(&process.peers, notices, membership).await;
     record_if_superseded(&process.identity, &asked).await;
-    asked.map(|()| store)
+    asked
 }
 
 /// Marks the data directory if the node ends because its cluster was superseded. A failure is only logged, because the

@@ -100,8 +100,8 @@ impl EventOutcome {
     }
 }
 
-/// Returns the reply to a call's only request. Fails if the request wasn't executed, because a suspension precedes it in
-/// the log.
+/// Returns the reply to a call's only request. Fails if the request wasn't executed, because a suspension precedes it
+/// in the log.
 fn only_reply(call: &CallContext, replies: Vec<ReplyView>) -> Result<ReplyView, CallError> {
     let reply = replies.into_iter().next().expect("one request, one reply");
     if reply.is_suspended() { Err(writes_suspended(call.caller.name())) } else { Ok(reply) }

@@ -14,7 +14,7 @@ use jangbu_proto::batch::{Batch, Kind};
 use openraft::EntryPayload;
 
 use crate::{
-    CACHE_BYTES, DataDirectory, Identity, StoreError,
+    CACHE_BYTES, DataDirectory, DirectoryStatus, Identity, StoreError,
     engine::{DAMAGE_MARKER, Usage, rocks::RocksEngines},
     group_directory::GroupDirectory,
     log::{DamagedEntry, InspectedPart, LostEnd, RecoveryRules, inspect_part},
@@ -180,9 +180,13 @@ impl Inspector {
     /// because the replacement could undo the change.
     pub fn state_for_recovery(&self) -> Result<StateView, StoreError> {
         let replacement = self.group.replacement();
+        let remedy = match self.directory.status() {
+            DirectoryStatus::Active => "start the node first so that it can repair its state",
+            _ => "the node can't repair its state, because it can no longer start in its old cluster",
+        };
         let refuse = |why: &str| StoreError::Refused {
             path: replacement.parent().unwrap_or(&replacement).to_owned(),
-            reason: format!("{why}; start the node first so that it can repair its state"),
+            reason: format!("{why}; {remedy}"),
         };
         if self.vfs.exists(&replacement) {
             return Err(refuse("a repair is unfinished"));

@@ -128,12 +128,27 @@ impl Survivor {
         })
     }
 
+    /// Returns whether an earlier recovery of this directory has begun, but not finished.
+    pub fn was_interrupted(&self) -> bool {
+        matches!(self.status, DirectoryStatus::Recovering { .. })
+    }
+
+    /// Returns the id of the cluster that has superseded this node's cluster, if the node has learned of one.
+    pub fn successor(&self) -> Option<[u8; 16]> {
+        match self.status {
+            DirectoryStatus::Superseded { successor } => Some(successor),
+            DirectoryStatus::Active | DirectoryStatus::Recovering { .. } => None,
+        }
+    }
+
     /// Begins a recovery whose history will end with the entry `last`. From now on, the node can't rejoin its old
     /// cluster. The caller must supply the entries up to `last` that the survivor is missing.
     pub async fn begin(self, last: LogId) -> Result<Recovery, RestoreError> {
+        // The mark comes first, because an open log can erase the evidence of its lost end.
+        let own_last = self.history.last().log_id;
+        self.inspector.directory.begin_recovery(own_last.index)?;
         let mut log = self.open_log().await?;
         // An interrupted attempt may have appended the first entries of a new cluster.
-        let own_last = self.history.last().log_id;
         let logged = log.get_log_state().await?.last_log_id;
         if logged.is_some_and(|logged| logged.index > own_last.index) {
             log.truncate_after(Some(own_last)).await?;

@@ -780,7 +780,35 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     for step in ["run", "run", "verify"] {
         exits(SUCCESS, &bank.cluster, &["backup", step, &new]);
     }
-    copy_all(&Path::new(&old).join("log"), &Path::new(&new).join("log"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_location_that_mixes_the_histories_before_and_after_a_disk_rollback_fails_verification() {
+    let mut bank = Bank::backed_up().await;
+    let data = bank.cluster.node(1).data.clone();
+    let disk_snapshot = data.with_file_name("disk-snapshot");
+    bank.cluster.kill_all();
+    copy_all(&data, &disk_snapshot);
+    bank.cluster.start_all();
+    bank.cluster.until_serving().await;
+    let following = bank.follow("follow.log");
+    let workload = Workload::start_at(&bank.cluster, &[1], Payments::default()).await;
+    workload.until_progress(300, "before the rollback").await;
+    workload.stop().await;
+    bank.archives(bank.status().await.applied_index).await;
+    drop(following);
+
+    bank.cluster.kill_all();
+    fs::remove_dir_all(&data).and_then(|()| fs::rename(&disk_snapshot, &data)).expect("the disk is rolled back");
+    // After two starts, the new history has a higher term than the abandoned one.
+    for _ in 0..2 {
+        bank.cluster.kill_all();
+        bank.cluster.start_all();
+        bank.cluster.until_serving().await;
+    }
+    let new = format!("{}-new", bank.location());
+    exits(SUCCESS, &bank.cluster, &["backup", "run", &new]);
+    copy_all(&bank.location.join("log"), &Path::new(&new).join("log"));
     let (mixed, _) = exits_standalone(UNHEALTHY, &["backup", "verify", &new]);
     assert!(mixed.contains("history diverges"), "{mixed}");
 }
@@ -915,7 +943,6 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
         fs::remove_file(&work).expect("the link");
         fs::rename(&elsewhere, &work).expect("it is there");
         exits_standalone(SUCCESS, &command);
-        fs::remove_dir_all(&out).expect("it was made");
     }
 }
 

@@ -5,7 +5,9 @@ mod checklist;
 use std::{fs, path::Path, process::Command};
 
 use jangbu_proto::cluster::v1::TakeSnapshotRequest;
-use jangbu_tests::{Cluster, History, Payments, Settings, Sizes, Workload, check_history, jangbu, until};
+use jangbu_tests::{
+    Cluster, History, Node, Payments, Settings, Signal, Sizes, Workload, check_history, damage, jangbu, until,
+};
 use serde_json::Value;
 
 use crate::command::{
@@ -45,6 +47,8 @@ fn copy_directory(from: &str, to: &str) {
 struct Incident {
     cluster: Cluster,
     backup: String,
+    /// A copy of node 2's directory that is older than node 3's.
+    outdated_copy: String,
     history: History,
 }
 
@@ -53,6 +57,12 @@ impl Incident {
         let settings = Settings { sizes: Sizes::Shipped, ..Settings::default() };
         let mut cluster = Cluster::start_with(settings).await;
         let backup = cluster.node(1).data.with_file_name("backup").display().to_string();
+        let outdated_copy = format!("{}-outdated", data_dir(&cluster, 2));
+        cluster.node_mut(2).kill();
+        copy_directory(&data_dir(&cluster, 2), &outdated_copy);
+        cluster.node_mut(2).start();
+        cluster.until_serving().await;
+
         let workload = Workload::start_at(&cluster, &[1, 2], Payments::default()).await;
         workload.until_progress(100, "with all nodes").await;
         exits(SUCCESS, &cluster, &["backup", "run", &backup]);
@@ -63,7 +73,7 @@ impl Incident {
         workload.until_progress(100, "without node 3").await;
         let history = workload.stop().await;
         exits_at(SUCCESS, &cluster, &[1, 2], &["backup", "run", &backup]);
-        Incident { cluster, backup, history }
+        Incident { cluster, backup, outdated_copy, history }
     }
 
     fn lose_the_majority(&mut self) {
@@ -98,7 +108,8 @@ async fn a_recovery_that_would_lose_or_fork_the_ledger_is_refused() {
     assert!(refusal(&[&survivor, "--backup", &foreign_backup]).contains("is a backup of cluster"));
 
     incident.lose_the_majority();
-    assert!(refusal(&[&survivor, "--no-backup", "--compare", &better]).contains("has a more recent log"));
+    let advice = refusal(&[&survivor, "--no-backup", "--compare", &better]);
+    assert!(advice.contains("recover node 1 instead, on its own machine"), "{advice}");
     assert!(refusal(&[&survivor, "--backup", &backup, "--accept-data-loss-after", "1"]).contains("not 1"));
 
     let with_gap = format!("{backup}-gap");
@@ -114,6 +125,27 @@ async fn a_recovery_that_would_lose_or_fork_the_ledger_is_refused() {
     assert!(refusal(&[&survivor, "--backup", &backup]).contains("already the only voter"));
     assert!(refusal(&[&better, "--no-backup", "--compare", &survivor]).contains("would create a second ledger"));
     incident.assert_nothing_is_lost().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_that_the_backup_can_continue_is_preferred_to_a_restore() {
+    let mut incident = Incident::prepare().await;
+    let backup = format!("{}-late", incident.backup);
+    let other = format!("{}-copy", data_dir(&incident.cluster, 2));
+    let cluster = &mut incident.cluster;
+    // The copy of node 2 ends between the first full backup and the end of the archived log.
+    exits_at(SUCCESS, cluster, &[1, 2], &["backup", "run", &backup]);
+    cluster.node(2).signal(Signal::Terminate);
+    cluster.node_ended(2, "it was stopped").await;
+    copy_directory(&data_dir(cluster, 2), &other);
+    cluster.node_mut(2).start();
+    cluster.leader_among(&[1, 2]).await;
+    exits_at(SUCCESS, cluster, &[1, 2], &["suspend", "writes"]);
+    exits_at(SUCCESS, cluster, &[1, 2], &["backup", "run", &backup]);
+    incident.lose_the_majority();
+
+    let advice = refusal(&[&data_dir(&incident.cluster, 3), "--backup", &backup, "--compare", &other]);
+    assert!(advice.contains("recover node 2 instead"), "{advice}");
 }
 
 /// The snapshot that the survivor took in the old cluster serves both purposes.
@@ -134,6 +166,44 @@ async fn a_recovered_node_repairs_its_state_and_is_joined_by_a_new_node() {
     cluster.new_node(4).start();
     cluster.add_member(4).await;
     check_history(&mut cluster, &history).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_node_that_cannot_repair_its_state_is_stopped_too() {
+    let Incident { mut cluster, backup, .. } = Incident::prepare().await;
+    cluster.detach(2).kill();
+    let mut damaged = cluster.detach(1);
+    damaged.kill();
+    recover(&[&data_dir(&cluster, 3), "--backup", &backup]);
+    cluster.node_mut(3).start();
+
+    for table in damage::files_ending(&damaged.data, ".sst") {
+        fs::write(table, "damaged").expect("the file is there");
+    }
+    damaged.start();
+    damaged.ended("its cluster was superseded").await.assert_gave_up_saying(&["was superseded by cluster"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_recovery_of_a_superseded_cluster_names_the_first_successor() {
+    let Incident { mut cluster, backup, .. } = Incident::prepare().await;
+    let mut old_nodes = [1, 2].map(|id| cluster.detach(id));
+    old_nodes.iter_mut().for_each(Node::kill);
+    let report = recover(&[&data_dir(&cluster, 3), "--backup", &backup]);
+    cluster.node_mut(3).start();
+    old_nodes[1].start();
+    old_nodes[1].ended("its cluster was superseded").await;
+    cluster.kill_all();
+
+    let [unaware, superseded] = old_nodes.each_ref().map(|node| node.data.display().to_string());
+    let previews = [[&unaware, &superseded], [&superseded, &unaware]].map(|[survivor, other]| {
+        exits_standalone(CONFLICT, &["recover", survivor, "--no-backup", "--compare", other]).0
+    });
+    // The node with the older log, if there is one, gets no preview.
+    let preview = previews.concat();
+    let successor = report["new_cluster_id"].as_str().expect("an id");
+    assert!(preview.contains(&format!("already recovered, as cluster {successor}")), "{preview}");
+    assert!(!preview.contains("No acknowledged payment is lost"), "{preview}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -173,8 +243,10 @@ async fn a_recovery_that_is_killed_at_any_write_is_finished_by_the_same_command(
     let survivor = data_dir(&incident.cluster, 3);
     let original = format!("{survivor}-original");
     copy_directory(&survivor, &original);
+    // The two directories intersect every quorum, but the backup shows that one of them is out of date.
+    let arguments = [&survivor, "--backup", &incident.backup, "--compare", &incident.outdated_copy].map(str::to_owned);
     let identity = fs::read(Path::new(&original).join("identity")).expect("a node has an identity");
-    let command = confirmation(&[&survivor, "--backup", &incident.backup]);
+    let command = confirmation(&words(&arguments));
 
     let mut unfinished_count = 0;
     for system_call in ["pwrite64", "fdatasync", "fsync", "/^rename"] {
@@ -203,6 +275,7 @@ async fn a_recovery_that_is_killed_at_any_write_is_finished_by_the_same_command(
             incident.assert_nothing_is_lost().await;
             let audit_trail = String::from_utf8(exits(SUCCESS, &incident.cluster, &["audit", "list"]).stdout).unwrap();
             assert_eq!(audit_trail.matches("histories can differ after").count(), 1, "{kill}: {audit_trail}");
+            assert!(!audit_trail.contains("no acknowledged payment is lost"), "{kill}: {audit_trail}");
             incident.cluster.node_mut(3).kill();
         }
     }

@@ -4,9 +4,13 @@ use std::time::Duration;
 
 use jangbu_client::{Client, ClientConfig, ClientError, CreateTransferStatus, reason};
 use jangbu_ledger::{Transfer, TransferFlags};
-use jangbu_proto::Secret;
+use jangbu_proto::{
+    Secret,
+    cluster::v1::{DrainRequest, ReadSnapshotRequest, TakeSnapshotRequest},
+};
 use jangbu_tests::{
-    ACCOUNTS, Cluster, DEADLINE, Relay, Settings, Workload, check_history, open_accounts, payment, until, until_ok,
+    ACCOUNTS, Cluster, DEADLINE, NodeClient, Relay, Settings, Workload, check_history, open_accounts, payment, until,
+    until_ok,
 };
 
 use crate::command::{CONFLICT, DENIED, SUCCESS, exits, exits_at, json_output};
@@ -24,10 +28,10 @@ async fn suspended_payment(cluster: &Cluster, id: u64) -> Transfer {
     transfer
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_suspended_write_is_not_booked_through_a_lagging_node_or_a_new_leader() {
+/// Starts a cluster that node 1 leads. Node 3 lags behind while the relay is cut.
+async fn cluster_with_relay() -> (Cluster, Relay) {
     let mut cluster = Cluster::not_started(Settings::default());
-    let mut relay = Relay::in_front_of(cluster.node(3), Duration::ZERO).await;
+    let relay = Relay::in_front_of(cluster.node(3), Duration::ZERO).await;
     for id in cluster.ids() {
         // With these timeouts, a follower keeps forwarding to a leader that it doesn't hear.
         cluster.node_mut(id).start_in(&[("JANGBU__NETWORK", "continent".to_owned())], None);
@@ -35,6 +39,32 @@ async fn a_suspended_write_is_not_booked_through_a_lagging_node_or_a_new_leader(
     cluster.initialize().await;
     cluster.until_serving().await;
     cluster.move_leader(1).await;
+    (cluster, relay)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_suspended_operator_can_neither_drain_nor_back_up_a_lagging_node() {
+    let (cluster, mut relay) = cluster_with_relay().await;
+    let token = json_output(&cluster, &["token", "create", "eve", "--role", "operator", "--ledgers", "all"]);
+    let secret = Secret::new(token["token"].as_str().expect("the secret is shown"));
+    let transport = cluster.certs.as_ref().expect("the cluster has TLS").transport_with_secret(secret);
+    let eve = NodeClient::new(transport, &cluster.node(3).addresses.client);
+    until_ok("node 3 accepts the token", async || eve.operator().take_snapshot(TakeSnapshotRequest {}).await).await;
+
+    relay.cut().await;
+    exits_at(SUCCESS, &cluster, &[1], &["suspend", "identity", "token:eve"]);
+    let drain = eve.operator().drain(DrainRequest::default()).await.map(drop);
+    let backup = eve.operator().read_snapshot(tokio_stream::once(ReadSnapshotRequest::default())).await.map(drop);
+    for refusal in [drain.unwrap_err(), backup.unwrap_err()] {
+        assert_eq!(reason::details(&refusal).reason, reason::SUSPENDED, "{refusal}");
+    }
+    let status = cluster.status(3).await;
+    assert!(!status.draining && status.suspension.unwrap().suspended_identities.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_suspended_write_is_not_booked_through_a_lagging_node_or_a_new_leader() {
+    let (mut cluster, mut relay) = cluster_with_relay().await;
     let workload = Workload::start(&cluster).await;
     workload.until_progress(100, "before the suspension").await;
 
@@ -67,6 +97,7 @@ async fn a_suspended_write_is_not_booked_through_a_lagging_node_or_a_new_leader(
 async fn reads_listed_writers_and_expiry_continue_while_writes_are_suspended() {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     open_accounts(&cluster, 1).await;
+    exits(CONFLICT, &cluster, &["suspend", "writes", "--except", "token:typo"]);
     exits(SUCCESS, &cluster, &["suspend", "writes", "--except", "test-writer"]);
     let hold = Transfer { flags: TransferFlags::PENDING, timeout: 1, ..payment(5) };
     cluster.client(1).create_transfers(&[hold], DEADLINE).await.expect("the writer is listed");

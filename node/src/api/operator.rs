@@ -350,7 +350,11 @@ impl Operator for OperatorApi {
         let (index, replies) =
             self.backup.snapshot(credential_check(&access), request.into_inner()).await.map_err(to_status)?;
         let detail = format!("as of entry {index}");
-        self.group.administration.record_reading(&actor(&access), "snapshot read", detail, deadline).await;
+        self.group
+            .administration
+            .record_reading(&actor(&access), "snapshot read", detail, deadline)
+            .await
+            .map_err(to_status)?;
         Ok(Response::new(replies))
     }
 
@@ -363,7 +367,11 @@ impl Operator for OperatorApi {
         let index = asked.after.as_ref().map_or(0, |after| after.index);
         let replies = self.backup.log(&access, asked).await.map_err(to_status)?;
         let detail = format!("after entry {index}");
-        self.group.administration.record_reading(&actor(&access), "log read", detail, deadline).await;
+        self.group
+            .administration
+            .record_reading(&actor(&access), "log read", detail, deadline)
+            .await
+            .map_err(to_status)?;
         Ok(Response::new(replies))
     }
 

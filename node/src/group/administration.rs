@@ -14,6 +14,7 @@
 //!   The creation of a cluster is recorded afterwards, because there is no log before.
 //! * An action on one node (drain, snapshot) and a read of the whole state (backup, export) are recorded if a quorum
 //!   commits the note in time. They are done even without a note, because they may be needed when the quorum is lost.
+//!   They aren't done if the cluster refuses the note, which is how a lagging node learns of a suspended caller.
 //! * A change of tokens or quotas is checked against the state first, and isn't proposed if the state refuses it. So
 //!   the limits on a tenant's tokens also limit the administrative entries that the tenant can cause.
 //! * The cluster version is raised only when every member reports that its binary supports the new version.
@@ -42,7 +43,7 @@ use tokio::{
 };
 
 use crate::{
-    error::CallError,
+    error::{CallError, identity_suspended},
     group::{
         leadership::Route,
         membership::Membership,
@@ -125,30 +126,45 @@ impl Administration {
             return work.await;
         }
         let note = |outcome: &str| Note { action: action.into(), detail: detail.clone(), outcome: outcome.into() };
-        self.record_or_warn(caller, note(NOTE_REQUESTED), deadline).await;
+        self.record_or_warn(caller, note(NOTE_REQUESTED), deadline).await?;
         let done = work.await;
-        self.record_or_warn(caller, note(&outcome_of(&done)), deadline).await;
+        // The action is done, even if its caller has been suspended in the meantime.
+        let _ = self.record_or_warn(caller, note(&outcome_of(&done)), deadline).await;
         done
     }
 
-    /// Tries to record that a client reads this node's whole state. A failure is only logged, because a backup must be
-    /// possible without a quorum. Blocks on a quorum, at most for `RECORD_LIMIT`.
-    pub async fn record_reading(&self, caller: &Actor, action: &str, detail: String, deadline: Instant) {
+    /// Tries to record that a client reads this node's whole state. Fails only if the caller is suspended, because a
+    /// backup must be possible without a quorum. Blocks on a quorum, at most for `RECORD_LIMIT`.
+    pub async fn record_reading(
+        &self,
+        caller: &Actor,
+        action: &str,
+        detail: String,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
         if self.state.version() < VERSION_WITH_ADMIN {
-            return;
+            return Ok(());
         }
         let detail = format!("node {}, {detail}", self.membership.identity.node_id);
         let note = Note { action: action.into(), detail, outcome: NOTE_DONE.into() };
-        self.record_or_warn(caller, note, deadline).await;
+        self.record_or_warn(caller, note, deadline).await
     }
 
-    async fn record_or_warn(&self, caller: &Actor, note: Note, deadline: Instant) {
+    /// Tries to record a note. Fails if the cluster refuses it, which it does only for a suspended caller.
+    async fn record_or_warn(&self, caller: &Actor, note: Note, deadline: Instant) -> Result<(), CallError> {
         let action = note.action.clone();
         let outcome = note.outcome.clone();
         let limit = deadline.min(Instant::now() + RECORD_LIMIT);
-        if let Err(error) = self.record(caller, note, limit).await {
-            tracing::warn!(action, outcome, caller = caller.name, %error, "failed to write an audit record");
+        match self.record(caller, note, limit).await {
+            Ok(_) => {}
+            Err(CallError::Precondition { reason: reason::REFUSED, .. }) => {
+                return Err(identity_suspended(&caller.name));
+            }
+            Err(error) => {
+                tracing::warn!(action, outcome, caller = caller.name, %error, "failed to write an audit record");
+            }
         }
+        Ok(())
     }
 
     /// Records that the cluster was created of the nodes at these addresses, once this node has applied its first
@@ -215,6 +231,9 @@ impl Administration {
                     Ok(Ok(record)) => Ok(record.into_inner()),
                     Ok(Err(status)) if reason::details(&status).reason == reason::NOT_LEADER => {
                         Err(CallError::unavailable(reason::NOT_LEADER, "the leader has changed; try again"))
+                    }
+                    Ok(Err(status)) if reason::details(&status).reason == reason::REFUSED => {
+                        Err(CallError::precondition(reason::REFUSED, status.message()))
                     }
                     Ok(Err(_)) | Err(_) => Err(CallError::outcome_unknown()),
                 }

@@ -363,7 +363,7 @@ mod tests {
         let health = Health::of(&[node(4, "Follower", 7), node(1, "Follower", 7), node(2, "Leader", 7)]);
         assert_eq!(health.problems, ["node 4 is ready, but isn't a member of the cluster: stop it"]);
 
-        let mut leader = node(2, "Leader", 8);
+        let mut leader = node(2, "Leader", 7);
         let replica = nodes::ReadReplica { node_id: 4, lag_entries: Some(0), last_contact_age_ms: Some(0) };
         leader.status.as_mut().unwrap().read_replicas.push(replica);
         let health = Health::of(&[node(4, "Learner", 7), node(1, "Follower", 7), leader]);

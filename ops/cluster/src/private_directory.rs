@@ -44,8 +44,10 @@ pub fn check(path: &Path) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
-    Err(unusable(path, why)
-        .advise("remove the directory or use a different one: another user may have tampered with its contents"))
+    Err(unusable(path, why).advise(
+        "remove the directory or use a different one: another user may have tampered with its contents. For an empty \
+         mount point, use chown and chmod 700",
+    ))
 }
 
 /// Returns `TARGET.extension`, in which a command works before it renames that to `target`. Fails if `target` can't be

@@ -339,14 +339,17 @@ impl ControlState {
 
     fn check_suspension(&self, actor: &str, change: &ChangeSuspension) -> Result<(), String> {
         self.suspension.check(actor, change)?;
-        // A misspelt token would stop nothing, although the command had succeeded.
-        if let Some(Change::SuspendIdentity(identity)) = &change.change
-            && let Some(id) = identity.strip_prefix(token::NAME_PREFIX)
-            && self.token(id).is_none()
-        {
-            return Err(format!("identity: there is no token {id}"));
+        // A misspelt token would have no effect, although the command had succeeded.
+        let identities = match &change.change {
+            Some(Change::SuspendIdentity(identity)) => std::slice::from_ref(identity),
+            Some(Change::SuspendWrites(suspend)) => &suspend.allowed_writers,
+            _ => &[],
+        };
+        let mut token_ids = identities.iter().filter_map(|identity| identity.strip_prefix(token::NAME_PREFIX));
+        match token_ids.find(|id| self.token(id).is_none()) {
+            Some(id) => Err(format!("identity: there is no token {id}")),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Appends a record to the audit trail, chained to the record before by its hash. `refused` is empty if the command

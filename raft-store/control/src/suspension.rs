@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! * A suspended identity can't write, even if it is also listed as an allowed writer.
-//! * A caller can't suspend itself, so the identity that made the last suspension can always undo it.
+//! * A caller can't suspend itself.
 //!
 //! Not here: refusing the writes (`raft-store/src/state_machine.rs`) and the other calls (`node/src/credentials.rs`).
 

@@ -99,6 +99,8 @@ struct Plan {
     /// The history that the new cluster will have.
     history: History,
     is_lossless: bool,
+    /// The cluster that has already superseded the old one, according to any of the directories.
+    earlier_successor: Option<[u8; 16]>,
 }
 
 impl Arguments {
@@ -140,6 +142,7 @@ impl Arguments {
         global.check_cluster_id(self.dir.display(), &text::hex(&survivor.cluster_id))?;
         let archive = self.open_backup(global, &survivor).await?;
 
+        let mut earlier_successor = survivor.successor();
         let mut intact_logs = BTreeSet::new();
         if survivor.lost_end.is_none() {
             intact_logs.insert(survivor.node_id);
@@ -147,6 +150,7 @@ impl Arguments {
         for dir in &self.compare {
             let other = self.open(dir)?;
             check_compared(&survivor, &other, archive.as_ref())?;
+            earlier_successor = earlier_successor.or(other.successor());
             if other.lost_end.is_none() {
                 intact_logs.insert(other.node_id);
             }
@@ -161,9 +165,12 @@ impl Arguments {
             check_others_are_lost(survivor.node_id, &history).await?;
         }
 
-        // If the backup has more than the survivors, a compared directory is out of date, and proves nothing.
-        let is_lossless = !self.copy && addition.entries_count == 0 && history.intersects_every_quorum(&intact_logs);
-        Ok(Plan { survivor, archive, addition, history, is_lossless })
+        // If the backup has more than the survivors, a compared directory is out of date. An interrupted attempt may
+        // have erased that evidence, and the evidence of a short log.
+        let are_logs_trusted = addition.entries_count == 0 && !survivor.was_interrupted();
+        let has_ledger_continued = self.copy || earlier_successor.is_some();
+        let is_lossless = are_logs_trusted && !has_ledger_continued && history.intersects_every_quorum(&intact_logs);
+        Ok(Plan { survivor, archive, addition, history, is_lossless, earlier_successor })
     }
 
     /// Locks and reads the directory of a stopped voter or learner.
@@ -265,6 +272,7 @@ impl Arguments {
             diverges_after: Divergence::new(committed.log_id.index, committed.time),
             is_lossless: plan.is_lossless,
             is_copy: self.copy,
+            earlier_successor_id: plan.earlier_successor.map(|id| text::hex(&id)),
             recovered: false,
             new_cluster_id: None,
         }
@@ -326,23 +334,30 @@ fn check_compared(survivor: &Survivor, other: &Survivor, archive: Option<&Archiv
             "if that node was recovered already, start it: a second recovery would create a second ledger",
         ));
     }
-    if matches!(other.status, DirectoryStatus::Recovering { .. }) {
+    if other.was_interrupted() {
         return Err(conflict(format!("a recovery of {dir} has begun"), "finish that recovery instead"));
     }
 
-    let last_entry = |history: &History| match archive {
-        Some(archive) => archive.last_entry_with(history),
-        None => history.last().log_id,
+    // Of two survivors that the backup is ahead of, the better one is the one that the backup's log can continue.
+    let rank = |history: &History| match archive {
+        Some(archive) => (archive.last_entry_with(history), !archive.has_gap_after(history)),
+        None => (history.last().log_id, true),
     };
-    let theirs = last_entry(&other.history);
-    let ours = last_entry(&survivor.history);
-    if theirs <= ours {
+    if rank(&other.history) <= rank(&survivor.history) {
         return Ok(());
     }
     let advice = match other.history.member(other.node_id) {
-        Some(_) => "recover that node instead",
-        None => "that node isn't a member, so it can't be recovered: omit it from --compare to discard its entries",
+        // A recovered copy on this machine wouldn't be at the address where the old nodes look for that node.
+        Some(node) => format!(
+            "recover node {} instead, on its own machine ({}), and compare this directory there",
+            other.node_id, node.peer_address
+        ),
+        None => {
+            "that node isn't a member, so it can't be recovered: omit it from --compare to discard its entries".into()
+        }
     };
+    let theirs = other.history.last().log_id;
+    let ours = survivor.history.last().log_id;
     let why = format!(
         "{dir} has a more recent log: entry {} of term {}, compared with entry {} of term {}",
         theirs.index, theirs.leader_id.term, ours.index, ours.leader_id.term

@@ -361,6 +361,8 @@ fn check_target(directory: &Path) -> Result<(), Failure> {
 /// Marks the directory as an unfinished restore of this full backup, or accepts one with the same source. The store
 /// can't tell: it takes any state at a later index for a continuation of the snapshot.
 fn claim_directory(directory: &Path, repository: &Repository, full: &FullBackup) -> Result<(), Failure> {
+    // `DIR/.` can't be created.
+    let directory = directory.components().as_path();
     let parent = directory.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
     private_directory::create(directory)?;

@@ -22,6 +22,8 @@ pub(super) struct Report {
     /// Whether the new cluster certainly has every write that the old cluster has acknowledged.
     pub is_lossless: bool,
     pub is_copy: bool,
+    /// The cluster that an earlier recovery of the old cluster has created, if any of the directories knows of one.
+    pub earlier_successor_id: Option<String>,
     /// Whether the new cluster was created. Otherwise nothing was changed.
     pub recovered: bool,
     pub new_cluster_id: Option<String>,
@@ -38,6 +40,8 @@ pub(super) struct SurvivorReport {
     last_term: u64,
     /// What the node's own log has lost, if `--accept-short-log` was needed to read it.
     log_loss: Option<String>,
+    /// Whether an earlier attempt was interrupted. That attempt may have hidden a loss of the log.
+    was_interrupted: bool,
     /// The ids of the voters. During a membership change, they are those of both configurations.
     voters: Vec<u64>,
 }
@@ -54,6 +58,7 @@ impl From<&Survivor> for SurvivorReport {
             last_index: last.index,
             last_term: last.leader_id.term,
             log_loss: survivor.lost_end.as_ref().map(ToString::to_string),
+            was_interrupted: survivor.was_interrupted(),
             voters,
         }
     }
@@ -75,6 +80,10 @@ impl Report {
             parts.push("no acknowledged payment is lost".into());
         }
         parts.extend(self.survivor.log_loss.clone());
+        if self.survivor.was_interrupted {
+            parts.push("finished after an interruption".into());
+        }
+        parts.extend(self.earlier_successor_id.iter().map(|id| format!("already superseded by cluster {id}")));
         parts.join("; ")
     }
 
@@ -94,6 +103,16 @@ impl Report {
         let mut paragraphs = vec![pairs];
         if let Some(loss) = &self.survivor.log_loss {
             paragraphs.push(format!("Warning: {loss}.\nPayments that this node acknowledged may be lost."));
+        }
+        if self.survivor.was_interrupted {
+            paragraphs.push("An earlier attempt was interrupted, so this one can't rule out a loss.".into());
+        }
+        if let Some(id) = self.earlier_successor_id.as_ref().filter(|_| !self.is_copy) {
+            paragraphs.push(format!(
+                "Warning: the old cluster was already recovered, as cluster {id}.\nThis recovery doesn't include that \
+                 cluster's payments, and doesn't stop it. Unless you have stopped\nall its nodes permanently, you will \
+                 have two ledgers. See \"Undo a recovery\" in docs/operating/recovery.md."
+            ));
         }
         paragraphs.push(self.loss_text());
         paragraphs.push(self.old_cluster_text());
