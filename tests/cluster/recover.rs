@@ -5,9 +5,7 @@ mod checklist;
 use std::{fs, path::Path, process::Command};
 
 use jangbu_proto::cluster::v1::TakeSnapshotRequest;
-use jangbu_tests::{
-    Cluster, History, Node, Payments, Settings, Signal, Sizes, Workload, check_history, damage, jangbu, until,
-};
+use jangbu_tests::{Cluster, History, Node, Payments, Settings, Signal, Sizes, Workload, check_history, jangbu, until};
 use serde_json::Value;
 
 use crate::command::{
@@ -170,16 +168,15 @@ async fn a_recovered_node_repairs_its_state_and_is_joined_by_a_new_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_node_that_cannot_repair_its_state_is_stopped_too() {
-    let Incident { mut cluster, backup, .. } = Incident::prepare().await;
-    cluster.detach(2).kill();
+    // The nodes haven't taken a snapshot yet, so a repair needs a peer.
+    let mut cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, ..Settings::default() }).await;
+    cluster.kill_all();
+    cluster.detach(2);
     let mut damaged = cluster.detach(1);
-    damaged.kill();
-    recover(&[&data_dir(&cluster, 3), "--backup", &backup]);
+    recover(&[&data_dir(&cluster, 3), "--no-backup"]);
     cluster.node_mut(3).start();
 
-    for table in damage::files_ending(&damaged.data, ".sst") {
-        fs::write(table, "damaged").expect("the file is there");
-    }
+    fs::write(damaged.data.join("group-0/state-0/CURRENT"), "damaged").expect("the state is there");
     damaged.start();
     damaged.ended("its cluster was superseded").await.assert_gave_up_saying(&["was superseded by cluster"]);
 }
@@ -239,6 +236,7 @@ fn failing_health_report(cluster: &Cluster) -> String {
 #[ignore = "needs strace; runs in the suite `recovery`"]
 async fn a_recovery_that_is_killed_at_any_write_is_finished_by_the_same_command() {
     let mut incident = Incident::prepare().await;
+    let more_recent = data_dir(&incident.cluster, 1);
     incident.lose_the_majority();
     let survivor = data_dir(&incident.cluster, 3);
     let original = format!("{survivor}-original");
@@ -268,6 +266,8 @@ async fn a_recovery_that_is_killed_at_any_write_is_finished_by_the_same_command(
                 incident.cluster.node_mut(3).start();
                 let ended = incident.cluster.node_ended(3, "its recovery is unfinished").await;
                 ended.assert_gave_up_saying(&["a recovery was interrupted"]);
+                // A more recent survivor can still be recovered instead.
+                confirmation(&[&more_recent, "--no-backup", "--compare", &survivor]);
             }
             if !has_finished {
                 exits_standalone(SUCCESS, &words(&command));

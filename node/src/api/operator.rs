@@ -346,15 +346,10 @@ impl Operator for OperatorApi {
         request: Request<Streaming<v1::ReadSnapshotRequest>>,
     ) -> Result<Response<Self::ReadSnapshotStream>, Status> {
         let access = valid_authorization_of(&request)?;
-        let deadline = deadline(request.metadata(), &self.process.config.limits);
         let (index, replies) =
             self.backup.snapshot(credential_check(&access), request.into_inner()).await.map_err(to_status)?;
         let detail = format!("as of entry {index}");
-        self.group
-            .administration
-            .record_reading(&actor(&access), "snapshot read", detail, deadline)
-            .await
-            .map_err(to_status)?;
+        self.group.administration.record_reading(&actor(&access), "snapshot read", detail).await.map_err(to_status)?;
         Ok(Response::new(replies))
     }
 
@@ -362,16 +357,11 @@ impl Operator for OperatorApi {
 
     async fn read_log(&self, request: Request<v1::ReadLogRequest>) -> Result<Response<Self::ReadLogStream>, Status> {
         let access = valid_authorization_of(&request)?;
-        let deadline = deadline(request.metadata(), &self.process.config.limits);
         let asked = request.into_inner();
         let index = asked.after.as_ref().map_or(0, |after| after.index);
         let replies = self.backup.log(&access, asked).await.map_err(to_status)?;
         let detail = format!("after entry {index}");
-        self.group
-            .administration
-            .record_reading(&actor(&access), "log read", detail, deadline)
-            .await
-            .map_err(to_status)?;
+        self.group.administration.record_reading(&actor(&access), "log read", detail).await.map_err(to_status)?;
         Ok(Response::new(replies))
     }
 

@@ -126,36 +126,33 @@ impl Administration {
             return work.await;
         }
         let note = |outcome: &str| Note { action: action.into(), detail: detail.clone(), outcome: outcome.into() };
-        self.record_or_warn(caller, note(NOTE_REQUESTED), deadline).await?;
+        self.record_unless_suspended(caller, note(NOTE_REQUESTED)).await?;
         let done = work.await;
-        // The action is done, even if its caller has been suspended in the meantime.
-        let _ = self.record_or_warn(caller, note(&outcome_of(&done)), deadline).await;
+        let limit = deadline.min(Instant::now() + RECORD_LIMIT);
+        if let Err(error) = self.record(caller, note(&outcome_of(&done)), limit).await {
+            tracing::warn!(action, caller = caller.name, %error, "failed to write an audit record");
+        }
         done
     }
 
     /// Tries to record that a client reads this node's whole state. Fails only if the caller is suspended, because a
     /// backup must be possible without a quorum. Blocks on a quorum, at most for `RECORD_LIMIT`.
-    pub async fn record_reading(
-        &self,
-        caller: &Actor,
-        action: &str,
-        detail: String,
-        deadline: Instant,
-    ) -> Result<(), CallError> {
+    pub async fn record_reading(&self, caller: &Actor, action: &str, detail: String) -> Result<(), CallError> {
         if self.state.version() < VERSION_WITH_ADMIN {
             return Ok(());
         }
         let detail = format!("node {}, {detail}", self.membership.identity.node_id);
         let note = Note { action: action.into(), detail, outcome: NOTE_DONE.into() };
-        self.record_or_warn(caller, note, deadline).await
+        self.record_unless_suspended(caller, note).await
     }
 
     /// Tries to record a note. Fails if the cluster refuses it, which it does only for a suspended caller.
-    async fn record_or_warn(&self, caller: &Actor, note: Note, deadline: Instant) -> Result<(), CallError> {
+    ///
+    /// This ignores the caller's deadline, because a very short one would let the caller escape the refusal.
+    async fn record_unless_suspended(&self, caller: &Actor, note: Note) -> Result<(), CallError> {
         let action = note.action.clone();
         let outcome = note.outcome.clone();
-        let limit = deadline.min(Instant::now() + RECORD_LIMIT);
-        match self.record(caller, note, limit).await {
+        match self.record(caller, note, Instant::now() + RECORD_LIMIT).await {
             Ok(_) => {}
             Err(CallError::Precondition { reason: reason::REFUSED, .. }) => {
                 return Err(identity_suspended(&caller.name));

@@ -151,7 +151,7 @@ impl Arguments {
             let other = self.open(dir)?;
             check_compared(&survivor, &other, archive.as_ref())?;
             earlier_successor = earlier_successor.or(other.successor());
-            if other.lost_end.is_none() {
+            if other.lost_end.is_none() && !other.was_interrupted() {
                 intact_logs.insert(other.node_id);
             }
         }
@@ -334,15 +334,15 @@ fn check_compared(survivor: &Survivor, other: &Survivor, archive: Option<&Archiv
             "if that node was recovered already, start it: a second recovery would create a second ledger",
         ));
     }
-    if other.was_interrupted() {
-        return Err(conflict(format!("a recovery of {dir} has begun"), "finish that recovery instead"));
-    }
 
     // Of two survivors that the backup is ahead of, the better one is the one that the backup's log can continue.
     let rank = |history: &History| match archive {
         Some(archive) => (archive.last_entry_with(history), !archive.has_gap_after(history)),
         None => (history.last().log_id, true),
     };
+    if other.was_interrupted() && rank(&other.history) >= rank(&survivor.history) {
+        return Err(conflict(format!("a recovery of {dir} has begun"), "finish that recovery instead"));
+    }
     if rank(&other.history) <= rank(&survivor.history) {
         return Ok(());
     }
