@@ -9,8 +9,8 @@ use jangbu_proto::{
     cluster::v1::{DrainRequest, ReadSnapshotRequest, TakeSnapshotRequest},
 };
 use jangbu_tests::{
-    ACCOUNTS, Cluster, DEADLINE, NodeClient, Relay, Settings, Workload, check_history, open_accounts, payment, until,
-    until_ok,
+    ACCOUNTS, Cluster, DEADLINE, NodeClient, Relay, Settings, Signal, Workload, check_history, open_accounts, payment,
+    until, until_ok,
 };
 
 use crate::command::{CONFLICT, DENIED, SUCCESS, exits, exits_at, json_output};
@@ -58,12 +58,11 @@ async fn a_suspended_operator_can_neither_drain_nor_back_up_a_lagging_node() {
     for refusal in [drain.unwrap_err(), backup.unwrap_err()] {
         assert_eq!(reason::details(&refusal).reason, reason::SUSPENDED, "{refusal}");
     }
-    // The node must not give up on the audit note, and drain, when the caller's deadline expires.
-    for timeout_ms in 1..=5 {
-        let mut hurried = tonic::Request::new(DrainRequest::default());
-        hurried.metadata_mut().insert("grpc-timeout", format!("{timeout_ms}m").parse().unwrap());
-        eve.operator().drain(hurried).await.expect_err("a suspended operator drained the node");
-    }
+    // The node must not give up on the audit note, and drain, when the caller's deadline is about to expire.
+    cluster.node(1).signal(Signal::Pause);
+    let mut hurried = tonic::Request::new(DrainRequest::default());
+    hurried.set_timeout(Duration::from_millis(500));
+    eve.operator().drain(hurried).await.expect_err("a suspended operator drained the node");
     let status = cluster.status(3).await;
     assert!(!status.draining && status.suspension.unwrap().suspended_identities.is_empty());
 }
