@@ -44,7 +44,7 @@ ecosystems  spare     2        2      node/src/api/http/openapi.json clients/con
 publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md docs/operating/rebooking.md docs/operating/incorrect-payments.md
 tlog        spare     1        1      services/tlog docs/guides/transparency-log.md
 fraud       spare     2        1      services/fraud docs/guides/fraud.md
-vouchers    spare     3        2      services/vouchers tests/browser
+vouchers    spare     7        2      services/vouchers tests/browser
 migration   spare     3        1      ops/migrate docs/guides/migrate.md docs/guides/migrate-journals.md
 console     spare     5        2      ops/console tests/browser tests/oidc
 deploy      spare     1        1      ops/deploy

@@ -52,7 +52,7 @@ put() {
 }
 # note NUMBER COLUMN: 1 is the serial, 3 the short code, 4 the address in the QR code.
 note() { sed -n "$(($1 + 1))p" notes.csv | cut -d, -f"$2"; }
-buy() { put "person:$1" "$api/purchases/$((++id))" "{\"wallet\": \"$1\", \"amount\": \"$2\"}"; }
+buy() { put "person:$1" "$api/purchases/$((++id))" "{\"wallet\": \"$1\", \"amount\": \"$2\", \"price\": \"$2\"}"; }
 pay() { put "person:$1" "$api/payments/$((++id))" "{\"wallet\": \"$1\", \"merchant\": \"$2\", \"amount\": \"$3\"}"; }
 sell() { put operator "$operator/paper-sales/$((++id))" "{\"wallet\": \"$1\", \"serials\": [\"$(note "$2" 1)\"]}"; }
 redeem() { put "merchant:$1" "$api/redemptions/$((++id))" "{\"merchant\": \"$1\", \"code\": \"$(note "$2" 3)\"}"; }

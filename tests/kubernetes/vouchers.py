@@ -69,7 +69,7 @@ class Vouchers(Namespace):
             "voucher-actor": f"person:{wallet}",
             "content-type": "application/json",
         }
-        body = json.dumps({"wallet": str(wallet), "amount": "2000000"}).encode()
+        body = json.dumps({"wallet": str(wallet), "amount": "2000000", "price": "2000000"}).encode()
         request = urllib.request.Request(f"http://{self.host}:7600/v1/purchases/1", body, headers, method="PUT")
         with urllib.request.urlopen(request, timeout=10) as response:
             return json.load(response)

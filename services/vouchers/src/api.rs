@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! public listener       PUT  /v1/purchases/{id}     POST /v1/purchases/{id}/refund
+//!                       GET  /v1/purchases/{id}     GET  /v1/purchases/{id}/refund
 //!                       POST /v1/payments/{id}/withdraw
 //!                       PUT  /v1/payments/{id}      PUT  /v1/redemptions/{id}      GET /v1/actor, and the pages
 //! both                  GET  /v1/payments/{id}      POST /v1/payments/{id}/capture, …/cancel
@@ -68,7 +69,10 @@ use crate::{
     ledger::{Freshness, Ledger as _, StaleRead},
     metrics::Metrics,
     problem::Problem,
-    service::{Execution, Failure, Payment, PaymentKey, PaymentState, Purchase, Receipt, Recipient, Vouchers},
+    service::{
+        Execution, Failure, Payment, PaymentKey, PaymentState, Purchase, PurchaseState, Receipt, Recipient, Refunded,
+        Vouchers,
+    },
     statement::{History, Movement, Voucher},
     status::{Function, Outcome, Probes, Status},
     terms::{Day, Form},
@@ -220,8 +224,8 @@ pub async fn serve(
             .merge(pages::routes(access.token.is_none()))
             .route("/v1/redemptions/{id}", put(shops::redeem))
             .route("/v1/actor", get(actor))
-            .route("/v1/purchases/{id}", put(purchase).layer(from_fn(timed)))
-            .route("/v1/purchases/{id}/refund", post(refund))
+            .route("/v1/purchases/{id}", put(purchase).layer(from_fn(timed)).get(find_purchase))
+            .route("/v1/purchases/{id}/refund", post(refund).get(find_refund))
             .route("/v1/payments/{id}", put(pay))
             .route("/v1/payments/{id}/withdraw", post(withdraw))
     };
@@ -260,6 +264,15 @@ async fn serve_and_drain(
 struct PurchaseBody {
     wallet: Number,
     amount: Number,
+    /// The price that the person has confirmed.
+    price: Number,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RefundBody {
+    /// What was left of the purchase when the person confirmed the refund.
+    rest: Number,
 }
 
 #[derive(Deserialize)]
@@ -315,7 +328,8 @@ struct HistoryQuery {
 struct Number(#[serde(deserialize_with = "json::read_number")] u128);
 
 async fn actor(call: Call) -> Handled {
-    Ok(json_response(StatusCode::OK, json!({"actor": call.without_input()?.to_string()})))
+    let session = call.session.clone();
+    Ok(json_response(StatusCode::OK, json!({"actor": call.without_input()?.to_string(), "session": session})))
 }
 
 /// Tells a load balancer whether to send requests here. An outage of the ledger or the bank doesn't count: it would
@@ -363,25 +377,40 @@ async fn purchase(
     let id = operation_id(&id)?;
     let (actor, body) = call.with_body::<PurchaseBody>()?;
     let _wallet_permit = wallets.admit(actor, body.wallet.0)?;
-    let (made, purchase) =
-        api.run(Function::Purchase, api.vouchers.purchase(actor, id, body.wallet.0, body.amount.0)).await?;
+    let buying = api.vouchers.purchase(actor, id, body.wallet.0, body.amount.0, body.price.0);
+    let (made, purchase) = api.run(Function::Purchase, buying).await?;
     Ok(execution_response(made, purchase_json(id, purchase, api.valid_until(Form::Digital, purchase.day))))
+}
+
+async fn find_purchase(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let actor = call.without_input()?;
+    // Like the lookup of a payment, this waits for a quorum, but not for the bank. So it takes no purchase's permit.
+    let body = match api.run(Function::Payment, api.vouchers.find_purchase(actor, id)).await? {
+        PurchaseState::Done(purchase) => purchase_json(id, purchase, api.valid_until(Form::Digital, purchase.day)),
+        PurchaseState::Pending => json!({"id": id.to_string(), "status": "pending"}),
+        PurchaseState::Failed => json!({"id": id.to_string(), "status": "failed"}),
+    };
+    Ok(json_response(StatusCode::OK, body))
 }
 
 async fn refund(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
     let id = operation_id(&id)?;
-    let actor = call.without_input()?;
+    let (actor, body) = call.with_body::<RefundBody>()?;
     let _wallet_permit = match actor {
         Actor::Person(wallet) => Some(wallets.admit(actor, wallet)?),
         // The service refuses a refund by these actors.
         Actor::Merchant(_) | Actor::Operator => None,
     };
-    let refunded = api.run(Function::Purchase, api.vouchers.refund(actor, id)).await?;
-    let status = if refunded.is_paid_out { "refunded" } else { "owed" };
-    Ok(json_response(
-        StatusCode::OK,
-        json!({"id": id.to_string(), "status": status, "amount": refunded.amount.to_string()}),
-    ))
+    let refunded = api.run(Function::Purchase, api.vouchers.refund(actor, id, body.rest.0)).await?;
+    Ok(json_response(StatusCode::OK, refund_json(id, refunded)))
+}
+
+async fn find_refund(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let actor = call.without_input()?;
+    let refunded = api.run(Function::Payment, api.vouchers.find_refund(actor, id)).await?;
+    Ok(json_response(StatusCode::OK, refund_json(id, refunded)))
 }
 
 async fn pay(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
@@ -566,6 +595,11 @@ fn purchase_json(id: u128, purchase: Purchase, valid_until: String) -> Value {
         "subsidy": purchase.subsidy.to_string(),
         "valid_until": valid_until,
     })
+}
+
+fn refund_json(id: u128, refunded: Refunded) -> Value {
+    let status = if refunded.is_paid_out { "refunded" } else { "owed" };
+    json!({"id": id.to_string(), "status": status, "amount": refunded.amount.to_string()})
 }
 
 fn payment_json(id: u128, state: PaymentState) -> Value {

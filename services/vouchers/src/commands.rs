@@ -119,7 +119,7 @@ impl Expire {
                 eprint!("{} wallets\r", so_far.wallets);
             }
         };
-        let vouchers = self.cluster.checked().await?;
+        let vouchers = self.cluster.checked_for_job().await?;
         let Expired { wallets, lots, amount, skipped } =
             vouchers.expire_vouchers(progress).await.map_err(unfinished)?;
 
@@ -146,7 +146,7 @@ impl Paper {
             Paper::Print(command) => command.run()?,
             Paper::Cancel { cluster, unsold, serials } => cancel_notes(&cluster, serials, unsold).await?,
             Paper::Expire { cluster } => {
-                let (count, amount) = cluster.checked().await?.expire_notes().await.map_err(unfinished)?;
+                let (count, amount) = cluster.checked_for_job().await?.expire_notes().await.map_err(unfinished)?;
                 writeln!(output, "{}", json!({"notes": count, "amount": amount.to_string()}))?;
             }
         }
@@ -227,7 +227,7 @@ impl Settle {
     /// Books the bank's answer if `--result` is given. Otherwise settles the day, and prints its payout file.
     pub(crate) async fn run(self) -> Result<(), Error> {
         let answer = self.result.map(|path| parse(&path, PayoutFile::parse)).transpose()?;
-        let vouchers = self.cluster.checked().await?;
+        let vouchers = self.cluster.checked_for_job().await?;
         let mut output = BufWriter::new(Stdout);
         if let Some(answer) = answer {
             writeln!(output, "{}", json!(vouchers.book_answer(&answer).await?))?;

@@ -54,6 +54,9 @@ static ALLOCATOR: MeteredAllocator = MeteredAllocator;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
+/// How long `expire` and `settle` repeat a call that fails for a transient reason, before they give up.
+const JOB_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// The number of connections that may wait to be accepted. A crowd exceeds the default of 128, and TCP then tries again
 /// only after a second.
 const BACKLOG: u32 = 4_096;
@@ -262,6 +265,19 @@ impl Cluster {
     /// Connects and checks the secret, for a command that needs no bank. Blocks on a node.
     async fn checked(&self) -> Result<Vouchers<Client, HttpBank>, Error> {
         let vouchers = self.vouchers(self.connect(&ReadReplicas::default())?, "")?;
+        vouchers.check_secret().await?;
+        Ok(vouchers)
+    }
+
+    /// Does what [`Self::checked`] does, for a job whose calls must wait out an overload or a failover.
+    async fn checked_for_job(&self) -> Result<Vouchers<Client, HttpBank>, Error> {
+        let client = self.connect(&ReadReplicas::default())?;
+        // A wrong address or token is reported at once.
+        match self.vouchers(client.clone(), "")?.check_secret().await {
+            Ok(()) | Err(Failure::Ledger(ClientError::Overloaded { .. })) => {}
+            Err(failure) => return Err(failure.into()),
+        }
+        let vouchers = self.vouchers(client.with_retry_timeout(JOB_RETRY_TIMEOUT), "")?;
         vouchers.check_secret().await?;
         Ok(vouchers)
     }

@@ -66,6 +66,12 @@ impl Problem {
         Self::new(StatusCode::FORBIDDEN, "FORBIDDEN", detail, Done::No)
     }
 
+    /// Reports that the request was approved in another sign-in than the one in which it has arrived.
+    pub fn session_changed() -> Self {
+        let detail = "the request was approved by another person, or before the latest sign-in";
+        Self::new(StatusCode::CONFLICT, "SESSION_CHANGED", detail, Done::No)
+    }
+
     pub fn not_json() -> Self {
         Self::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,

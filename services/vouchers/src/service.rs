@@ -32,7 +32,7 @@ pub(crate) use merchants::authorize_merchant;
 pub use merchants::{Merchant, MerchantBalance, Sales};
 pub use paper::{Note, NoteState};
 pub use payments::{Payment, PaymentKey, PaymentState, Receipt, SalePayments};
-pub use purchases::Purchase;
+pub use purchases::{Purchase, PurchaseState};
 pub use refunds::Refunded;
 pub use settlement::{Booked, Progress};
 pub use setup::Shop;

@@ -26,6 +26,7 @@ const TAG_LENGTH: usize = 15;
 /// | `PURCHASE` | caller's id | wallet, or buyer of paper | hold; capture if the bank pays, or else void |
 /// | `REVERSAL` | purchase's | the same | hold, linked to the purchase's void; void once the bank has reversed |
 /// | `PAYMENT` | caller's id | wallet, merchant | payment; or hold and capture; or a record, if it is withdrawn |
+/// | `UNPAID` | payment's | wallet, merchant | record, which tells the merchant that the payment was withdrawn |
 /// | `CANCEL` | payment's | wallet, merchant | payment, from the merchant's sales or debt |
 /// | `REFUND` | purchase's | wallet | payment |
 /// | `OWED` | purchase's | wallet | hold, linked to the refund; capture once the bank has paid |
@@ -43,6 +44,7 @@ pub mod operation {
     pub const PURCHASE: &str = "purchase";
     pub const REVERSAL: &str = "reversal";
     pub const PAYMENT: &str = "payment";
+    pub const UNPAID: &str = "unpaid";
     pub const CANCEL: &str = "cancel";
     pub const REFUND: &str = "refund";
     pub const OWED: &str = "owed";

@@ -260,13 +260,13 @@ impl Load {
             }
             Operation::Purchase => {
                 let _permit = purchase_permits.try_acquire().map_err(|_| Failure::Contended)?;
-                Box::pin(service.purchase(actor, id, wallet, PURCHASE)).await?;
+                Box::pin(service.purchase(actor, id, wallet, PURCHASE, u128::MAX)).await?;
                 self.purchases.borrow_mut().push_back(request);
                 Ok(())
             }
             Operation::Refund => {
                 let _permit = purchase_permits.try_acquire().map_err(|_| Failure::Contended)?;
-                Box::pin(service.refund(actor, id)).await.map(drop)
+                Box::pin(service.refund(actor, id, u128::MAX)).await.map(drop)
             }
         }
     }

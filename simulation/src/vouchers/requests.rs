@@ -171,11 +171,11 @@ impl<'a> Instance<'a> {
         let payment = Payment { id, wallet, merchant, amount, is_by_card: operation == Operation::Hold };
         match operation {
             Operation::Purchase => {
-                self.service.purchase(actor, id, wallet, amount).await?;
+                self.service.purchase(actor, id, wallet, amount, u128::MAX).await?;
                 Ok(Response::Done)
             }
             Operation::Refund => {
-                let refund = self.service.refund(actor, id).await?;
+                let refund = self.service.refund(actor, id, u128::MAX).await?;
                 Ok(Response::Refunded(refund.amount))
             }
             Operation::Pay | Operation::Hold => {

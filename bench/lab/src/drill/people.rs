@@ -144,10 +144,12 @@ impl People {
                 request("PUT", &format!("/v1/payments/{id}"), &body)
             }
             Ask::Purchase => {
-                let body = format!(r#"{{"wallet":"{wallet}","amount":"{PURCHASE}"}}"#);
+                let body = format!(r#"{{"wallet":"{wallet}","amount":"{PURCHASE}","price":"{PURCHASE}"}}"#);
                 request("PUT", &format!("/v1/purchases/{id}"), &body)
             }
-            Ask::Refund => request("POST", &format!("/v1/purchases/{id}/refund"), ""),
+            Ask::Refund => {
+                request("POST", &format!("/v1/purchases/{id}/refund"), &format!(r#"{{"rest":"{PURCHASE}"}}"#))
+            }
         }
     }
 }

@@ -2,11 +2,13 @@
 //!
 //! Terms
 //! * The *actor* is the person, merchant or operator on whose behalf a call is made.
+//! * The *session* is the gateway's tag for one sign-in of that actor. A gateway may supply none.
 //!
 //! Invariants
 //! * The actor is believed only of a caller that has the listener's token. Only development mode has no token.
 //! * The operator acts on the operator's listener only, and no other actor does.
 //! * No page of another site can make a call through a browser.
+//! * A call that was approved in one sign-in is refused in any other, if it says so in `Voucher-Approved-By`.
 //! * Input that a route doesn't take is refused, never dropped.
 
 use std::{error::Error as _, net::IpAddr, time::Duration};
@@ -90,6 +92,7 @@ impl Access {
 /// A request that was admitted. Each method returns its actor, and refuses the input that it doesn't return.
 pub(super) struct Call {
     actor: Actor,
+    pub(super) session: Option<String>,
     head: Parts,
     body: Bytes,
 }
@@ -100,9 +103,10 @@ impl FromRequest<Listener> for Call {
     async fn from_request(request: Request, listener: &Listener) -> Result<Call, Problem> {
         let (head, body) = request.into_parts();
         let actor = listener.access.actor(&head.headers)?;
+        let session = session(&head.headers, actor)?;
         let bytes_max = if listener.access.is_for_operator { OPERATOR_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
         match timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await {
-            Ok(Ok(body)) => Ok(Call { actor, head, body }),
+            Ok(Ok(body)) => Ok(Call { actor, session, head, body }),
             Ok(Err(error)) if error.source().is_some_and(|cause| cause.is::<LengthLimitError>()) => {
                 Err(Problem::malformed("body", error))
             }
@@ -149,6 +153,21 @@ impl Call {
     fn refuse_body(&self) -> Result<(), Problem> {
         if self.body.is_empty() { Ok(()) } else { Err(Problem::malformed("body", "this route doesn't accept a body")) }
     }
+}
+
+/// Returns the gateway's tag for the sign-in. Fails if the page has approved the request in another sign-in.
+///
+/// A page can't check this by itself, because someone can sign in again while the page is open.
+fn session(headers: &HeaderMap, actor: Actor) -> Result<Option<String>, Problem> {
+    let session = header(headers, "voucher-session")?.filter(|tag| !tag.is_empty());
+    let signed_in = match session {
+        Some(tag) => format!("{actor} {tag}"),
+        None => actor.to_string(),
+    };
+    if header(headers, "voucher-approved-by")?.is_some_and(|approver| approver != signed_in) {
+        return Err(Problem::session_changed());
+    }
+    Ok(session.map(str::to_owned))
 }
 
 /// Returns a header's only value. Two values are refused, as one may be the gateway's and one the caller's.

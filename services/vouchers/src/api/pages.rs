@@ -18,7 +18,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
-const FILES: [(&str, &str, &str); 15] = [
+const FILES: [(&str, &str, &str); 17] = [
     ("/", HTML, include_str!("../page/index.html")),
     ("/merchant", HTML, include_str!("../page/merchant.html")),
     ("/page.css", "text/css; charset=utf-8", include_str!("../page/page.css")),
@@ -26,7 +26,9 @@ const FILES: [(&str, &str, &str); 15] = [
     ("/common.js", SCRIPT, include_str!("../page/common.js")),
     ("/person.js", SCRIPT, include_str!("../page/person.js")),
     ("/merchant.js", SCRIPT, include_str!("../page/merchant.js")),
-    ("/payments.js", SCRIPT, include_str!("../page/payments.js")),
+    ("/operations.js", SCRIPT, include_str!("../page/operations.js")),
+    ("/outcomes.js", SCRIPT, include_str!("../page/outcomes.js")),
+    ("/shop-requests.js", SCRIPT, include_str!("../page/shop-requests.js")),
     ("/reasons.js", SCRIPT, include_str!("../page/reasons.js")),
     ("/notes.js", SCRIPT, include_str!("../page/notes.js")),
     ("/sales.js", SCRIPT, include_str!("../page/sales.js")),

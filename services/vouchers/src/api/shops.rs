@@ -167,7 +167,9 @@ pub(super) async fn sale(
     let payments = sale.payments.iter().map(|(wallet, Receipt { state, amount, at })| {
         json!({"wallet": wallet.to_string(), "status": state.name(), "amount": amount.to_string(), "at": at.to_string()})
     });
-    Ok(json_response(StatusCode::OK, json!({"payments": payments.collect::<Vec<_>>(), "has_more": sale.has_more})))
+    let payments: Vec<_> = payments.collect();
+    let body = json!({"payments": payments, "has_more": sale.has_more, "has_withdrawal": sale.has_withdrawal});
+    Ok(json_response(StatusCode::OK, body))
 }
 
 fn code(text: &str) -> Result<Code, Problem> {

@@ -1,4 +1,4 @@
-// What both pages share: language, calls, the service's status, and operations that are done exactly once.
+// What both pages share: language, calls, the user's account, and the service's status.
 //
 // A page keeps its state in variables, and `draw` shows all of it. Texts are written where they are used, in both
 // languages: `t(ko, en)` here, `data-en` in the HTML. The gateway in front of the service knows who the user is. Only
@@ -11,7 +11,6 @@ const TERMS_MS = 600_000
 /** A balance is called up to date while it is no older than this, and while its refresh takes no longer. */
 const FRESH_MS = 2_000
 export const REPEAT_MS = 1_000
-const GIVE_UP_MS = 120_000
 /** The deadline of a call for which a customer waits at the till. */
 export const TILL_MS = 4_000
 
@@ -21,9 +20,9 @@ export const write = (key, value) => localStorage.setItem(key, JSON.stringify(va
 /**
  * The page's user. `number` is that of the wallet or the merchant. During an outage it is the number of the last user,
  * and `isConfirmed` is false until the gateway has named that user. `isDenied` says that the gateway has refused the
- * user.
+ * user. `session` is the gateway's tag for the last sign-in that the page knows of, and is empty if there is no tag.
  */
-export const user = { role: '', number: undefined, isConfirmed: isDev, isDenied: false }
+export const user = { role: '', number: undefined, session: isDev ? 'dev' : '', isConfirmed: isDev, isDenied: false }
 /**
  * What is known about the service. `status` is undefined before the first response, and null while the service can't be
  * reached. `terms` are stored, so that they outlast an outage.
@@ -31,7 +30,8 @@ export const user = { role: '', number: undefined, isConfirmed: isDev, isDenied:
 export const service = { status: undefined, terms: read('terms') }
 /** Returns whether a request sent now would probably get no response. */
 export const isUnreachable = () => service.status === null || !navigator.onLine
-export const isPaymentDown = () => isUnreachable() || service.status?.payment === 'down'
+/** Returns whether one of the service's functions, such as `payment`, is degraded or down. */
+export const isDisrupted = (name) => isUnreachable() || (service.status?.[name] ?? 'ok') !== 'ok'
 /** The definition of the running page: see `start`. */
 let page
 
@@ -141,7 +141,12 @@ export const isFinal = ({ code, done }) => [200, 201, 400].includes(code) || don
 /** Returns the response's fields and its HTTP status as `code`; `{}` if there is no response from the service. */
 export async function call(method, path, body, timeoutMs = 15_000) {
   const headers = body ? { 'content-type': 'application/json' } : {}
-  if (isDev && user.number) headers['voucher-actor'] = `${user.role}:${user.number}`
+  const actor = `${user.role}:${user.number}`
+  if (isDev && user.number) Object.assign(headers, { 'voucher-actor': actor, 'voucher-session': user.session })
+  // The service refuses the call if somebody has signed in since this page last asked, for example in another tab.
+  if (user.role === 'person' && user.number && user.isConfirmed) {
+    headers['voucher-approved-by'] = `${actor} ${user.session}`.trim()
+  }
   const request = { method, headers, body: body && JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) }
   const response = await fetch(path, request).catch(() => {})
   if (!response) return {}
@@ -149,6 +154,7 @@ export async function call(method, path, body, timeoutMs = 15_000) {
   const code = response.status
   try {
     const fields = await response.json()
+    if (fields.reason === 'SESSION_CHANGED') user.isConfirmed = isDev
     return { ...fields, code }
   } catch {
     // A gateway's own denial may not be JSON.
@@ -210,12 +216,19 @@ async function signIn() {
   const response = await call('GET', '/v1/actor', undefined, TILL_MS)
   const [role, number] = response.actor?.split(':') ?? []
   user.isConfirmed = role === user.role
-  if (user.isConfirmed) enter(number)
-  else if (role || isDenied(response)) deny()
-  else if (!user.number && localStorage[user.role]) enter(localStorage[user.role])
+  if (user.isConfirmed) {
+    user.session = response.session ?? ''
+    localStorage[`session ${user.role}`] = user.session
+    enter(number)
+  } else if (role || isDenied(response)) {
+    deny()
+  } else if (!user.number && localStorage[user.role]) {
+    user.session = localStorage[`session ${user.role}`] ?? ''
+    enter(localStorage[user.role])
+  }
 }
 
-/** Makes a wallet or a merchant the page's user, and resumes that user's open operation. */
+/** Makes a wallet or a merchant the page's user. */
 function enter(number) {
   if (user.number && user.number !== number) {
     clearAccount(() => '')
@@ -225,7 +238,6 @@ function enter(number) {
   Object.assign(user, { number, isDenied: false })
   localStorage[user.role] = number
   page.entered()
-  finishOperation()
 }
 
 export function deny() {
@@ -273,8 +285,6 @@ async function refreshNow() {
   if (!user.isConfirmed) await signIn()
   if (user.number) await loadAccount()
   if (user.number) page.refreshed()
-  // A tab that was closed may have left an operation in doubt.
-  if (read(operationKey())?.inDoubt) finishOperation()
   draw()
 }
 
@@ -306,21 +316,9 @@ function pageButton(label, before) {
   return h('li', button(label, load, { value: before ?? '' }))
 }
 
-// Operations
-//
-// An operation is stored with its id before it is sent, and repeated until its outcome is known, also after the page
-// was closed. So it is done once, whatever fails in between. If every attempt was definitely not done, only the page on
-// which it was submitted repeats it, for a short time; then it is forgotten. A user has one open operation, in all
-// tabs; users may share a device.
-//
-// Not here: a person's payments, which must not be repeated without asking (`payments.js`).
+// Messages
 
-const operationKey = () => (user.role === 'person' ? `operation ${user.number}` : `operation merchant ${user.number}`)
-export const isBusy = () => Boolean(read(operationKey()))
-/** The time until which an operation that is definitely not done is sent again. A reload resets it. */
-let giveUpAt = 0
-let isRepeating = false
-/** Returns the message about the last operation. */
+/** Returns the message about the user's last action. */
 let outcome = () => ''
 
 /** Shows the message that `describe` returns. It is a function, so that the message follows a change of language. */
@@ -328,55 +326,6 @@ export function tell(describe) {
   outcome = describe
   draw()
   find('outcome').scrollIntoView({ block: 'nearest' })
-}
-
-/** Starts `{method, path, body}`, unless another operation is open. Its other fields are for the page's `outcome`. */
-export function submit(operation) {
-  if (isBusy()) return false
-  write(operationKey(), { ...operation, inDoubt: 0 })
-  giveUpAt = Date.now() + GIVE_UP_MS
-  tell(() => '')
-  finishOperation()
-  return true
-}
-
-/**
- * Sends the operation that is stored under `key` once, and returns the response. The stored `inDoubt` counts the
- * attempts that may have been done. It is raised before the call, because the page may be closed during the call.
- */
-export async function attempt(key, { method = 'PUT', path, body }, timeoutMs) {
-  const count = (difference) => {
-    const latest = read(key)
-    // Another tab may have replaced the operation meanwhile.
-    if (latest?.path === path) change(key, { inDoubt: latest.inDoubt + difference })
-  }
-  count(1)
-  const response = await call(method, path, body, timeoutMs)
-  if (response.done === 'no') count(-1)
-  return response
-}
-
-/** Sends the user's open operation until its outcome is known or it is given up, and then shows the outcome. */
-async function finishOperation() {
-  if (isRepeating) return
-  isRepeating = true
-  while (true) {
-    const key = operationKey()
-    const operation = read(key)
-    if (!operation) break
-
-    const isGivenUp = operation.inDoubt === 0 && Date.now() > giveUpAt
-    const response = isGivenUp || !user.isConfirmed ? {} : await attempt(key, operation)
-    if (isGivenUp || isFinal(response)) {
-      if (read(key)?.path === operation.path) localStorage.removeItem(key)
-      tell(page.outcome(operation, response))
-      refresh()
-    } else {
-      await pause(REPEAT_MS)
-    }
-  }
-  isRepeating = false
-  draw()
 }
 
 // Status
@@ -493,16 +442,7 @@ export function draw() {
   drawNotices()
   if (!user.number) return
   fill('age', account.age())
-  fill(
-    'outcome',
-    isBusy()
-      ? message(
-          'held',
-          t('결과를 확인하고 있습니다', 'Waiting for the outcome'),
-          t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It will only be processed once.'),
-        )
-      : outcome(),
-  )
+  fill('outcome', page.progress?.() || outcome())
   page.draw()
 }
 
@@ -513,7 +453,7 @@ export function draw() {
  * - `noAccount()`, `advice()`: return the texts for a missing account, and for each function that is down.
  * - `draw()`: shows the page's own state.
  * - `entered()`, `refreshed()`: are called when the user is known, and after each refresh of the account.
- * - `outcome(operation, response)`: returns the function that creates the message about a finished operation.
+ * - `progress()`, if the page has it: returns a message that is shown instead of the last one from `tell`.
  */
 export function start(definition) {
   page = definition

@@ -14,11 +14,9 @@ import {
   facts,
   fill,
   h,
-  isBusy,
   message,
   poll,
   start,
-  submit,
   t,
   time,
   user,
@@ -26,6 +24,7 @@ import {
 } from '/common.js'
 import { drawNotes, noAccount, presentWaitingNote, sendQueue } from '/notes.js'
 import { drawSales, lookUpSale, watchSales, watchShownSale } from '/sales.js'
+import { finishRequest, isBusy, isInDoubt, submit } from '/shop-requests.js'
 
 /**
  * The payments that are known to be cancelled, as `wallet id`: a return may be on a newer page of the history than its
@@ -48,27 +47,23 @@ async function cancel({ id, wallet, amount, at }) {
       ),
     ),
   )
-  if (isConfirmed) {
-    submit({
-      id,
-      amount,
-      payment: `${wallet} ${id}`,
-      method: 'POST',
-      path: `/v1/payments/${id}/cancel`,
-      body: { wallet, merchant: user.number },
-    })
-  }
+  if (isConfirmed) submit({ ...request({ id, wallet, amount }, 'cancel'), payment: `${wallet} ${id}` }, outcome)
 }
 
-const capture = ({ id, wallet, amount }) =>
-  submit({
-    id,
-    amount,
-    isCapture: true,
-    method: 'POST',
-    path: `/v1/payments/${id}/capture`,
-    body: { wallet, merchant: user.number },
-  })
+const capture = (payment) => submit({ ...request(payment, 'capture'), isCapture: true }, outcome)
+
+/** Returns the request that performs `action` on a payment, with the fields that `outcome` needs. */
+function request({ id, wallet, amount }, action) {
+  return { id, amount, method: 'POST', path: `/v1/payments/${id}/${action}`, body: { wallet, merchant: user.number } }
+}
+
+const progress = () =>
+  isBusy() &&
+  message(
+    'held',
+    t('결과를 확인하고 있습니다', 'Waiting for the outcome'),
+    t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It will only be processed once.'),
+  )
 
 function outcome(operation, response) {
   lookUpSale(operation.id)
@@ -211,14 +206,18 @@ start({
     balance: `/v1/merchants/${number}/balance`,
     history: `/v1/merchants/${number}/transactions?limit=20`,
   }),
-  entered: presentWaitingNote,
+  entered: () => {
+    presentWaitingNote()
+    finishRequest(outcome)
+  },
   refreshed: () => {
+    if (isInDoubt()) finishRequest(outcome)
     sendQueue()
     watchSales()
   },
   draw: drawPage,
   noAccount,
   advice,
-  outcome,
+  progress,
 })
 poll(watchShownSale, REPEAT_MS)

@@ -19,7 +19,6 @@
 
 import {
   TILL_MS,
-  attempt,
   button,
   call,
   change,
@@ -30,6 +29,7 @@ import {
   find,
   h,
   isDenied,
+  isDisrupted,
   isFinal,
   isUnreachable,
   message,
@@ -50,6 +50,7 @@ import {
   write,
 } from '/common.js'
 import { allowance, limitObstacle } from '/allowance.js'
+import { attempt } from '/shop-requests.js'
 
 /** How many finished redemptions are remembered, to recognise a copy of their notes without a network. */
 const REMEMBERED_MAX = 1_000
@@ -389,8 +390,7 @@ function verdictOfCheck() {
       ),
     )
   }
-  const isDisrupted = note.check.code !== 200 || note.failure || isUnreachable() || service.status?.paper === 'down'
-  if (isDisrupted) return verdictInOutage()
+  if (note.check.code !== 200 || note.failure || isDisrupted('paper')) return verdictInOutage()
 
   const text = t(
     `${day(note.check.valid_until)}까지 유효합니다. 조회만으로는 대금을 받지 못합니다.`,

@@ -4,7 +4,7 @@
 // becomes the payment's id, by which the shop recognises the payment.
 //
 // From `common.js`: `t(ko, en)` chooses a text, `h` creates an element, and `fill` replaces an element's children. Both
-// leave out children that are false. `submit` stores an operation, and sends it until its outcome is known.
+// leave out children that are false.
 
 import {
   TILL_MS,
@@ -21,20 +21,16 @@ import {
   fill,
   find,
   h,
-  isBusy,
   isDenied,
-  isPaymentDown,
   loadTerms,
   message,
   newId,
-  notDone,
   onSubmit,
   read,
   remark,
   service,
   start,
   storageKey,
-  submit,
   sum,
   t,
   tell,
@@ -42,7 +38,8 @@ import {
   won,
   write,
 } from '/common.js'
-import { drawPayments, isUsed, openPayments, payLaterLabel, sendPayments, startPayment } from '/payments.js'
+import { isUsed, openOperations, operations, sendOperations } from '/operations.js'
+import { drawOperations, isPayLaterOffered, payLaterLabel, startOperation } from '/outcomes.js'
 import { noAccount, refundRule, shopName, why } from '/reasons.js'
 
 let tab = 'pay'
@@ -79,7 +76,7 @@ function readCode() {
 /** Returns what the user must know before they agree to a temporary payment. */
 function temporaryTerms(amount) {
   const { balance } = account
-  const waiting = openPayments().filter(({ state }) => state !== 'withdrawing')
+  const waiting = openOperations('payment').filter(({ state }) => state !== 'withdrawing')
   const isShort = balance && sum([...waiting, { amount }]) > BigInt(balance.balance)
   const lastKnown = balance ? [won(balance.balance), h('small', asOf(balance.at))] : t('알 수 없음', 'Unknown')
   const figures = facts(
@@ -87,10 +84,10 @@ function temporaryTerms(amount) {
     waiting.length > 0 && [t('대기 중인 결제', 'Pending payments'), won(sum(waiting))],
   )
   const terms = t(
-    '지금은 결제할 수 없습니다. 복구된 뒤 이 페이지를 열면 다시 묻지 않고 결제합니다. ' +
+    '결제가 원활하지 않습니다. 로그인 상태를 유지한 채 복구된 뒤 이 페이지를 열면 다시 묻지 않고 결제합니다. ' +
       '금액이 확보되지 않아 위험은 가맹점이 부담하므로, 가맹점이 거절하거나 보증금을 요청할 수 있습니다.',
-    'Payments are down. When the service is back, open this page and the payment will be sent automatically. ' +
-      'Nothing is reserved, so the shop bears the risk and may decline or ask for a deposit.',
+    'Payments are disrupted. Stay signed in, and open this page when the service is back: the payment will be sent ' +
+      'automatically. Nothing is reserved, so the shop bears the risk and may decline or ask for a deposit.',
   )
   return [
     h('dl', figures),
@@ -106,7 +103,7 @@ async function pay({ merchant, amount }) {
   if (code === 404) return tell(() => message('bad', why('no_such_merchant'), shopName(merchant)))
   const isScanned = scanned?.merchant === merchant
   const id = isScanned ? scanned.id : newId()
-  const isTemporary = isPaymentDown()
+  const isTemporary = isPayLaterOffered()
   const noName = t(
     '지금은 가맹점 이름을 확인할 수 없습니다. 번호가 맞는지 확인하세요.',
     'The shop’s name can’t be loaded right now. Double-check the shop number.',
@@ -121,7 +118,7 @@ async function pay({ merchant, amount }) {
     h('small', t(`가맹점 번호 ${merchant}`, `Shop number ${merchant}`)),
     h('p.sum', won(amount)),
     code !== 200 && h('p', noName),
-    openPayments().some((payment) => payment.merchant === merchant) && h('p.warning', duplicate),
+    openOperations('payment').some((payment) => payment.merchant === merchant) && h('p.warning', duplicate),
     ...(isTemporary ? temporaryTerms(amount) : []),
   )
   if (!isConfirmed || wallet !== user.number) return
@@ -133,7 +130,7 @@ async function pay({ merchant, amount }) {
   scanned = undefined
   // A shop can show an old id with another amount, and a code can be open in two tabs.
   if (isUsed(merchant, id)) return tell(() => message('bad', t('다시 결제하지 않았습니다', 'Not sent'), why('sale_used')))
-  const result = await startPayment({ id, merchant, amount, name, isTemporary })
+  const result = await startOperation({ kind: 'payment', id, merchant, amount, name, isScanned }, isTemporary)
   // A refusal is final for its id, so a sale needs a new code.
   if (result?.reason && !isScanned) refill('pay', { merchant, amount })
 }
@@ -144,6 +141,8 @@ function refill(form, values) {
 }
 
 // Buying
+
+const discountOf = (amount) => (BigInt(amount) * BigInt(service.terms.discount_percent)) / 100n
 
 /** Returns an element with the discount and the price of a purchase, or with the terms while the amount is invalid. */
 function quote(amount) {
@@ -158,7 +157,7 @@ function quote(amount) {
       ),
     )
   }
-  const discount = (BigInt(amount) * BigInt(percent)) / 100n
+  const discount = discountOf(amount)
   return h(
     'dl',
     facts(
@@ -169,8 +168,9 @@ function quote(amount) {
   )
 }
 
-/** Lets the user confirm the price under the newest terms, and then submits the purchase. */
+/** Lets the user confirm the price under the newest terms, and then starts the purchase. */
 async function buy({ amount }) {
+  const wallet = user.number
   await loadTerms()
   if (!service.terms) {
     return tell(() => message('bad', t('지금은 가격을 확인할 수 없습니다', 'The price can’t be loaded right now')))
@@ -178,15 +178,24 @@ async function buy({ amount }) {
   if (BigInt(amount) < BigInt(service.terms.purchase_minimum)) {
     return tell(() => message('bad', why('purchase_minimum')))
   }
+  // The terms can be reloaded while the dialog is open, so the price is fixed now.
+  const price = String(BigInt(amount) - discountOf(amount))
+  const duplicate = t(
+    '아직 결과를 모르는 구매가 있습니다. 두 번 구매하지 않도록 확인하세요.',
+    'The outcome of another purchase isn’t known yet. Make sure you don’t buy twice.',
+  )
   const isConfirmed = await confirm(
     t(`상품권 ${won(amount)}을 구매할까요?`, `Buy ${won(amount)} in vouchers?`),
     t('구매', 'Buy'),
     quote(amount),
+    openOperations('purchase').length > 0 && h('p.warning', duplicate),
   )
-  if (isConfirmed) {
-    const isSubmitted = submit({ what: 'buy', path: `/v1/purchases/${newId()}`, body: { wallet: user.number, amount } })
-    if (isSubmitted) find('buy').reset()
-  }
+  if (!isConfirmed || wallet !== user.number) return draw()
+
+  find('buy').reset()
+  const result = await startOperation({ kind: 'purchase', id: newId(), amount, price })
+  if (result?.reason) refill('buy', { amount })
+  if (result?.reason === 'price_increased') await loadTerms()
   draw()
 }
 
@@ -211,8 +220,9 @@ function reloadVouchers() {
   loadVouchers()
 }
 
-/** Lets the user confirm what a voucher's refund pays, and then submits the refund. */
+/** Lets the user confirm what a voucher's refund pays, and then starts the refund. */
 async function refund({ purchase, rest, refund: amount }) {
+  const wallet = user.number
   const isConfirmed = await confirm(
     t('이 상품권을 환불할까요?', 'Refund this voucher?'),
     t(`${won(amount)} 환불`, `Refund ${won(amount)}`),
@@ -229,7 +239,11 @@ async function refund({ purchase, rest, refund: amount }) {
       t('환불해도 이번 달 구매 한도는 돌아오지 않습니다.', 'A refund doesn’t restore your monthly purchase limit.'),
     ),
   )
-  if (isConfirmed) submit({ what: 'refund', method: 'POST', path: `/v1/purchases/${purchase}/refund` })
+  if (!isConfirmed || wallet !== user.number) return
+
+  // The service knows a refund by its purchase. This id only tells the page's attempts apart.
+  const result = await startOperation({ kind: 'refund', id: newId(), purchase, rest, amount })
+  if (result?.reason) reloadVouchers()
 }
 
 const voucherFacts = ({ amount, rest, valid_until }) => [
@@ -256,47 +270,12 @@ function voucherLine(voucher) {
     refundable &&
       button(t(`${won(refundable)} 환불`, `Refund ${won(refundable)}`), () => refund(voucher), {
         value: purchase,
-        disabled: isBusy(),
+        disabled: openOperations('refund').some((open) => open.purchase === purchase),
       }),
   )
 }
 
 // The page
-
-/** Reacts to a finished operation, and returns the function that creates its message. */
-function outcome({ what, body }, response) {
-  if (what === 'refund') {
-    if (response.code !== 200) reloadVouchers()
-    return () => refundMessage(response)
-  }
-  if (response.reason) refill('buy', body)
-  return () => {
-    if (response.status === 'done') {
-      return message(
-        'well',
-        `${t('구매했습니다', 'Bought')}: ${won(body.amount)}`,
-        t(
-          `${won(response.price)} 출금 · ${day(response.valid_until)}까지`,
-          `For ${won(response.price)} · valid until ${day(response.valid_until)}`,
-        ),
-      )
-    }
-    // A repetition reports the present state, which may be `refunded`.
-    return message('bad', why(response.reason ?? response.status) ?? notDone())
-  }
-}
-
-function refundMessage({ code, reason, status, amount }) {
-  if (code !== 200) return message('bad', t('환불되지 않았습니다', 'Not refunded'), why(reason))
-  if (status === 'owed') {
-    return message(
-      'well',
-      `${t('환불이 접수되었습니다', 'Refund accepted')}: ${won(amount)}`,
-      t('은행 처리가 끝나면 입금됩니다.', 'It will be paid as soon as your bank responds.'),
-    )
-  }
-  return message('well', `${t('환불했습니다', 'Refunded')}: ${won(amount)}`)
-}
 
 /** Returns the title and the detail of a line of the history. */
 function describe({ kind, merchant, subsidy }) {
@@ -340,9 +319,10 @@ function drawPage() {
     choice.setAttribute('aria-pressed', choice.value === tab)
     find(choice.value).hidden = choice.value !== tab
   }
-  find('buy').querySelector('button').disabled = isBusy()
-  find('pay').querySelector('button').disabled = openPayments().some(({ state }) => state === 'sending')
-  drawPayments()
+  const sending = operations().filter(({ state }) => state === 'sending')
+  find('buy').querySelector('button').disabled = sending.some(({ kind }) => kind === 'purchase')
+  find('pay').querySelector('button').disabled = sending.some(({ kind }) => kind === 'payment')
+  drawOperations()
   fill('shop', shop.code === 404 ? why('no_such_merchant') : shop.name && h('strong', shop.name))
   fill('quote', quote(find('buy').elements.amount.value))
 
@@ -409,11 +389,10 @@ start({
     lookUpShop(merchant.value)
   },
   refreshed: () => {
-    sendPayments()
+    sendOperations()
     loadVouchers()
   },
   draw: drawPage,
   noAccount,
   advice,
-  outcome,
 })

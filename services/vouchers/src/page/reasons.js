@@ -17,6 +17,14 @@ export const why = (reason) =>
     purchase_minimum: t('최소 구매 금액보다 적습니다', 'The amount is below the minimum purchase'),
     payment_minimum: t('최소 결제 금액보다 적습니다', 'The amount is below the minimum payment'),
     budget_used_up: t('할인 예산이 모두 소진되었습니다', 'The discount budget has run out'),
+    price_increased: t(
+      '확인한 뒤 가격이 올랐습니다. 새 가격을 확인하고 다시 구매하세요',
+      'The price has gone up since you confirmed it. Check the new price, and buy again',
+    ),
+    rest_increased: t(
+      '확인한 뒤 남은 금액이 늘었습니다. 새 금액을 확인하고 다시 환불하세요',
+      'More is left on the voucher than you confirmed. Check the new amount, and try again',
+    ),
     bank_refused: t('은행에서 출금되지 않았습니다', 'The payment from your bank didn’t go through'),
     cancelled: t('결제가 취소되었습니다', 'The payment was cancelled'),
     sale_used: t(

@@ -4,8 +4,8 @@
 //
 //   "Show QR code" ──► open ── "Accept provisionally" ──► open, within `offline_cap`
 //
-// An open sale ends with a `result`: `paid`, `cash` or `discarded`. It is still watched after that, because a payment
-// that waits on a customer's phone can arrive at any time.
+// An open sale ends with a `result`: `paid`, `failed`, `cash` or `discarded`. It is still watched after that, because a
+// payment that waits on a customer's phone can arrive at any time.
 //
 // Invariants
 // * A sale is paid only if the service reports one payment under its id that has the status `paid` and covers the whole
@@ -22,8 +22,7 @@ import {
   fill,
   find,
   h,
-  isBusy,
-  isPaymentDown,
+  isDisrupted,
   message,
   moment,
   newId,
@@ -41,6 +40,7 @@ import {
 } from '/common.js'
 import { allowance, limitObstacle } from '/allowance.js'
 import { generate } from '/lean-qr.js'
+import { isBusy } from '/shop-requests.js'
 
 /** How many closed sales are remembered, to recognise a late or a second payment. */
 const REMEMBERED_MAX = 500
@@ -73,8 +73,11 @@ function surplus(sale) {
   return standing(sale).filter((payment) => payment !== settling)
 }
 
-/** Returns whether a sale is open, or has a payment that the shop hasn't seen. */
-const needsAttention = (sale) => !sale.result || standing(sale).some(({ wallet }) => !sale.seenWallets.includes(wallet))
+/** Returns whether a sale is open, or has a failure or a payment that the shop hasn't seen. */
+function needsAttention(sale) {
+  if (!sale.result || (sale.result === 'failed' && !sale.isDismissed)) return true
+  return standing(sale).some(({ wallet }) => !sale.seenWallets.includes(wallet))
+}
 
 function createSale(amount) {
   // An ordinary sale that was paid on the screen needn't be dismissed.
@@ -99,16 +102,22 @@ export async function lookUpSale(id) {
   const key = storageKey('sale', id)
   if (!read(key) || lookingUp.has(key)) return false
   lookingUp.add(key)
-  const { payments, has_more: hasMore } = await call('GET', `/v1/merchants/${user.number}/sales/${id}`)
+  const found = await call('GET', `/v1/merchants/${user.number}/sales/${id}`)
   lookingUp.delete(key)
 
   // The shop or another tab may have closed the sale during the call.
   const sale = read(key)
-  if (!payments || !sale) return false
-  const isPaid = payments.some((payment) => covers(payment, sale))
-  change(key, { payments, hasMore, checkedAt: Date.now(), result: sale.result ?? (isPaid ? 'paid' : undefined) })
+  if (!found.payments || !sale) return false
+  change(key, { payments: found.payments, hasMore: found.has_more, checkedAt: Date.now(), result: resultOf(sale, found) })
   draw()
   return true
+}
+
+/** Returns a sale's result after a lookup. A failure isn't final, because another wallet can still pay. */
+function resultOf(sale, found) {
+  if (sale.result && sale.result !== 'failed') return sale.result
+  if (found.payments.some((payment) => covers(payment, sale))) return 'paid'
+  return found.has_withdrawal ? 'failed' : undefined
 }
 
 /**
@@ -176,7 +185,7 @@ async function close({ key, amount }, result) {
 }
 
 function dismiss(sale) {
-  change(sale.key, { seenWallets: standing(sale).map(({ wallet }) => wallet) })
+  change(sale.key, { isDismissed: true, seenWallets: standing(sale).map(({ wallet }) => wallet) })
   if (sale.key === shownKey) shownKey = undefined
   draw()
 }
@@ -200,7 +209,9 @@ function describeOpen(sale) {
     'Nothing is reserved, so you bear the loss if the payment never arrives. You can take a cash deposit.',
   )
   if (sale.isProvisional) return ['held', t('미확정', 'Not confirmed'), risk]
-  if (isPaymentDown()) return ['held', t('지금은 확인할 수 없음', 'Can’t be confirmed right now'), limitObstacle(sale) ?? risk]
+  if (isDisrupted('payment')) {
+    return ['held', t('지금은 확인할 수 없음', 'Can’t be confirmed right now'), limitObstacle(sale) ?? risk]
+  }
   const warning = t('고객의 화면이 아니라 이 화면에서 결제를 확인하세요.', 'Trust this screen, not the customer’s.')
   return ['', t('결제 대기', 'Waiting for payment'), warning]
 }
@@ -210,6 +221,13 @@ function describeClosed(sale) {
   const advice = t('아래 결제를 취소해 고객에게 돌려주세요.', 'Cancel the payment below to return it to the customer.')
   if (sale.result === 'cash') return ['bad', t('현금 정산 후 결제도 들어옴', 'Settled in cash, but also paid'), advice]
   if (sale.result === 'discarded') return ['bad', t('취소한 판매에 결제가 들어옴', 'Discarded, but paid'), advice]
+  if (sale.result === 'failed') {
+    const text = t(
+      '고객의 결제가 거절되었거나 철회되었습니다. 보증금으로 정산하거나 새 코드를 보여 주세요.',
+      'The customer’s payment was refused or withdrawn. Keep the deposit, if you took one, or show a new code.',
+    )
+    return ['bad', t('결제 실패', 'Payment failed'), text]
+  }
   const payment = settlement(sale)
   if (!payment) return ['bad', t('결제 취소됨', 'Payment cancelled')]
 
@@ -240,7 +258,7 @@ function surplusLine(sale, payment, cancel) {
 function saleButtons(sale) {
   const choice = (label, choose, className = '') => button(label, () => choose(sale), { className, value: sale.key })
   if (sale.result) return [choice(t('확인', 'Dismiss'), dismiss)]
-  const mayAccept = isPaymentDown() && !sale.isProvisional && !limitObstacle(sale)
+  const mayAccept = isDisrupted('payment') && !sale.isProvisional && !limitObstacle(sale)
   return [
     mayAccept && choice(t('임시 접수', 'Accept provisionally'), accept, 'primary'),
     sale.key !== shownKey && choice(t('QR 코드', 'QR code'), showCode),

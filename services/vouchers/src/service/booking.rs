@@ -25,17 +25,12 @@ use crate::{
 /// caller can block the operator by having a step refused again and again.
 const PUBLIC_ATTEMPT_MAX: u16 = 60_000;
 
-/// The refusals which mean that an account has changed since a plan read it.
-const CONFLICTS: [Status; 3] = [Status::AccountChanged, Status::AboveMaxDebits, Status::SourcesInsufficient];
-
 const NO_WALLET: Refusal = refusal("no_such_wallet", "wallet not found");
 const NO_MERCHANT: Refusal = refusal("no_such_merchant", "merchant not found");
 const NO_MONEY: Refusal = refusal("insufficient_balance", "the wallet's balance is too low");
 const BUDGET_USED_UP: Refusal = refusal("budget_used_up", "the subsidy budget is exhausted");
 pub(super) const CLOSED: Refusal = refusal("account_closed", "the wallet or the merchant's account is closed");
 pub(super) const FROZEN: Refusal = refusal("account_frozen", "the paying account is frozen");
-pub(super) const MERCHANT_SHORT: Refusal =
-    refusal("merchant_balance", "the merchant's unpaid sales don't cover the payment: contact the operator");
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Books steps atomically, and returns the first step's result. Blocks on a quorum.
@@ -53,9 +48,15 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     /// Books the steps that `plan` returns, regardless of earlier refusals. Blocks on a quorum.
     ///
-    /// `plan` may read accounts, and add conditions that fail if those accounts have changed since. It is then called
-    /// again. A refusal in the result was decided during this call.
-    pub(super) async fn insist<F>(&self, actor: Actor, plan: impl Fn() -> F) -> Result<StepResult, Failure>
+    /// `plan` may read accounts, and add conditions that fail if those accounts have changed since. `conflicts` lists
+    /// the causes of those refusals, after which `plan` is called again. A refusal in the result was decided during
+    /// this call, and isn't a conflict. Fails with `Contended` if the conflicts don't end.
+    pub(super) async fn insist<F>(
+        &self,
+        actor: Actor,
+        conflicts: &[Status],
+        plan: impl Fn() -> F,
+    ) -> Result<StepResult, Failure>
     where
         F: Future<Output = Result<Vec<Step>, Failure>>,
     {
@@ -67,10 +68,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let Some(refusal) = &result.refusal else { return Ok(result) };
 
             let may_be_outdated = attempt == 1 || result.status == Status::AttemptAlreadyRefused;
-            let is_conflict = CONFLICTS.contains(&refusal.cause);
+            let is_conflict = conflicts.contains(&refusal.cause);
             let may_succeed = (may_be_outdated || is_conflict) && !refusal.cause.is_final_state();
             match refusal.next_attempt() {
                 Some(next) if may_succeed && next <= attempt_max => attempt = next,
+                _ if is_conflict => break,
                 _ => return Ok(result),
             }
         }
@@ -79,7 +81,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     /// Books steps that don't depend on a read, as [`insist`](Self::insist) does. Blocks on a quorum.
     pub(super) async fn insist_on(&self, actor: Actor, steps: Vec<Step>) -> Result<StepResult, Failure> {
-        self.insist(actor, || std::future::ready(Ok(steps.clone()))).await
+        self.insist(actor, &[], || std::future::ready(Ok(steps.clone()))).await
     }
 
     /// Reads a transaction. The value is `None` unless it was paid, held or voided.
@@ -159,13 +161,11 @@ pub(super) fn failure_of(result: &StepResult) -> Failure {
         (Status::AboveMaxCredits, _) => PURCHASE_LIMIT.into(),
         (Status::ExceedsCredits, Some(Kind::Wallet)) => NO_MONEY.into(),
         (Status::ExceedsCredits, Some(Kind::Own)) => BUDGET_USED_UP.into(),
-        (Status::SourcesInsufficient, Some(Kind::Merchant)) => MERCHANT_SHORT.into(),
         (Status::AccountNotFound, Some(Kind::Wallet)) => NO_WALLET.into(),
         (Status::AccountNotFound, Some(Kind::Merchant | Kind::MerchantPaper)) => NO_MERCHANT.into(),
         // The caller can do nothing about a freeze of the service's own accounts, and must not give up because of it.
         (Status::DebitAccountFrozen, kind) if kind != Some(Kind::Own) => FROZEN.into(),
         (Status::DebitAccountAlreadyClosed | Status::CreditAccountAlreadyClosed, _) => CLOSED.into(),
-        (Status::AccountChanged | Status::AboveMaxDebits, _) => Failure::Contended,
         (Status::Skipped, _) => REFUSED_BEFORE,
         (cause, _) => {
             let account = refusal.account_id.map_or(String::new(), |account| format!(" for account {account}"));

@@ -12,7 +12,7 @@ use jangbu_client::{
 
 use super::{
     Failure, Merchant, PaymentKey, Vouchers,
-    booking::{CLOSED, FROZEN, MERCHANT_SHORT, failure_of, require_paid},
+    booking::{CLOSED, FROZEN, failure_of, require_paid},
     payments::authorize_payee,
 };
 use crate::{
@@ -26,6 +26,8 @@ use crate::{
     transaction::{Memo, item},
 };
 
+const MERCHANT_SHORT: Refusal =
+    refusal("merchant_balance", "the merchant's unpaid sales don't cover the payment: contact the operator");
 const IN_DEBT: Refusal = refusal(
     "merchant_balance",
     "a merchant with a debt can't cancel a sale that was already due for payout: contact the operator",
@@ -59,9 +61,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
 
         let Some(sale) = self.find_sale(key).await? else { return Ok(()) };
+        // The wallet or the merchant's unpaid sales can change after a plan has read them.
+        let conflicts = [Status::AccountChanged, Status::SourcesInsufficient];
         let returned = match actor {
-            Actor::Operator => self.insist(actor, || self.plan_operators_return(&sale)).await,
-            _ => self.insist(actor, || self.plan_merchants_return(&sale)).await,
+            Actor::Operator => self.insist(actor, &conflicts, || self.plan_operators_return(&sale)).await,
+            _ => self.insist(actor, &conflicts, || self.plan_merchants_return(&sale)).await,
         };
         match returned.and_then(|result| require_paid(&result, sale.leg.debit_account_id, sale.leg.amount.0)) {
             // The rules may refuse because an earlier call has made this very return.

@@ -3,7 +3,7 @@
 //! A payment doesn't look at lots, so an expired voucher can be spent until this job has run.
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use jangbu_client::{Condition, QueryFilter};
+use jangbu_client::{Condition, QueryFilter, StepStatus as Status};
 
 use super::{AT_ONCE, CONFLICTS_MAX, Failure, PAGE, Vouchers, booking::require_booked};
 use crate::{
@@ -74,12 +74,16 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let steps = self.steps.with_conditions([Condition::unchanged(&wallet.account)]);
             let steps = steps.with_text(Memo { lot: lot.timestamp, ..Memo::default() }.text(&lots::reference(account)));
             let step = steps.pay(&id, [item("rest", amount, code::EXPIRY, account, self.chart.subsidy)])?;
-            match require_booked(&self.book(vec![step]).await?) {
+            let result = self.book(vec![step]).await?;
+            if result.refusal.as_ref().is_some_and(|refusal| refusal.cause == Status::AccountChanged) {
+                conflicts_count += 1;
+                continue;
+            }
+            match require_booked(&result) {
                 Ok(_) => {
                     expired.lots += 1;
                     expired.amount += amount;
                 }
-                Err(Failure::Contended) => conflicts_count += 1,
                 Err(Failure::Refused(_)) => break,
                 Err(failure) => return Err(failure),
             }

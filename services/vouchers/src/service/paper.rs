@@ -144,7 +144,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let amount = serials.iter().map(|serial| serial.amount()).sum();
         let subsidy = terms.paper_subsidy(amount);
         let memo = Memo { customer: wallet, day: today.0, subsidy, digest, ..Memo::default() };
-        match self.buy(Order { id, account, amount, notes: serials, memo, conditions }).await {
+        let order = Order { id, account, amount, notes: serials, memo, conditions, veto_reason: NOTE_UNAVAILABLE };
+        match self.buy(order).await {
             // A sale that lost a race was given up, like one that the bank refused.
             Err(Failure::Refused(BANK_REFUSED)) if is_unavailable => Err(NOTE_UNAVAILABLE.into()),
             sold => sold,

@@ -85,6 +85,8 @@ pub struct SalePayments {
     /// largest first.
     pub payments: Vec<(u128, Receipt)>,
     pub has_more: bool,
+    /// Whether a wallet has withdrawn its payment of this sale, perhaps after a refusal. Another wallet can still pay.
+    pub has_withdrawal: bool,
 }
 
 impl Payment {
@@ -168,9 +170,24 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let result = self.book(vec![record]).await?;
         match result.status {
             Status::ExistsWithDifferentBody => self.find_payment(key).await,
-            _ if result.booked || result.refusal.is_some() => Ok(None),
+            _ if result.booked || result.refusal.is_some() => self.report_unpaid(key).await.map(|()| None),
             _ => Err(failure_of(&result)),
         }
+    }
+
+    /// Books a record by which the merchant learns that a payment will never be booked. The record has an id of its
+    /// own, because a refusal may have taken the payment's id.
+    async fn report_unpaid(&self, key: PaymentKey) -> Result<(), Failure> {
+        let [wallet, merchant] = self.parties(key);
+        let id = self.chart.id(operation::UNPAID, key.id, &[wallet, merchant]);
+        let steps = self.steps.with_text(Memo::default().text(&self.sale_reference(merchant, key.id)));
+        let record = steps.pay(&id, [self.chart.record()])?;
+        let result = self.insist_on(Actor::Person(key.wallet), vec![record]).await.map_err(Failure::partly_done)?;
+        // A refusal, such as for a frozen budget, must not hide from the payer that the payment is withdrawn.
+        if !result.booked {
+            tracing::warn!(status = %result.status, "failed to report a withdrawal to its merchant");
+        }
+        Ok(())
     }
 
     /// Reads a payment. Blocks on a quorum.
@@ -185,6 +202,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         authorize_merchant(actor, merchant)?;
         let reference = self.sale_reference(self.chart.merchant(merchant), id);
         let mut legs = self.find_all(self.by_reference(&reference)).await?;
+        let has_withdrawal = legs.iter().any(|leg| leg.code == code::RECORD);
+        legs.retain(|leg| leg.code != code::RECORD);
         let has_more = legs.len() > SALE_PAYMENTS_MAX;
         legs.sort_by_key(|leg| Reverse(leg.amount));
         legs.truncate(SALE_LOOKUPS_MAX);
@@ -194,7 +213,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         // With this order, neither small, held nor cancelled payments can hide the payment of the full amount.
         payments.sort_by_key(|(_, receipt)| (receipt.state, Reverse(receipt.amount)));
         payments.truncate(SALE_PAYMENTS_MAX);
-        Ok(SalePayments { payments, has_more })
+        Ok(SalePayments { payments, has_more, has_withdrawal })
     }
 
     /// Returns the number of the wallet that a leg debits, and that wallet's payment of a sale. Blocks on a quorum.

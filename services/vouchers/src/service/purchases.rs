@@ -8,7 +8,8 @@
 //! The hold has no timeout, so it stays open until the service has dealt with the bank. That is how recovery finds it.
 
 use jangbu_client::{
-    Account, AccountFlags, Condition, QueryFilter, Selection, StepStatus as Status, TransactionState, Transfer,
+    Account, AccountFlags, AccountId, Condition, QueryFilter, Selection, StepStatus as Status, TransactionState,
+    Transfer,
 };
 
 use super::{
@@ -31,6 +32,8 @@ use crate::{
 };
 
 const PURCHASE_MINIMUM: Refusal = refusal("purchase_minimum", "the amount is below the minimum purchase");
+const PRICE_INCREASED: Refusal =
+    refusal("price_increased", "the price is higher than the price that was confirmed, and nothing was charged");
 pub(super) const BANK_REFUSED: Refusal =
     refusal("bank_refused", "the bank didn't make the payment, and nothing was charged");
 
@@ -57,6 +60,16 @@ impl Purchase {
     }
 }
 
+/// How far a purchase has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PurchaseState {
+    /// The purchase is reserved. It may yet be completed or given up.
+    Pending,
+    Done(Purchase),
+    /// The purchase was given up, and can never be completed. The bank returns anything that it took.
+    Failed,
+}
+
 /// What a person wants to buy.
 pub(super) struct Order<'a> {
     /// The caller's id.
@@ -68,22 +81,31 @@ pub(super) struct Order<'a> {
     pub(super) notes: &'a [Serial],
     pub(super) memo: Memo,
     pub(super) conditions: Vec<Condition>,
+    /// The refusal that a veto among the conditions stands for, in this call or in an earlier one.
+    pub(super) veto_reason: Refusal,
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Sells vouchers: the person's bank pays the price, the state the rest. A repetition returns the present state.
+    ///
+    /// `confirmed_price` is the most that the bank may take, in won. A repetition of a booked purchase ignores it.
     pub async fn purchase(
         &self,
         actor: Actor,
         id: u128,
         wallet: u128,
         amount: u128,
+        confirmed_price: u128,
     ) -> Result<(Execution, Purchase), Failure> {
         authorize(actor == Actor::Person(wallet), "only the wallet's holder can buy vouchers for it")?;
         check_amount(amount)?;
         // An amount that no terms ever allowed can't be the retry of a purchase, so its refusal needn't be stored.
         if self.scheme.terms.iter().all(|terms| amount < terms.purchase_minimum.into()) {
             return Err(PURCHASE_MINIMUM.into());
+        }
+        // The ledger would check the budget first, so its refusals of huge amounts would reveal the budget's balance.
+        if self.scheme.terms.iter().all(|terms| amount > terms.purchase_limit.into()) {
+            return Err(rules::PURCHASE_LIMIT.into());
         }
         self.check_clock().await?;
 
@@ -99,17 +121,38 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let bought = self.bought_this_month(&account, today).await?;
         let mut conditions =
             vec![rules::holding_cap(account_id, terms), rules::monthly_limit(&account, bought, terms.purchase_limit)];
-        if amount < terms.purchase_minimum.into() {
+        let subsidy = terms.subsidy(amount);
+        let is_too_small = amount < terms.purchase_minimum.into();
+        if is_too_small || amount - subsidy > confirmed_price {
             conditions.insert(0, rules::veto(account_id));
         }
-        let memo = Memo { customer: wallet, day: today.0, subsidy: terms.subsidy(amount), ..Memo::default() };
-        let (execution, mut purchase) = self.buy(Order { id, account, amount, notes: &[], memo, conditions }).await?;
+        let veto_reason = if is_too_small { PURCHASE_MINIMUM } else { PRICE_INCREASED };
+        let memo = Memo { customer: wallet, day: today.0, subsidy, ..Memo::default() };
+        let order = Order { id, account, amount, notes: &[], memo, conditions, veto_reason };
+        let (execution, mut purchase) = self.buy(order).await?;
 
         if execution == Execution::Before {
-            let refund = self.find(&self.chart.id(operation::REFUND, id, &[account_id])).await;
-            purchase.is_refunded = refund.map_err(Failure::partly_done)?.is_some();
+            purchase.is_refunded = self.is_refunded(account_id, id).await.map_err(Failure::partly_done)?;
         }
         Ok((execution, purchase))
+    }
+
+    /// Reads one of the actor's digital purchases, and neither books nor continues it. Blocks on a quorum.
+    pub async fn find_purchase(&self, actor: Actor, id: u128) -> Result<PurchaseState, Failure> {
+        let wallet = self.chart.wallet(buyer(actor)?);
+        let found = self.find(&self.chart.id(operation::PURCHASE, id, &[wallet])).await?.ok_or(Failure::NotFound)?;
+        let hold = found.steps.first().and_then(|step| step.legs.last()).ok_or(Failure::NotFound)?;
+        Ok(match found.state {
+            TransactionState::Held => PurchaseState::Pending,
+            TransactionState::Posted => {
+                PurchaseState::Done(Purchase { is_refunded: self.is_refunded(wallet, id).await?, ..Purchase::of(hold) })
+            }
+            TransactionState::Voided | TransactionState::Expired => PurchaseState::Failed,
+        })
+    }
+
+    async fn is_refunded(&self, wallet: AccountId, id: u128) -> Result<bool, Failure> {
+        Ok(self.find(&self.chart.id(operation::REFUND, id, &[wallet])).await?.is_some())
     }
 
     /// Reads the account that a person's purchase credits, and opens it if it is new. Blocks on a quorum.
@@ -158,8 +201,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let result = self.book(vec![steps.hold(&id, items, 0)?]).await?;
 
         let execution = match result.status {
-            Status::BelowMinBalance if is_digital => return Err(PURCHASE_MINIMUM.into()),
-            Status::BelowMinBalance => return Err(NOTE_UNAVAILABLE.into()),
+            Status::BelowMinBalance => return Err(order.veto_reason.into()),
             Status::DebitAccountFrozen => return Err(FROZEN.into()),
             Status::AttemptAlreadyRefused => return Err(REFUSED_BEFORE),
             _ => require_booked(&result)?,
@@ -234,5 +276,13 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         self.bank.give_back(self.chart.bank_id(purchase, self.chart.trust), wallet, price).await?;
         let void = self.insist_on(Actor::Operator, vec![self.steps.void(reversal)?]).await?;
         if void.refusal.is_some() { Err(failure_of(&void)) } else { Ok(()) }
+    }
+}
+
+/// Returns the number of the wallet whose purchases an actor may read or have refunded. Only a person has one.
+pub(super) fn buyer(actor: Actor) -> Result<u128, Failure> {
+    match actor {
+        Actor::Person(wallet) => Ok(wallet),
+        _ => Err(Failure::Forbidden("only the person who made a purchase can look it up or request its refund")),
     }
 }

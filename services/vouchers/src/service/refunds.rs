@@ -4,11 +4,12 @@
 //! payment from the wallet, linked to a hold of what is owed ─► the bank pays ─► capture
 //! ```
 
-use jangbu_client::{Condition, Selection, Step, TransactionState, Transfer};
+use jangbu_client::{Condition, Selection, Step, StepStatus as Status, Transaction, TransactionState, Transfer};
 
 use super::{
     Failure, Vouchers,
     booking::{first_leg, require_booked},
+    purchases::buyer,
 };
 use crate::{
     actor::Actor,
@@ -16,9 +17,12 @@ use crate::{
     chart::code,
     ledger::{Freshness, Ledger},
     lots,
-    rules::{self, NOT_REFUNDABLE},
+    rules::{self, NOT_REFUNDABLE, Refusal, refusal},
     transaction::{Memo, id_of, item, operation},
 };
+
+const REST_INCREASED: Refusal =
+    refusal("rest_increased", "more is left of the purchase than was confirmed, so nothing was refunded");
 
 /// What a person gets back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,13 +35,14 @@ pub struct Refunded {
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Takes back what is left of one of the actor's purchases, by the terms of its day, and asks the bank to pay the
     /// refund. A repetition continues the refund, or returns its result.
-    pub async fn refund(&self, actor: Actor, id: u128) -> Result<Refunded, Failure> {
-        let Actor::Person(wallet) = actor else {
-            return Err(Failure::Forbidden("only the person who made a purchase can request a refund for it"));
-        };
+    ///
+    /// `confirmed_rest` is the most that may be taken from the wallet, in won.
+    pub async fn refund(&self, actor: Actor, id: u128, confirmed_rest: u128) -> Result<Refunded, Failure> {
+        let wallet = buyer(actor)?;
         self.check_clock().await?;
 
-        let result = self.insist(actor, || self.plan_refund(wallet, id)).await;
+        let result =
+            self.insist(actor, &[Status::AccountChanged], || self.plan_refund(wallet, id, confirmed_rest)).await;
         let refusal = match result.and_then(|result| require_booked(&result)) {
             Ok(_) => None,
             Err(Failure::Refused(refusal)) => Some(refusal),
@@ -58,12 +63,27 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Err(refusal.into())
     }
 
+    /// Reads the refund of one of the actor's purchases, and books nothing. Blocks on a quorum.
+    pub async fn find_refund(&self, actor: Actor, id: u128) -> Result<Refunded, Failure> {
+        let owed = self.find_owed(buyer(actor)?, id).await?.ok_or(Failure::NotFound)?;
+        let hold = first_leg(&owed).ok_or(Failure::NotFound)?;
+        Ok(Refunded { amount: hold.amount.0, is_paid_out: owed.state == TransactionState::Posted })
+    }
+
+    /// Reads the transaction that holds the amount of a refund until the bank has paid it. Blocks on a quorum.
+    async fn find_owed(&self, wallet: u128, id: u128) -> Result<Option<Transaction>, Failure> {
+        self.find(&self.chart.id(operation::OWED, id, &[self.chart.wallet(wallet)])).await
+    }
+
     /// Applies the refund rule to the wallet's present lots, and returns the steps of the refund. Blocks on a quorum.
-    async fn plan_refund(&self, number: u128, id: u128) -> Result<Vec<Step>, Failure> {
+    async fn plan_refund(&self, number: u128, id: u128, confirmed_rest: u128) -> Result<Vec<Step>, Failure> {
         let wallet = self.read_wallet(number, Freshness::Linearizable).await?.value;
         rules::check_refunds_allowed(&wallet)?;
         let lot = wallet.lots.iter().find(|lot| lot.purchase == Some(id)).ok_or(NOT_REFUNDABLE)?;
         let to_person = rules::refund(&wallet, lot, &self.scheme, self.today())?;
+        if lot.rest > confirmed_rest {
+            return Err(REST_INCREASED.into());
+        }
 
         let chart = &self.chart;
         let account = wallet.account.id;
@@ -84,8 +104,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     /// Pays a refund out if it is still owed. Returns `None` if the purchase wasn't refunded.
     async fn finish_refund(&self, wallet: u128, id: u128) -> Result<Option<Refunded>, Failure> {
-        let owed = self.find(&self.chart.id(operation::OWED, id, &[self.chart.wallet(wallet)])).await?;
-        let Some(owed) = owed else { return Ok(None) };
+        let Some(owed) = self.find_owed(wallet, id).await? else { return Ok(None) };
         let Some(hold) = first_leg(&owed) else { return Ok(None) };
         let is_paid_out = match owed.state {
             TransactionState::Posted => true,

@@ -152,7 +152,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             )));
         }
         let id = self.payout_id(number, day);
-        let failure = match self.insist(Actor::Operator, || self.plan_payout(&id, number, day)).await {
+        // Both mean that a cancel has taken money from the merchant after the plan was made.
+        let conflicts = [Status::AboveMaxDebits, Status::SourcesInsufficient];
+        let failure = match self.insist(Actor::Operator, &conflicts, || self.plan_payout(&id, number, day)).await {
             // The merchant was paid, or an earlier run has voided the payout.
             Ok(result) if result.state.is_some() => return Ok(None),
             Ok(result) => failure_of(&result),

@@ -172,7 +172,8 @@ class Scheme(World):
         return self.vouchers("ids", "--merchants", "numbers", role="reader").stdout.split()[1].split(",")[1:]
 
     def buy(self, wallet, amount):
-        self.succeed(f"person:{wallet}", "PUT /v1/purchases/1", wallet=str(wallet), amount=str(amount))
+        body = dict(wallet=str(wallet), amount=str(amount), price=str(amount))
+        self.succeed(f"person:{wallet}", "PUT /v1/purchases/1", **body)
 
     def print_notes(self, count, amount):
         files = [

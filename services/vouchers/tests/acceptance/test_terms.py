@@ -42,8 +42,8 @@ class Terms(unittest.TestCase):
             sold, unsold = scheme.print_notes(2, 10_000)
             scheme.sell([sold])
             by_day = [
-                ("person:7", "PUT /v1/purchases/2", dict(wallet="7", amount="1000000")),
-                ("person:7", "POST /v1/purchases/1/refund", {}),
+                ("person:7", "PUT /v1/purchases/2", dict(wallet="7", amount="1000000", price="1000000")),
+                ("person:7", "POST /v1/purchases/1/refund", dict(rest="500000")),
                 ("operator", "POST /v1/compensations/1", dict(wallets=["7"], amount="1000")),
                 ("operator", "PUT /v1/paper-sales/2", dict(wallet="7", serials=[unsold["serial"]])),
                 ("merchant:1", "PUT /v1/redemptions/1", dict(merchant="1", code=signed(sold))),

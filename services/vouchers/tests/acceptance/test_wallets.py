@@ -2,6 +2,7 @@
 
 import csv
 import json
+import os
 import unittest
 
 from scheme import Scheme
@@ -106,6 +107,24 @@ class Compensations(unittest.TestCase):
             *payouts, _total = csv.DictReader(scheme.vouchers("settle").stdout.splitlines())
             self.assertEqual([(row["merchant"], row["amount"]) for row in payouts], [("1", "5000")])
             scheme.audit()
+
+
+class Jobs(unittest.TestCase):
+    def test_expire_and_settle_wait_out_an_overload(self):
+        with Scheme(nodes=1, merchants=40, settlement_days=0) as scheme:
+            for number in range(1, 41):
+                scheme.buy(number, 10_000)
+                pay(scheme, 1, 1_000, wallet=number, merchant=number)
+            scheme.instances.pop().stop()
+            scheme.jangbu("dev", "stop")
+            os.environ["JANGBU__LIMITS__IDENTITY_CALLS_PER_SECOND"] = "40"
+            scheme.jangbu("dev", "start")
+
+            # A call's deadline ends long before the rate limit admits all concurrent calls.
+            hurried = ["--timeout", "200ms", "--no-batching"]
+            self.assertEqual(json.loads(scheme.vouchers("expire", *hurried).stdout)["wallets"], 40)
+            *payouts, _total = csv.DictReader(scheme.vouchers("settle", *hurried).stdout.splitlines())
+            self.assertEqual(len(payouts), 40)
 
 
 class Expiry(unittest.TestCase):

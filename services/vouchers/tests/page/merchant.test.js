@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 
 import { test } from "../../../../tests/browser/harness.js";
-import { DEADLINE_MS, SHOPS, admin, bank, dev, expect, file, inspect, jangbu, ledger, service, signedIn, succeed, withoutService } from "./service.js";
+import { DEADLINE_MS, SHOPS, admin, bank, buy, dev, expect, file, inspect, jangbu, ledger, service, signedIn, succeed, withoutService } from "./service.js";
 
 /** The time within which the status must show an outage. */
 const OUTAGE_MS = 15_000;
@@ -218,7 +218,7 @@ test("a link with a short code only fills the field, and uses up no attempt", { 
 test("a card hold is shown as not paid until the shop captures it", { timeout }, async () => {
   const parties = { wallet: "901", merchant: "13" };
   const hold = (id, amount) => expect(201, "person:901", `PUT /v1/payments/${id}`, { ...parties, amount, method: "card" });
-  await expect(201, "person:901", "PUT /v1/purchases/1", { wallet: "901", amount: "50000" });
+  await buy("901", "50000");
   await hold(2, "6100");
   const { page, tap, shows, comeBack, end } = await signedIn("en-US", "merchant:13");
   await shows("history li:first-child", /not paid yet.*Capture.*Cancel₩6,100/);
@@ -238,7 +238,7 @@ test("a card hold is shown as not paid until the shop captures it", { timeout },
 
 test("a hold and a payment behind twenty newer lines can be captured and cancelled", { timeout }, async () => {
   const pay = (id, amount, method) => expect(201, "person:902", `PUT /v1/payments/${id}`, { wallet: "902", merchant: "13", amount, method });
-  await expect(201, "person:902", "PUT /v1/purchases/1", { wallet: "902", amount: "70000" });
+  await buy("902", "70000");
   await pay(1, "3300", "code");
   await pay(2, "40000", "card");
   // A wallet can have 20 open holds.
@@ -260,7 +260,7 @@ test("a hold and a payment behind twenty newer lines can be captured and cancell
 
 test("a shop cancels a payment, and is told why it can't after a payout or while it is frozen", { timeout }, async () => {
   const pay = (id, amount) => expect(201, "person:900", `PUT /v1/payments/${id}`, { wallet: "900", merchant: "14", amount });
-  await expect(201, "person:900", "PUT /v1/purchases/1", { wallet: "900", amount: "50000" });
+  await buy("900", "50000");
   await pay(2, "7000");
   succeed(["settle", ...ledger("writer")]);
   await pay(3, "3000");

@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 
 import { test } from "../../../../tests/browser/harness.js";
 import {
-  DEADLINE_MS, bank, dev, expect, inspect, ledger, readQrCode, signedIn, startGateway, succeed, telephone,
-  withoutService,
+  DEADLINE_MS, advanceClock, bank, buy, dev, expect, inspect, ledger, readQrCode, signInAt, signedIn, startGateway,
+  succeed, withoutService,
 } from "./service.js";
 
 const timeout = 3 * DEADLINE_MS;
@@ -16,16 +16,11 @@ let nextWallet = 1;
 /** Opens a wallet with 50,000 won, and returns its number. */
 async function newWallet() {
   const wallet = String(nextWallet++);
-  await expect(201, `person:${wallet}`, "PUT /v1/purchases/1", { wallet, amount: "50000" });
+  await buy(wallet, "50000");
   return wallet;
 }
 
 const balanceOf = async (wallet) => (await expect(200, "operator", `GET /v1/wallets/${wallet}`)).balance;
-
-/** Sets the clock of all tabs of a phone to some time after its present time, and stops it there. */
-async function advanceClock({ page }, ms) {
-  await page.clock.setFixedTime((await page.evaluate(() => Date.now())) + ms);
-}
 
 /**
  * Pays 25,000 won to shop 12 from a new wallet, while `fault` handles all requests about payments. Returns the phone
@@ -203,6 +198,35 @@ test("a payment for a sale that was settled in cash is found behind newer lines"
   await shop.end();
 });
 
+test("a shop learns that a temporary payment was refused or withdrawn, also in a degraded service", { timeout }, async () => {
+  const wallet = await newWallet();
+  const shop = await signedIn("en-US", "merchant:13");
+  const phone = await signedIn("en-US", `person:${wallet}`);
+  await expect(201, `person:${wallet}`, "PUT /v1/payments/1", { wallet, merchant: "12", amount: "40000" });
+  const degraded = { ...(await expect(200, undefined, "GET /v1/status")), payment: "degraded" };
+  for (const { page } of [shop, phone]) await page.context().route("**/v1/status", (route) => route.fulfill({ json: degraded }));
+  await phone.page.context().route(PAYMENTS, loseRequest);
+
+  for (const amount of ["25000", "1500"]) {
+    const { url } = await requestPayment(shop, amount);
+    await shop.tap("sale", "Accept provisionally");
+    await phone.page.goto(url);
+    await phone.shows("status", "Payments: disrupted");
+    await phone.submit("pay", {});
+    await phone.tap("dialog", "Pay when the service is back");
+    await phone.shows("payments", `Waiting to be sent: ₩${Number(amount).toLocaleString("en")}`);
+  }
+  await phone.tap("payments", "Withdraw").then(phone.confirm);
+  await repairNetwork(phone);
+  await phone.shows("payments", /Withdrawn: ₩1,500.*Not paid: ₩25,000/);
+
+  await shop.shows("sale", "Payment failed: ₩1,500");
+  await shop.shows("sales", /Payment failed: ₩25,000.*Keep the deposit/);
+  assert.doesNotMatch(await shop.page.innerText("main"), /Accepted provisionally: ₩[1-9]|Not confirmed/);
+  assert.equal(await shop.page.getByRole("button", { name: "QR code", exact: true }).count(), 0);
+  await Promise.all([shop.end(), phone.end()]);
+});
+
 test("a shop's link pays nothing by itself, and its sale id pays only once", { timeout }, async () => {
   const wallet = await newWallet();
   const phone = await signedIn("en-US", `person:${wallet}`);
@@ -268,15 +292,9 @@ async function inspectBothLanguages({ page }, name) {
 test("temporary payments are booked once, and a withdrawn payment never", { timeout: 2 * timeout }, async () => {
   const gateway = await startGateway();
   const wallet = String(nextWallet++);
-  const signIn = async (actor) => {
-    const phone = await telephone("en-US", gateway, `/sign-in/${actor}`);
-    await phone.page.locator("#working").waitFor();
-    await phone.page.evaluate(() => navigator.serviceWorker.ready.then(() => {}));
-    return phone;
-  };
-  const customer = await signIn(`person:${wallet}`);
-  const grocer = await signIn("merchant:12");
-  const baker = await signIn("merchant:13");
+  const customer = await signInAt(gateway, `person:${wallet}`);
+  const grocer = await signInAt(gateway, "merchant:12");
+  const baker = await signInAt(gateway, "merchant:13");
 
   // An ordinary day.
   await customer.submit("buy", { amount: "100000" }).then(customer.confirm);

@@ -9,7 +9,7 @@ import { statSync, writeFileSync } from "node:fs";
 
 import { test } from "../../../../tests/browser/harness.js";
 import {
-  DEADLINE_MS, SHOPS, bank, bearer, call, credential, dev, expect, file, inspect, jangbu, ledger, serve, service, signedIn, start, succeed,
+  DEADLINE_MS, SHOPS, bank, bearer, buy, call, credential, dev, expect, file, inspect, jangbu, ledger, serve, service, signedIn, start, succeed,
   telephone, vouchers, withoutService,
 } from "./service.js";
 
@@ -24,7 +24,7 @@ for (const [locale, wallet, bought, paid, refused] of [
     await shows("dialog", new RegExp(`10%.*5,000.*45,000.*${valid_until.slice(0, 4)}`));
     await inspect(page, `person-buy-${locale}`);
     await confirm();
-    await shows("outcome", bought);
+    await shows("payments", bought);
     await shows("balance", "50,000");
     // The merchant's code is an address.
     await page.goto(`http://${service.address}/?merchant=12&amount=3000`);
@@ -48,8 +48,8 @@ for (const [locale, wallet, bought, paid, refused] of [
 }
 
 test("a refund names its amount, needs a confirmation, and is explained when it isn't possible", { timeout: 2 * DEADLINE_MS }, async () => {
-  await expect(201, "person:15", "PUT /v1/purchases/1", { wallet: "15", amount: "50000" });
-  await expect(201, "person:15", "PUT /v1/purchases/2", { wallet: "15", amount: "20000" });
+  await buy("15", "50000");
+  await buy("15", "20000", 2);
   await expect(201, "person:15", "PUT /v1/payments/3", { wallet: "15", merchant: "12", amount: "1000" });
   const { page, tap, confirm, shows, end } = await signedIn("en-US", "person:15");
   await shows("vouchers", /Refund ₩18,000.*₩49,000.*once 60% is used/);
@@ -61,14 +61,14 @@ test("a refund names its amount, needs a confirmation, and is explained when it 
   await shows("dialog", "To your bank account₩18,000");
   assert.equal((await expect(200, "person:15", "GET /v1/wallets/15")).balance, "69000");
   await confirm();
-  await shows("outcome", "Refunded: ₩18,000");
+  await shows("payments", "Refunded: ₩18,000");
   await shows("balance", "49,000");
   await page.locator("#vouchers button").waitFor({ state: "detached" });
   await end();
 });
 
 test("a balance that can't be refreshed isn't called up to date, and is removed when access is denied", { timeout: 2 * DEADLINE_MS }, async () => {
-  await expect(201, "person:11", "PUT /v1/purchases/1", { wallet: "11", amount: "50000" });
+  await buy("11", "50000");
   const { page, shows, comeBack, end } = await signedIn("en-US", "person:11");
   await shows("history", "50,000");
   await shows("vouchers", "50,000");
@@ -100,7 +100,7 @@ test("development mode lets the page choose its person, on loopback only", { tim
 });
 
 test("a call needs its gateway's token, its actor, its listener and its own origin", { timeout: DEADLINE_MS }, async () => {
-  const purchase = ["PUT /v1/purchases/1", { wallet: "20", amount: "50000" }];
+  const purchase = ["PUT /v1/purchases/1", { wallet: "20", amount: "50000", price: "45000" }];
   for (const [code, changes] of [
     [401, { authorization: undefined }],
     [401, { authorization: bearer("operator") }],
@@ -111,6 +111,9 @@ test("a call needs its gateway's token, its actor, its listener and its own orig
     [403, { host: "rebound.example" }],
     [403, { origin: "http://evil.example" }],
     [403, { "sec-fetch-site": "cross-site" }],
+    [409, { "voucher-approved-by": "person:21" }],
+    [409, { "voucher-approved-by": "person:20 earlier", "voucher-session": "later" }],
+    [409, { "voucher-approved-by": "person:20", "voucher-session": "later" }],
     [415, { "content-type": "text/plain" }],
     [201, { host: "vouchers.example", origin: "https://vouchers.example" }],
   ]) await expect(code, "person:20", ...purchase, changes);
@@ -129,13 +132,14 @@ test("a call needs its gateway's token, its actor, its listener and its own orig
 test("every operation works with a token for one ledger, and refuses input that it doesn't take", { timeout: DEADLINE_MS }, async () => {
   const [person, shop, parties] = ["person:30", "merchant:12", { wallet: "30", merchant: "12" }];
   const card = { ...parties, amount: "10000", method: "card" };
-  await expect(201, person, "PUT /v1/purchases/1", { wallet: "30", amount: "50000" });
+  await buy("30", "50000");
   for (const id of [1, 2]) await expect(201, person, `PUT /v1/payments/${id}`, card);
   for (const words of [
     [shop, "POST /v1/payments/1/capture", { ...parties, amount: "4000" }],
     [shop, "POST /v1/payments/1/cancel?amount=4000", parties],
     [shop, "POST /v1/payments/1/cancel", ["30", "12"]],
-    [person, "POST /v1/purchases/1/refund", { amount: "4000" }],
+    [person, "POST /v1/purchases/1/refund", { rest: "50000", amount: "4000" }],
+    [person, "PUT /v1/purchases/2", { wallet: "30", amount: "50000" }],
     [person, "GET /v1/wallets/30?at=yesterday"],
     [person, "GET /v1/wallets/30/transactions?page=2"],
     [person, "GET /v1/wallets/30/transactions?limit=1001"],
@@ -149,7 +153,7 @@ test("every operation works with a token for one ledger, and refuses input that 
   await expect(200, "operator", "POST /v1/payments/2/cancel", parties);
   for (const id of [1, 2]) assert.equal((await expect(200, person, `PUT /v1/payments/${id}`, card)).status, "cancelled");
   await expect(409, person, "PUT /v1/payments/1", { ...card, amount: "10001" });
-  const refunds = await Promise.all([1, 2].map(() => expect(200, person, "POST /v1/purchases/1/refund")));
+  const refunds = await Promise.all([1, 2].map(() => expect(200, person, "POST /v1/purchases/1/refund", { rest: "50000" })));
   assert.deepEqual(refunds.map(({ amount }) => amount), ["45000", "45000"]);
   const { transactions, has_more } = await expect(200, person, "GET /v1/wallets/30/transactions?limit=2");
   assert.deepEqual([transactions.map(({ id, kind }) => `${id} ${kind}`), has_more], [["1 discount_returned", "1 refund"], true]);
@@ -179,7 +183,7 @@ test("a purchase that is imported from a file of lots is refunded", { timeout: D
   const lots = ["wallet,lot,remaining,purchase_amount,subsidy,purchase_day", `41,1,40000,100000,15000,${year}-01-15`, "41,2,5000,,,", `41,3,0,10000,1000,${year}-01-02`];
   assert.match(succeed(["prepare-import", "-", "--out", file("opening"), ...ledger("reader")], lots.join("\n")), /not refundable.*: 1 \(5000 won\)/);
   jangbu("import", file("opening/transfers.csv"), "--format", "csv", "--accounts", file("opening/accounts.csv"), ...credential("writer"));
-  assert.equal((await expect(200, "person:41", "POST /v1/purchases/1/refund")).amount, "34000");
+  assert.equal((await expect(200, "person:41", "POST /v1/purchases/1/refund", { rest: "40000" })).amount, "34000");
 });
 
 test("a payment outlives its service and its quorum, and the balance is always there", { timeout: 5 * DEADLINE_MS }, async () => {
@@ -219,7 +223,7 @@ test("a payment outlives its service and its quorum, and the balance is always t
   await submit("pay", { merchant: "12", amount: "2000" });
   await confirm();
   await shows("payments", "Waiting to be sent");
-  const unanswered = await call("person:9", "POST /v1/purchases/1/refund");
+  const unanswered = await call("person:9", "POST /v1/purchases/1/refund", { rest: "50000" });
   assert.deepEqual([unanswered.code, unanswered.detail.includes("127.0.0.1")], [503, false], "no error names a node");
   await inspect(page, "person-no-quorum");
   dev("restart");
@@ -237,9 +241,9 @@ test("a purchase reads past a hundred payments", { timeout: 5 * DEADLINE_MS }, a
   const times = [];
   for (let number = 100; number < 120; number++) {
     const wallet = String(number);
-    await put("purchases", { wallet, amount: "500000" });
+    await put("purchases", { wallet, amount: "500000", price: "450000" });
     for (let count = 0; count < 100; count++) await put("payments", { wallet, merchant: "12", amount: "1000" });
-    times.push(await put("purchases", { wallet, amount: "50000" }));
+    times.push(await put("purchases", { wallet, amount: "50000", price: "45000" }));
   }
   times.sort((one, other) => one - other);
   // What else the machine does decides it, so no time is asserted.

@@ -61,8 +61,8 @@ export function credential(role) {
 }
 
 /** Returns the options that each command of the service needs to use the ledger. */
-export function ledger(role, secret = "secret") {
-  return [...credential(role), "--terms", file("terms.toml"), "--secret-file", file(secret)];
+export function ledger(role, secret = "secret", terms = "terms.toml") {
+  return [...credential(role), "--terms", file(terms), "--secret-file", file(secret)];
 }
 
 /** Starts a part of the service; returns its process and the addresses of its listeners. */
@@ -81,9 +81,9 @@ export async function start(...words) {
   throw new Error("the process has exited");
 }
 
-export const serve = (listen) =>
+export const serve = (listen, terms) =>
   start(
-    "serve", ...ledger("writer"),
+    "serve", ...ledger("writer", "secret", terms),
     "--bank", bank.address,
     "--host", "vouchers.example",
     "--timeout", "3s",
@@ -136,6 +136,10 @@ export async function expect(code, ...words) {
   assert.equal(answer.code, code, `${JSON.stringify(words)}: ${answer.detail ?? answer.status}`);
   return answer;
 }
+
+/** Buys vouchers for a wallet, at any price. */
+export const buy = (wallet, amount, id = 1) =>
+  expect(201, `person:${wallet}`, `PUT /v1/purchases/${id}`, { wallet, amount, price: amount });
 
 /** Starts the cluster, and creates a writer's and a reader's token for the vouchers' ledger. */
 function startCluster() {
@@ -233,33 +237,58 @@ export async function telephone(locale, address, path, extraHTTPHeaders) {
 }
 
 export const signedIn = (locale, actor, path = actor.startsWith("merchant") ? "/merchant" : "/") =>
-  telephone(locale, service.address, path, { "voucher-actor": actor, authorization: bearer("gateway") });
+  telephone(locale, service.address, path, gatewayHeaders(actor, "session"));
+
+const gatewayHeaders = (actor, tag) => ({ "voucher-actor": actor, "voucher-session": tag, authorization: bearer("gateway") });
+
+/** Sets the clock of all tabs of a phone to some time after its present time, and stops it there. */
+export async function advanceClock({ page }, ms) {
+  await page.clock.setFixedTime((await page.evaluate(() => Date.now())) + ms);
+}
 
 /**
- * Starts a gateway, and returns its address. It takes the actor from the session that the path `/sign-in/ACTOR` opens,
- * and responds with 502 while the service is down.
+ * Starts a gateway. The path `/sign-in/ACTOR` opens a session, and `/sign-out` ends it. Returns an object with its
+ * `address` and `sessions`, and with these fields for a test to use:
+ * - `loses(request)`: whether it responds with 502, as it does while the service is down.
+ * - `upstream`: the address of another instance of the service.
+ * - `responses`: the method, the path and the status of each response that it has forwarded.
  */
-export async function startGateway() {
-  const sessions = new Map();
-  const gateway = createServer((incoming, outgoing) => {
-    const [, newActor] = incoming.url.split("/sign-in/");
+export async function startGateway({ hasTags = true } = {}) {
+  const gateway = { sessions: new Map(), loses: () => false, upstream: undefined, responses: [] };
+  const server = createServer((incoming, outgoing) => {
+    const { url, method } = incoming;
+    const [, newActor] = url.split("/sign-in/");
+    if (newActor || url === "/sign-out") gateway.sessions.delete(incoming.headers.cookie);
+    if (url === "/sign-out") return outgoing.writeHead(200, { "content-type": "text/plain" }).end("Signed out");
     if (newActor) {
       const cookie = `session=${randomUUID()}`;
-      sessions.set(cookie, newActor);
+      gateway.sessions.set(cookie, gatewayHeaders(newActor, hasTags ? randomUUID() : ""));
       const location = newActor.startsWith("merchant") ? "/merchant" : "/";
       return outgoing.writeHead(303, { location, "set-cookie": `${cookie}; Path=/; HttpOnly` }).end();
     }
-    const actor = sessions.get(incoming.headers.cookie);
-    if (!actor) return outgoing.writeHead(401).end("Unauthorized");
+    if (gateway.loses(incoming)) return outgoing.writeHead(502).end();
+    const session = gateway.sessions.get(incoming.headers.cookie);
+    if (!session) return outgoing.writeHead(401).end("Unauthorized");
 
-    const headers = { ...incoming.headers, "voucher-actor": actor, authorization: bearer("gateway") };
-    const forwarded = request(`http://${service.address}${incoming.url}`, { method: incoming.method, headers });
-    forwarded.on("response", (response) => response.pipe(outgoing.writeHead(response.statusCode, response.headers)));
+    const headers = { ...incoming.headers, ...session };
+    const forwarded = request(`http://${gateway.upstream ?? service.address}${url}`, { method, headers });
+    forwarded.on("response", (response) => {
+      gateway.responses.push(`${method} ${url} ${response.statusCode}`);
+      response.pipe(outgoing.writeHead(response.statusCode, response.headers));
+    });
     forwarded.on("error", () => (outgoing.headersSent ? outgoing.destroy() : outgoing.writeHead(502).end()));
     incoming.pipe(forwarded);
   });
-  await once(gateway.listen(0, "127.0.0.1").unref(), "listening");
-  return `127.0.0.1:${gateway.address().port}`;
+  await once(server.listen(0, "127.0.0.1").unref(), "listening");
+  return Object.assign(gateway, { address: `127.0.0.1:${server.address().port}` });
+}
+
+/** Signs in at a gateway with a new phone, and waits until the phone has cached the pages. */
+export async function signInAt(gateway, actor) {
+  const phone = await telephone("en-US", gateway.address, `/sign-in/${actor}`);
+  await phone.page.locator("#working").waitFor();
+  await phone.page.evaluate(() => navigator.serviceWorker.ready.then(() => {}));
+  return phone;
 }
 
 /** Returns the text of the QR code that the page displays. It is decoded from a screenshot, as a camera sees it. */

@@ -9,7 +9,7 @@ use jangbu_vouchers::{
     transaction::{Memo, id_of, operation},
 };
 
-use crate::world::{Faults, MORNING, Service, World, audit, note, signed, single_transfer};
+use crate::world::{ANY, Faults, MORNING, Service, World, audit, note, signed, single_transfer};
 
 const ANN: Actor = Actor::Person(7);
 const UNKNOWN: &str = "never creates a transfer with this id";
@@ -35,7 +35,7 @@ impl History {
         service.sell_notes(Actor::Operator, 2, 7, &[note(3)]).await.unwrap();
         service.redeem(Actor::Merchant(1), 1, 1, &signed(note(1))).await.unwrap();
         service.cancel_note(note(2)).await.unwrap();
-        service.purchase(ANN, 1, 7, 10_000).await.unwrap();
+        service.purchase(ANN, 1, 7, 10_000, ANY).await.unwrap();
         service.pay(ANN, &by_code(1, 1_000)).await.unwrap();
         service.compensate(Actor::Operator, 1, &[Recipient::Merchant(2)], 500).await.unwrap();
         settle(Day(20250305), false).await;
@@ -51,18 +51,18 @@ impl History {
     async fn of_wallet() -> History {
         let world = World::new(0);
         let service = world.service().await;
-        service.purchase(ANN, 1, 7, 50_000).await.unwrap();
+        service.purchase(ANN, 1, 7, 50_000, ANY).await.unwrap();
         service.pay(ANN, &by_code(1, 30_000)).await.unwrap();
-        service.refund(ANN, 1).await.unwrap();
+        service.refund(ANN, 1, ANY).await.unwrap();
 
-        service.purchase(ANN, 2, 7, 20_000).await.unwrap();
+        service.purchase(ANN, 2, 7, 20_000, ANY).await.unwrap();
         let captured = Payment { is_by_card: true, ..by_code(2, 2_000) };
         service.pay(ANN, &captured).await.unwrap();
         service.capture(Actor::Merchant(1), captured.key()).await.unwrap();
         service.cancel_payment(Actor::Merchant(1), captured.key()).await.unwrap();
 
         world.set_faults(Faults { bank_refuses: true, ..Faults::default() });
-        service.purchase(ANN, 3, 7, 10_000).await.unwrap_err();
+        service.purchase(ANN, 3, 7, 10_000, ANY).await.unwrap_err();
         world.set_faults(Faults::default());
         service.compensate(Actor::Operator, 1, &[Recipient::Wallet(7)], 1_000).await.unwrap();
 
@@ -371,7 +371,7 @@ async fn a_purchase_without_a_discount_is_not_a_breach() {
         terms.discount_percent = 0;
     }
     // The ledger books the capture of the discount, which is 0, as a void.
-    service.purchase(ANN, 1, 7, 10_000).await.unwrap();
+    service.purchase(ANN, 1, 7, 10_000, ANY).await.unwrap();
     assert_eq!(world.clean_audit(&service).owed_to_people, 10_000);
 }
 
@@ -403,9 +403,9 @@ async fn a_budget_is_paid_in_with_the_amount_of_the_terms() {
 async fn the_audit_reports_a_merchants_cancel_that_only_the_operator_may_make() {
     let world = World::new(0);
     let service = world.service().await;
-    service.purchase(ANN, 1, 7, 100_000).await.unwrap();
+    service.purchase(ANN, 1, 7, 100_000, ANY).await.unwrap();
     service.pay(ANN, &by_code(1, 60_000)).await.unwrap();
-    service.refund(ANN, 1).await.unwrap();
+    service.refund(ANN, 1, ANY).await.unwrap();
     service.cancel_payment(Actor::Operator, by_code(1, 60_000).key()).await.unwrap();
 
     service.pay(ANN, &by_code(2, 60_000)).await.unwrap();

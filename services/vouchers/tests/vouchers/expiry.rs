@@ -7,7 +7,7 @@ use jangbu_vouchers::{actor::Actor, service::Payment, terms::Day};
 
 use crate::{
     races::retry,
-    world::{Faults, Service, World, balance},
+    world::{ANY, Faults, Service, World, balance},
 };
 
 const SEEDS: u64 = 100;
@@ -20,7 +20,7 @@ async fn world(seed: u64) -> (World, Service) {
     for (id, amount, day) in [(1, 10_000, 20250302), (2, 10_000, 20250303), (3, 30_000, 20300304)] {
         world.wait_for(Day(day));
         for wallet in WALLETS {
-            service.purchase(Actor::Person(wallet), id, wallet, amount).await.expect("nothing disturbs it");
+            service.purchase(Actor::Person(wallet), id, wallet, amount, ANY).await.expect("nothing disturbs it");
         }
     }
     (world, service)

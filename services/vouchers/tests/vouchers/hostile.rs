@@ -16,7 +16,7 @@ use jangbu_vouchers::{
     transaction::{Memo, item, operation},
 };
 
-use crate::world::{Faults, Service, World, single_transfer};
+use crate::world::{ANY, Faults, Service, World, single_transfer};
 
 const ANN: Actor = Actor::Person(7);
 const EVE: Actor = Actor::Person(8);
@@ -31,7 +31,7 @@ const PAYMENT: Payment = Payment { id: 100, wallet: 7, merchant: 1, amount: 3_00
 async fn world() -> (World, Service) {
     let world = World::new(0);
     let service = world.service().await;
-    service.purchase(ANN, 1, 7, 50_000).await.expect("nothing disturbs it");
+    service.purchase(ANN, 1, 7, 50_000, ANY).await.expect("nothing disturbs it");
     (world, service)
 }
 
@@ -94,11 +94,11 @@ async fn an_actor_accesses_only_its_own_resources() {
     // Among them the merchant with Ann's number, and the person with the shop's.
     for actor in [ANN, EVE, Actor::Person(1), SHOP, OTHER_SHOP, Actor::Merchant(7), Actor::Operator] {
         if actor != ANN {
-            assert!(is_forbidden(service.purchase(actor, 2, 7, 1_000).await), "{actor}");
+            assert!(is_forbidden(service.purchase(actor, 2, 7, 1_000, ANY).await), "{actor}");
             assert!(is_forbidden(service.pay(actor, &Payment { id: 2, ..PAYMENT }).await), "{actor}");
             assert!(is_forbidden(service.withdraw_payment(actor, Payment { id: 2, ..PAYMENT }.key()).await), "{actor}");
             assert!(
-                matches!(service.refund(actor, 1).await, Err(Failure::Forbidden(_) | Failure::NotFound)),
+                matches!(service.refund(actor, 1, ANY).await, Err(Failure::Forbidden(_) | Failure::NotFound)),
                 "{actor}"
             );
         }
@@ -144,7 +144,7 @@ async fn no_actor_occupies_blocks_or_probes_the_id_of_another() {
     let (world, service) = world().await;
     let to_other_shop = Payment { merchant: 2, ..PAYMENT };
     let interfere = async || {
-        service.purchase(EVE, PAYMENT.id, 8, 10_000).await.expect("the id is hers as well");
+        service.purchase(EVE, PAYMENT.id, 8, 10_000, ANY).await.expect("the id is hers as well");
         service.pay(EVE, &Payment { wallet: 8, ..PAYMENT }).await.expect("the id is hers as well");
         service.cancel_payment(OTHER_SHOP, to_other_shop.key()).await.expect("it is a payment to this merchant");
         assert!(matches!(service.capture(OTHER_SHOP, to_other_shop.key()).await, Err(Failure::NotFound)));
@@ -171,13 +171,13 @@ async fn a_caller_who_knows_the_ids_in_the_ledger_can_neither_steal_nor_block() 
     for id in ids {
         let held = Payment { id, amount: 40_000, is_by_card: true, ..PAYMENT };
         service.pay(ANN, &held).await.expect("it is an id like any other");
-        assert!(matches!(service.refund(ANN, PAYMENT.id).await, Err(Failure::NotFound)));
+        assert!(matches!(service.refund(ANN, PAYMENT.id, ANY).await, Err(Failure::NotFound)));
         service.cancel_payment(SHOP, held.key()).await.expect("it is released");
     }
     assert_eq!(world.bank_statement().paid_out, 0);
     service.cancel_payment(SHOP, PAYMENT.key()).await.expect("it is returned");
     assert_eq!(service.compensate(Actor::Operator, 5, &TO_ANN, 1_000).await.ok(), Some(Vec::new()));
-    assert_eq!(service.refund(ANN, 1).await.ok().map(|refunded| refunded.amount), Some(45_000));
+    assert_eq!(service.refund(ANN, 1, ANY).await.ok().map(|refunded| refunded.amount), Some(45_000));
     assert_eq!(available(&service, 7).await, 1_000);
     assert_eq!(world.audit(&service, true).breaches, [""; 0]);
 }
@@ -197,7 +197,7 @@ async fn a_writer_of_another_ledger_takes_neither_a_wallet_nor_the_check_value()
     let squatters = squatters.map(|(kind, number)| Account { ledger: 700, ..guess.account(kind, number) });
     assert_eq!(world.create_accounts(&squatters).await.expect("it answers"), [CreateAccountStatus::Created; 4]);
     let service = world.service().await;
-    service.purchase(ANN, 1, 7, 50_000).await.expect("her wallet has another id");
+    service.purchase(ANN, 1, 7, 50_000, ANY).await.expect("her wallet has another id");
     service.pay(ANN, &PAYMENT).await.expect("so has the merchant");
     assert_eq!(world.account(service.chart.wallet(7)).user_data_128, 7, "its number is readable");
 }
@@ -260,7 +260,7 @@ async fn a_foreign_transaction_under_a_derived_id_moves_no_further_money_and_is_
     for id in &ids {
         planted.push(plant_payment(&world, chart, id).await.id);
     }
-    assert!(service.refund(ANN, 1).await.is_err());
+    assert!(service.refund(ANN, 1, ANY).await.is_err());
     assert!(matches!(service.cancel_payment(SHOP, PAYMENT.key()).await, Err(Failure::Unexpected(_))));
     assert!(matches!(service.compensate(Actor::Operator, 5, &TO_ANN, 1_000).await, Err(Failure::Unexpected(_))));
     assert_eq!((world.bank_statement().paid_out, available(&service, 7).await), (0, 17_000));
@@ -276,7 +276,7 @@ async fn an_imported_wallet_without_its_limit_or_its_number_is_refused() {
     world.create_accounts(&[unlimited, unnumbered]).await.expect("it answers");
     for wallet in [8, 9] {
         assert!(matches!(
-            service.purchase(Actor::Person(wallet), 1, wallet, 10_000).await,
+            service.purchase(Actor::Person(wallet), 1, wallet, 10_000, ANY).await,
             Err(Failure::Unexpected(_))
         ));
     }
@@ -292,9 +292,9 @@ async fn the_audit_finds_a_forged_refund_without_the_bank() {
     assert!(breaches.len() == 1 && is_reported(&breaches, forged.id), "{breaches:?}");
 
     // Its payout can't take what is owed to another person, because that money is held.
-    service.purchase(EVE, 1, 8, 50_000).await.expect("nothing disturbs it");
+    service.purchase(EVE, 1, 8, 50_000, ANY).await.expect("nothing disturbs it");
     world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
-    service.refund(EVE, 1).await.expect("it is owed");
+    service.refund(EVE, 1, ANY).await.expect("it is owed");
     let payout = single_transfer(chart, TransferId(1), chart.payable, chart.trust, 1_000, code::PAY_OUT);
     assert_eq!(world.create_transfers(&[payout]).await.expect("it answers"), [CreateTransferStatus::ExceedsCredits]);
 }
@@ -310,11 +310,11 @@ async fn a_frozen_wallet_refuses_new_payments_and_refunds_until_it_is_unfrozen()
     assert_eq!(refusal(service.pay(ANN, &PAYMENT).await), Some("account_frozen"));
     assert_eq!(service.capture(SHOP, held.key()).await.expect("the hold is older").state, PaymentState::Paid);
     service.cancel_payment(SHOP, held.key()).await.expect("money may come in");
-    assert_eq!(refusal(service.refund(ANN, 1).await), Some("account_frozen"));
+    assert_eq!(refusal(service.refund(ANN, 1, ANY).await), Some("account_frozen"));
     assert_eq!(history(&service).await, [("return", 3_000), ("payment", 3_000), ("purchase", 50_000)]);
 
     plant(&world, control(chart, 2, wallet, chart.trust, TransferFlags::UNFREEZING)).await;
-    assert_eq!(service.refund(ANN, 1).await.ok().map(|refunded| refunded.amount), Some(45_000));
+    assert_eq!(service.refund(ANN, 1, ANY).await.ok().map(|refunded| refunded.amount), Some(45_000));
     assert_eq!(world.audit(&service, true).breaches, [""; 0]);
 }
 
@@ -356,7 +356,7 @@ async fn a_control_transfer_with_a_wallets_reference_is_not_a_refund() {
         plant(&world, Transfer { code: code::REFUND, text, ..control(chart, id, wallet, chart.trust, flags) }).await;
     }
     service.cancel_payment(SHOP, PAYMENT.key()).await.expect("nothing was refunded since the sale");
-    assert_eq!(service.refund(ANN, 1).await.ok().map(|refunded| refunded.amount), Some(45_000));
+    assert_eq!(service.refund(ANN, 1, ANY).await.ok().map(|refunded| refunded.amount), Some(45_000));
 }
 
 #[tokio::test(start_paused = true)]
@@ -368,7 +368,7 @@ async fn a_foreign_hold_neither_reaches_the_bank_nor_stops_recovery_and_is_repor
     let owed = [item("refund", 1_000, code::PAY_OUT, chart.payable, chart.trust)];
     let foreign = plant_step(&world, steps.hold("owed:1:guessed", owed, 0).expect("the id is valid")).await;
     world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
-    service.refund(ANN, 1).await.expect("it is owed");
+    service.refund(ANN, 1, ANY).await.expect("it is owed");
     world.set_faults(Faults::default());
 
     world.wait(Duration::from_secs(1));
@@ -387,9 +387,9 @@ async fn a_frozen_account_of_the_service_only_delays_purchases_and_stops_no_canc
         service.pay(ANN, &payment).await.expect("she has the money");
         world.set_frozen(chart, account, true).await;
         service.cancel_payment(SHOP, payment.key()).await.expect("it uses no account of the service");
-        assert!(matches!(service.purchase(ANN, id, 7, 10_000).await, Err(Failure::Unexpected(_))));
+        assert!(matches!(service.purchase(ANN, id, 7, 10_000, ANY).await, Err(Failure::Unexpected(_))));
         world.set_frozen(chart, account, false).await;
-        service.purchase(ANN, id, 7, 10_000).await.expect("the id is still free");
+        service.purchase(ANN, id, 7, 10_000, ANY).await.expect("the id is still free");
     }
     assert_eq!(available(&service, 7).await, 70_000);
     assert_eq!(world.audit(&service, true).breaches.len(), 4);
@@ -403,12 +403,12 @@ async fn a_frozen_account_of_the_service_only_delays_compensations_and_refunds()
         world.set_frozen(chart, account, true).await;
     }
     assert!(matches!(service.compensate(Actor::Operator, 5, &TO_ANN, 1_000).await, Err(Failure::Unexpected(_))));
-    assert!(matches!(service.refund(ANN, 1).await, Err(Failure::Unexpected(_))));
+    assert!(matches!(service.refund(ANN, 1, ANY).await, Err(Failure::Unexpected(_))));
     for account in [chart.subsidy, chart.payable] {
         world.set_frozen(chart, account, false).await;
     }
     assert!(service.compensate(Actor::Operator, 5, &TO_ANN, 1_000).await.expect("the id is still free").is_empty());
-    assert!(service.refund(ANN, 1).await.expect("the id is still free").is_paid_out);
+    assert!(service.refund(ANN, 1, ANY).await.expect("the id is still free").is_paid_out);
     assert_eq!(world.bank_statement().paid_out, 45_000);
 }
 
@@ -446,10 +446,10 @@ async fn an_overdrawn_wallet_is_empty_and_its_next_purchase_pays_the_debt() {
     let wallet = service.chart.wallet(7);
     let limit = control(chart, 1, wallet, chart.trust, TransferFlags::SETTING_LIMIT);
     plant(&world, Transfer { user_data_128: 5_000, ..limit }).await;
-    assert_eq!(refusal(service.refund(ANN, 1).await), Some("overdraft_limit"));
+    assert_eq!(refusal(service.refund(ANN, 1, ANY).await), Some("overdraft_limit"));
     service.pay(ANN, &Payment { amount: 53_000, ..PAYMENT }).await.expect("the ledger allows it");
     assert_eq!(available(&service, 7).await, 0);
-    service.purchase(ANN, 2, 7, 10_000).await.expect("nothing disturbs it");
+    service.purchase(ANN, 2, 7, 10_000, ANY).await.expect("nothing disturbs it");
     let lots = lots_of_ann(&service).await;
     assert_eq!(lots.iter().map(|lot| (lot.purchase, lot.rest)).collect::<Vec<_>>(), [(Some(2), 7_000)]);
     let breaches = world.audit(&service, true).breaches;
@@ -465,7 +465,7 @@ async fn a_refund_past_the_service_is_not_a_lot_and_is_reported_once() {
     plant_step(&world, Steps::new(chart.ledger).refund(&id, "1", Selection::All).expect("the ids are valid")).await;
     assert!(matches!(service.cancel_payment(Actor::Operator, PAYMENT.key()).await, Err(Failure::Unexpected(_))));
     assert_eq!(history(&service).await, [("correction", 3_000), ("payment", 3_000), ("purchase", 50_000)]);
-    assert_eq!(service.refund(ANN, 1).await.ok().map(|refunded| refunded.amount), Some(45_000), "it is unused");
+    assert_eq!(service.refund(ANN, 1, ANY).await.ok().map(|refunded| refunded.amount), Some(45_000), "it is unused");
     let breaches = world.audit(&service, true).breaches;
     assert!(breaches.len() == 1 && breaches[0].contains("refunded outside the service"), "{breaches:?}");
 }

@@ -18,7 +18,7 @@ use jangbu_vouchers::{
 
 use crate::{
     hostile::refusal,
-    world::{Faults, Service, World, audit, note, signed},
+    world::{ANY, Faults, Service, World, audit, note, signed},
 };
 
 const PURCHASE: u128 = 1;
@@ -49,13 +49,13 @@ impl Operation {
         let shop = Actor::Merchant(1);
         let payment = |id, is_by_card| Payment { id, wallet, merchant: 1, amount: 35_000, is_by_card };
         match self {
-            Operation::Purchase => service.purchase(holder, PURCHASE, wallet, 50_000).await.map(drop),
+            Operation::Purchase => service.purchase(holder, PURCHASE, wallet, 50_000, ANY).await.map(drop),
             Operation::Pay => service.pay(holder, &payment(PAYMENT, false)).await.map(drop),
             Operation::PayByCard => service.pay(holder, &payment(CARD, true)).await.map(drop),
             Operation::Capture => service.capture(shop, payment(CARD, true).key()).await.map(drop),
             Operation::Cancel => service.cancel_payment(shop, payment(PAYMENT, false).key()).await,
             Operation::Withdraw => service.withdraw_payment(holder, payment(PAYMENT, false).key()).await.map(drop),
-            Operation::Refund => service.refund(holder, PURCHASE).await.map(drop),
+            Operation::Refund => service.refund(holder, PURCHASE, ANY).await.map(drop),
             Operation::Expire => service.expire_vouchers(|_| {}).await.map(drop),
             Operation::Compensate => {
                 let refused = service.compensate(Actor::Operator, 5, &WALLETS.map(Recipient::Wallet), 10_000).await?;
@@ -253,7 +253,7 @@ async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
     let holder = Actor::Person(WALLETS[0]);
     // Each response is lost: the bank's as well.
     world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
-    let bought = service.purchase(holder, PURCHASE, wallet, 50_000).await;
+    let bought = service.purchase(holder, PURCHASE, wallet, 50_000, ANY).await;
     assert!(matches!(bought, Err(Failure::PartlyDone(_))), "{bought:?}");
     world.wait(Duration::from_secs(60));
     let waiting = service.recover(0).await.expect("the ledger answers");
@@ -267,7 +267,7 @@ async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
     assert_eq!(service.recover(0).await.expect("all answer").given_up, 1);
     assert_eq!(world.audit(&service, true).breaches, [""; 0]);
 
-    let repeated = service.purchase(holder, PURCHASE, wallet, 50_000).await;
+    let repeated = service.purchase(holder, PURCHASE, wallet, 50_000, ANY).await;
     assert!(matches!(repeated, Err(Failure::Refused(refusal)) if refusal.reason == "bank_refused"), "{repeated:?}");
     assert_eq!(world.audit(&service, true).breaches, [""; 0]);
 }
@@ -280,15 +280,15 @@ async fn a_refund_that_the_bank_keeps_refusing_is_retried_without_listing_finish
     let holder = Actor::Person(WALLETS[0]);
     // The bank has another order under the refund's id.
     Bank::pay_out(&world, bank_id(&service, operation::OWED), wallet, 1).await.expect("it answers");
-    service.purchase(holder, PURCHASE, wallet, 50_000).await.expect("nothing disturbs it");
-    assert!(!service.refund(holder, PURCHASE).await.expect("it is owed").is_paid_out);
-    service.purchase(holder, 2, wallet, 50_000).await.expect("nothing disturbs it");
+    service.purchase(holder, PURCHASE, wallet, 50_000, ANY).await.expect("nothing disturbs it");
+    assert!(!service.refund(holder, PURCHASE, ANY).await.expect("it is owed").is_paid_out);
+    service.purchase(holder, 2, wallet, 50_000, ANY).await.expect("nothing disturbs it");
     world.wait(Duration::from_secs(60));
     let refused = Recovered { waiting: 1, ..Recovered::default() };
     assert_eq!(service.recover(0).await.expect("the ledger answers"), refused);
 
     world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
-    service.purchase(holder, 3, wallet, 50_000).await.expect_err("the bank is silent");
+    service.purchase(holder, 3, wallet, 50_000, ANY).await.expect_err("the bank is silent");
     world.set_faults(Faults::default());
     world.wait(Duration::from_secs(60));
     world.take_listed_count();
@@ -306,7 +306,7 @@ async fn thousands_of_waiting_purchases_are_all_reversed() {
     let service = world.service().await;
     world.set_faults(Faults { bank_is_silent: true, ..Faults::default() });
     for wallet in 1..=COUNT as u128 {
-        service.purchase(Actor::Person(wallet), PURCHASE, wallet, 10_000).await.expect_err("the bank is silent");
+        service.purchase(Actor::Person(wallet), PURCHASE, wallet, 10_000, ANY).await.expect_err("the bank is silent");
     }
     world.wait(Duration::from_secs(60));
     assert_eq!(service.recover(0).await.expect("the ledger answers").waiting, COUNT);
@@ -322,7 +322,7 @@ async fn a_withdrawal_that_the_ledger_has_lost_pays_for_no_larger_purchase() {
     let wallet = WALLETS[0];
     let holder = Actor::Person(WALLETS[0]);
     Bank::take(&world, bank_id(&service, operation::PURCHASE), wallet, 9_000).await.expect("it answers");
-    let bought = service.purchase(holder, PURCHASE, wallet, 50_000).await;
+    let bought = service.purchase(holder, PURCHASE, wallet, 50_000, ANY).await;
     assert!(matches!(bought, Err(Failure::Refused(refusal)) if refusal.reason == "bank_refused"), "{bought:?}");
     assert_eq!(world.bank_statement().taken, 9_000, "the lost purchase may have been spent or refunded");
 }
@@ -332,7 +332,7 @@ async fn a_purchase_below_the_minimum_is_refused_without_a_call_to_the_ledger() 
     let world = World::new(1);
     let service = world.service().await;
     world.set_faults(Faults { kill_at: 1, ..Faults::default() });
-    let bought = world.until_killed(service.purchase(Actor::Person(7), PURCHASE, 7, 9_999)).await;
+    let bought = world.until_killed(service.purchase(Actor::Person(7), PURCHASE, 7, 9_999, ANY)).await;
     let Some(Err(Failure::Refused(refusal))) = bought else { panic!("{bought:?}") };
     assert_eq!(refusal.reason, "purchase_minimum");
 }

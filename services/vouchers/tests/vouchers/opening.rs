@@ -8,7 +8,7 @@ use jangbu_vouchers::{
     service::Failure,
 };
 
-use crate::world::{Service, World};
+use crate::world::{ANY, Service, World};
 
 fn read(service: &Service, rows: &[&str]) -> Result<Import, Vec<String>> {
     let csv = format!("{HEADER}\r\n{}\r\n", rows.join("\r\n"));
@@ -77,7 +77,7 @@ async fn the_holding_cap_counts_the_balance_and_each_lot_once() {
 #[tokio::test]
 async fn a_lot_with_the_id_of_its_wallets_purchase_is_refused() {
     let service = World::new(0).service().await;
-    service.purchase(Actor::Person(7), 1, 7, 10_000).await.unwrap();
+    service.purchase(Actor::Person(7), 1, 7, 10_000, ANY).await.unwrap();
     let import = read(&service, &["7,2,5000,,,", "7,1,5000,,,", "8,1,5000,,,"]).unwrap();
     let problems = service.check_import(&import).await.unwrap();
     assert_eq!(problems, ["line 3, lot: the wallet already has a purchase with this id"]);
@@ -94,7 +94,7 @@ async fn the_user_data_of_another_opening_balance_is_not_a_purchase() {
 
     let lot = service.read_wallet(7, Freshness::Linearizable).await.unwrap().value.lots.remove(0);
     assert_eq!((lot.purchase, lot.day.0), (None, 0), "without a day, the lot never expires");
-    assert!(matches!(service.refund(Actor::Person(7), 1).await, Err(Failure::NotFound)));
-    service.purchase(Actor::Person(7), 2, 7, 10_000).await.expect("the monthly limit is unused");
+    assert!(matches!(service.refund(Actor::Person(7), 1, ANY).await, Err(Failure::NotFound)));
+    service.purchase(Actor::Person(7), 2, 7, 10_000, ANY).await.expect("the monthly limit is unused");
     assert_eq!(world.clean_audit(&service).opening_balances, 10_000);
 }

@@ -5,7 +5,7 @@ use jangbu_vouchers::{
     service::{Execution, Failure, Payment, PaymentState},
 };
 
-use crate::world::World;
+use crate::world::{ANY, World};
 
 const ANN: Actor = Actor::Person(7);
 const SHOP: Actor = Actor::Merchant(1);
@@ -15,7 +15,7 @@ async fn a_wallet_has_at_most_twenty_open_card_holds() {
     let world = World::new(0);
     let service = world.service().await;
     for wallet in [7, 8] {
-        service.purchase(Actor::Person(wallet), 1, wallet, 50_000).await.expect("nothing disturbs it");
+        service.purchase(Actor::Person(wallet), 1, wallet, 50_000, ANY).await.expect("nothing disturbs it");
     }
     let card = |id| Payment { id, wallet: 7, merchant: 1, amount: 1_000, is_by_card: true };
     for id in 1..=20 {
@@ -43,7 +43,7 @@ async fn small_payments_do_not_hide_the_full_payment_of_a_sale() {
     let service = world.service().await;
     let pay = async |wallet: u128, merchant: u128, amount: u128| {
         let payer = Actor::Person(wallet);
-        service.purchase(payer, 1, wallet, 50_000).await.expect("nothing disturbs it");
+        service.purchase(payer, 1, wallet, 50_000, ANY).await.expect("nothing disturbs it");
         let payment = Payment { id: SALE, wallet, merchant, amount, is_by_card: false };
         service.pay(payer, &payment).await.expect("the wallet has the money");
     };
@@ -60,7 +60,7 @@ async fn small_payments_do_not_hide_the_full_payment_of_a_sale() {
     assert_eq!((wallet, largest.amount, sale.payments.len(), sale.has_more), (21, 30_000, 20, true));
 
     for wallet in 31..=50 {
-        service.purchase(Actor::Person(wallet), 1, wallet, 50_000).await.expect("nothing disturbs it");
+        service.purchase(Actor::Person(wallet), 1, wallet, 50_000, ANY).await.expect("nothing disturbs it");
         let hold = Payment { id: SALE, wallet, merchant: 1, amount: 40_000, is_by_card: true };
         service.pay(Actor::Person(wallet), &hold).await.expect("the wallet has the money");
     }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::{
     hostile::refusal,
-    world::{Faults, Service, World, balance},
+    world::{ANY, Faults, Service, World, balance},
 };
 
 const SEEDS: u64 = 300;
@@ -64,7 +64,7 @@ async fn client(world: &World, service: &Service, number: u64, by_card: bool, bo
         let payment = |is_by_card| Payment { id: id(turn), wallet, merchant: 1, amount: amount / 2, is_by_card };
         match world.random(0..12) {
             0..4 => {
-                if retry(async || service.purchase(HOLDER, id(turn), wallet, amount).await).await.is_ok() {
+                if retry(async || service.purchase(HOLDER, id(turn), wallet, amount, ANY).await).await.is_ok() {
                     bought.borrow_mut().push(id(turn));
                 }
             }
@@ -74,7 +74,7 @@ async fn client(world: &World, service: &Service, number: u64, by_card: bool, bo
             9 => drop(retry(async || service.cancel_payment(shop, key).await).await),
             10 => {
                 let newest = bought.borrow().last().copied().unwrap_or(some);
-                refunds += retry(async || service.refund(HOLDER, newest).await).await.is_ok() as usize;
+                refunds += retry(async || service.refund(HOLDER, newest, ANY).await).await.is_ok() as usize;
             }
             _ => {
                 let recipients = [Recipient::Wallet(wallet)];
@@ -119,7 +119,7 @@ fn a_thousand_purchases_at_once_end_exactly_at_the_cap() {
         let service = world.service().await;
         world.set_faults(Faults { delay_ms: 5, ..Faults::default() });
         let wallet = service.chart.wallet(WALLET);
-        let purchases = (1..=1_000).map(|id| service.purchase(HOLDER, id, WALLET, 50_000));
+        let purchases = (1..=1_000).map(|id| service.purchase(HOLDER, id, WALLET, 50_000, ANY));
         let made = join_all(purchases).await.iter().filter(|made| made.is_ok()).count();
         assert_eq!((made, balance(&world.account(wallet))), (40, 2_000_000));
         assert!(world.audit(&service, true).breaches.is_empty());
@@ -131,9 +131,9 @@ fn no_purchase_is_refused_because_of_a_stale_read() {
     simulate(async {
         let world = World::new(1);
         let service = world.service().await;
-        service.purchase(HOLDER, 1, WALLET, 10_000).await.expect("it opens the wallet");
+        service.purchase(HOLDER, 1, WALLET, 10_000, ANY).await.expect("it opens the wallet");
         world.set_faults(Faults { stale_purchase: 1_000_000_000, ..Faults::default() });
-        service.purchase(HOLDER, 2, WALLET, 10_000).await.expect("the wallet is far below its cap");
+        service.purchase(HOLDER, 2, WALLET, 10_000, ANY).await.expect("the wallet is far below its cap");
     });
 }
 
@@ -144,10 +144,10 @@ fn concurrent_refunds_all_succeed_and_each_purchase_is_paid_out_once() {
             let world = World::new(seed);
             let service = world.service().await;
             for id in [1, 2] {
-                service.purchase(HOLDER, id, WALLET, 50_000).await.expect("nothing disturbs it");
+                service.purchase(HOLDER, id, WALLET, 50_000, ANY).await.expect("nothing disturbs it");
             }
             world.set_faults(Faults { delay_ms: 5, ..Faults::default() });
-            for refunded in join_all([1, 1, 1, 2, 2].map(|id| service.refund(HOLDER, id))).await {
+            for refunded in join_all([1, 1, 1, 2, 2].map(|id| service.refund(HOLDER, id, ANY))).await {
                 assert_eq!(refunded.ok(), Some(Refunded { amount: 45_000, is_paid_out: true }), "seed {seed}");
             }
             assert_eq!(world.bank_statement().paid_out, 90_000, "seed {seed}");
@@ -162,7 +162,7 @@ fn a_cancelled_payment_never_stands_whatever_races_with_the_cancel() {
         simulate(async {
             let world = World::new(seed);
             let service = world.service().await;
-            service.purchase(HOLDER, 1, WALLET, 50_000).await.expect("nothing disturbs it");
+            service.purchase(HOLDER, 1, WALLET, 50_000, ANY).await.expect("nothing disturbs it");
             world.set_faults(Faults { delay_ms: 5, lost_percent: 3, ..Faults::default() });
             let payment = Payment { id: 2, wallet: WALLET, merchant: 1, amount: 3_000, is_by_card: seed % 2 == 0 };
             let shop = Actor::Merchant(1);
@@ -191,7 +191,7 @@ async fn a_withdrawal_prevents_a_payment_or_leaves_it_untouched_whatever_races_w
     for seed in 0..SEEDS {
         let world = World::new(seed);
         let service = world.service().await;
-        service.purchase(HOLDER, 1, WALLET, 50_000).await.expect("nothing disturbs it");
+        service.purchase(HOLDER, 1, WALLET, 50_000, ANY).await.expect("nothing disturbs it");
         world.set_faults(Faults { delay_ms: 5, lost_percent: 10, ..Faults::default() });
         let payment = Payment { id: 2, wallet: WALLET, merchant: 1, amount: 3_000, is_by_card: seed % 2 == 0 };
         let shop_cancels = seed % 3 == 0;
@@ -244,7 +244,7 @@ async fn purchases_that_race_with_payments_end_exactly_at_the_monthly_limit() {
         // Each purchase is spent at once, so that the holding cap doesn't stop the next.
         let buy_and_spend = async |id: u128, delay_ms: u64| {
             sleep(Duration::from_millis(delay_ms)).await;
-            let is_bought = retry(async || service.purchase(HOLDER, id, WALLET, AMOUNT).await).await.is_ok();
+            let is_bought = retry(async || service.purchase(HOLDER, id, WALLET, AMOUNT, ANY).await).await.is_ok();
             if is_bought {
                 let payment = Payment { id, wallet: WALLET, merchant: 1, amount: AMOUNT, is_by_card: false };
                 retry(async || service.pay(HOLDER, &payment).await).await.expect("she has the money");
@@ -260,8 +260,12 @@ async fn purchases_that_race_with_payments_end_exactly_at_the_monthly_limit() {
             are_bought.push(buy_and_spend(id, 0).await);
         }
         assert_eq!(are_bought.iter().filter(|is_bought| **is_bought).count(), 6, "seed {seed}");
-        assert_eq!(refusal(service.purchase(HOLDER, 19, WALLET, 200_001).await), Some("purchase_limit"), "seed {seed}");
-        service.purchase(HOLDER, 20, WALLET, 200_000).await.expect("it is the rest of the limit");
+        assert_eq!(
+            refusal(service.purchase(HOLDER, 19, WALLET, 200_001, ANY).await),
+            Some("purchase_limit"),
+            "seed {seed}"
+        );
+        service.purchase(HOLDER, 20, WALLET, 200_000, ANY).await.expect("it is the rest of the limit");
         world.clean_audit(&service);
     }
 }
@@ -274,10 +278,10 @@ async fn a_shop_never_cancels_the_payment_that_has_earned_a_concurrent_refund() 
         for crossing in 1.. {
             let world = World::new(0);
             let service = world.service().await;
-            service.purchase(HOLDER, 1, WALLET, 100_000).await.expect("nothing disturbs it");
+            service.purchase(HOLDER, 1, WALLET, 100_000, ANY).await.expect("nothing disturbs it");
             service.pay(HOLDER, &payment).await.expect("she has the money");
 
-            let refund = service.refund(HOLDER, 1);
+            let refund = service.refund(HOLDER, 1, ANY);
             let cancel = service.cancel_payment(Actor::Merchant(1), payment.key());
             let Some((refunded, cancelled)) = interleave(&world, pauses_refund, crossing, refund, cancel).await else {
                 break;
@@ -299,11 +303,11 @@ async fn a_shops_cancel_and_a_concurrent_purchase_never_exceed_the_cap_together(
         for crossing in 1.. {
             let world = World::new(0);
             let service = world.service().await;
-            service.purchase(HOLDER, 1, WALLET, 2_000_000).await.expect("nothing disturbs it");
+            service.purchase(HOLDER, 1, WALLET, 2_000_000, ANY).await.expect("nothing disturbs it");
             world.wait_for(Day(20250401));
             service.pay(HOLDER, &payment).await.expect("she has the money");
 
-            let purchase = service.purchase(HOLDER, 3, WALLET, 500_000);
+            let purchase = service.purchase(HOLDER, 3, WALLET, 500_000, ANY);
             let cancel = service.cancel_payment(Actor::Merchant(1), payment.key());
             let Some((bought, cancelled)) = interleave(&world, pauses_purchase, crossing, purchase, cancel).await
             else {

@@ -14,13 +14,13 @@ use jangbu_vouchers::{
     note::Serial,
     opening::{HEADER, Import},
     recovery::ABANDONED_AFTER,
-    service::{Execution, Failure, Payment, PaymentKey, Receipt, Recipient, Sales},
+    service::{Execution, Failure, Payment, PaymentKey, PurchaseState, Receipt, Recipient, Sales},
     statement::History,
     terms::{Extension, Form},
 };
 use tokio::runtime::Runtime;
 
-use crate::world::{Faults, Service, World, signed};
+use crate::world::{ANY, Faults, Service, World, signed};
 
 #[test]
 fn golden_scripts_match() {
@@ -56,12 +56,13 @@ impl Script {
     async fn command(&self, command: &Command) -> Result<String, Box<dyn Error>> {
         let mut words = command.consume_args();
         let output = match command.name.as_str() {
-            // buy P1 ann 50000
+            // buy P1 ann 50000; with the price that she has confirmed: buy P1 ann 50000 45000
             "buy" => {
                 let id = name(&mut words)?;
                 let wallet = name(&mut words)?;
                 let amount = number(&mut words)?;
-                let bought = self.service.purchase(Actor::Person(wallet), id, wallet, amount).await;
+                let price = words.next_pos().map_or(Ok(ANY), str::parse)?;
+                let bought = self.service.purchase(Actor::Person(wallet), id, wallet, amount, price).await;
                 show_outcome(bought.map(|(made, purchase)| match purchase.is_refunded {
                     true => format!("{}refunded", repeat_prefix(made)),
                     false => format!("{}paid {}, discount {}", repeat_prefix(made), purchase.price(), purchase.subsidy),
@@ -106,14 +107,28 @@ impl Script {
                 let cancelled = self.service.cancel_payment(Actor::Operator, key(&mut words)?).await;
                 show_outcome(cancelled.map(|()| "cancelled".into()))
             }
-            // refund P1 ann
+            // refund P1 ann; with the rest that she has confirmed: refund P1 ann 20000
             "refund" => {
                 let id = name(&mut words)?;
                 let wallet = name(&mut words)?;
-                let refunded = self.service.refund(Actor::Person(wallet), id).await;
+                let rest = words.next_pos().map_or(Ok(ANY), str::parse)?;
+                let refunded = self.service.refund(Actor::Person(wallet), id, rest).await;
                 show_outcome(refunded.map(|refunded| {
                     format!("{} {}", refunded.amount, if refunded.is_paid_out { "paid out" } else { "owed" })
                 }))
+            }
+            // look-up P1 ann: the purchase and its refund
+            "look-up" => {
+                let id = name(&mut words)?;
+                let person = Actor::Person(name(&mut words)?);
+                let purchase = self.service.find_purchase(person, id).await.map(|state| match state {
+                    PurchaseState::Done(purchase) => format!("paid {}", purchase.price()),
+                    other => format!("{other:?}").to_lowercase(),
+                });
+                let refund = self.service.find_refund(person, id).await.ok().map(|refund| {
+                    format!("; refund {} {}", refund.amount, if refund.is_paid_out { "paid out" } else { "owed" })
+                });
+                show_outcome(purchase) + &refund.unwrap_or_default()
             }
             // compensate C1 10000 ann bob shop1
             "compensate" => {
@@ -274,7 +289,7 @@ impl Script {
                 for (wallet, receipt) in sale.payments {
                     payments.push(format!("{} {}", show_name(wallet), show_receipt(receipt)));
                 }
-                format!("{payments:?}")
+                format!("{payments:?}{}", if sale.has_withdrawal { ", withdrawn" } else { "" })
             }
             // shop: the merchant's balance
             "shop" => {

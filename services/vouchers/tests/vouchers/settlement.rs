@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use crate::{
     hostile::{is_forbidden, refusal},
     races::retry,
-    world::{Faults, Service, World, note, signed},
+    world::{ANY, Faults, Service, World, note, signed},
 };
 
 const SEEDS: u64 = 60;
@@ -41,7 +41,7 @@ async fn world_with(seed: u64, merchants: &[u128]) -> (World, Service) {
     let world = World::new(seed);
     let service = world.service().await;
     service.set_up(merchants).await.expect("nothing disturbs it");
-    service.purchase(ANN, 1, 7, 500_000).await.expect("nothing disturbs it");
+    service.purchase(ANN, 1, 7, 500_000, ANY).await.expect("nothing disturbs it");
     for merchant in [1, 2, 300] {
         service.pay(ANN, &payment(merchant)).await.expect("she has the money");
     }
@@ -251,13 +251,13 @@ async fn a_history_names_the_other_party_and_only_its_merchant_reads_it() {
 async fn a_merchant_that_keeps_cancelling_delays_only_its_own_payout() {
     let world = World::new(0);
     let service = world.service().await;
-    service.purchase(ANN, 1, 7, 500_000).await.expect("nothing disturbs it");
+    service.purchase(ANN, 1, 7, 500_000, ANY).await.expect("nothing disturbs it");
     service.pay(ANN, &Payment { amount: 100_000, ..payment(1) }).await.expect("she has the money");
     service.pay(ANN, &payment(2)).await.expect("she has the money");
     let friends = 100..140;
     let small = |wallet| (1..=100).map(move |id| Payment { id, wallet, merchant: 1, amount: 1, is_by_card: false });
     for wallet in friends.clone() {
-        service.purchase(Actor::Person(wallet), 1, wallet, 10_000).await.expect("nothing disturbs it");
+        service.purchase(Actor::Person(wallet), 1, wallet, 10_000, ANY).await.expect("nothing disturbs it");
         for payment in small(wallet) {
             service.pay(Actor::Person(wallet), &payment).await.expect("the wallet has the money");
         }

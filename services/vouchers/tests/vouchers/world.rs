@@ -38,6 +38,9 @@ use tokio::{
 
 pub(crate) type Service = Vouchers<World, World>;
 
+/// The price of a purchase, or the rest of a refund, that a person confirms who accepts any amount.
+pub(crate) const ANY: u128 = u128::MAX;
+
 /// 2025-03-01 10:00 in Korea.
 pub(crate) const MORNING: u64 = 1_740_790_800_000_000_000;
 
