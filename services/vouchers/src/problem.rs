@@ -68,7 +68,7 @@ impl Problem {
 
     /// Reports that the request was approved in another sign-in than the one in which it has arrived.
     pub fn session_changed() -> Self {
-        let detail = "the request was approved by another person, or before the latest sign-in";
+        let detail = "Voucher-Approved-By: is missing, or names another person or an earlier sign-in";
         Self::new(StatusCode::CONFLICT, "SESSION_CHANGED", detail, Done::No)
     }
 

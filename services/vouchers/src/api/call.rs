@@ -8,7 +8,7 @@
 //! * The actor is believed only of a caller that has the listener's token. Only development mode has no token.
 //! * The operator acts on the operator's listener only, and no other actor does.
 //! * No page of another site can make a call through a browser.
-//! * A call that was approved in one sign-in is refused in any other, if it says so in `Voucher-Approved-By`.
+//! * If the gateway supplies a session, a person's call changes nothing unless it was approved in that session.
 //! * Input that a route doesn't take is refused, never dropped.
 
 use std::{error::Error as _, net::IpAddr, time::Duration};
@@ -16,7 +16,7 @@ use std::{error::Error as _, net::IpAddr, time::Duration};
 use axum::{
     body::{Bytes, to_bytes},
     extract::{FromRequest, Query, Request},
-    http::{HeaderMap, request::Parts, uri::Authority},
+    http::{HeaderMap, Method, request::Parts, uri::Authority},
 };
 use http_body_util::LengthLimitError;
 use serde::de::DeserializeOwned;
@@ -103,7 +103,7 @@ impl FromRequest<Listener> for Call {
     async fn from_request(request: Request, listener: &Listener) -> Result<Call, Problem> {
         let (head, body) = request.into_parts();
         let actor = listener.access.actor(&head.headers)?;
-        let session = session(&head.headers, actor)?;
+        let session = session(&head, actor)?;
         let bytes_max = if listener.access.is_for_operator { OPERATOR_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
         match timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await {
             Ok(Ok(body)) => Ok(Call { actor, session, head, body }),
@@ -155,19 +155,22 @@ impl Call {
     }
 }
 
-/// Returns the gateway's tag for the sign-in. Fails if the page has approved the request in another sign-in.
+/// Returns the gateway's tag for the sign-in. Fails if the request was approved in another sign-in.
 ///
 /// A page can't check this by itself, because someone can sign in again while the page is open.
-fn session(headers: &HeaderMap, actor: Actor) -> Result<Option<String>, Problem> {
-    let session = header(headers, "voucher-session")?.filter(|tag| !tag.is_empty());
+fn session(head: &Parts, actor: Actor) -> Result<Option<String>, Problem> {
+    let session = header(&head.headers, "voucher-session")?.filter(|tag| !tag.is_empty());
     let signed_in = match session {
         Some(tag) => format!("{actor} {tag}"),
         None => actor.to_string(),
     };
-    if header(headers, "voucher-approved-by")?.is_some_and(|approver| approver != signed_in) {
-        return Err(Problem::session_changed());
-    }
-    Ok(session.map(str::to_owned))
+    // The header is required here, or a gateway that drops it would silently disable the check.
+    let needs_approver = session.is_some() && matches!(actor, Actor::Person(_)) && head.method != Method::GET;
+    let is_approved = match header(&head.headers, "voucher-approved-by")? {
+        Some(approver) => approver == signed_in,
+        None => !needs_approver,
+    };
+    if is_approved { Ok(session.map(str::to_owned)) } else { Err(Problem::session_changed()) }
 }
 
 /// Returns a header's only value. Two values are refused, as one may be the gateway's and one the caller's.

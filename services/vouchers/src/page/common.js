@@ -135,8 +135,11 @@ export function onSubmit(id, handle) {
 // Calls
 
 export const isDenied = ({ code }) => code === 401 || code === 403
+/** Returns whether the service itself, and not the gateway, has rejected the request's fields. */
+export const isMalformed = ({ code, reason }) => code === 400 && reason === 'MALFORMED'
 /** Returns whether the response tells an operation's outcome, whatever became of earlier attempts. */
-export const isFinal = ({ code, done }) => [200, 201, 400].includes(code) || done === 'not_by_this_call'
+export const isFinal = (response) =>
+  [200, 201].includes(response.code) || isMalformed(response) || response.done === 'not_by_this_call'
 
 /** Returns the response's fields and its HTTP status as `code`; `{}` if there is no response from the service. */
 export async function call(method, path, body, timeoutMs = 15_000) {
@@ -217,6 +220,8 @@ async function signIn() {
   const [role, number] = response.actor?.split(':') ?? []
   user.isConfirmed = role === user.role
   if (user.isConfirmed) {
+    // A dialog that was opened in an earlier sign-in may be somebody else's.
+    if (user.session !== (response.session ?? '')) find('dialog').close()
     user.session = response.session ?? ''
     localStorage[`session ${user.role}`] = user.session
     enter(number)

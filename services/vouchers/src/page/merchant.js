@@ -24,7 +24,7 @@ import {
 } from '/common.js'
 import { drawNotes, noAccount, presentWaitingNote, sendQueue } from '/notes.js'
 import { drawSales, lookUpSale, watchSales, watchShownSale } from '/sales.js'
-import { finishRequest, isBusy, isInDoubt, submit } from '/shop-requests.js'
+import { finishRequest, isBusy, submit } from '/shop-requests.js'
 
 /**
  * The payments that are known to be cancelled, as `wallet id`: a return may be on a newer page of the history than its
@@ -54,7 +54,7 @@ const capture = (payment) => submit({ ...request(payment, 'capture'), isCapture:
 
 /** Returns the request that performs `action` on a payment, with the fields that `outcome` needs. */
 function request({ id, wallet, amount }, action) {
-  return { id, amount, method: 'POST', path: `/v1/payments/${id}/${action}`, body: { wallet, merchant: user.number } }
+  return { id, amount, path: `/v1/payments/${id}/${action}`, body: { wallet, merchant: user.number } }
 }
 
 const progress = () =>
@@ -206,12 +206,9 @@ start({
     balance: `/v1/merchants/${number}/balance`,
     history: `/v1/merchants/${number}/transactions?limit=20`,
   }),
-  entered: () => {
-    presentWaitingNote()
-    finishRequest(outcome)
-  },
+  entered: presentWaitingNote,
   refreshed: () => {
-    if (isInDoubt()) finishRequest(outcome)
+    finishRequest(outcome)
     sendQueue()
     watchSales()
   },

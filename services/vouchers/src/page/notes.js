@@ -50,7 +50,6 @@ import {
   write,
 } from '/common.js'
 import { allowance, limitObstacle } from '/allowance.js'
-import { attempt } from '/shop-requests.js'
 
 /** How many finished redemptions are remembered, to recognise a copy of their notes without a network. */
 const REMEMBERED_MAX = 1_000
@@ -189,6 +188,18 @@ function store({ code, serial, amount }) {
   const seen = redemptions().filter(({ isSeen }) => isSeen)
   for (const { key } of seen.slice(0, -REMEMBERED_MAX)) localStorage.removeItem(key)
   return storageKey('redemption', id)
+}
+
+/**
+ * Sends a stored redemption once, and returns the response. The stored `inDoubt` counts the attempts that may have been
+ * done. It is raised before the call, because the page may be closed during the call.
+ */
+async function attempt(key, { path, body }, timeoutMs) {
+  const count = (difference) => change(key, { inDoubt: read(key)?.inDoubt + difference })
+  count(1)
+  const response = await call('PUT', path, body, timeoutMs)
+  if (response.done === 'no') count(-1)
+  return response
 }
 
 /** Makes one attempt of a stored redemption, and stores its outcome. Returns the response if it tells no outcome. */

@@ -19,14 +19,30 @@
 //
 // Not here: what the person sees and can choose in each state (`outcomes.js`).
 
-import { REPEAT_MS, call, draw, isFinal, pause, read, refresh, storageKey, storedKeys, user, write } from '/common.js'
+import {
+  REPEAT_MS,
+  call,
+  draw,
+  isFinal,
+  isMalformed,
+  pause,
+  read,
+  refresh,
+  storageKey,
+  storedKeys,
+  user,
+  write,
+} from '/common.js'
 
 /** How long an operation is resent without asking: about as long as a customer waits at the till. */
 const RESEND_MS = 30_000
 /** How many operations are remembered after the person has seen their outcomes. */
 const REMEMBERED_MAX = 200
-/** The facts that can be added to an operation. `result` is the response that has told its outcome. */
-const FACTS = ['approval', 'isWithdrawn', 'isAbandoned', 'result', 'isSeen']
+/**
+ * The facts that can be added to an operation. `result` is the response that has told its outcome, and `refusal` is the
+ * reason in a response that hasn't. `isReported` says that the shop can see that the payment was refused.
+ */
+const FACTS = ['approval', 'wasSent', 'isWithdrawn', 'isAbandoned', 'refusal', 'result', 'isReported', 'isSeen']
 
 /** The requests that this tab is waiting for, each as an operation's state and key. */
 const inFlight = new Set()
@@ -55,11 +71,18 @@ const REQUESTS = {
 // Each of the next three functions returns the service's response if it tells the operation's outcome.
 
 async function book(operation) {
-  const response = await call(...REQUESTS[operation.kind](operation).booking)
-  if (!isFinal(response)) return
-  // The shop may be waiting for this payment. A withdrawal tells it that the payment will never arrive.
-  if (operation.isScanned && response.code === 422 && !(await withdraw(operation))) return
-  return response
+  const { key, kind, purchase } = operation
+  const isInDoubt = (other) => other.kind === 'refund' && other.purchase === purchase && other.wasSent && !other.result
+  const mayBeRefunded = kind === 'refund' && operations().some(isInDoubt)
+  record(key, 'wasSent')
+  const response = await call(...REQUESTS[kind](operation).booking)
+  // The refusal of a refund isn't final, so an earlier attempt that is still on its way can yet be booked.
+  if (mayBeRefunded && response.code === 422) {
+    write(`refusal ${key}`, response.reason)
+    dropApproval(key)
+    return
+  }
+  return isFinal(response) && response
 }
 
 /** Finds an operation that was booked, and whose response was lost. Books nothing. */
@@ -73,8 +96,13 @@ async function lookUp(operation) {
 
 async function withdraw({ id, wallet, merchant }) {
   const response = await call('POST', `/v1/payments/${id}/withdraw`, { wallet, merchant })
-  // A 400 means that the id or a number is malformed, so the payment can't be booked either.
-  return [200, 400].includes(response.code) && response
+  // If the id or a number is malformed, the payment can't be booked either.
+  return (response.code === 200 || isMalformed(response)) && response
+}
+
+/** Withdraws a payment that was refused, which tells the shop that it will never arrive. */
+async function reportRefusal(payment) {
+  if (await withdraw(payment)) record(payment.key, 'isReported')
 }
 
 // Storage
@@ -169,7 +197,7 @@ export async function sendOperations() {
   if (isSendingAll) return
   isSendingAll = true
   try {
-    for (const { key } of operations().filter(isOpen)) await send(key)
+    for (const { key } of operations().filter(nextRequest)) await send(key)
   } finally {
     isSendingAll = false
   }
@@ -179,7 +207,7 @@ export async function sendOperations() {
 async function send(key) {
   const operation = load(key)
   const request = `${operation.state} ${key}`
-  if (!isOpen(operation) || inFlight.has(request)) return
+  if (!nextRequest(operation) || inFlight.has(request)) return
   if (!user.isConfirmed || user.isDenied || operation.wallet !== user.number) return
 
   inFlight.add(request)
@@ -191,7 +219,10 @@ async function send(key) {
   refresh()
 }
 
-function nextRequest({ key, state }) {
+/** Returns the function that makes an operation's next request, if it needs one. */
+function nextRequest({ key, state, isScanned, result, isReported }) {
+  if (state === 'finished') return isScanned && result.code === 422 && !isReported && reportRefusal
+  if (state === 'abandoned') return
   if (state === 'withdrawing') return withdraw
   const isApproved = state === 'queued' || (state === 'sending' && approvedHere.has(key))
   return isApproved ? book : lookUp

@@ -105,7 +105,8 @@ function approveButton(operation) {
 /** Returns what an operation is for, with the amount that it takes if that differs from its `amount`. */
 function subject({ kind, merchant, name, price, rest }) {
   if (kind === 'purchase') return t(`구매 · 계좌에서 ${won(price)} 출금`, `Purchase for ${won(price)} from your bank`)
-  if (kind === 'refund') return t(`상품권 ${won(rest)} 환불`, `Refund of ${won(rest)} in vouchers`)
+  if (kind === 'refund' && rest) return t(`상품권 ${won(rest)} 환불`, `Refund of ${won(rest)} in vouchers`)
+  if (kind === 'refund') return t('환불', 'Refund')
   return shopName(merchant, name)
 }
 
@@ -149,8 +150,9 @@ function describe(operation) {
 }
 
 /** Returns the text that asks the person whether to send an operation again. */
-function question({ kind, session }) {
+function question({ kind, session, refusal }) {
   const sentences = [
+    refusal && `${t('마지막 요청은 거절되었습니다', 'The last attempt was refused')}: ${why(refusal) ?? refusal}.`,
     t(
       '이미 처리되었을 수도 있습니다. 선택하기 전에는 다시 보내지 않습니다.',
       'It may have gone through. It won’t be sent again unless you choose to.',
@@ -204,10 +206,11 @@ function refundOutcome({ result }) {
 }
 
 function operationMessage(operation) {
-  // The service reports what it has booked: a price can have fallen, and a shop can have reused an id.
+  // The service reports what it has booked: a price or a rest can have fallen, and a shop can have reused an id.
   const { amount = operation.amount, price = operation.price } = operation.result ?? {}
+  const rest = amount === operation.amount && operation.rest
   const { tone = 'held', title, text, buttons } = describe(operation)
-  const details = h('small', `${subject({ ...operation, price })} · ${moment(operation.at)}`)
+  const details = h('small', `${subject({ ...operation, price, rest })} · ${moment(operation.at)}`)
   return message(tone, `${title}: ${won(amount)}`, details, text, buttons && h('div.actions', buttons))
 }
 

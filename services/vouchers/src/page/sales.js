@@ -223,8 +223,8 @@ function describeClosed(sale) {
   if (sale.result === 'discarded') return ['bad', t('취소한 판매에 결제가 들어옴', 'Discarded, but paid'), advice]
   if (sale.result === 'failed') {
     const text = t(
-      '고객의 결제가 거절되었거나 철회되었습니다. 보증금으로 정산하거나 새 코드를 보여 주세요.',
-      'The customer’s payment was refused or withdrawn. Keep the deposit, if you took one, or show a new code.',
+      '이 코드의 결제가 거절되었거나 철회되었습니다. 고객에게 확인한 뒤 보증금으로 정산하거나 새 코드를 보여 주세요.',
+      'A payment for this code was refused or withdrawn. Check with the customer. Keep the deposit, or show a new code.',
     )
     return ['bad', t('결제 실패', 'Payment failed'), text]
   }

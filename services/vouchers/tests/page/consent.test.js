@@ -44,7 +44,7 @@ const OPERATIONS = {
     button: "Refund now",
     booked: "Refunded: ₩18,000",
     balance: "0",
-    afterPriceChange: /Not refunded: ₩18,000.*More is left/,
+    afterPriceChange: /Outcome not known: ₩18,000.*last attempt was refused: More is left/,
   },
 };
 
@@ -217,6 +217,29 @@ test("a stranger can't queue a payment on a signed-out phone in flight mode", { 
   await story.assertEnds("Withdrawn: ₩5,000", "20000");
 });
 
+test("a gateway that begins to drop the approval's header lets nothing through", { timeout }, async () => {
+  const story = await Story.begin();
+  await OPERATIONS.payment.approve(story.phone);
+  await story.phone.shows("payments", "Waiting to be sent");
+  await INTERRUPTIONS["an expired sign-in"].interrupt(story);
+  Object.assign(story.gateway, { loses: NOTHING, stripsApprovals: true });
+  await story.assertAsks("Pay now");
+  await story.phone.end();
+});
+
+test("a shop's capture that wasn't done is resent by another tab, after a new sign-in", { timeout }, async () => {
+  const wallet = await newWallet();
+  await expect(201, `person:${wallet}`, "PUT /v1/payments/2", { wallet, merchant: "13", amount: "4000", method: "card" });
+  const shop = await signInAt(await startGateway(), "merchant:13");
+  await shop.page.route("**/capture", (route) => route.fulfill({ status: 503, json: { done: "no" } }));
+  const attempt = shop.page.waitForResponse("**/capture");
+  await shop.tap("history", "Capture");
+  await attempt;
+  const later = await shop.openTab("/sign-in/merchant:13");
+  await later.shows("outcome", "Captured and paid: ₩4,000");
+  await later.end();
+});
+
 for (const name of ["purchase", "refund"]) {
   const { approve, button, booked, balance } = OPERATIONS[name];
 
@@ -224,6 +247,7 @@ for (const name of ["purchase", "refund"]) {
     const story = await Story.begin();
     const { phone } = story;
     await approve(phone);
+    await phone.shows("payments", "Waiting");
     await advanceClock(phone, 31_000);
     await phone.shows("payments", "Outcome not known");
     story.gateway.loses = NOTHING;

@@ -114,6 +114,7 @@ test("a call needs its gateway's token, its actor, its listener and its own orig
     [409, { "voucher-approved-by": "person:21" }],
     [409, { "voucher-approved-by": "person:20 earlier", "voucher-session": "later" }],
     [409, { "voucher-approved-by": "person:20", "voucher-session": "later" }],
+    [409, { "voucher-session": "later" }],
     [415, { "content-type": "text/plain" }],
     [201, { host: "vouchers.example", origin: "https://vouchers.example" }],
   ]) await expect(code, "person:20", ...purchase, changes);

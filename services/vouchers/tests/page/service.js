@@ -252,6 +252,7 @@ export async function advanceClock({ page }, ms) {
  * - `loses(request)`: whether it responds with 502, as it does while the service is down.
  * - `upstream`: the address of another instance of the service.
  * - `responses`: the method, the path and the status of each response that it has forwarded.
+ * - `stripsApprovals`: whether it drops the header `Voucher-Approved-By`, as a misconfigured gateway does.
  */
 export async function startGateway({ hasTags = true } = {}) {
   const gateway = { sessions: new Map(), loses: () => false, upstream: undefined, responses: [] };
@@ -271,6 +272,7 @@ export async function startGateway({ hasTags = true } = {}) {
     if (!session) return outgoing.writeHead(401).end("Unauthorized");
 
     const headers = { ...incoming.headers, ...session };
+    if (gateway.stripsApprovals) delete headers["voucher-approved-by"];
     const forwarded = request(`http://${gateway.upstream ?? service.address}${url}`, { method, headers });
     forwarded.on("response", (response) => {
       gateway.responses.push(`${method} ${url} ${response.statusCode}`);
