@@ -341,7 +341,7 @@ test("temporary payments are booked once, and a withdrawn payment never", { time
       await customer.shows("dialog", /Last known balance₩97,000.*the shop bears the risk/);
       await inspect(customer.page, "outage-5-consent");
       await customer.tap("dialog", "Pay when the service is back");
-      await customer.shows("payments", "Waiting to be sent");
+      await customer.shows("payments", `Waiting to be sent: ₩${Number(amount).toLocaleString("en")}`);
       temporary.push(sale);
     }
     await customer.page.reload();
