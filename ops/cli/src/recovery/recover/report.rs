@@ -107,7 +107,9 @@ impl Report {
         if self.survivor.was_interrupted {
             paragraphs.push("An earlier attempt was interrupted, so this one can't rule out a loss.".into());
         }
-        if let Some(id) = self.earlier_successor_id.as_ref().filter(|_| !self.is_copy) {
+        if let Some(id) = &self.earlier_successor_id
+            && !self.is_copy
+        {
             paragraphs.push(format!(
                 "Warning: the old cluster was already recovered, as cluster {id}.\nThis recovery doesn't include that \
                  cluster's payments, and doesn't stop it. Unless you have stopped\nall its nodes permanently, you will \
