@@ -51,6 +51,8 @@ class Scheme(World):
                 subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
             )
             os.environ.update({name: wrapper.stdout.readline().strip() for name in ("LD_PRELOAD", "FAKETIME_SHARED")})
+            # The library locks that memory to fake file times. A process that exits meanwhile blocks all later ones.
+            os.environ.update(NO_FAKE_STAT="1")
             self.set_clock(self.day)
         super().__enter__()
         for role in ("writer", "reader"):
