@@ -127,7 +127,6 @@ marks! {
     STEPS_BATCHED = "steps of one client were batched" within 40;
     GROUP_BATCHED = "a group was batched with another call" within 40;
     HISTORIES_BATCHED = "history reads of one client were batched" within 40;
-    STEPS_OVERLOADED = "steps of a shared client were refused for overload" within NEVER;
     LIMIT_REFUSED_RETRY = "a limit refused the retry of a batched call" within 40;
     CALL_CANCELLED = "a caller of a shared client cancelled its call" within 30;
     CALL_NOT_SENT = "a shared client refused a call for overload" within 30;

@@ -268,12 +268,7 @@ impl Callers {
                     format!("a valid step was refused as malformed: {why}; the call was {}", call_text::request(op));
                 self.recorder.violation("a_call_has_its_own_errors", text);
             }
-            ClientError::Overloaded { .. } => {
-                self.recorder.mark(&marks::CALL_NOT_SENT);
-                if matches!(op, Op::CreateSteps(_)) {
-                    self.recorder.mark(&marks::STEPS_OVERLOADED);
-                }
-            }
+            ClientError::Overloaded { .. } => self.recorder.mark(&marks::CALL_NOT_SENT),
             _ => {}
         }
     }
