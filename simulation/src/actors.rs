@@ -20,7 +20,6 @@ pub mod member_changes;
 mod operator;
 mod operator_api;
 pub mod pendings_quota;
-pub mod quota;
 pub mod race;
 pub mod read_replicas;
 pub mod repeated_chains;

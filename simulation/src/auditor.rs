@@ -48,9 +48,6 @@ use real_time::Responses;
 use records::{Account, Answer, Balance, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer};
 use unacknowledged::Effect;
 
-/// The only ledger whose quota of accounts a run reaches (`actors/quota.rs`).
-pub const QUOTA_LEDGER: u32 = 7;
-
 /// The ledger that has the quota of pending transfers, if only one ledger has it (`actors/pendings_quota.rs`).
 pub const PENDINGS_QUOTA_LEDGER: u32 = 5;
 

@@ -59,7 +59,7 @@ use crate::{
         consumer,
         deposition::{self, Partition},
         forger::{self, LogFiles},
-        pendings_quota, quota, repeated_chains, shared_client,
+        pendings_quota, repeated_chains, shared_client,
     },
     auditor::records::SHARING_CALLERS,
     environment::relay,
@@ -287,7 +287,6 @@ impl<'a> Cluster<'a> {
         }
 
         if self.plan.repeats_chains {
-            // Only a retry makes the library look a chain up.
             let config = CallerConfig { attempts_max: RETRYING_ATTEMPTS_MAX, ..self.caller_config(CHAIN_CALLERS, rng) };
             self.spawn_caller(config.host(), repeated_chains::callers(self.recorder.clone(), config));
         }
@@ -300,14 +299,6 @@ impl<'a> Cluster<'a> {
             self.spawn_caller(
                 config.host(),
                 consumer::consumer(self.recorder.clone(), config, self.plan.links_steps()),
-            );
-        }
-
-        if self.plan.reaches_quota {
-            let config = self.caller_config(quota::NUMBER, rng);
-            self.spawn_caller(
-                config.host(),
-                quota::fill_ledger(self.recorder.clone(), config, self.incarnations.clone()),
             );
         }
 

@@ -39,7 +39,6 @@ use crate::{
 
 pub const CLIENT_PORT: u16 = 7400;
 pub const PEER_PORT: u16 = 7401;
-pub const API_PORT: u16 = 7403;
 
 /// Returns the HTTP/2 settings of actors and relays. Their timeouts are short, so that a cut link shows early in a run.
 pub fn http2() -> Http2Settings {

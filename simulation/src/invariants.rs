@@ -181,9 +181,6 @@ pub const READ_ENDPOINTS_ARE_OPTIONAL: &str = "read_endpoints_are_optional";
 /// The name of the invariant that `actors/member_changes.rs` checks.
 pub const MEMBERS_CHANGE_BY_THE_RULES: &str = "members_change_by_the_rules";
 
-/// The name of the invariant that `actors/quota.rs` checks.
-pub const QUOTAS_REFUSE_RIGHTLY: &str = "quotas_refuse_rightly";
-
 /// The name and the meaning of an invariant, for people.
 pub struct Entry {
     pub name: &'static str,
@@ -316,11 +313,6 @@ pub const TABLE: &[Entry] = &[
         about: "an expired note is refused, and its money returns to the budget once; a valid note is paid",
     },
     Entry { name: "a_day_has_one_payout_file", about: "each settlement run returns exactly the ledger's payouts" },
-    Entry {
-        name: QUOTAS_REFUSE_RIGHTLY,
-        about: "only new accounts are refused, and only when the ledger is at its quota; \
-                a node that has reported the ledger full creates no more accounts",
-    },
     Entry {
         name: crate::auditor::limits::REFUSE_RIGHTLY,
         about: "requests are refused only if a quota is reached or a majority of disks is low; \

@@ -15,7 +15,6 @@ pub mod cpu;
 pub mod determinism;
 pub mod disk;
 pub mod environment;
-pub mod http_adapter;
 pub mod invariants;
 pub mod links;
 pub mod mark_detection;

@@ -66,15 +66,12 @@ pub struct Plan {
     /// How many further callers share one client.
     #[serde(default)]
     pub callers_sharing: u32,
-    /// Whether further callers repeat linked chains, over HTTP and through the library.
+    /// Whether further callers repeat linked chains.
     #[serde(default)]
     pub repeats_chains: bool,
     /// Whether a backup reads snapshots and the log from the voters.
     #[serde(default)]
     pub takes_backups: bool,
-    /// Whether a further caller fills a ledger to its quota of accounts.
-    #[serde(default)]
-    pub reaches_quota: bool,
     /// The quota of pending transfers that a further caller sets for all clients.
     #[serde(default)]
     pub pendings_quota: Option<PendingsQuota>,
@@ -338,7 +335,6 @@ impl Plan {
             callers_sharing: 0,
             repeats_chains: false,
             takes_backups: false,
-            reaches_quota: false,
             pendings_quota: None,
             forges_records: false,
             interrupted_init: None,
@@ -369,7 +365,6 @@ impl Plan {
         };
         let has_other_callers = self.callers_sharing > 0
             || self.repeats_chains
-            || self.reaches_quota
             || self.pendings_quota.is_some()
             || self.read_replicas > 0
             || self.forges_records

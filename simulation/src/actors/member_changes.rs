@@ -8,11 +8,9 @@
 //! * A request without a definite response stays in doubt for the rest of the run, because it may arrive late.
 //! * One of the first nodes always stays a voter, because clients know no other addresses.
 //!
-//! Not here: which requests are sent (`refusals.rs`, `rounds.rs`), what is done to the hosts
-//! (`cluster/member_changes.rs`).
+//! Not here: which requests are sent (`rounds.rs`), what is done to the hosts (`cluster/member_changes.rs`).
 
 mod model;
-mod refusals;
 mod rounds;
 
 use std::{
@@ -101,7 +99,8 @@ pub async fn operator(
 
     let mut operator = Operator::new(recorder.clone(), plan, incarnations, voters);
     operator.read_membership().await;
-    operator.provoke_refusals().await;
+    operator.offer_node_with_used_id().await;
+    operator.ask_for_removal_without_quorum().await;
     while operator.should_continue() {
         operator.run_rounds().await;
     }
@@ -122,7 +121,6 @@ struct Operator {
     leader: u64,
     /// The last index of that leader's log at the time.
     confirmed_index: u64,
-    cluster_version: u32,
     membership: Membership,
     facts: NodeFacts,
     /// The requests that may still take effect at any time.
@@ -153,7 +151,6 @@ impl Operator {
             connections: BTreeMap::new(),
             leader: 1,
             confirmed_index: 0,
-            cluster_version: 0,
             membership: Membership::default(),
             facts: NodeFacts::default(),
             in_doubt: BTreeSet::new(),
@@ -334,7 +331,6 @@ impl Operator {
         }
         self.membership = membership;
         self.confirmed_index = status.last_log_index;
-        self.cluster_version = status.cluster_version;
     }
 
     /// Waits until the voters can't change any more, so that the finisher checks the right nodes.

@@ -4,7 +4,7 @@
 //! to the same node, so the auditor knows which usage the node must have seen. At intervals it asks for more than
 //! the whole quota in one request, and sends a batch whose first response is lost.
 //!
-//! Not here: the checks (`auditor/limits.rs`), and the quota of accounts (`quota.rs`).
+//! Not here: the checks (`auditor/limits.rs`).
 
 mod breaking;
 

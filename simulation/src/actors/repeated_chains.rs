@@ -1,8 +1,8 @@
 //! Callers that send linked chains again, with the same body and with another.
 //!
-//! The ledger answers `linked_event_failed` to most events of a repeated chain, and the node corrects that on every
-//! protocol (`node/src/service/repeated_chain.rs`). One caller uses HTTP and one the library. Their ids are known to no
-//! other client.
+//! The ledger answers `linked_event_failed` to most events of a repeated chain, and the node corrects that
+//! (`node/src/service/repeated_chain.rs`). One caller sends each call to a random node, whose replica may be behind.
+//! The other caller has an ordinary client that retries. Their ids are known to no other client.
 //!
 //! Not here: the check of the responses (`auditor.rs`).
 
@@ -15,48 +15,42 @@ use tokio::time::sleep;
 use super::{CallerConfig, Retries, first_id, recorded_call, small_payment};
 use crate::{
     auditor::records::{account_flags as af, transfer_flags as tf, *},
-    http_adapter,
     random::Rng,
     recorder::{Phase, Recorder},
-    time::now_ns,
     workload::{MAIN_LEDGER, MERCHANTS, VAULTS, draw_text},
 };
 
 /// Runs both callers, numbered from `config.number`, until the load ends.
 pub async fn callers(recorder: Recorder, config: CallerConfig) {
-    let http_caller = Caller::new(&recorder, &config, config.number, Protocol::Http);
-    let library = CallerConfig { number: config.number + 1, ..config.clone() };
-    let library_caller = Caller::new(&recorder, &config, library.number, Protocol::Library(library.client()));
+    let direct_caller = Caller::new(&recorder, &config, config.number, Route::RandomNode(config.single_node_clients()));
+    let retrying = CallerConfig { number: config.number + 1, ..config.clone() };
+    let retrying_caller = Caller::new(&recorder, &config, retrying.number, Route::Retrying(retrying.client()));
     recorder.data().callers_running += 1;
-    join(http_caller.run(), library_caller.run()).await;
+    join(direct_caller.run(), retrying_caller.run()).await;
     recorder.data().callers_running -= 1;
 }
 
-enum Protocol {
-    Http,
-    Library(Client),
+/// How a caller reaches the cluster.
+enum Route {
+    /// Each call goes to a random node, and isn't retried. There is one client for each node.
+    RandomNode(Vec<Client>),
+    /// One client chooses the node, and retries.
+    Retrying(Client),
 }
 
 struct Caller<'a> {
     recorder: &'a Recorder,
     config: &'a CallerConfig,
     number: u32,
-    protocol: Protocol,
+    route: Route,
     rng: Rng,
     last_id: u128,
 }
 
-/// A call that is about to be made. Only HTTP uses `node` and `deadline`, because the library has its own settings.
-struct PlannedCall {
-    op: Op,
-    node: usize,
-    deadline: Duration,
-}
-
 impl<'a> Caller<'a> {
-    fn new(recorder: &'a Recorder, config: &'a CallerConfig, number: u32, protocol: Protocol) -> Self {
+    fn new(recorder: &'a Recorder, config: &'a CallerConfig, number: u32, route: Route) -> Self {
         let rng = Rng::new(config.seed, &format!("chains {number}"));
-        Self { recorder, config, number, protocol, rng, last_id: first_id(number) }
+        Self { recorder, config, number, route, rng, last_id: first_id(number) }
     }
 
     /// Sends one new chain after another until the load ends, and repeats each a few times, mostly with a change.
@@ -83,38 +77,34 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Sends these requests at the same time. Over HTTP, each goes to a random node.
+    /// Sends these requests at the same time, and records them.
     async fn send(&mut self, ops: Vec<Op>) {
+        let recorder = self.recorder;
+        let number = self.number;
         let mut calls = Vec::new();
         for op in ops {
-            let node = *self.rng.pick(&self.config.nodes);
-            // A short deadline may pass between the write and the node's lookup of the repeated chain.
-            let short = Duration::from_millis(self.rng.range(4, 30));
-            let deadline = if self.rng.percent(20) { short } else { self.config.deadline };
-            calls.push(PlannedCall { op: self.with_single_event(op), node, deadline });
+            let op = self.with_single_event(op);
+            let (client, retries) = self.draw_client();
+            calls.push(async move { recorded_call(recorder, &client, number, op, Level::Linearizable, retries).await });
         }
-        join_all(calls.into_iter().map(|planned| self.call(planned))).await;
+        join_all(calls).await;
     }
 
-    /// Makes a call over this caller's protocol, and records it.
-    async fn call(&self, planned: PlannedCall) {
-        let PlannedCall { op, node, deadline } = planned;
-        let level = Level::Linearizable;
-        match &self.protocol {
-            Protocol::Library(client) => {
-                recorded_call(self.recorder, client, self.number, op, level, Retries::On).await;
-            }
-            Protocol::Http => {
-                let invoked_ns = now_ns();
-                let answer = http_adapter::create(node, Author::of_client(self.number), &op, deadline).await;
-                let answered_ns = now_ns();
-                let call = Call { client: self.number, op, level, invoked_ns, answered_ns, answer, retried: false };
-                self.recorder.call(call);
+    /// Returns the client for the next call, and whether that client retries.
+    fn draw_client(&mut self) -> (Client, Retries) {
+        match &self.route {
+            Route::Retrying(client) => (client.clone(), Retries::On),
+            Route::RandomNode(clients) => {
+                let client = self.rng.pick(clients.as_slice());
+                // A short deadline may pass between the write and the node's lookup of the repeated chain.
+                let short = Duration::from_millis(self.rng.range(4, 30));
+                let deadline = if self.rng.percent(20) { short } else { self.config.deadline };
+                (client.with_deadline(deadline), Retries::Off)
             }
         }
     }
 
-    /// Adds a new event before or after the chain: over HTTP only its timestamp shows the log time of a repetition.
+    /// Adds a new event before or after the chain, so that the chain is only a part of its request.
     fn with_single_event(&mut self, mut op: Op) -> Op {
         let index = if self.rng.percent(50) { 0 } else { op.events_count() };
         match &mut op {

@@ -9,7 +9,7 @@
 //! * Low disks refuse nothing while they are a minority. A request that meets them creates only ends of holds.
 //! * After a refused step, its request books no step of the same transaction.
 //!
-//! Not here: that a refusal stores nothing (the replay leaves it out), and the quota of accounts (`actors/quota.rs`).
+//! Not here: that a refusal stores nothing (the replay leaves it out).
 
 mod parts;
 mod usage;
@@ -20,7 +20,7 @@ pub use parts::{Members, Part, limit_in, parts_of};
 use usage::Usage;
 
 use super::{
-    Books, QUOTA_LEDGER, Violation,
+    Books, Violation,
     codes::transfer::LOW_DISK_SPACE,
     real_time::Responses,
     records::{transfer_flags as tf, *},
@@ -260,8 +260,9 @@ impl<'a> Checker<'a> {
 
     /// Returns whether the members fit into the quota, whatever its usage was during the call.
     fn fits_quota(&self, call: &Call, earlier: &[Part<'_>], members: Members<'_>) -> bool {
-        if let Members::Accounts(accounts) = members {
-            return accounts.iter().all(|account| account.ledger != QUOTA_LEDGER);
+        // No run reaches a quota of accounts.
+        if let Members::Accounts(_) = members {
+            return true;
         }
         let Some(usage) = &self.usage else { return true };
         let own_demand = members.demand();

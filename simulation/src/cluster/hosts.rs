@@ -29,9 +29,7 @@ use super::{Cluster, NodeState, has_node, recovery::Recovery, torn_log::TornLog}
 use crate::{
     cpu::Cpu,
     disk::{LogTail, SimDisk},
-    environment::{
-        API_PORT, CLIENT_PORT, PEER_PORT, RelayConfig, SimBlocking, SimClock, SimEntropy, SimTransport, WorkDelays,
-    },
+    environment::{CLIENT_PORT, PEER_PORT, RelayConfig, SimBlocking, SimClock, SimEntropy, SimTransport, WorkDelays},
     invariants::{Binary, Notice},
     plan::{DataCenter, Engine, LogDamage, Plan},
     random::Rng,
@@ -288,7 +286,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             client: format!("{name}:{CLIENT_PORT}"),
             peer: format!("{name}:{PEER_PORT}"),
             metrics: None,
-            api: plan.repeats_chains.then(|| format!("{name}:{API_PORT}")),
+            api: None,
         },
         advertise: Advertise::default(),
         tls: Tls::off(),

@@ -4,11 +4,7 @@ use std::collections::BTreeSet;
 
 use openraft::EntryPayload;
 
-use super::{
-    Cluster,
-    hosts::{OLDER_VERSION_MAX, durable_log},
-    revert::FollowUp,
-};
+use super::{Cluster, hosts::durable_log, revert::FollowUp};
 use crate::{
     actors::member_changes::second_peer_address,
     links::Link,
@@ -34,11 +30,6 @@ impl Cluster<'_> {
             HostAction::StartWithId(id) => {
                 let node_index = self.start_new_node(format!("with an empty disk and the id {id}"));
                 self.nodes[node_index].config.borrow_mut().node_id = id;
-                self.recorder.data().member_changes.unwatched.insert(node_index);
-            }
-            HostAction::StartOlderBinary => {
-                let node_index = self.start_new_node("as a binary that is too old for the cluster".into());
-                self.nodes[node_index].install_binary(OLDER_VERSION_MAX);
                 self.recorder.data().member_changes.unwatched.insert(node_index);
             }
             HostAction::Kill { node, after_ms, for_ms } => {

@@ -205,7 +205,6 @@ impl Plan {
             self.callers_sharing = rng.range(4, 12) as u32;
         }
         self.repeats_chains = rng.percent(35);
-        self.reaches_quota = Rng::new(self.seed, "reaches a quota").percent(25);
         if Rng::new(self.seed, "uses vouchers").percent(35) {
             self.vouchers = Some(TERMS.into());
         }

@@ -24,7 +24,6 @@ pub enum HostAction {
     StartSpare,
     /// Starts a node with an empty disk under an id that isn't its own.
     StartWithId(u64),
-    StartOlderBinary,
     Kill {
         node: usize,
         after_ms: u64,

@@ -54,7 +54,7 @@ pub(super) struct NodeFacts {
     pub(super) unreachable: BTreeSet<u64>,
     /// The nodes that advertise their second address.
     pub(super) moved: BTreeSet<u64>,
-    /// The nodes that must never become members, because of their id or their binary.
+    /// The nodes that must never become members, because they have another node's id.
     pub(super) unfit: BTreeSet<u64>,
 }
 

@@ -1,4 +1,7 @@
 //! Draws the operator's requests at random, and takes nodes away while they are served.
+//!
+//! Two situations are scripted, because random requests reach them rarely or never: a new node that has a voter's id,
+//! and a removal that would leave no quorum.
 
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use crate::{
 };
 
 /// The most spare nodes of a run. Each host costs CPU time.
-pub(super) const SPARES_MAX: usize = 5;
+const SPARES_MAX: usize = 5;
 
 /// An outage lasts longer than a request, so that its nodes are certainly silent.
 const OUTAGE_MS: u64 = DEADLINE_MS + 100;
@@ -30,9 +33,31 @@ const RECONNECTING_MS: u64 = 1_800;
 const STARTING: Duration = Duration::from_millis(60);
 
 /// This id is too far above those of all members.
-pub(super) const HUGE_ID: u64 = 5_000;
+const HUGE_ID: u64 = 5_000;
 
 impl Operator {
+    /// Starts an empty node under the id of a voter, and tries each way to make it a member.
+    pub(super) async fn offer_node_with_used_id(&mut self) {
+        let voter = self.any_with(Role::Voter);
+        let id = self.start(HostAction::StartWithId(voter)).await;
+        self.facts.unfit.insert(id);
+        for request in [Request::Add(vec![id]), Request::Update(id), Request::Initialize(vec![id, self.leader])] {
+            if self.should_continue() {
+                self.round(vec![request], &[]).await;
+            }
+        }
+        self.act(HostAction::SwitchOff(index_of(id))).await;
+    }
+
+    /// Takes the largest minority of the voters away, and asks to remove one of the remaining followers.
+    pub(super) async fn ask_for_removal_without_quorum(&mut self) {
+        let mut followers = self.shuffled_followers();
+        let [id, _, ..] = followers[..] else { return };
+        let absent = split_off_largest_minority(&mut followers);
+        // Without force, the rule against a single voter would refuse this too.
+        self.ask_without(absent, Request::Remove { id, force: true }).await;
+    }
+
     /// Plays a few rounds of a random kind.
     pub(super) async fn run_rounds(&mut self) {
         sleep(Duration::from_millis(self.rng.range(10, 60))).await;
@@ -115,7 +140,7 @@ impl Operator {
         self.ask_without(absent, request).await;
     }
 
-    pub(super) fn shuffled_followers(&mut self) -> Vec<u64> {
+    fn shuffled_followers(&mut self) -> Vec<u64> {
         let mut followers = Vec::from_iter(self.membership.ids(Role::Voter));
         followers.retain(|id| *id != self.leader);
         self.rng.shuffle(&mut followers);
@@ -123,7 +148,7 @@ impl Operator {
     }
 
     /// Kills or cuts off the `absent` nodes, and sends a request while they are away.
-    pub(super) async fn ask_without(&mut self, absent: Vec<u64>, request: Request) {
+    async fn ask_without(&mut self, absent: Vec<u64>, request: Request) {
         let requests = vec![request];
         if !self.should_continue() || !self.keeps_enough_initial_members(&requests) {
             return;
@@ -173,7 +198,7 @@ impl Operator {
     }
 
     /// Starts one or two nodes, and adds them. If the second is added alone, the id of the first is too low.
-    pub(super) async fn add_spares(&mut self) {
+    async fn add_spares(&mut self) {
         let mut ids = vec![self.start(HostAction::StartSpare).await];
         if self.spares.len() + 2 <= SPARES_MAX && self.rng.percent(30) {
             ids.push(self.start(HostAction::StartSpare).await);
@@ -189,7 +214,7 @@ impl Operator {
     }
 
     /// Starts a node, and returns its host's number.
-    pub(super) async fn start(&self, action: HostAction) -> u64 {
+    async fn start(&self, action: HostAction) -> u64 {
         self.act(action).await;
         let id = self.hosts_count();
         sleep(STARTING).await;
@@ -239,14 +264,14 @@ impl Operator {
     }
 
     /// Draws a member with a role, or any id if no member has that role.
-    pub(super) fn any_with(&mut self, role: Role) -> u64 {
+    fn any_with(&mut self, role: Role) -> u64 {
         let ids = Vec::from_iter(self.membership.ids(role));
         if ids.is_empty() { self.any_id() } else { *self.rng.pick(&ids) }
     }
 }
 
 /// Removes and returns as many of a leader's followers as may fail while the leader keeps its quorum.
-pub(super) fn split_off_largest_minority(followers: &mut Vec<u64>) -> Vec<u64> {
+fn split_off_largest_minority(followers: &mut Vec<u64>) -> Vec<u64> {
     let needed_count = followers.len().div_ceil(2);
     followers.split_off(needed_count)
 }
