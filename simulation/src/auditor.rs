@@ -81,10 +81,6 @@ pub struct Verdict {
     pub unacknowledged_attempts: usize,
     /// Ids that an unacknowledged attempt must have burnt.
     pub assumed_burnt: usize,
-    /// Events of repeated chains that were looked up and found.
-    pub chain_events_found: usize,
-    /// Events of repeated chains that a node looked up, and that had another body or id.
-    pub chain_events_changed: usize,
     /// Answers by status, transfers only.
     pub statuses: BTreeMap<u32, u64>,
 }
@@ -362,7 +358,7 @@ impl Auditor<'_> {
     ///   undone with the chain.
     ///
     /// `timestamp` is the log time of the request's last event.
-    fn resolve_repeated_chains(&mut self, op: &Op, timestamp: u64, expected: &mut [Outcome]) {
+    fn resolve_repeated_chains(&self, op: &Op, timestamp: u64, expected: &mut [Outcome]) {
         // The code is the same for accounts and transfers.
         use codes::transfer::LINKED_EVENT_FAILED;
 
@@ -388,15 +384,9 @@ impl Auditor<'_> {
             let existing =
                 self.model.compare_with_existing(op, index).filter(|existing| existing.timestamp < time_of(index));
             match existing {
-                Some(same) if status_name(op, same.status) == "EXISTS" => {
-                    expected[index] = same;
-                    self.verdict.chain_events_found += 1;
-                }
-                Some(different) => {
-                    expected[index].status = different.status;
-                    self.verdict.chain_events_changed += 1;
-                }
-                None => self.verdict.chain_events_changed += 1,
+                Some(same) if status_name(op, same.status) == "EXISTS" => expected[index] = same,
+                Some(different) => expected[index].status = different.status,
+                None => {}
             }
         }
 

@@ -106,7 +106,7 @@ struct RunOptions {
     /// Stops starting new runs after the first failure.
     #[arg(long)]
     until_failure: bool,
-    /// Also prints tables of faults, transfer statuses, marks, pauses, and outcomes by fault.
+    /// Also prints tables of faults, transfer statuses, marks and pauses.
     #[arg(long)]
     details: bool,
     /// Prints the statistics as JSON on the last line.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     auditor::{Books, call_text, codes, double_bookings, records::*},
-    coverage::InjectedFault,
+    injected_fault::InjectedFault,
     plan::{DataCenter, Plan},
     time::as_seconds,
     wording::counted,

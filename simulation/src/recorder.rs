@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 pub use self::member_changes::{HostAction, MemberChanges};
 use crate::{
     auditor::{Books, call_text, limits::Limits, records::*},
-    coverage::{self, InjectedFault},
+    injected_fault::InjectedFault,
     invariants::{self, AcknowledgedMember, Disks, Invariant, Notice, Observation, payments_go_on::HealthyPeriod},
     mark_detection,
     marks::Mark,
@@ -327,7 +327,7 @@ impl Recorder {
         };
         self.data().hash_line(call.answered_ns, &lane, "answer", &content);
 
-        self.line(&lane, coverage::outcome_name(&call.answer), call_text::short(call));
+        self.line(&lane, call_text::outcome_name(&call.answer), call_text::short(call));
         print!("{}", self.printer.borrow_mut().whole_call(&lane, call));
     }
 

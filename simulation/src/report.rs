@@ -12,7 +12,8 @@ use crate::{
         call_text, codes,
         records::{Answer, CREATED, Call, Op},
     },
-    coverage, invariants, printer,
+    injected_fault::InjectedFault,
+    invariants, printer,
     recorder::{Line, Violation},
     run::RecordedRun,
     time::{NS_PER_MS, NS_PER_SECOND, as_seconds},
@@ -147,7 +148,7 @@ impl Axis {
     }
 
     /// Returns the CSS that positions the bar of a fault, which ends with the run at the latest.
-    fn position_of_fault(&self, fault: &coverage::InjectedFault) -> String {
+    fn position_of_fault(&self, fault: &InjectedFault) -> String {
         self.position(fault.from_ns, fault.to_ns.min(self.end_ns))
     }
 }
@@ -213,8 +214,8 @@ fn write_fault_lanes(out: &mut String, run: &RecordedRun, axis: &Axis) {
 }
 
 /// Distributes faults over as few lanes as possible without overlaps.
-fn fault_lanes(run: &RecordedRun) -> Vec<Vec<&coverage::InjectedFault>> {
-    let mut lanes: Vec<Vec<&coverage::InjectedFault>> = Vec::new();
+fn fault_lanes(run: &RecordedRun) -> Vec<Vec<&InjectedFault>> {
+    let mut lanes: Vec<Vec<&InjectedFault>> = Vec::new();
     for fault in &run.faults {
         let free_lane = lanes.iter().position(|lane| lane.last().is_none_or(|last| last.to_ns < fault.from_ns));
         match free_lane {
@@ -327,7 +328,7 @@ fn write_client_lanes(out: &mut String, run: &RecordedRun, axis: &Axis) {
 
 /// Returns the CSS class of a call. A write counts as refused if the ledger has refused all of its events or steps.
 fn outcome_class(call: &Call) -> &'static str {
-    let Answer::Written { results, steps, .. } = &call.answer else { return coverage::outcome_name(&call.answer) };
+    let Answer::Written { results, steps, .. } = &call.answer else { return call_text::outcome_name(&call.answer) };
     let mut statuses = results.iter().map(|result| result.status).chain(steps.iter().map(|result| result.status));
     let exists =
         if matches!(call.op, Op::CreateAccounts(_)) { codes::account::EXISTS } else { codes::transfer::EXISTS };
@@ -462,17 +463,17 @@ mod tests {
                 call(2_000, Answer::Unavailable("no leader".into())),
             ],
             faults: vec![
-                coverage::InjectedFault {
+                InjectedFault {
                     kind: "kill",
                     from_ns: 1_500_000_000,
                     to_ns: 1_800_000_000,
-                    ..coverage::InjectedFault::default()
+                    ..InjectedFault::default()
                 },
-                coverage::InjectedFault {
+                InjectedFault {
                     kind: "pause",
                     from_ns: 1_600_000_000,
                     to_ns: 1_900_000_000,
-                    ..coverage::InjectedFault::default()
+                    ..InjectedFault::default()
                 },
             ],
         }

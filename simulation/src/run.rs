@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     auditor::{self, Books, Verdict, call_text, double_bookings, records::*},
     cluster::{Cluster, RunStats},
-    coverage::{self, Coverage, InjectedFault},
+    injected_fault::InjectedFault,
     invariants::{
         each_event_arrives_once,
         payments_go_on::{self, LongPause, Pause},
@@ -41,8 +41,6 @@ pub struct Outcome {
     pub trace_lines: u64,
     pub calls: u64,
     pub transfers: u64,
-    /// Calls by fault, operation and outcome.
-    pub coverage: Coverage,
     /// By fault: the longest time without an acknowledged payment while a majority was healthy.
     #[serde(default)]
     pub pauses_ms: BTreeMap<String, u64>,
@@ -238,9 +236,6 @@ impl<'a> FinishedRun<'a> {
         if self.race.races_count >= race_summary::RACES_MIN {
             counts.push(marks::RACED_OFTEN.times(self.race.races_count as u64));
         }
-        counts.push(marks::UNACKNOWLEDGED_ATTEMPT.times(self.verdict.unacknowledged_attempts as u64));
-        counts.push(marks::CHAIN_FOUND.times(self.verdict.chain_events_found as u64));
-        counts.push(marks::CHAIN_CHANGED.times(self.verdict.chain_events_changed as u64));
 
         for MarkCount { name, count } in counts {
             if count > 0 {
@@ -279,7 +274,6 @@ impl<'a> FinishedRun<'a> {
             trace_lines: data.trace_lines,
             calls: self.history.len() as u64,
             transfers: self.verdict.statuses.values().sum(),
-            coverage: coverage::of(&self.history, &data.faults),
             pauses_ms: self.pauses.iter().map(|(fault, pause)| ((*fault).to_owned(), pause.ms())).collect(),
             statuses: self.verdict.statuses.iter().map(|(status, count)| (status_name(status), *count)).collect(),
             faults: stats.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect(),

@@ -7,11 +7,7 @@ use std::{
 
 use serde::Serialize;
 
-use crate::{
-    coverage::{self, Coverage},
-    marks,
-    run::Outcome,
-};
+use crate::{marks, run::Outcome};
 
 #[derive(Debug, Default, Serialize)]
 pub struct Totals {
@@ -55,7 +51,6 @@ pub struct Totals {
     pub marks_missing: Vec<&'static str>,
     /// By fault: the longest time without an acknowledged payment in any run while a majority was healthy.
     pub pauses_ms: BTreeMap<String, u64>,
-    pub coverage: Coverage,
     #[serde(skip)]
     run_seconds: f64,
 }
@@ -84,7 +79,6 @@ impl Totals {
             let longest = self.pauses_ms.entry(fault.clone()).or_default();
             *longest = (*longest).max(*ms);
         }
-        coverage::add(&mut self.coverage, &outcome.coverage);
 
         if !outcome.violations.is_empty() {
             self.failed.push(outcome.seed);
@@ -163,8 +157,6 @@ impl Totals {
         write_counts(out, "transfers by status", &self.statuses);
         write_counts(out, "marks reached", &self.marks);
         write_counts(out, "longest write unavailability with a healthy majority, in ms, by fault", &self.pauses_ms);
-        let _ = writeln!(out, "  operations and their outcomes, by fault");
-        out.push_str(&coverage::table(&self.coverage));
 
         let mut unreached: Vec<&str> = marks::TABLE.iter().map(|mark| mark.name).collect();
         unreached.retain(|name| !self.marks.contains_key(*name) && !self.marks_missing.contains(name));

@@ -18,7 +18,6 @@ use super::{
 use crate::{
     auditor::records::{Answer, Level, Op},
     invariants::Notice,
-    marks,
     plan::{InitStage, InterruptedInit, Plan},
     recorder::{HostAction, Phase, Recorder, SKIPPED},
     time::now_ns,
@@ -80,7 +79,7 @@ async fn initialize_with_interruption(
     let mut initializing = pin!(initialize_cluster(recorder, operator, nodes_count));
     tokio::select! {
         biased;
-        () = wait_for_stage(operator, interruption.stage) => recorder.mark(&marks::INIT_INTERRUPTED),
+        () = wait_for_stage(operator, interruption.stage) => {}
         () = &mut initializing => {
             return recorder.line("faults", SKIPPED, "interrupted_init: the call completed first".into());
         }

@@ -17,8 +17,8 @@ use super::{
     consumer, named, race, read_replicas, recorded_call, small_payment,
 };
 use crate::{
-    auditor::{Books, call_text::describe_answer, codes, difference::describe_row, records::*},
-    client_adapter, marks,
+    auditor::{Books, call_text::describe_answer, difference::describe_row, records::*},
+    client_adapter,
     recorder::{Phase, Recorder},
     time::NS_PER_SECOND,
     workload::SharedWorkload,
@@ -181,7 +181,6 @@ async fn resolve_unknown(recorder: &Recorder, client: &Client, workload: &Shared
         match timeout(HEALING_MAX, call_until_served(recorder, client, RESOLVER_NUMBER, &op)).await {
             Ok(answer) => {
                 workload.borrow_mut().learn(&op, &answer);
-                mark_resolution(recorder, &op, &answer);
             }
             Err(_) => {
                 let text = format!("call {index} ({}) has no outcome", op.name());
@@ -192,18 +191,6 @@ async fn resolve_unknown(recorder: &Recorder, client: &Client, workload: &Shared
     }
     // Some of the repetitions may have had unknown outcomes too. Their requests have been answered since.
     recorder.data().unknown_writes.clear();
-}
-
-/// Marks whether a write with an unknown outcome had been applied, as the response to its repetition shows.
-fn mark_resolution(recorder: &Recorder, op: &Op, answer: &Answer) {
-    let Answer::Written { results, .. } = answer else { return };
-    let has_status = |status: u32| results.iter().any(|result| result.status == status);
-    let exists = if matches!(op, Op::CreateAccounts(_)) { codes::account::EXISTS } else { codes::transfer::EXISTS };
-    if has_status(exists) {
-        recorder.mark(&marks::UNKNOWN_APPLIED);
-    } else if has_status(CREATED) {
-        recorder.mark(&marks::UNKNOWN_NOT_APPLIED);
-    }
 }
 
 /// Returns whether all members report the same applied index, and have applied every entry that is known as committed.

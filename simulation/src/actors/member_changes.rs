@@ -284,7 +284,7 @@ impl Operator {
         self.mark_changes(&before, leader_before);
     }
 
-    /// Marks which kinds of change the last round has made, for the coverage report.
+    /// Marks which kinds of change the last round has made.
     fn mark_changes(&self, before: &Membership, leader_before: u64) {
         if self.membership.excludes(leader_before) {
             self.recorder.mark(&marks::LEADER_REMOVED);

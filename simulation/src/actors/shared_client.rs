@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::{CallerConfig, Retries, burst, small_payment};
 use crate::{
     auditor::{call_text, records::*},
-    client_adapter, marks,
+    client_adapter,
     plan::{ClientPlan, Habit},
     random::Rng,
     recorder::{Phase, Recorder},
@@ -63,30 +63,13 @@ struct Callers {
     client: Client,
     /// The highest log index in a response so far.
     seen_index: Cell<u64>,
-    last_write: Cell<Option<Acknowledgement>>,
-    last_history_read: Cell<Option<Acknowledgement>>,
-}
-
-/// When a call was answered, and at which log index. Two calls that agree in both count as batched.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Acknowledgement {
-    answered_ns: u64,
-    log_index: u64,
 }
 
 /// Runs `count` callers, numbered from `config.number`, until the load ends.
 pub async fn callers(recorder: Recorder, config: CallerConfig, count: u32, workload: SharedWorkload) {
     let client = config.client();
     let numbers = config.number..config.number + count;
-    let callers = Callers {
-        recorder,
-        config,
-        workload,
-        client,
-        seen_index: Cell::new(0),
-        last_write: Cell::new(None),
-        last_history_read: Cell::new(None),
-    };
+    let callers = Callers { recorder, config, workload, client, seen_index: Cell::new(0) };
 
     callers.recorder.data().callers_running += 1;
     join_all(numbers.map(|number| callers.run(number))).await;
@@ -210,10 +193,7 @@ impl Callers {
                 self.check_error(&op, &error, Duration::from_nanos(now_ns() - invoked_ns), deadline);
                 client_adapter::answer_of_error(error)
             }
-            Err(_) if is_cancelled => {
-                self.recorder.mark(&marks::CALL_CANCELLED);
-                Answer::Unknown("cancelled".into())
-            }
+            Err(_) if is_cancelled => Answer::Unknown("cancelled".into()),
             Err(_) => {
                 let text = format!("{} is still open after its deadline of {deadline:?}", op.name());
                 self.recorder.violation("a_call_has_its_own_deadline", text);
@@ -268,7 +248,6 @@ impl Callers {
                     format!("a valid step was refused as malformed: {why}; the call was {}", call_text::request(op));
                 self.recorder.violation("a_call_has_its_own_errors", text);
             }
-            ClientError::Overloaded { .. } => self.recorder.mark(&marks::CALL_NOT_SENT),
             _ => {}
         }
     }
@@ -278,28 +257,12 @@ impl Callers {
         let answered_ns = now_ns();
         if let Answer::Written { log_index, .. } | Answer::Read { log_index, .. } = answer {
             self.seen_index.set(self.seen_index.get().max(log_index));
-            self.mark_if_batched(&op, Acknowledgement { answered_ns, log_index });
         }
         self.workload.borrow_mut().learn(&op, &answer);
 
         let retried = self.config.retries() == Retries::On;
         let call = Call { client: number, op, level, invoked_ns, answered_ns, answer, retried };
         self.recorder.call(call);
-    }
-
-    /// Marks the run if a write or a history read was answered together with the previous one.
-    fn mark_if_batched(&self, op: &Op, acknowledgement: Acknowledgement) {
-        let (last, mark) = match op {
-            Op::CreateSteps(steps) if steps.len() > 1 => (&self.last_write, &marks::GROUP_BATCHED),
-            Op::CreateSteps(_) => (&self.last_write, &marks::STEPS_BATCHED),
-            Op::CreateTransfers(_) => (&self.last_write, &marks::CALLS_BATCHED),
-            Op::AccountTransfers(_) => (&self.last_history_read, &marks::HISTORIES_BATCHED),
-            _ => return,
-        };
-        let previous = last.replace(Some(acknowledgement));
-        if previous == Some(acknowledgement) {
-            self.recorder.mark(mark);
-        }
     }
 }
 

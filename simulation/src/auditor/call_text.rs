@@ -48,6 +48,16 @@ fn describe(call: &Call, parts_max: usize) -> String {
     words.join(" ")
 }
 
+/// Returns the name of a call's outcome, as the trace and the timeline show it.
+pub fn outcome_name(answer: &Answer) -> &'static str {
+    match answer {
+        Answer::Written { .. } | Answer::Read { .. } => "answered",
+        Answer::Malformed(_) => "refused",
+        Answer::Unavailable(_) => "unavailable",
+        Answer::Unknown(_) => "unknown",
+    }
+}
+
 /// Describes a response in one line, for the trace and for violations.
 pub fn describe_answer(answer: &Answer) -> String {
     match answer {

@@ -9,7 +9,7 @@ use super::{
     revert::{FollowUp, Revert},
 };
 use crate::{
-    coverage::InjectedFault,
+    injected_fault::InjectedFault,
     plan::{DataCenter, KINDS},
     time::NS_PER_MS,
 };

@@ -6,8 +6,8 @@ use jangbu_raft_store::engine::memory::SavedRows;
 
 use super::{Cluster, NodeState, settings::Setting};
 use crate::{
-    coverage::InjectedFault,
     disk::{DiskFaults, SavedDisk},
+    injected_fault::InjectedFault,
     links::Link,
     marks,
     message_faults::SnapshotFault,

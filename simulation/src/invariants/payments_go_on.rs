@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     auditor::{codes::transfer::LOW_DISK_SPACE, limits::limit_in, records::*},
-    coverage::{InjectedFault, NO_FAULT},
+    injected_fault::{InjectedFault, NO_FAULT},
     time::{NS_PER_MS, as_seconds},
     vouchers,
 };

@@ -2,7 +2,7 @@
 
 use crate::{
     auditor::records::{Answer, Call},
-    coverage::InjectedFault,
+    injected_fault::InjectedFault,
     plan::{DataCenter, Plan},
 };
 

@@ -14,7 +14,7 @@ use jangbu_vouchers::{
 use tokio::time::{sleep, timeout};
 
 use super::{Platform, Service, caller_id, is_transient, retry};
-use crate::{auditor::records::ChangeEvent, marks, random::Rng};
+use crate::{auditor::records::ChangeEvent, random::Rng};
 
 pub(super) const INVARIANT: &str = "a_payout_is_answered_once";
 
@@ -58,7 +58,6 @@ pub(super) async fn run(platform: &Platform, file: &PayoutFile) -> Vec<Row> {
         }
     }
     if is_booked {
-        platform.recorder.mark(&marks::ANSWER_BOOKED);
         book_opposite(platform, &services[1], &answer).await;
     }
     answer.rows

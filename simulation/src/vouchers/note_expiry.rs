@@ -26,7 +26,6 @@ use super::{
 };
 use crate::{
     auditor::records::ChangeEvent,
-    marks,
     random::Rng,
     time::{EPOCH_NS, NS_PER_DAY},
 };
@@ -76,7 +75,6 @@ pub(super) async fn run(platform: &Platform) -> Vec<OldNote> {
     let _ = timeout(lifetime, services[0].expire_notes()).await;
     for run in join_all(services.iter().map(expire_notes)).await {
         match run {
-            Ok(()) if expired.is_some() => platform.recorder.mark(&marks::NOTE_EXPIRED),
             Ok(()) => {}
             Err(failure) if is_transient(&failure) => {}
             Err(failure) => platform.recorder.violation(INVARIANT, format!("expiring notes failed: {failure}")),

@@ -285,12 +285,8 @@ async fn send_and_mark(instance: &Instance<'_>, request: Request) {
     let first_call = recorder.data().history.len();
     let response = instance.send_until_answered(request).await;
 
-    if has_met_change(instance, first_call) {
-        match request.operation {
-            Cancel => recorder.mark(&marks::CANCEL_RACED),
-            Refund => recorder.mark(&marks::REFUND_RACED),
-            _ => {}
-        }
+    if request.operation == Cancel && has_met_change(instance, first_call) {
+        recorder.mark(&marks::CANCEL_RACED);
     }
 
     match (request.operation, response) {
@@ -300,7 +296,6 @@ async fn send_and_mark(instance: &Instance<'_>, request: Request) {
             recorder.mark(&marks::CREDIT_AT_CAP);
         }
         (Withdraw, Response::Payment(PaymentState::Held)) => recorder.mark(&marks::WITHDRAWAL_MET_HOLD),
-        (Pay | Hold, Response::Payment(PaymentState::Cancelled)) => recorder.mark(&marks::PAYMENT_FOUND_CANCELLED),
         (Cancel, Response::Refused(_)) => {
             instance.send_until_answered(Request { actor: Actor::Operator, ..request }).await;
         }

@@ -20,7 +20,7 @@ use super::{
     requests::{Instance, Operation, Request, Response, first_id},
     retry, transaction_id,
 };
-use crate::{auditor::records::ChangeEvent, marks, random::Rng};
+use crate::{auditor::records::ChangeEvent, random::Rng};
 
 pub(super) const INVARIANT: &str = "a_day_has_one_payout_file";
 
@@ -59,7 +59,6 @@ pub(super) async fn run(platform: &Platform) -> Vec<PayoutFile> {
     let cancel = request(Operation::Cancel);
     let response = instances[0].send_until_answered(cancel).await;
     if matches!(response, Response::Refused(_)) {
-        platform.recorder.mark(&marks::CANCEL_AFTER_PAYOUT);
         instances[1].send_until_answered(Request { actor: Actor::Operator, ..cancel }).await;
     }
     files
