@@ -15,7 +15,8 @@
 //! and only if the call can have had such an attempt. `steps.rs` does the same for the steps of transactions.
 //!
 //! Invariants
-//! * Nothing of `ledger/` is used here: an oracle that shares code with the product shares its mistakes.
+//! * No rule of `ledger/` is used here: an oracle that shares logic with the product shares its mistakes. Only plain
+//!   data types are shared (`records.rs`).
 //! * What can't be decided is a violation.
 //!
 //! Not here: the invariants that need no replay (`invariants`).

@@ -142,5 +142,5 @@ fn is_expiry_of_second_leg(event: &ChangeEvent) -> bool {
 }
 
 fn is_refund_of_split(event: &ChangeEvent) -> bool {
-    matches!(event.transfer.leg, Some(Leg { step: StepKind::Refund(_), role: Role::Split, .. }))
+    matches!(event.transfer.leg, Some(Leg { step: StepKind::Refund(_), role: LegRole::Split, .. }))
 }

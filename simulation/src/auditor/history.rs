@@ -129,7 +129,7 @@ macro_rules! scalars {
 scalars!(bool, u8, u16, u32, str, Value => |value| json!(value));
 // Many readers of JSON round large numbers.
 scalars!(u64, u128, Author, SignedAmount => |value| Value::String(value.to_string()));
-scalars!(StepKind, Role, TransactionState => |value| Value::String(format!("{value:?}").to_lowercase()));
+scalars!(StepKind, LegRole, TransactionState => |value| Value::String(format!("{value:?}").to_lowercase()));
 
 /// Implements `ToJson` for structs whose fields keep their names.
 macro_rules! records {

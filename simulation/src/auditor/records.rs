@@ -1,6 +1,10 @@
-//! The auditor's own types: accounts, transfers, calls and answers.
+//! The records of a history: accounts, transfers, calls and answers.
 //!
-//! Nothing here is shared with `ledger/`, so that one mistake can't hide in both.
+//! Some plain types are re-exported from `ledger/`. The model reads their fields, but must not call a method that
+//! implements a rule, because a mistake in that method would then be on both sides of the comparison.
+//!
+//! The auditor has its own type for each record that contains text or a name. It stores the string as a number
+//! (`text.rs`), so accounts, transfers and legs are `Copy`, unlike the ledger's.
 
 mod conditions;
 mod transactions;
@@ -8,6 +12,7 @@ mod transactions;
 use std::{fmt, ops::Range};
 
 pub use conditions::*;
+pub use jangbu_ledger::{LegRole, TransactionState};
 pub use transactions::*;
 
 /// The response `created`.

@@ -147,10 +147,7 @@ pub(super) fn leg_out(leg: &Leg) -> product::Leg {
         step,
         refund_id: name_out(refund_id),
         item: name_out(leg.item),
-        role: match leg.role {
-            Role::Source => product::LegRole::Source,
-            Role::Split => product::LegRole::Split,
-        },
+        role: leg.role,
         index: leg.index,
         count: leg.count,
         effective_at: leg.effective_at,
@@ -268,10 +265,7 @@ pub(super) fn leg_in(ledger: u32, leg: &product::Leg) -> Leg {
         transaction: TransactionId { ledger, name: name_in(&leg.transaction_id) },
         step: kind_in(leg.step, &leg.refund_id),
         item: name_in(&leg.item),
-        role: match leg.role {
-            product::LegRole::Source => Role::Source,
-            product::LegRole::Split => Role::Split,
-        },
+        role: leg.role,
         index: leg.index,
         count: leg.count,
         effective_at: leg.effective_at,
@@ -286,15 +280,6 @@ fn kind_in(kind: product::StepKind, refund_id: &product::Name) -> StepKind {
         product::StepKind::Capture => StepKind::Capture,
         product::StepKind::Void => StepKind::Void,
         product::StepKind::Refund => StepKind::Refund(name_in(refund_id)),
-    }
-}
-
-fn state_in(state: product::TransactionState) -> TransactionState {
-    match state {
-        product::TransactionState::Held => TransactionState::Held,
-        product::TransactionState::Posted => TransactionState::Posted,
-        product::TransactionState::Voided => TransactionState::Voided,
-        product::TransactionState::Expired => TransactionState::Expired,
     }
 }
 
@@ -318,7 +303,7 @@ fn refusal_in(refusal: &product::StepRefusal) -> Refusal {
 pub fn step_result_in(result: &product::StepResult) -> StepResult {
     StepResult {
         status: result.status.code(),
-        state: result.state.map(state_in),
+        state: result.state,
         refusal: result.refusal.as_ref().map(refusal_in),
         booked: result.booked,
         items: result.items.iter().map(booked_amount_in).collect(),
@@ -347,7 +332,7 @@ pub fn lookup_in(lookup: &product::TransactionLookup) -> TransactionLookup {
         (kind_in(step.kind, &step.refund_id), Vec::from_iter(step.legs.iter().map(transfer_in)))
     };
     TransactionLookup::Found {
-        state: state_in(transaction.state),
+        state: transaction.state,
         items: transaction.items.iter().map(total_in).collect(),
         steps: transaction.steps.iter().map(step_in).collect(),
     }

@@ -23,7 +23,7 @@ pub(super) struct Draft<'a> {
 #[derive(Clone, Copy)]
 struct DraftLeg {
     item: Name,
-    role: Role,
+    role: LegRole,
     transfer: Transfer,
 }
 
@@ -142,7 +142,7 @@ impl<'a> Draft<'a> {
             } else {
                 Transfer { flags: tf::VOID, ..end }
             };
-            self.legs.push(DraftLeg { item: item.name, role: Role::Source, transfer });
+            self.legs.push(DraftLeg { item: item.name, role: LegRole::Source, transfer });
             paid += posted;
         }
 
@@ -155,7 +155,7 @@ impl<'a> Draft<'a> {
             let records_zero_item = paid == 0 && held.is_empty() && index + 1 == item.sources.len();
             if given > 0 || records_zero_item {
                 let transfer = self.movement(source.account_id, payee.account_id, given, payee.code);
-                self.legs.push(DraftLeg { item: item.name, role: Role::Source, transfer });
+                self.legs.push(DraftLeg { item: item.name, role: LegRole::Source, transfer });
             }
             paid += given;
         }
@@ -194,7 +194,7 @@ impl<'a> Draft<'a> {
             rest -= amount;
             if amount > 0 {
                 let transfer = self.movement(payee_id, split.account_id, amount, split.code);
-                self.legs.push(DraftLeg { item: item.name, role: Role::Split, transfer });
+                self.legs.push(DraftLeg { item: item.name, role: LegRole::Split, transfer });
             }
         }
         Ok(())

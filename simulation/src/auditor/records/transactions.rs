@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use super::{Condition, Text, Transfer, transfer_flags};
+use super::{Condition, LegRole, Text, TransactionState, Transfer, transfer_flags};
 
 /// The most legs of a step, and the nanoseconds of log time that each step takes.
 pub const LEGS_MAX: usize = 64;
@@ -180,19 +180,13 @@ pub enum Portion {
     Rest,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    Source,
-    Split,
-}
-
 /// A transfer's place in its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leg {
     pub transaction: TransactionId,
     pub step: StepKind,
     pub item: Name,
-    pub role: Role,
+    pub role: LegRole,
     pub index: u8,
     pub count: u8,
     pub effective_at: u64,
@@ -226,9 +220,9 @@ impl BookedItem {
             }
             let item = items.last_mut().expect("the leg's item is listed");
             match leg.role {
-                Role::Source if transfer.flags & transfer_flags::VOID != 0 => {}
-                Role::Source => item.sources.push(*transfer),
-                Role::Split => item.splits.push(*transfer),
+                LegRole::Source if transfer.flags & transfer_flags::VOID != 0 => {}
+                LegRole::Source => item.sources.push(*transfer),
+                LegRole::Split => item.splits.push(*transfer),
             }
         }
         items
@@ -237,14 +231,6 @@ impl BookedItem {
     pub fn amount(&self) -> u128 {
         self.sources.iter().map(|source| source.amount).sum()
     }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TransactionState {
-    Held,
-    Posted,
-    Voided,
-    Expired,
 }
 
 /// The reason why a step is refused.
