@@ -137,7 +137,7 @@ pub fn describe_step(step: &Step) -> String {
         text += &format!(" {}", items.join(" and "));
     }
     for Condition { account_id, requirement } in &step.conditions {
-        text += &format!(", if {account_id} has {requirement}");
+        text += &format!(", if {account_id} has {}", describe_requirement(requirement));
     }
     if step.attempt != 1 {
         text += &format!(", attempt {}", step.attempt);
@@ -149,6 +149,19 @@ pub fn describe_step(step: &Step) -> String {
         text += ", linked";
     }
     text
+}
+
+/// Describes a requirement, as in "min_balance -5".
+fn describe_requirement(requirement: &Requirement) -> String {
+    match requirement {
+        Requirement::MinBalance(min) => format!("min_balance {min}"),
+        Requirement::MaxBalance(max) => format!("max_balance {max}"),
+        Requirement::MaxDebits(max) => format!("max_debits {max}"),
+        Requirement::MaxCredits(max) => format!("max_credits {max}"),
+        Requirement::Unchanged(Balances { debits_pending, debits_posted, credits_pending, credits_posted }) => {
+            format!("unchanged {debits_pending}/{debits_posted}/{credits_pending}/{credits_posted}")
+        }
+    }
 }
 
 /// Describes an item without its splits, as in "5 from 50001+50002 to 50004".

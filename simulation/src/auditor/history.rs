@@ -128,7 +128,7 @@ macro_rules! scalars {
 
 scalars!(bool, u8, u16, u32, str, Value => |value| json!(value));
 // Many readers of JSON round large numbers.
-scalars!(u64, u128, Author, SignedAmount => |value| Value::String(value.to_string()));
+scalars!(u64, u128, AccountId, Amount, Author, SignedAmount => |value| Value::String(value.to_string()));
 scalars!(StepKind, LegRole, TransactionState => |value| Value::String(format!("{value:?}").to_lowercase()));
 
 /// Implements `ToJson` for structs whose fields keep their names.
@@ -159,7 +159,7 @@ records! {
     EventsFilter: number_min, timestamp_min, timestamp_max, limit;
     Item: name, amount, code, to, sources, splits;
     Split: account_id, code, portion;
-    Sums: debits_pending, debits_posted, credits_pending, credits_posted;
+    Balances: debits_pending, debits_posted, credits_pending, credits_posted;
     Leg: transaction, step, item, role, index, count, effective_at;
     BookedAmount: name, amount;
     ItemTotal: name, amount, refunded;

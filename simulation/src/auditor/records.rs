@@ -6,13 +6,11 @@
 //! The auditor has its own type for each record that contains text or a name. It stores the string as a number
 //! (`text.rs`), so accounts, transfers and legs are `Copy`, unlike the ledger's.
 
-mod conditions;
 mod transactions;
 
 use std::{fmt, ops::Range};
 
-pub use conditions::*;
-pub use jangbu_ledger::{LegRole, TransactionState};
+pub use jangbu_ledger::{AccountId, Amount, Balances, Condition, LegRole, Requirement, SignedAmount, TransactionState};
 pub use transactions::*;
 
 /// The response `created`.
@@ -72,6 +70,27 @@ pub struct Account {
     pub text: Text,
     /// An account in a request or in a change event has no author.
     pub author: Option<Author>,
+}
+
+impl Account {
+    pub fn balances(&self) -> Balances {
+        Balances {
+            debits_pending: Amount(self.debits_pending),
+            debits_posted: Amount(self.debits_posted),
+            credits_pending: Amount(self.credits_pending),
+            credits_posted: Amount(self.credits_posted),
+        }
+    }
+
+    /// Returns the posted and pending debits. The rules ensure that their sum fits into 128 bits.
+    pub fn all_debits(&self) -> u128 {
+        self.debits_posted + self.debits_pending
+    }
+
+    /// Returns the posted and pending credits. The rules ensure that their sum fits into 128 bits.
+    pub fn all_credits(&self) -> u128 {
+        self.credits_posted + self.credits_pending
+    }
 }
 
 pub mod account_flags {

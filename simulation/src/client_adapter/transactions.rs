@@ -62,31 +62,13 @@ pub fn step_out(step: &Step) -> product::Step {
     };
     product::Step {
         attempt: step.attempt.try_into().expect("clients make few attempts"),
-        conditions: step.conditions.iter().map(condition_out).collect(),
+        conditions: step.conditions.clone(),
         linked: step.linked,
         include_legs: step.include_legs,
         effective_at: step.body.effective_at,
         text: text_out(step.body.text),
         ..product::Step::new(step.transaction.ledger, name_out(step.transaction.name), action)
     }
-}
-
-fn condition_out(condition: &Condition) -> product::Condition {
-    let signed_out =
-        |bound: SignedAmount| product::SignedAmount::new(bound.is_negative, product::Amount(bound.magnitude));
-    let requirement = match condition.requirement {
-        Requirement::MinBalance(min) => product::Requirement::MinBalance(signed_out(min)),
-        Requirement::MaxBalance(max) => product::Requirement::MaxBalance(signed_out(max)),
-        Requirement::MaxDebits(max) => product::Requirement::MaxDebits(product::Amount(max)),
-        Requirement::MaxCredits(max) => product::Requirement::MaxCredits(product::Amount(max)),
-        Requirement::Unchanged(sums) => product::Requirement::Unchanged(product::Balances {
-            debits_pending: product::Amount(sums.debits_pending),
-            debits_posted: product::Amount(sums.debits_posted),
-            credits_pending: product::Amount(sums.credits_pending),
-            credits_posted: product::Amount(sums.credits_posted),
-        }),
-    };
-    product::Condition::new(product::AccountId(condition.account_id), requirement)
 }
 
 fn item_out(item: &Item) -> product::Item {
@@ -173,7 +155,7 @@ pub fn steps_in(steps: &[product::Step]) -> Vec<Step> {
                     text: text_in(&step.text),
                 },
                 fingerprint: fingerprint_in(step.fingerprint()),
-                conditions: step.conditions.iter().map(condition_in).collect(),
+                conditions: step.conditions.clone(),
                 linked: step.linked,
                 group_fingerprint,
                 include_legs: step.include_legs,
@@ -198,26 +180,6 @@ fn action_in(action: &product::Action) -> Action {
         }
         product::Action::Refund { refund_id, items: All } => Action::RefundAll { id: name_in(refund_id) },
     }
-}
-
-fn condition_in(condition: &product::Condition) -> Condition {
-    let signed_in = |bound: product::SignedAmount| SignedAmount {
-        is_negative: bound.is_negative(),
-        magnitude: bound.magnitude().0,
-    };
-    let requirement = match condition.requirement {
-        product::Requirement::MinBalance(min) => Requirement::MinBalance(signed_in(min)),
-        product::Requirement::MaxBalance(max) => Requirement::MaxBalance(signed_in(max)),
-        product::Requirement::MaxDebits(max) => Requirement::MaxDebits(max.0),
-        product::Requirement::MaxCredits(max) => Requirement::MaxCredits(max.0),
-        product::Requirement::Unchanged(sums) => Requirement::Unchanged(Sums {
-            debits_pending: sums.debits_pending.0,
-            debits_posted: sums.debits_posted.0,
-            credits_pending: sums.credits_pending.0,
-            credits_posted: sums.credits_posted.0,
-        }),
-    };
-    Condition { account_id: condition.account_id.0, requirement }
 }
 
 fn item_in(item: &product::Item) -> Item {

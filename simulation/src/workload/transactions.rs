@@ -43,8 +43,8 @@ pub(super) struct Transactions {
     refused_groups: Vec<Vec<Step>>,
     /// The lone steps and groups that the habit `Require` has drawn.
     with_conditions: Vec<Vec<Step>>,
-    /// The sums of each account, as the most recent response to a read has shown them.
-    sums: BTreeMap<u128, Sums>,
+    /// Each account, as the most recent response to a read has shown it.
+    last_read: BTreeMap<u128, Account>,
     /// The transactions that a group has tried to pay together with the same id in the other ledger.
     in_two_ledgers: Vec<TransactionId>,
     /// The holds that no response has shown as ended.

@@ -14,12 +14,12 @@ impl Model {
     /// Refuses a step with its first condition whose account the step's ledger doesn't have, or has changed.
     pub(super) fn check_conditions_before_legs(&self, step: &Step) -> Result<(), Cause> {
         for condition in &step.conditions {
-            let account = match self.account(condition.account_id) {
+            let account = match self.account(condition.account_id.0) {
                 Some(account) if account.ledger == step.transaction.ledger => account,
                 _ => return Err(cause_of(sc::ACCOUNT_NOT_FOUND, condition)),
             };
             if let Requirement::Unchanged(expected) = condition.requirement
-                && Sums::of(account) != expected
+                && account.balances() != expected
             {
                 return Err(cause_of(sc::ACCOUNT_CHANGED, condition));
             }
@@ -30,16 +30,16 @@ impl Model {
     /// Refuses a step, whose legs were just booked, with its first bound that doesn't hold.
     pub(super) fn check_bounds(&self, step: &Step) -> Result<(), Cause> {
         for condition in &step.conditions {
-            let sums = Sums::of(self.account(condition.account_id).expect("the account was found before the legs"));
+            let account = self.account(condition.account_id.0).expect("the account was found before the legs");
             let status = match condition.requirement {
-                Requirement::MinBalance(min) if compare(sums.credits_posted, sums.all_debits(), min).is_lt() => {
+                Requirement::MinBalance(min) if compare(account.credits_posted, account.all_debits(), min).is_lt() => {
                     sc::BELOW_MIN_BALANCE
                 }
-                Requirement::MaxBalance(max) if compare(sums.all_credits(), sums.debits_posted, max).is_gt() => {
+                Requirement::MaxBalance(max) if compare(account.all_credits(), account.debits_posted, max).is_gt() => {
                     sc::ABOVE_MAX_BALANCE
                 }
-                Requirement::MaxDebits(max) if sums.all_debits() > max => sc::ABOVE_MAX_DEBITS,
-                Requirement::MaxCredits(max) if sums.all_credits() > max => sc::ABOVE_MAX_CREDITS,
+                Requirement::MaxDebits(max) if account.all_debits() > max.0 => sc::ABOVE_MAX_DEBITS,
+                Requirement::MaxCredits(max) if account.all_credits() > max.0 => sc::ABOVE_MAX_CREDITS,
                 _ => continue,
             };
             return Err(cause_of(status, condition));
@@ -50,15 +50,16 @@ impl Model {
 
 /// Returns the cause of a refusal by a condition, which names the account and no item.
 fn cause_of(status: u32, condition: &Condition) -> Cause {
-    Cause { status, item: None, account_id: Some(condition.account_id) }
+    Cause { status, item: None, account_id: Some(condition.account_id.0) }
 }
 
 /// Compares the balance `credits - debits` with a bound.
 fn compare(credits: u128, debits: u128, bound: SignedAmount) -> Ordering {
-    if bound.is_negative {
-        wide_sum(credits, bound.magnitude).cmp(&wide_sum(debits, 0))
+    let Amount(magnitude) = bound.magnitude();
+    if bound.is_negative() {
+        wide_sum(credits, magnitude).cmp(&wide_sum(debits, 0))
     } else {
-        wide_sum(credits, 0).cmp(&wide_sum(debits, bound.magnitude))
+        wide_sum(credits, 0).cmp(&wide_sum(debits, magnitude))
     }
 }
 

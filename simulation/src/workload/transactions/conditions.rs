@@ -22,7 +22,7 @@ impl Transactions {
     /// Remembers the sums of the accounts of transactions that a read has returned.
     pub(in crate::workload) fn learn_sums(&mut self, accounts: &[Account]) {
         for account in accounts.iter().filter(|account| LEDGERS.contains(&account.ledger)) {
-            self.sums.insert(account.id, Sums::of(account));
+            self.last_read.insert(account.id, *account);
         }
     }
 }
@@ -103,13 +103,13 @@ impl Generator {
         };
 
         let account_id = draw_account(&mut self.rng, step.transaction.ledger, item);
-        let sums = self.workload.borrow().transactions.sums.get(&account_id).copied().unwrap_or_default();
+        let account = self.workload.borrow().transactions.last_read.get(&account_id).copied().unwrap_or_default();
         let requirement = if self.rng.percent(25) {
-            Requirement::Unchanged(draw_expected_sums(&mut self.rng, sums))
+            Requirement::Unchanged(draw_expected_sums(&mut self.rng, account))
         } else {
-            draw_bound(&mut self.rng, sums, amount)
+            draw_bound(&mut self.rng, account, amount)
         };
-        Condition { account_id, requirement }
+        Condition { account_id: AccountId(account_id), requirement }
     }
 }
 
@@ -130,29 +130,32 @@ fn draw_account(rng: &mut Rng, ledger: u32, item: Option<&Item>) -> u128 {
 }
 
 /// Draws mostly the sums that were read. Some have another pending sum, or other posted sums with the same balance.
-fn draw_expected_sums(rng: &mut Rng, read: Sums) -> Sums {
-    match rng.below(10) {
-        0 => Sums { debits_pending: read.debits_pending.saturating_add(1), ..read },
-        1 => Sums { credits_pending: read.credits_pending.saturating_add(1), ..read },
-        2 | 3 => Sums {
+fn draw_expected_sums(rng: &mut Rng, read: Account) -> Balances {
+    let expected = match rng.below(10) {
+        0 => Account { debits_pending: read.debits_pending.saturating_add(1), ..read },
+        1 => Account { credits_pending: read.credits_pending.saturating_add(1), ..read },
+        2 | 3 => Account {
             debits_posted: read.debits_posted.saturating_add(1),
             credits_posted: read.credits_posted.saturating_add(1),
             ..read
         },
         _ => read,
-    }
+    };
+    expected.balances()
 }
 
-/// Draws a bound for an account that had these `sums`, and that the step may move by `amount`. The bound leaves no
-/// room, exactly the room for `amount`, or plenty of room. Some bounds are one unit stricter than that.
-fn draw_bound(rng: &mut Rng, sums: Sums, amount: u128) -> Requirement {
+/// Draws a bound for an account as it was read, which the step may move by `amount`. The bound leaves no room, exactly
+/// the room for `amount`, or plenty of room. Some bounds are one unit stricter than that.
+fn draw_bound(rng: &mut Rng, read: Account, amount: u128) -> Requirement {
     let room = *rng.pick(&[0, 0, amount, amount, amount, 100, AMOUNT_MAX]);
     let stricter_by = u128::from(rng.percent(20));
-    let with_room = |sum: u128| sum.saturating_add(room).saturating_sub(stricter_by);
+    let with_room = |sum: u128| Amount(sum.saturating_add(room).saturating_sub(stricter_by));
+    let debits_max = with_room(read.all_debits());
+    let credits_max = with_room(read.all_credits());
     match rng.below(4) {
-        0 => Requirement::MinBalance(SignedAmount::difference(sums.credits_posted, with_room(sums.all_debits()))),
-        1 => Requirement::MaxBalance(SignedAmount::difference(with_room(sums.all_credits()), sums.debits_posted)),
-        2 => Requirement::MaxDebits(with_room(sums.all_debits())),
-        _ => Requirement::MaxCredits(with_room(sums.all_credits())),
+        0 => Requirement::MinBalance(SignedAmount::difference(Amount(read.credits_posted), debits_max)),
+        1 => Requirement::MaxBalance(SignedAmount::difference(credits_max, Amount(read.debits_posted))),
+        2 => Requirement::MaxDebits(debits_max),
+        _ => Requirement::MaxCredits(credits_max),
     }
 }
