@@ -454,10 +454,10 @@ fn draw_text_number(rng: &mut Rng) -> u32 {
 pub(crate) fn single_leg_payment(id: TransactionId, from: u128, to: u128, amount: u128) -> Step {
     let item = Item {
         name: 0,
-        amount: ItemAmount::Exactly(amount),
+        amount: ItemAmount::Exactly(Amount(amount)),
         code: Some(1),
-        to: Some(to),
-        sources: vec![Source { account_id: from, max: None, up_to_balance: false }],
+        to: Some(AccountId(to)),
+        sources: vec![Source::new(AccountId(from))],
         splits: Vec::new(),
     };
     let body = Body { action: Action::Pay(vec![item]), effective_at: None, text: Text::default() };

@@ -10,7 +10,10 @@ mod transactions;
 
 use std::{fmt, ops::Range};
 
-pub use jangbu_ledger::{AccountId, Amount, Balances, Condition, LegRole, Requirement, SignedAmount, TransactionState};
+pub use jangbu_ledger::{
+    AccountId, Amount, Balances, Condition, ItemAmount, LegRole, Portion, Requirement, SignedAmount, Source, Split,
+    TransactionState,
+};
 pub use transactions::*;
 
 /// The response `created`.

@@ -74,40 +74,16 @@ pub fn step_out(step: &Step) -> product::Step {
 fn item_out(item: &Item) -> product::Item {
     product::Item {
         name: name_out(item.name),
-        amount: amount_out(item.amount),
+        amount: item.amount,
         code: item.code,
-        to: item.to.map(product::AccountId),
-        sources: item.sources.iter().map(source_out).collect(),
-        splits: item.splits.iter().map(split_out).collect(),
+        to: item.to,
+        sources: item.sources.clone(),
+        splits: item.splits.clone(),
     }
 }
 
 fn refund_item_out((name, amount): (Name, ItemAmount)) -> product::RefundItem {
-    product::RefundItem { name: name_out(name), amount: amount_out(amount) }
-}
-
-fn amount_out(amount: ItemAmount) -> product::ItemAmount {
-    match amount {
-        ItemAmount::Exactly(amount) => product::ItemAmount::Exactly(product::Amount(amount)),
-        ItemAmount::All => product::ItemAmount::All,
-    }
-}
-
-fn source_out(source: &Source) -> product::Source {
-    product::Source {
-        account_id: product::AccountId(source.account_id),
-        max: source.max.map(product::Amount),
-        up_to_balance: source.up_to_balance,
-    }
-}
-
-fn split_out(split: &Split) -> product::Split {
-    let portion = match split.portion {
-        Portion::Amount(amount) => product::Portion::Amount(product::Amount(amount)),
-        Portion::Share { numerator, denominator } => product::Portion::Share { numerator, denominator },
-        Portion::Rest => product::Portion::Rest,
-    };
-    product::Split { account_id: product::AccountId(split.account_id), code: split.code, portion }
+    product::RefundItem { name: name_out(name), amount }
 }
 
 /// Spells a name, which the auditor knows only by its number.
@@ -175,7 +151,7 @@ fn action_in(action: &product::Action) -> Action {
         product::Action::Capture { items: All } => Action::CaptureAll,
         product::Action::Void => Action::Void,
         product::Action::Refund { refund_id, items: Listed(items) } => {
-            let items = items.iter().map(|item| (name_in(&item.name), amount_in(item.amount))).collect();
+            let items = items.iter().map(|item| (name_in(&item.name), item.amount)).collect();
             Action::Refund { id: name_in(refund_id), items }
         }
         product::Action::Refund { refund_id, items: All } => Action::RefundAll { id: name_in(refund_id) },
@@ -185,32 +161,12 @@ fn action_in(action: &product::Action) -> Action {
 fn item_in(item: &product::Item) -> Item {
     Item {
         name: name_in(&item.name),
-        amount: amount_in(item.amount),
+        amount: item.amount,
         code: item.code,
-        to: item.to.map(|id| id.0),
-        sources: item.sources.iter().map(source_in).collect(),
-        splits: item.splits.iter().map(split_in).collect(),
+        to: item.to,
+        sources: item.sources.clone(),
+        splits: item.splits.clone(),
     }
-}
-
-fn amount_in(amount: product::ItemAmount) -> ItemAmount {
-    match amount {
-        product::ItemAmount::Exactly(amount) => ItemAmount::Exactly(amount.0),
-        product::ItemAmount::All => ItemAmount::All,
-    }
-}
-
-fn source_in(source: &product::Source) -> Source {
-    Source { account_id: source.account_id.0, max: source.max.map(|max| max.0), up_to_balance: source.up_to_balance }
-}
-
-fn split_in(split: &product::Split) -> Split {
-    let portion = match split.portion {
-        product::Portion::Amount(amount) => Portion::Amount(amount.0),
-        product::Portion::Share { numerator, denominator } => Portion::Share { numerator, denominator },
-        product::Portion::Rest => Portion::Rest,
-    };
-    Split { account_id: split.account_id.0, code: split.code, portion }
 }
 
 fn name_in(name: &product::Name) -> Name {

@@ -115,7 +115,7 @@ impl Items<'_> {
         match self.rng.below(30) {
             0 => items[0].code = Some(WRONG_CODE),
             1 => items[0] = self.ordinary(TIP),
-            2 => items.push(Item::held(TIP, ItemAmount::Exactly(1))),
+            2 => items.push(Item::held(TIP, ItemAmount::Exactly(Amount(1)))),
             3..12 => items.push(self.ordinary(TIP)),
             _ => {}
         }
@@ -130,9 +130,9 @@ impl Items<'_> {
         for item in paid {
             let amount = match self.rng.below(10) {
                 0 => ItemAmount::All,
-                1..4 => ItemAmount::Exactly(item.amount / 3 + 1),
-                4 => ItemAmount::Exactly(0),
-                _ => ItemAmount::Exactly(self.rng.range(1, 4).into()),
+                1..4 => ItemAmount::Exactly(Amount(item.amount / 3 + 1)),
+                4 => ItemAmount::Exactly(Amount(0)),
+                _ => ItemAmount::Exactly(Amount(self.rng.range(1, 4).into())),
             };
             items.push((item.name, amount));
         }
@@ -148,11 +148,11 @@ impl Items<'_> {
     /// Draws the capture of one held item. Its sources pay what the capture takes beyond the held amount.
     fn captured(&mut self, held: &BookedAmount) -> Item {
         let amount = match self.rng.below(8) {
-            0 => ItemAmount::Exactly(0),
+            0 => ItemAmount::Exactly(Amount(0)),
             1 => ItemAmount::All,
-            2 | 3 => ItemAmount::Exactly(held.amount / 2),
-            4 | 5 => ItemAmount::Exactly(held.amount.saturating_add(3)),
-            _ => ItemAmount::Exactly(held.amount),
+            2 | 3 => ItemAmount::Exactly(Amount(held.amount / 2)),
+            4 | 5 => ItemAmount::Exactly(Amount(held.amount.saturating_add(3))),
+            _ => ItemAmount::Exactly(Amount(held.amount)),
         };
         let mut item = Item::held(held.name, amount);
         // A split of a large amount would make the balances of the ordinary accounts large.
@@ -168,16 +168,16 @@ impl Items<'_> {
     /// Draws an item with a small amount.
     fn ordinary(&mut self, name: Name) -> Item {
         let amount = match self.rng.below(20) {
-            0 => ItemAmount::Exactly(0),
+            0 => ItemAmount::Exactly(Amount(0)),
             1 | 2 => ItemAmount::All,
-            _ => ItemAmount::Exactly(self.rng.range(1, 24).into()),
+            _ => ItemAmount::Exactly(Amount(self.rng.range(1, 24).into())),
         };
         let to = self.account(&[Party::Clearing, Party::Clearing, Party::Clearing, Party::Seller, Party::Wallet]);
 
         // Neither a source nor a split may name the item's own account.
         let mut sources = self.sources(amount);
         for source in sources.iter_mut().filter(|source| source.account_id == to) {
-            source.account_id = Party::Bank.id(self.ledger);
+            source.account_id = self.id_of(Party::Bank);
         }
         let mut splits = self.splits();
         splits.retain(|split| split.account_id != to);
@@ -187,17 +187,17 @@ impl Items<'_> {
 
     /// Draws an item with a small amount, one source and no splits. Most payers have no limit.
     pub(super) fn with_single_leg(&mut self) -> Item {
-        let payer = self.rng.pick(&[Party::Bank, Party::Bank, Party::Fees, Party::Wallet]).id(self.ledger);
-        let payee = self.rng.pick(&[Party::Promo, Party::Seller, Party::Tax]).id(self.ledger);
-        let amount = ItemAmount::Exactly(self.rng.range(1, 4).into());
-        let source = Source { account_id: payer, max: None, up_to_balance: false };
-        Item { code: Some(1), to: Some(payee), sources: vec![source], ..Item::held(0, amount) }
+        let payer = *self.rng.pick(&[Party::Bank, Party::Bank, Party::Fees, Party::Wallet]);
+        let payee = *self.rng.pick(&[Party::Promo, Party::Seller, Party::Tax]);
+        let amount = ItemAmount::Exactly(Amount(self.rng.range(1, 4).into()));
+        let source = Source::new(self.id_of(payer));
+        Item { code: Some(1), to: Some(self.id_of(payee)), sources: vec![source], ..Item::held(0, amount) }
     }
 
     /// Returns an item whose sources each take 1 from the bank.
     pub(super) fn paid_by_bank(&self, sources_count: usize) -> Item {
-        let source = Source { account_id: Party::Bank.id(self.ledger), max: Some(1), up_to_balance: false };
-        let to = Some(Party::Clearing.id(self.ledger));
+        let source = Source { account_id: self.id_of(Party::Bank), max: Some(Amount(1)), up_to_balance: false };
+        let to = Some(self.id_of(Party::Clearing));
         Item { code: Some(1), to, sources: vec![source; sources_count], ..Item::held(0, ItemAmount::All) }
     }
 
@@ -206,10 +206,10 @@ impl Items<'_> {
         let divisor = *self.rng.pick(&[1, 3, 7, 1_000, 1_001, 1 << 30]);
         Item {
             name: 0,
-            amount: ItemAmount::Exactly(AMOUNT_MAX / divisor),
+            amount: ItemAmount::Exactly(Amount(AMOUNT_MAX / divisor)),
             code: Some(1),
-            to: Some(Party::LargeClearing.id(self.ledger)),
-            sources: vec![Source { account_id: Party::LargePayer.id(self.ledger), max: None, up_to_balance: false }],
+            to: Some(self.id_of(Party::LargeClearing)),
+            sources: vec![Source::new(self.id_of(Party::LargePayer))],
             splits: vec![self.large_split(), self.large_split()],
         }
     }
@@ -217,7 +217,7 @@ impl Items<'_> {
     /// Draws a share of less than a half, with a huge numerator and denominator.
     fn large_split(&mut self) -> Split {
         let portion = Portion::Share { numerator: self.rng.next_u64() / 2, denominator: u64::MAX };
-        Split { account_id: Party::LargePayee.id(self.ledger), code: PAYOUT_CODE, portion }
+        Split { account_id: self.id_of(Party::LargePayee), code: PAYOUT_CODE, portion }
     }
 
     /// Draws bounded sources, and mostly a last one without a bound. An account may come twice.
@@ -226,14 +226,14 @@ impl Items<'_> {
         for _ in 0..self.rng.range(1, 2) {
             let account_id =
                 self.account(&[Party::Promo, Party::Promo, Party::Wallet, Party::SecondWallet, Party::Seller]);
-            let max = if self.rng.percent(50) { Some(u128::from(self.rng.below(8))) } else { None };
+            let max = if self.rng.percent(50) { Some(Amount(self.rng.below(8).into())) } else { None };
             let up_to_balance = max.is_none() || self.rng.percent(85);
             sources.push(Source { account_id, max, up_to_balance });
         }
 
         if amount != ItemAmount::All && self.rng.percent(90) {
             let account_id = self.account(&[Party::Wallet, Party::Bank, Party::Bank, Party::Bank]);
-            sources.push(Source { account_id, max: None, up_to_balance: false });
+            sources.push(Source::new(account_id));
         }
         sources
     }
@@ -243,7 +243,7 @@ impl Items<'_> {
         let mut splits = Vec::new();
         for _ in 0..self.rng.below(3) {
             let portion = match self.rng.below(4) {
-                0 => Portion::Amount(self.rng.below(4).into()),
+                0 => Portion::Amount(Amount(self.rng.below(4).into())),
                 // This is a tax of 19 % that is included in the amount.
                 1 => Portion::Share { numerator: 19, denominator: 119 },
                 _ => Portion::Share { numerator: 1, denominator: self.rng.range(2, 4) },
@@ -259,12 +259,17 @@ impl Items<'_> {
     }
 
     /// Draws one of these accounts. Seldom, it is the account of the other ledger, or one that doesn't exist.
-    fn account(&mut self, parties: &[Party]) -> u128 {
+    fn account(&mut self, parties: &[Party]) -> AccountId {
         let party = *self.rng.pick(parties);
         match self.rng.below(250) {
-            0 => Party::Absent.id(self.ledger),
-            1 | 2 => party.id(other_ledger(self.ledger)),
-            _ => party.id(self.ledger),
+            0 => self.id_of(Party::Absent),
+            1 | 2 => AccountId(party.id(other_ledger(self.ledger))),
+            _ => self.id_of(party),
         }
+    }
+
+    /// Returns the id of a party's account in the step's ledger.
+    fn id_of(&self, party: Party) -> AccountId {
+        AccountId(party.id(self.ledger))
     }
 }

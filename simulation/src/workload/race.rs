@@ -62,9 +62,9 @@ impl Movement {
                 let step = steps.first().filter(|step| step.transaction.ledger == LEDGER)?;
                 let Action::Pay(items) = &step.body.action else { return None };
                 let item = items.first()?;
-                let ItemAmount::Exactly(amount) = item.amount else { return None };
-                let from = item.sources.first()?.account_id;
-                Some(Movement { id: step.transaction.name.into(), from, to: item.to?, amount })
+                let ItemAmount::Exactly(Amount(amount)) = item.amount else { return None };
+                let from = item.sources.first()?.account_id.0;
+                Some(Movement { id: step.transaction.name.into(), from, to: item.to?.0, amount })
             }
             _ => None,
         }

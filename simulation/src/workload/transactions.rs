@@ -320,14 +320,14 @@ impl Generator {
         let mut body = step.body;
         match (&mut body.action, self.rng.below(4)) {
             (Action::Pay(items) | Action::Hold { items, .. } | Action::Capture(items), 0) => {
-                items[0].amount = ItemAmount::Exactly(5);
+                items[0].amount = ItemAmount::Exactly(Amount(5));
             }
-            (Action::Pay(items) | Action::Hold { items, .. }, 1) => items[0].sources[0].max = Some(0),
+            (Action::Pay(items) | Action::Hold { items, .. }, 1) => items[0].sources[0].max = Some(Amount(0)),
             (Action::Pay(items) | Action::Capture(items), 2) => items[0].splits.clear(),
             (Action::Hold { timeout, .. }, 2) => *timeout += 1,
             (Action::Refund { items, .. }, 0..3) => {
                 let (_name, amount) = &mut items[0];
-                *amount = ItemAmount::Exactly(5);
+                *amount = ItemAmount::Exactly(Amount(5));
             }
             _ => body.text.memo = (body.text.memo + 1) % Text::LONGEST,
         }

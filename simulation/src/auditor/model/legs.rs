@@ -52,7 +52,7 @@ impl<'a> Draft<'a> {
                 draft.add_items(items, &booked)?
             }
             Action::CaptureAll => draft.add_items(&each_held(ItemAmount::All), &booked)?,
-            Action::Void => draft.add_items(&each_held(ItemAmount::Exactly(0)), &booked)?,
+            Action::Void => draft.add_items(&each_held(ItemAmount::Exactly(Amount::ZERO)), &booked)?,
             Action::Refund { items, .. } => draft.add_refund(items, &booked)?,
             Action::RefundAll { .. } => {
                 let open = booked.iter().filter(|item| transaction.refunded(item.name) < item.amount());
@@ -130,7 +130,7 @@ impl<'a> Draft<'a> {
         self.check_accounts_exist(item, payee)?;
 
         let wanted = match item.amount {
-            ItemAmount::Exactly(amount) => amount,
+            ItemAmount::Exactly(amount) => amount.0,
             ItemAmount::All => AMOUNT_MAX,
         };
         let mut paid = 0;
@@ -147,14 +147,14 @@ impl<'a> Draft<'a> {
         }
 
         for (index, source) in item.sources.iter().enumerate() {
-            let mut given = source.max.unwrap_or(AMOUNT_MAX).min(wanted - paid);
+            let mut given = source.max.map_or(AMOUNT_MAX, |max| max.0).min(wanted - paid);
             if source.up_to_balance {
-                given = given.min(self.available(source.account_id));
+                given = given.min(self.available(source.account_id.0));
             }
             // An item of zero would have no leg, so its last source books a leg of zero.
             let records_zero_item = paid == 0 && held.is_empty() && index + 1 == item.sources.len();
             if given > 0 || records_zero_item {
-                let transfer = self.movement(source.account_id, payee.account_id, given, payee.code);
+                let transfer = self.movement(source.account_id.0, payee.account_id, given, payee.code);
                 self.legs.push(DraftLeg { item: item.name, role: LegRole::Source, transfer });
             }
             paid += given;
@@ -169,8 +169,8 @@ impl<'a> Draft<'a> {
 
     /// Refuses an item with its first account that the ledger lacks, in the order of sources, payee and splits.
     fn check_accounts_exist(&self, item: &Item, payee: Payee) -> Result<(), Cause> {
-        let sources = item.sources.iter().map(|source| source.account_id);
-        let splits = item.splits.iter().map(|split| split.account_id);
+        let sources = item.sources.iter().map(|source| source.account_id.0);
+        let splits = item.splits.iter().map(|split| split.account_id.0);
         for id in sources.chain([payee.account_id]).chain(splits) {
             if self.account(id).is_none() {
                 return Err(Cause::of_account(sc::ACCOUNT_NOT_FOUND, item.name, id));
@@ -184,16 +184,16 @@ impl<'a> Draft<'a> {
         let mut rest = total;
         for split in &item.splits {
             let amount = match split.portion {
-                Portion::Amount(amount) => amount,
+                Portion::Amount(amount) => amount.0,
                 Portion::Share { numerator, denominator } => fraction_of(total, numerator.into(), denominator.into()),
                 Portion::Rest => rest,
             };
             if amount > rest {
-                return Err(Cause::of_account(sc::SPLITS_EXCEED_AMOUNT, item.name, split.account_id));
+                return Err(Cause::of_account(sc::SPLITS_EXCEED_AMOUNT, item.name, split.account_id.0));
             }
             rest -= amount;
             if amount > 0 {
-                let transfer = self.movement(payee_id, split.account_id, amount, split.code);
+                let transfer = self.movement(payee_id, split.account_id.0, amount, split.code);
                 self.legs.push(DraftLeg { item: item.name, role: LegRole::Split, transfer });
             }
         }
@@ -246,7 +246,7 @@ impl<'a> Draft<'a> {
             let refunded = self.model.transactions[&self.step.transaction].refunded(item.name);
             let rest = item.amount() - refunded;
             let amount = match *asked {
-                ItemAmount::Exactly(amount) => amount,
+                ItemAmount::Exactly(amount) => amount.0,
                 ItemAmount::All => rest,
             };
             // "All" of a free item is zero, but "all" of an item that was refunded in full is an error.
@@ -283,7 +283,7 @@ impl<'a> Draft<'a> {
 
 /// Returns the refusal of an item whose sources give too little. It names the last source.
 fn sources_insufficient(item: &Item) -> Cause {
-    let account_id = item.sources.last().map(|source| source.account_id);
+    let account_id = item.sources.last().map(|source| source.account_id.0);
     Cause { account_id, ..Cause::of_item(sc::SOURCES_INSUFFICIENT, item.name) }
 }
 
@@ -293,10 +293,10 @@ fn payee_of(item: &Item, held: &[Transfer]) -> Option<Payee> {
         if item.sources.is_empty() {
             return None;
         }
-        return Some(Payee { account_id: item.to?, code: item.code? });
+        return Some(Payee { account_id: item.to?.0, code: item.code? });
     };
 
-    let keeps_account = item.to.is_none_or(|to| to == leg.credit_account_id);
+    let keeps_account = item.to.is_none_or(|to| to.0 == leg.credit_account_id);
     let keeps_code = item.code.is_none_or(|code| code == leg.code);
     if keeps_account && keeps_code { Some(Payee { account_id: leg.credit_account_id, code: leg.code }) } else { None }
 }

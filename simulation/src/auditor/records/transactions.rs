@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use super::{Condition, LegRole, Text, TransactionState, Transfer, transfer_flags};
+use super::{
+    AccountId, Condition, ItemAmount, LegRole, Source, Split, Text, TransactionState, Transfer, transfer_flags,
+};
 
 /// The most legs of a step, and the nanoseconds of log time that each step takes.
 pub const LEGS_MAX: usize = 64;
@@ -141,7 +143,7 @@ pub struct Item {
     pub name: Name,
     pub amount: ItemAmount,
     pub code: Option<u16>,
-    pub to: Option<u128>,
+    pub to: Option<AccountId>,
     pub sources: Vec<Source>,
     pub splits: Vec<Split>,
 }
@@ -151,33 +153,6 @@ impl Item {
     pub fn held(name: Name, amount: ItemAmount) -> Item {
         Item { name, amount, code: None, to: None, sources: Vec::new(), splits: Vec::new() }
     }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ItemAmount {
-    Exactly(u128),
-    All,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Source {
-    pub account_id: u128,
-    pub max: Option<u128>,
-    pub up_to_balance: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Split {
-    pub account_id: u128,
-    pub code: u16,
-    pub portion: Portion,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Portion {
-    Amount(u128),
-    Share { numerator: u64, denominator: u64 },
-    Rest,
 }
 
 /// A transfer's place in its transaction.

@@ -12,8 +12,13 @@ fn step(name: Name, action: Action) -> Step {
 }
 
 fn goods(payer: u128, payee: u128, amount: u128) -> Vec<Item> {
-    let sources = vec![Source { account_id: payer, max: None, up_to_balance: false }];
-    vec![Item { code: Some(1), to: Some(payee), sources, ..Item::held(0, ItemAmount::Exactly(amount)) }]
+    let sources = vec![Source::new(AccountId(payer))];
+    vec![Item {
+        code: Some(1),
+        to: Some(AccountId(payee)),
+        sources,
+        ..Item::held(0, ItemAmount::Exactly(Amount(amount)))
+    }]
 }
 
 /// Returns a payment into the wallet, which is account 2.

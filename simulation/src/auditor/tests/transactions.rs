@@ -21,9 +21,9 @@ fn step(action: Action) -> Step {
 
 /// Returns an item that account 1 pays to account 2, with two legs if the amount is above 500.
 fn fare(amount: u128) -> Item {
-    let source = |max| Source { account_id: 1, max, up_to_balance: false };
-    let sources = vec![source(Some(500)), source(None)];
-    Item { code: Some(3), to: Some(2), sources, ..Item::held(1, ItemAmount::Exactly(amount)) }
+    let source = |max| Source { account_id: AccountId(1), max, up_to_balance: false };
+    let sources = vec![source(Some(Amount(500))), source(None)];
+    Item { code: Some(3), to: Some(AccountId(2)), sources, ..Item::held(1, ItemAmount::Exactly(Amount(amount))) }
 }
 
 fn hold() -> Step {
@@ -32,12 +32,12 @@ fn hold() -> Step {
 
 /// Returns a model in which a fare is held, captured with three splits, and partly refunded.
 fn ride() -> Model {
-    let portions = [Portion::Share { numerator: 19, denominator: 119 }, Portion::Amount(401), Portion::Rest];
-    let splits = portions.map(|portion| Split { account_id: 3, code: 4, portion }).into();
+    let portions = [Portion::Share { numerator: 19, denominator: 119 }, Portion::Amount(Amount(401)), Portion::Rest];
+    let splits = portions.map(|portion| Split { account_id: AccountId(3), code: 4, portion }).into();
     let mut model = model();
     model.create_step(100, &hold());
     model.create_step(200, &step(Action::Capture(vec![Item { splits, ..fare(2_150) }])));
-    model.create_step(300, &step(Action::Refund { id: 4, items: vec![(1, ItemAmount::Exactly(700))] }));
+    model.create_step(300, &step(Action::Refund { id: 4, items: vec![(1, ItemAmount::Exactly(Amount(700)))] }));
     model
 }
 
@@ -51,7 +51,7 @@ fn a_ride_is_split_and_refunded_in_proportion() {
 
 #[test]
 fn a_void_reports_what_it_released_and_a_capture_what_it_posted() {
-    let small_capture = Action::Capture(vec![Item::held(1, ItemAmount::Exactly(300))]);
+    let small_capture = Action::Capture(vec![Item::held(1, ItemAmount::Exactly(Amount(300)))]);
     for (action, amount) in [(Action::Void, 2_000), (small_capture, 300)] {
         let mut model = model();
         model.create_step(100, &hold());
@@ -61,7 +61,7 @@ fn a_void_reports_what_it_released_and_a_capture_what_it_posted() {
 
 #[test]
 fn an_item_that_finds_nothing_refuses_only_a_step_that_moves_nothing() {
-    let empty_wallet = Source { account_id: 3, max: None, up_to_balance: true };
+    let empty_wallet = Source { account_id: AccountId(3), max: None, up_to_balance: true };
     let sweep = Item { name: 2, amount: ItemAmount::All, sources: vec![empty_wallet], ..fare(0) };
 
     let booked = model().create_step(100, &step(Action::Pay(vec![sweep.clone(), fare(5)])));
@@ -77,7 +77,7 @@ fn a_refund_skips_items_of_zero_but_must_move_money() {
     let mut model = model();
     model.create_step(100, &step(Action::Pay(vec![fare(5), Item { name: 2, ..fare(0) }])));
 
-    let nothing = Action::Refund { id: 1, items: vec![(1, ItemAmount::Exactly(0)), (2, ItemAmount::All)] };
+    let nothing = Action::Refund { id: 1, items: vec![(1, ItemAmount::Exactly(Amount(0))), (2, ItemAmount::All)] };
     assert_eq!(model.create_step(200, &step(nothing)).status, tc::EXCEEDS_REFUNDABLE_AMOUNT);
     let both = Action::Refund { id: 2, items: vec![(1, ItemAmount::All), (2, ItemAmount::All)] };
     assert_eq!(model.create_step(300, &step(both)).items, [BookedAmount { name: 1, amount: 5 }]);
@@ -132,7 +132,7 @@ fn damaged_legs_violate_their_invariant() {
 
 #[test]
 fn legs_a_refusal_or_a_void_without_a_response_need_a_call_with_an_unknown_outcome() {
-    let refused = step(Action::Pay(vec![Item { to: Some(99), ..fare(5) }]));
+    let refused = step(Action::Pay(vec![Item { to: Some(AccountId(99)), ..fare(5) }]));
     // Each case has a step whose response is lost, and the status that a hold gets after that step.
     for (lost, status) in
         [(hold(), tc::EXISTS), (refused, sc::ATTEMPT_ALREADY_REFUSED), (step(Action::Void), sc::TRANSACTION_VOIDED)]

@@ -98,7 +98,7 @@ impl Generator {
         };
         // If the step doesn't tell how much it moves, a small amount is a likely guess.
         let amount = match item.map(|item| item.amount) {
-            Some(ItemAmount::Exactly(amount)) => amount,
+            Some(ItemAmount::Exactly(amount)) => amount.0,
             _ => u128::from(self.rng.range(1, 4)),
         };
 
@@ -118,8 +118,8 @@ impl Generator {
 fn draw_account(rng: &mut Rng, ledger: u32, item: Option<&Item>) -> u128 {
     let party = *rng.pick(&items::existing_parties());
     let any_account = party.id(ledger);
-    let payer = item.and_then(|item| item.sources.last()).map(|source| source.account_id);
-    let payee = item.and_then(|item| item.to);
+    let payer = item.and_then(|item| item.sources.last()).map(|source| source.account_id.0);
+    let payee = item.and_then(|item| item.to).map(|to| to.0);
     match rng.below(50) {
         0 => Party::Absent.id(ledger),
         1..4 => party.id(items::other_ledger(ledger)),

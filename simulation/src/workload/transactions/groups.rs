@@ -86,7 +86,7 @@ impl Generator {
     /// Draws the capture of half of an open hold, and a new hold that stands for the remainder.
     fn partial_capture(&mut self) -> Option<Vec<Step>> {
         let held = self.recall(|known| &known.held)?;
-        let half_of = |item: &BookedAmount| Item::held(item.name, ItemAmount::Exactly(item.amount / 2));
+        let half_of = |item: &BookedAmount| Item::held(item.name, ItemAmount::Exactly(Amount(item.amount / 2)));
         let capture = Action::Capture(held.items.iter().map(half_of).collect());
         Some(vec![self.first_attempt(held.transaction, capture), self.new_hold()])
     }
