@@ -24,8 +24,8 @@ use transactions::{leg_in, leg_out, name_out};
 
 use crate::auditor::{
     records::{
-        Account, AccountFilter, Answer, Author, Balance, ChangeEvent, Details, EventsFilter, EventsPage, Level, Op,
-        Outcome, QueryFilter, Rows, Text, Transfer,
+        Account, Answer, Author, Balance, ChangeEvent, Details, EventsFilter, EventsPage, Level, Op, Outcome,
+        QueryFilter, Rows, Text, Transfer,
     },
     text::{MEMO_BYTES_MAX, REFERENCE_BYTES_MAX, spell, text_number},
 };
@@ -77,11 +77,11 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
             read_answer(&read, posted_balances_in(read.value.as_slice()))
         }
         Op::AccountTransfers(filter) => {
-            let read = client.get_account_transfers(&account_filter_out(filter)).await?;
+            let read = client.get_account_transfers(filter).await?;
             page_answer(&read, transfers_in(&read.value.items))
         }
         Op::AccountBalances(filter) => {
-            let read = client.get_account_balances(&account_filter_out(filter)).await?;
+            let read = client.get_account_balances(filter).await?;
             page_answer(&read, balances_in(&read.value.items))
         }
         Op::QueryAccounts(filter) => {
@@ -333,47 +333,6 @@ fn text_in(text: &product::Text) -> Text {
     let reference = text_number(text.reference(), REFERENCE_BYTES_MAX);
     let memo = text_number(text.memo(), MEMO_BYTES_MAX);
     Text { reference, memo }
-}
-
-fn account_filter_out(filter: &AccountFilter) -> product::AccountFilter {
-    let flag_if = |is_set: bool, flag: product::AccountFilterFlags| if is_set { flag.0 } else { 0 };
-    let flags = flag_if(filter.debits, product::AccountFilterFlags::DEBITS)
-        | flag_if(filter.credits, product::AccountFilterFlags::CREDITS)
-        | flag_if(filter.reversed, product::AccountFilterFlags::REVERSED)
-        | flag_if(filter.control, product::AccountFilterFlags::CONTROL)
-        | flag_if(filter.open, product::AccountFilterFlags::OPEN)
-        | flag_if(filter.posted_only, product::AccountFilterFlags::POSTED_ONLY);
-    product::AccountFilter {
-        account_id: product::AccountId(filter.account_id),
-        user_data_128: filter.user_data_128,
-        user_data_64: filter.user_data_64,
-        user_data_32: filter.user_data_32,
-        code: filter.code,
-        timestamp_min: filter.timestamp_min,
-        timestamp_max: filter.timestamp_max,
-        limit: filter.limit,
-        flags: product::AccountFilterFlags(flags),
-    }
-}
-
-pub fn account_filter_in(filter: &product::AccountFilter) -> AccountFilter {
-    let is_set = |flag| filter.flags.contains(flag);
-    AccountFilter {
-        account_id: filter.account_id.0,
-        user_data_128: filter.user_data_128,
-        user_data_64: filter.user_data_64,
-        user_data_32: filter.user_data_32,
-        code: filter.code,
-        timestamp_min: filter.timestamp_min,
-        timestamp_max: filter.timestamp_max,
-        limit: filter.limit,
-        debits: is_set(product::AccountFilterFlags::DEBITS),
-        credits: is_set(product::AccountFilterFlags::CREDITS),
-        control: is_set(product::AccountFilterFlags::CONTROL),
-        open: is_set(product::AccountFilterFlags::OPEN),
-        posted_only: is_set(product::AccountFilterFlags::POSTED_ONLY),
-        reversed: is_set(product::AccountFilterFlags::REVERSED),
-    }
 }
 
 fn query_filter_out(filter: &QueryFilter) -> product::QueryFilter {

@@ -152,8 +152,6 @@ records! {
     Balance: debits_pending, debits_posted, credits_pending, credits_posted, timestamp;
     ChangeEvent: number, timestamp, kind, continues, author, transfer, debit_account, credit_account;
     EventsPage: events, cursor, has_more;
-    AccountFilter: account_id, user_data_128, user_data_64, user_data_32, code, timestamp_min, timestamp_max, limit,
-        debits, credits, control, open, posted_only, reversed;
     QueryFilter: reference, user_data_128, user_data_64, user_data_32, ledger, code, timestamp_min, timestamp_max,
         limit, reversed;
     EventsFilter: number_min, timestamp_min, timestamp_max, limit;
@@ -197,6 +195,25 @@ impl ToJson for Rows {
             Rows::Transaction(TransactionLookup::Refused(refusal)) => object! { refusal: refusal },
             Rows::Transaction(TransactionLookup::Absent) => Value::Null,
         }
+    }
+}
+
+impl ToJson for AccountFilter {
+    fn to_json(&self) -> Value {
+        let mut filter = object! {
+            account_id: self.account_id,
+            user_data_128: self.user_data_128,
+            user_data_64: self.user_data_64,
+            user_data_32: self.user_data_32,
+            code: self.code,
+            timestamp_min: self.timestamp_min,
+            timestamp_max: self.timestamp_max,
+            limit: self.limit,
+        };
+        for flag in self.flags.names() {
+            filter[flag] = json!(true);
+        }
+        filter
     }
 }
 

@@ -1037,13 +1037,15 @@ impl Model {
 
     /// Returns the entries of an account that a filter selects, in the filter's order and up to its limit.
     fn account_entries(&self, filter: &AccountFilter, scanned_to: u64) -> Vec<&Entry> {
-        let matching = self.history_of(filter.account_id).filter(|entry| {
+        let only_open = filter.flags.contains(AccountFilterFlags::OPEN);
+        let reversed = filter.flags.contains(AccountFilterFlags::REVERSED);
+        let matching = self.history_of(filter.account_id.0).filter(|entry| {
             let transfer = &entry.transfer;
             matches_account_filter(filter, transfer)
-                && (!filter.open || self.is_open_hold(transfer))
-                && was_scanned(transfer.timestamp, scanned_to, filter.reversed)
+                && (!only_open || self.is_open_hold(transfer))
+                && was_scanned(transfer.timestamp, scanned_to, reversed)
         });
-        first_rows(matching, filter.reversed, filter.limit)
+        first_rows(matching, reversed, filter.limit)
     }
 
     /// Returns whether a transfer reserves money. After its timeout, it does so until its expiry is recorded.
@@ -1053,14 +1055,14 @@ impl Model {
 
     /// Returns an account's balance after each selected transfer. Only an account with the flag `HISTORY` has them.
     fn account_balances(&self, filter: &AccountFilter, scanned_to: u64) -> Vec<Balance> {
-        let keeps_history = self.account(filter.account_id).is_some_and(|account| account.flags & af::HISTORY != 0);
+        let keeps_history = self.account(filter.account_id.0).is_some_and(|account| account.flags & af::HISTORY != 0);
         if !keeps_history {
             return Vec::new();
         }
 
         let mut balances = Vec::new();
         for entry in self.account_entries(filter, scanned_to) {
-            let account = if entry.debit.id == filter.account_id { &entry.debit } else { &entry.credit };
+            let account = if entry.debit.id == filter.account_id.0 { &entry.debit } else { &entry.credit };
             balances.push(Balance {
                 debits_pending: account.debits_pending,
                 debits_posted: account.debits_posted,
@@ -1222,12 +1224,13 @@ fn user_data_64(transfer: &Transfer) -> u64 {
 
 /// Returns whether a query for an account's transfers selects a transfer. A zero in the filter matches any value.
 fn matches_account_filter(filter: &AccountFilter, transfer: &Transfer) -> bool {
-    let is_wanted_debit = filter.debits && transfer.debit_account_id == filter.account_id;
-    let is_wanted_credit = filter.credits && transfer.credit_account_id == filter.account_id;
+    let has_flag = |flag| filter.flags.contains(flag);
+    let is_wanted_debit = has_flag(AccountFilterFlags::DEBITS) && transfer.debit_account_id == filter.account_id.0;
+    let is_wanted_credit = has_flag(AccountFilterFlags::CREDITS) && transfer.credit_account_id == filter.account_id.0;
     let has_posted = transfer.flags & (tf::PENDING | tf::VOID) == 0 && transfer.amount > 0;
     (is_wanted_debit || is_wanted_credit)
-        && (!filter.posted_only || has_posted)
-        && (!filter.control || transfer.flags & tf::CONTROL != 0)
+        && (!has_flag(AccountFilterFlags::POSTED_ONLY) || has_posted)
+        && (!has_flag(AccountFilterFlags::CONTROL) || transfer.flags & tf::CONTROL != 0)
         && (filter.user_data_128 == 0 || filter.user_data_128 == user_data_128(transfer))
         && (filter.user_data_64 == 0 || filter.user_data_64 == user_data_64(transfer))
         && (filter.user_data_32 == 0 || filter.user_data_32 == transfer.user_data_32)

@@ -11,8 +11,8 @@ mod transactions;
 use std::{fmt, ops::Range};
 
 pub use jangbu_ledger::{
-    AccountId, Amount, Balances, Condition, ItemAmount, LegRole, Portion, Requirement, SignedAmount, Source, Split,
-    TransactionState,
+    AccountFilter, AccountFilterFlags, AccountId, Amount, Balances, Condition, ItemAmount, LegRole, Portion,
+    Requirement, SignedAmount, Source, Split, TransactionState,
 };
 pub use transactions::*;
 
@@ -200,27 +200,6 @@ pub struct EventsPage {
     /// Number and timestamp of the event before the next page; zeros if there is none.
     pub cursor: (u64, u64),
     pub has_more: bool,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct AccountFilter {
-    pub account_id: u128,
-    pub user_data_128: u128,
-    pub user_data_64: u64,
-    pub user_data_32: u32,
-    pub code: u16,
-    pub timestamp_min: u64,
-    pub timestamp_max: u64,
-    pub limit: u32,
-    pub debits: bool,
-    pub credits: bool,
-    /// Only control transfers.
-    pub control: bool,
-    /// Only pending transfers that still reserve an amount above 0.
-    pub open: bool,
-    /// Only transfers that have changed a posted sum.
-    pub posted_only: bool,
-    pub reversed: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

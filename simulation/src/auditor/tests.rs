@@ -148,6 +148,10 @@ fn balancing_clips_and_closing_is_undone_by_a_void() {
     assert_eq!(model.transfer(2).unwrap().amount, 9);
 }
 
+fn account_filter(account_id: u128, flags: AccountFilterFlags) -> AccountFilter {
+    AccountFilter { account_id: AccountId(account_id), limit: 9, flags, ..AccountFilter::default() }
+}
+
 #[test]
 fn a_filter_selects_open_holds_or_posted_transfers() {
     let mut model = model();
@@ -156,13 +160,13 @@ fn a_filter_selects_open_holds_or_posted_transfers() {
     model.create_transfers(20, &holds);
     model.create_transfers(30, &[post(5, 1, 5), void(6, 2), pay(7, 1, 2, 0), pay(8, 1, 2, 1)]);
 
-    let ids = |filter: AccountFilter| {
+    let ids = |flag: AccountFilterFlags| {
+        let filter = account_filter(2, AccountFilterFlags::CREDITS.with(AccountFilterFlags::REVERSED).with(flag));
         let Rows::Transfers(rows) = model.answer(&Op::AccountTransfers(filter), 0) else { panic!() };
         Vec::from_iter(rows.iter().map(|row| row.id))
     };
-    let all = AccountFilter { account_id: 2, limit: 9, credits: true, reversed: true, ..AccountFilter::default() };
-    assert_eq!(ids(AccountFilter { open: true, ..all }), [3]);
-    assert_eq!(ids(AccountFilter { posted_only: true, ..all }), [8, 5]);
+    assert_eq!(ids(AccountFilterFlags::OPEN), [3]);
+    assert_eq!(ids(AccountFilterFlags::POSTED_ONLY), [8, 5]);
 }
 
 #[test]
@@ -170,13 +174,13 @@ fn history_answers_with_the_balance_after_each_transfer() {
     let mut model = model();
     model.create_transfers(20, &[pay(1, 1, 2, 9)]);
     model.create_transfers(30, &[pay(2, 2, 3, 4)]);
-    let filter = AccountFilter { account_id: 2, limit: 9, debits: true, credits: true, ..AccountFilter::default() };
+    let filter = account_filter(2, AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS));
     let Rows::Balances(rows) = model.answer(&Op::AccountBalances(filter), 0) else { panic!() };
     assert_eq!(Vec::from_iter(rows.iter().map(|row| row.debits_posted)), [0, 4]);
     assert_eq!(Vec::from_iter(rows.iter().map(|row| row.credits_posted)), [9, 9]);
 
     // Account 3 keeps no history.
-    let other = AccountFilter { account_id: 3, ..filter };
+    let other = account_filter(3, filter.flags);
     assert_eq!(model.answer(&Op::AccountBalances(other), 0), Rows::Balances(vec![]));
 }
 
@@ -201,7 +205,7 @@ fn a_freeze_burns_debits_and_allows_credits_and_posts() {
         [CREATED, tc::DEBIT_ACCOUNT_FROZEN, CREATED, CREATED, CREATED, tc::ID_ALREADY_FAILED]
     );
 
-    let filter = AccountFilter { account_id: 2, limit: 9, debits: true, control: true, ..AccountFilter::default() };
+    let filter = account_filter(2, AccountFilterFlags::DEBITS.with(AccountFilterFlags::CONTROL));
     assert_eq!(model.answer(&Op::AccountTransfers(filter), 0).count(), 2);
 }
 

@@ -16,9 +16,8 @@ use crate::{
         text::name_number,
     },
     client_adapter::{
-        account_filter_in, account_in, accounts_in, answer_of_error, consistency_out, lookup_in, page_answer,
-        posted_balances_in, query_filter_in, read_answer, steps_answer, steps_in, transfer_in, transfers_in,
-        write_answer,
+        account_in, accounts_in, answer_of_error, consistency_out, lookup_in, page_answer, posted_balances_in,
+        query_filter_in, read_answer, steps_answer, steps_in, transfer_in, transfers_in, write_answer,
     },
     random::Rng,
     recorder::{Phase, Recorder},
@@ -209,7 +208,7 @@ impl Ledger for RecordingLedger {
         filter: &AccountFilter,
         freshness: Freshness,
     ) -> Result<Read<Page<Transfer>>, ClientError> {
-        let op = Op::AccountTransfers(account_filter_in(filter));
+        let op = Op::AccountTransfers(*filter);
         let send = |client: Client| async move { client.get_account_transfers(filter).await };
         self.call(op, freshness, send, transfers_page_answer).await
     }

@@ -3,7 +3,7 @@
 //! Filters use the same few values as the writes, so that they match some rows. In a filter, 0 matches any value.
 
 use super::{ACCOUNT_CODE, FIRST_FUNDING_ID, Generator, MAIN_LEDGER, Request, draw_text_number};
-use crate::auditor::records::*;
+use crate::auditor::records::{AccountFilterFlags as Flags, *};
 
 /// The lengths of the time windows of queries: 1 ms, 300 ms and 5 s.
 const WINDOWS_NS: [u64; 3] = [1_000_000, 300_000_000, 5_000_000_000];
@@ -12,14 +12,6 @@ const WINDOWS_NS: [u64; 3] = [1_000_000, 300_000_000, 5_000_000_000];
 struct TimeRange {
     min: u64,
     max: u64,
-}
-
-/// The side on which a filter's account must be in a transfer.
-#[derive(Clone, Copy)]
-enum Side {
-    Debit,
-    Credit,
-    Either,
 }
 
 impl Generator {
@@ -62,14 +54,9 @@ impl Generator {
 
     /// Draws a query for the last few transfers of an account.
     pub(super) fn newest_transfers_query(&mut self) -> Op {
-        Op::AccountTransfers(AccountFilter {
-            account_id: self.any_account(),
-            limit: self.rng.range(1, 4) as u32,
-            debits: true,
-            credits: true,
-            reversed: true,
-            ..AccountFilter::default()
-        })
+        let account_id = AccountId(self.any_account());
+        let limit = self.rng.range(1, 4) as u32;
+        Op::AccountTransfers(AccountFilter::newest(account_id, limit))
     }
 
     /// Draws a query for one page of an account's transfers. Most ask for the newest, which a client batches.
@@ -78,15 +65,8 @@ impl Generator {
         if self.rng.percent(20) {
             return Op::AccountTransfers(self.account_filter(&TimeRange { min: 0, max: 0 }, limit));
         }
-        let account_id = self.any_account();
-        Op::AccountTransfers(AccountFilter {
-            account_id,
-            limit,
-            debits: true,
-            credits: true,
-            reversed: true,
-            ..AccountFilter::default()
-        })
+        let account_id = AccountId(self.any_account());
+        Op::AccountTransfers(AccountFilter::newest(account_id, limit))
     }
 
     /// Draws a read of history: accounts, transfers, change events or balances, mostly by a filter.
@@ -118,16 +98,16 @@ impl Generator {
                 limit,
             }),
             4 => Op::AccountBalances(account_filter),
-            5 => Op::BalanceAt { account_id: account_filter.account_id, at: window_start.max(1) },
+            5 => Op::BalanceAt { account_id: account_filter.account_id.0, at: window_start.max(1) },
             _ => Op::AccountTransfers(account_filter),
         }
     }
 
     /// Draws a filter for the transfers or balances of one account.
     fn account_filter(&mut self, times: &TimeRange, limit: u32) -> AccountFilter {
-        let side = *self.rng.pick(&[Side::Debit, Side::Credit, Side::Either]);
+        let sides = *self.rng.pick(&[Flags::DEBITS, Flags::CREDITS, Flags::DEBITS.with(Flags::CREDITS)]);
         AccountFilter {
-            account_id: self.any_account(),
+            account_id: AccountId(self.any_account()),
             user_data_128: self.value_or_any(1),
             user_data_64: self.value_or_any(2),
             user_data_32: self.value_or_any(1),
@@ -135,12 +115,7 @@ impl Generator {
             timestamp_min: times.min,
             timestamp_max: times.max,
             limit,
-            debits: matches!(side, Side::Debit | Side::Either),
-            credits: matches!(side, Side::Credit | Side::Either),
-            control: self.rng.percent(10),
-            open: false,
-            posted_only: false,
-            reversed: self.rng.percent(50),
+            flags: sides.with(self.flag_or_none(Flags::CONTROL, 10)).with(self.flag_or_none(Flags::REVERSED, 50)),
         }
     }
 
@@ -156,8 +131,13 @@ impl Generator {
             timestamp_min: base.timestamp_min,
             timestamp_max: base.timestamp_max,
             limit: base.limit,
-            reversed: base.reversed,
+            reversed: base.flags.contains(Flags::REVERSED),
         }
+    }
+
+    /// Returns `flag` with a probability of `percent`, and otherwise no flag.
+    fn flag_or_none(&mut self, flag: Flags, percent: u64) -> Flags {
+        if self.rng.percent(percent) { flag } else { Flags::NONE }
     }
 
     /// Draws a field of a filter: sometimes `value`, and mostly 0, which matches any value.
