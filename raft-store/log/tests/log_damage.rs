@@ -282,6 +282,19 @@ async fn a_damaged_header_is_refused_even_if_the_snapshot_covers_it() {
     }
 }
 
+#[tokio::test]
+async fn a_power_failure_does_not_bring_back_a_damaged_segment_that_was_purged() {
+    let mut subject = TestLog::with_entries(9).await;
+    let (path, payload_offset) = find_payload(&subject.disk, 1);
+    subject.disk.flip(&path, payload_offset - HEADER_BYTES as u64);
+    subject.log.purge(log_id(1, 1, 2)).await.unwrap();
+    subject.lanes.drain();
+    assert!(!segments(&subject.disk).contains(&path));
+
+    let mut restarted = TestLog::open(&subject.disk.restart(Survival::Lost), setup(Some(2))).await.unwrap();
+    assert_eq!(restarted.entries().await, entries(3..9));
+}
+
 /// Opens a log with a damaged body, purges that entry, appends into a new segment, and closes the log.
 async fn purge_append_and_close(disk: &CrashVfs) -> std::io::Result<()> {
     let TestLog { lanes, mut log, .. } = TestLog::open(disk, setup(Some(7))).await?;

@@ -162,16 +162,17 @@ impl Log {
 
     /// Renames a purged segment to a spare, or removes it if there are enough spares.
     ///
-    /// The directory isn't synced here. A crash only brings back a name that recovery takes away again, and the spare's
-    /// next name is durable before the file is written to (`create`).
+    /// The change is durable when this returns. The segment may have been purged because it is damaged, and would prevent
+    /// the next start if a power failure brought it back.
     fn recycle_one(&self, segment: &Segment) -> io::Result<()> {
         if self.spares().ready.len() >= self.config.spares_max {
-            return self.vfs.remove_file(&segment.path);
+            self.vfs.remove_file(&segment.path)?;
+        } else {
+            let spare = self.spares().next_path(&self.dir);
+            self.vfs.rename(&segment.path, &spare)?;
+            self.spares().ready.push(spare);
         }
-        let spare = self.spares().next_path(&self.dir);
-        self.vfs.rename(&segment.path, &spare)?;
-        self.spares().ready.push(spare);
-        Ok(())
+        self.vfs.sync_dir(&self.dir)
     }
 
     /// Creates a spare full of zeros, unless one is ready or spares are turned off. A failure is only logged.
