@@ -148,8 +148,15 @@ impl<'a> Auditor<'a> {
         let matching = bookable.or(candidates.first()).copied();
         let Some(SentGroup { call, members }) = matching else {
             let steps = Vec::from_iter(keys.iter().map(StepKey::to_string)).join(" and ");
-            let text = format!("The ledger booked {steps} at log time {now}, but no call of its author explains that.");
-            self.violate("no_phantom", None, text);
+            let sent = self.sent_groups.get(&keys.iter().copied().collect::<GroupKey>()).into_iter().flatten();
+            let calls = sent.filter(|group| has_stored_bodies(group.members) && is_by_author(group));
+            match self.last_denied_call(calls.map(|group| group.call)) {
+                Some(call) => self.report_denied_effect(&steps, now, call),
+                None => {
+                    let text = format!("The ledger booked {steps} at log time {now}, but no call explains that.");
+                    self.violate("no_phantom", None, text);
+                }
+            }
             return;
         };
 

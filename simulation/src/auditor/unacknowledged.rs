@@ -130,7 +130,9 @@ impl Auditor<'_> {
             };
             let mut candidates = self.candidates_for(writes, sent, record.created_at);
             if candidates.is_empty() {
-                self.report_effect_despite_response(record, sent[0].call);
+                let denied = self.last_denied_call(sent.iter().map(|event| event.call));
+                let what = format!("id {}", record.id.number());
+                self.report_denied_effect(&what, record.created_at, denied.unwrap_or(sent[0].call));
                 continue;
             }
 
@@ -218,13 +220,17 @@ impl Auditor<'_> {
         self.violate("no_phantom", answered.map(|event| event.call), text);
     }
 
-    /// Reports a record that none of the calls with its id can have created. `call` is the first of these calls.
-    fn report_effect_despite_response(&mut self, record: StoredRecord, call: usize) {
-        let id = record.id.number();
+    /// Returns the last of these calls whose caller was told that nothing was done.
+    pub(super) fn last_denied_call(&self, calls: impl Iterator<Item = usize>) -> Option<usize> {
+        calls.filter(|call| matches!(self.history[*call].answer, Answer::Unavailable(_) | Answer::Malformed(_))).max()
+    }
+
+    /// Reports that `what` took effect at the log time `at`, although the response to `call` rules that out.
+    pub(super) fn report_denied_effect(&mut self, what: &str, at: u64, call: usize) {
         let answer = describe_answer(&self.history[call].answer);
-        let text = format!("id {id} took effect at {}; its call was answered: {answer}", record.created_at);
+        let text = format!("{what} took effect at {at}; its call was answered: {answer}");
         // With its log time, this violation is listed before the wrong results that follow from it.
-        self.verdict.log_times.insert(self.verdict.violations.len(), record.created_at);
+        self.verdict.log_times.insert(self.verdict.violations.len(), at);
         self.violate("nothing_done_means_nothing_done", Some(call), text);
     }
 }

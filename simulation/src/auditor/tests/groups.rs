@@ -129,6 +129,14 @@ fn what_a_group_finds_without_a_response_needs_a_call_with_an_unknown_outcome() 
 }
 
 #[test]
+fn a_step_that_was_denied_but_booked_is_reported_with_its_call() {
+    let mut run = run_with_lost_response(&[top_up(1, 7)], &[top_up(2, 5)]);
+    run.history[1].answer = Answer::Unavailable("no leader".into());
+    let violations = audit(&run.history, &run.books, None, &Limits::default()).violations;
+    assert_eq!((violations[0].invariant, violations[0].call), ("nothing_done_means_nothing_done", Some(1)));
+}
+
+#[test]
 fn an_unanswered_group_explains_nothing_that_only_a_lone_step_leaves() {
     let booked = top_up(1, 7);
     let refused = hold(1, 5);
