@@ -600,6 +600,9 @@ pub struct StateOverrides {
     pub page_text_bytes_max: Option<usize>,
     pub expiries_per_entry_max: Option<usize>,
     pub cached_pendings_max: Option<usize>,
+    pub digest_interval: Option<u64>,
+    /// How often the digests are saved to the disk. `None` keeps the default of `repair.rs`.
+    pub save_digests_every: Option<Duration>,
 }
 
 /// Returns how many of a port's connections may be unauthenticated. It is at most half of them, so that unauthenticated
@@ -828,6 +831,9 @@ impl NodeConfig {
         }
         if let Some(count) = self.state_overrides.cached_pendings_max {
             state.cached_pendings_max = count;
+        }
+        if let Some(entries) = self.state_overrides.digest_interval {
+            state.digest_interval = entries;
         }
         state
     }

@@ -196,7 +196,7 @@ impl Node {
         process.background.spawn(Scrubber { process: process.clone(), group: group.clone() }.run());
         process.background.spawn(repair::repair_when_damaged(process.clone(), group.clone()));
         process.background.spawn(repair::confirm_copied_state(process.clone(), group.clone()));
-        process.background.spawn(repair::save_digests(group.clone()));
+        process.background.spawn(repair::save_digests(process.clone(), group.clone()));
         if let Some(tls) = tls {
             process.background.spawn(tls.watch(process.environment.clock.clone(), process.metrics.clone()));
         }

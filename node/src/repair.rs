@@ -115,9 +115,10 @@ pub async fn confirm_copied_state(process: Arc<Process>, group: Arc<Group>) {
 }
 
 /// Saves this replica's digests periodically. Never returns.
-pub async fn save_digests(group: Arc<Group>) {
+pub async fn save_digests(process: Arc<Process>, group: Arc<Group>) {
+    let interval = process.config.state_overrides.save_digests_every.unwrap_or(SAVE_DIGESTS_EVERY);
     loop {
-        sleep(SAVE_DIGESTS_EVERY).await;
+        sleep(interval).await;
         group.repair.save_digests(group.state.digest_history()).await;
     }
 }

@@ -125,6 +125,7 @@ impl StoreLoader {
         let applied_index = state.point().log_index;
         self.snapshots.on_lane(move |snapshots| snapshots.remove_obsolete_files(applied_index)).await?;
         self.log.purge_damaged_entries().await?;
+        state.digest_interval = self.config.state.digest_interval;
         state.saved_digests = self.repair.saved_digests().await;
         state.saved_digests.retain(|index, _| *index <= applied_index);
         Ok(self.assemble(state, flusher))

@@ -29,7 +29,7 @@ use crate::{accounts::ACCOUNTS_PER_STRIPE, flushed_state::FlushedState, refusals
 /// accounts, so a full page of the longest texts would take several times as long to encode as any other response.
 pub const PAGE_TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// The digest is recorded at every index that is a multiple of this, for replicas to compare. A power of two.
+/// By default, the digest is recorded at every index that is a multiple of this, for replicas to compare. A power of two.
 pub const DIGEST_INTERVAL: u64 = 1_024;
 
 /// The number of digests that are kept. At 1,000 entries a second they cover the last 17 minutes.
@@ -65,6 +65,8 @@ pub struct StateConfig {
     /// The capacity of the cache of open pending transfers. At the default it takes 24 MiB without text, and twice that
     /// during a flush. Only a simulation changes it.
     pub cached_pendings_max: usize,
+    /// Replicas compare their digests at the multiples of this index. Only a simulation changes it.
+    pub digest_interval: u64,
 }
 
 impl Default for StateConfig {
@@ -78,6 +80,7 @@ impl Default for StateConfig {
             page_text_bytes_max: PAGE_TEXT_BYTES_MAX,
             expiries_per_entry_max: 8_189,
             cached_pendings_max: 128 << 10,
+            digest_interval: DIGEST_INTERVAL,
         }
     }
 }
@@ -108,6 +111,8 @@ pub struct ReplicaState {
     pub control: ControlState,
     pub flushed: Arc<FlushedState>,
     pub refusals: Refusals,
+    /// The value of [`StateConfig::digest_interval`].
+    pub(crate) digest_interval: u64,
     digests: VecDeque<(u64, [u8; 16])>,
     /// The digests after the last entries, so that two replicas share an index even between two of `digests`.
     recent_digests: VecDeque<(u64, [u8; 16])>,
@@ -141,6 +146,7 @@ impl ReplicaState {
             highest_node_id: header.highest_node_id,
             control,
             refusals: Refusals::default(),
+            digest_interval: DIGEST_INTERVAL,
             digests: VecDeque::new(),
             recent_digests: VecDeque::new(),
             saved_digests: DigestHistory::new(),
@@ -172,7 +178,7 @@ impl ReplicaState {
             self.recent_digests.pop_front();
         }
         self.recent_digests.push_back((id.index, digest));
-        if id.index.is_multiple_of(DIGEST_INTERVAL) {
+        if id.index.is_multiple_of(self.digest_interval) {
             self.digests.push_back((id.index, digest));
             if self.digests.len() > DIGESTS_MAX {
                 self.digests.pop_front();

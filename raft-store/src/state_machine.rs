@@ -316,7 +316,8 @@ impl StateMachine {
         let snapshots = self.snapshots.clone();
         let id_filter_bytes = self.config.id_filter_bytes;
         let work = run_blocking(&*self.blocking, Lane::Snapshot, move || snapshots.install(&snapshot, id_filter_bytes));
-        let install::Installed { number, state, flusher } = work.await?;
+        let install::Installed { number, mut state, flusher } = work.await?;
+        state.digest_interval = self.config.digest_interval;
         let old_state = self.flushes.replace_state(state, flusher);
         self.snapshots.retire_state(number, &old_engine);
         drop(old_engine);
