@@ -71,7 +71,7 @@ suite_default() {
     stage "planted bugs fit the sources" simulation/bugs.sh --check
     build_for "the default suite" "${DEFAULT_TARGETS[@]}"
     stage "unit, golden and property tests, and a failover" rust_tests "${DEFAULT_TARGETS[@]}"
-    stage "ten seeds" "$binaries/jangbu-sim" run --seeds "$seed..$((seed + 10))"
+    stage "six seeds" "$binaries/jangbu-sim" run --seeds "$seed..$((seed + 6))"
     if $full; then
         stage "plain cargo test, in the dev profile" cargo test --locked --no-fail-fast
     fi
@@ -210,7 +210,7 @@ suite_sim() {
         built='' # a later suite must get the plain simulator back
     else
         stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
-        stage "random plans" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 2
+        stage "random plans" "$binaries/jangbu-sim" run --seeds 6..400 --minutes 2
     fi
 }
 

@@ -98,7 +98,7 @@ impl StateHeader {
     }
 
     /// Decodes what [`Self::encode`] wrote. Returns `None` if the payload is malformed.
-    fn decode(payload: &[u8]) -> Option<StateHeader> {
+    pub fn decode(payload: &[u8]) -> Option<StateHeader> {
         let mut decoder = Decoder::new(payload);
         let applied = take_log_id(&mut decoder)?;
         let membership_at = take_log_id(&mut decoder)?;

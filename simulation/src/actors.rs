@@ -32,7 +32,7 @@ use futures_util::future::join_all;
 use jangbu_client::{Client, ClientConfig};
 use jangbu_node::environment::{Clock, Entropy};
 use jangbu_proto::cluster::v1::StatusRequest;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use self::operator_api::{OperatorApi, Stub};
 pub use self::{
@@ -104,6 +104,8 @@ pub struct CallerConfig {
     pub read_endpoints: Vec<usize>,
     /// Whether the client now and then makes several writes at once.
     pub sends_bursts: bool,
+    /// The share of the plan's calls whose deadline is close to the client's last response time.
+    pub hurried_percent: u64,
     /// The faults on its messages, if the plan has any.
     pub message_faults: Option<MessageFaults>,
 }
@@ -153,6 +155,7 @@ pub async fn caller(recorder: Recorder, config: CallerConfig, mut generator: Gen
     recorder.data().callers_running += 1;
     wait_for_load(&recorder).await;
 
+    let mut response_time = config.deadline;
     while recorder.phase() == Phase::Load {
         if !recorder.is_under_load() {
             sleep(LOAD_POLL_INTERVAL).await;
@@ -164,7 +167,16 @@ pub async fn caller(recorder: Recorder, config: CallerConfig, mut generator: Gen
             continue;
         }
         let Request { op, level } = generator.request();
+        // A hurried call often expires between its commit and its response.
+        let is_hurried = config.hurried_percent > 0 && rng.percent(config.hurried_percent);
+        let deadline = if is_hurried { response_time * rng.range(50, 200) as u32 / 100 } else { config.deadline };
+        let client = client.with_deadline(deadline.clamp(Duration::from_millis(1), config.deadline));
+
+        let began_at = Instant::now();
         let answer = recorded_call(&recorder, &client, config.number, op.clone(), level, config.retries()).await;
+        if matches!(answer, Answer::Written { .. }) {
+            response_time = began_at.elapsed();
+        }
         workload.borrow_mut().learn(&op, &answer);
     }
     recorder.data().callers_running -= 1;

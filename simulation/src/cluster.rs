@@ -17,6 +17,7 @@
 
 mod damage;
 mod disks;
+mod divergence;
 mod fault_lines;
 mod health;
 mod hosts;
@@ -140,7 +141,6 @@ pub struct Cluster<'a> {
     /// The index in the plan of the next fault to inject.
     next_fault: usize,
     next_disk_check_ms: u64,
-    replacements_count: u32,
     /// The real directory for the nodes' files, if the plan uses RocksDB.
     root: Option<tempfile::TempDir>,
     faults_injected: BTreeMap<&'static str, u64>,
@@ -224,7 +224,6 @@ impl<'a> Cluster<'a> {
             load_began_ms: None,
             next_fault: 0,
             next_disk_check_ms: DISKS_EVERY_MS,
-            replacements_count: 0,
             root,
             faults_injected: Default::default(),
             message_faults: plan.needs_relay().then(|| MessageFaults::new(Rng::new(plan.seed, "wiretap"))),
@@ -408,6 +407,7 @@ impl<'a> Cluster<'a> {
             attempts_max: if rng.percent(SINGLE_ATTEMPT_PERCENT) { 1 } else { RETRYING_ATTEMPTS_MAX },
             read_endpoints: self.read_endpoints_of(number),
             sends_bursts: rng.percent(BURSTS_PERCENT),
+            hurried_percent: self.plan.tuning.hurried_calls_percent,
             message_faults: self.message_faults.clone(),
         }
     }
@@ -437,7 +437,10 @@ impl<'a> Cluster<'a> {
                 }
                 Phase::Bootstrap => {}
                 Phase::Load => self.continue_load(now_ms),
-                Phase::Healing => self.drop_distances_after_recovery(),
+                Phase::Healing => {
+                    self.settle_damage(now_ms);
+                    self.drop_distances_after_recovery();
+                }
                 Phase::Done => break,
             }
 
@@ -482,6 +485,7 @@ impl<'a> Cluster<'a> {
             self.inject(&fault, now_ms);
         }
         self.depose_on_request(now_ms);
+        self.recorder.data().is_quiet = self.plan.quiet_from_ms.is_some_and(|from_ms| from_ms <= load_ms);
 
         if load_ms >= self.plan.duration_ms && self.recorder.is_injecting_faults() {
             self.report_unfinished_faults();
@@ -524,9 +528,10 @@ impl<'a> Cluster<'a> {
     /// Returns a node's durable log, and how much of its synced data the faults have destroyed.
     fn durable_node(&self, node_index: usize) -> DurableNode {
         let node = &self.nodes[node_index];
-        let loss = if node.wiped {
+        // Without its anchor, a log can't be told from a shorter one. But the node then refuses to use it.
+        let loss = if node.wiped || node.must_refuse_to_start() {
             Loss::All
-        } else if node.lost {
+        } else if node.lost || node.damage.has_struck_log {
             Loss::Some
         } else {
             Loss::None

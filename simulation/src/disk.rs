@@ -15,6 +15,7 @@
 //! Not here: how long a disk takes (`environment::SimBlocking`), and RocksDB, which has files of its own.
 
 mod changes;
+mod damage;
 mod inner;
 mod log_tail;
 mod mount;
@@ -28,22 +29,18 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use changes::{File, NameChange, used_bytes};
+use changes::{File, NameChange};
+use damage::BadRange;
+pub use damage::{ReadFault, SavedFile};
 use jangbu_raft_store::vfs::Vfs;
 pub use log_tail::LogTail;
 use mount::{ANY_INCARNATION, Mount};
 pub use tears::{LogTrap, Moment};
 
 use crate::{
-    plan::{LogDamage, RoomFor, Step, Survival},
+    plan::{RoomFor, Step, Survival},
     random::Rng,
 };
-
-/// The bit that flips in a corrupted byte. Any bit would do.
-const ROT_BIT: u8 = 0x10;
-
-/// The size of a block of the file system.
-const BLOCK_BYTES: usize = 4 << 10;
 
 /// The disk of one host. Clones are the same disk.
 #[derive(Clone)]
@@ -69,6 +66,7 @@ struct Inner {
     incarnation: u64,
     rng: Rng,
     faults: DiskFaults,
+    bad_ranges: Vec<BadRange>,
     /// The free space of a low disk. It is not among `faults`, because the node stays healthy.
     low_space: Option<RoomFor>,
     stats: DiskStats,
@@ -100,10 +98,9 @@ pub struct DiskFaults {
     pub full: bool,
     /// Syncs fail.
     pub sync_fails: bool,
-    /// Percentage of reads that fail.
-    pub reads_fail_percent: u64,
-    /// Percentage of reads that silently return one wrong bit.
-    pub reads_flip_percent: u64,
+    pub failing_reads: Option<ReadFault>,
+    /// These reads silently return one wrong bit.
+    pub wrong_reads: Option<ReadFault>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -125,6 +122,13 @@ pub struct DiskStats {
     pub segments_opened: u64,
 }
 
+impl DiskStats {
+    /// Returns how many operations a passing fault has failed or falsified.
+    pub fn disturbances(&self) -> u64 {
+        self.failures + self.flips
+    }
+}
+
 impl SimDisk {
     pub fn new(rng: Rng) -> Self {
         let root = BTreeSet::from([PathBuf::from("/")]);
@@ -141,6 +145,7 @@ impl SimDisk {
             incarnation: 0,
             rng,
             faults: DiskFaults::default(),
+            bad_ranges: Vec::new(),
             low_space: None,
             stats: DiskStats::default(),
             trap: None,
@@ -208,6 +213,7 @@ impl SimDisk {
         let mut inner = self.lock();
         let root = BTreeSet::from([PathBuf::from("/")]);
         inner.files.clear();
+        inner.bad_ranges.clear();
         inner.dirs = root.clone();
         inner.durable_dirs = root;
         inner.names.clear();
@@ -261,53 +267,15 @@ impl SimDisk {
         self.lock().stats
     }
 
-    /// Flips one durable bit of a random file whose path contains `path_part`. The bit is within the first `percent` of
-    /// the file's used bytes. Returns the offset of its byte, or `None` if there is no such file.
-    pub fn rot(&self, path_part: &str, percent: u64) -> Option<usize> {
-        let mut inner = self.lock();
-        let Inner { files, durable_names, rng, .. } = &mut *inner;
-        let mut candidates: Vec<usize> = Vec::new();
-        for (path, file) in durable_names.iter() {
-            // Damage to a table that a snapshot shares with the state is left to the fault `state-damaged`.
-            let is_shared = durable_names.values().filter(|other| *other == file).count() > 1;
-            if path.to_string_lossy().contains(path_part) && !is_shared && used_bytes(&files[*file].durable) > 0 {
-                candidates.push(*file);
-            }
+    /// Removes a file or a directory, if it exists, regardless of the disk's faults.
+    pub fn remove_durably(&self, path: &Path) {
+        let inner = &mut *self.lock();
+        for names in [&mut inner.names, &mut inner.durable_names] {
+            names.retain(|name, _| !name.starts_with(path));
         }
-        if candidates.is_empty() {
-            return None;
+        for dirs in [&mut inner.dirs, &mut inner.durable_dirs] {
+            dirs.retain(|dir| !dir.starts_with(path));
         }
-
-        let file = &mut files[*rng.pick(&candidates)];
-        let exposed_bytes = used_bytes(&file.durable) as u64 * percent / 100;
-        let offset = rng.below(exposed_bytes.max(1)) as usize;
-        file.durable[offset] ^= ROT_BIT;
-        if let Some(visible_byte) = file.bytes.get_mut(offset) {
-            *visible_byte ^= ROT_BIT;
-        }
-        Some(offset)
-    }
-
-    /// Durably destroys the end of the log, whose newest segment `tail` describes.
-    pub fn damage_log_end(&self, tail: &LogTail, damage: LogDamage) {
-        let mut inner = self.lock();
-        let Inner { files, names, durable_names, rng, .. } = &mut *inner;
-        let file = &mut files[durable_names[&tail.path]];
-        match damage {
-            LogDamage::Overwritten => {
-                let block_start = (tail.valid.len() - 1) / BLOCK_BYTES * BLOCK_BYTES;
-                for byte in file.durable.iter_mut().skip(block_start).take(BLOCK_BYTES) {
-                    *byte = rng.next_u64() as u8;
-                }
-            }
-            LogDamage::Truncated => file.durable.truncate(rng.below(tail.valid.len() as u64) as usize),
-            LogDamage::Deleted => {
-                names.remove(&tail.path);
-                durable_names.remove(&tail.path);
-            }
-        }
-        file.unsynced.clear();
-        file.bytes = file.durable.clone();
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

@@ -227,6 +227,8 @@ pub struct WorkDelays(Arc<Mutex<DelayState>>);
 
 struct DelayState {
     rng: Rng,
+    /// The longest delay that is added to each piece of work throughout the run. It doesn't count as a fault.
+    usual_extra_ms: u64,
     /// The longest delay that a fault adds to each piece of work.
     slow_ms: u64,
     /// The exact delay that a fault adds to each piece of work, by lane.
@@ -256,9 +258,10 @@ const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SLOW_PERCENT_MIN: u64 = 30;
 
 impl WorkDelays {
-    pub fn new(rng: Rng) -> Self {
+    pub fn new(rng: Rng, usual_extra_ms: u64) -> Self {
         Self(Arc::new(Mutex::new(DelayState {
             rng,
+            usual_extra_ms,
             slow_ms: 0,
             lane_delays_ms: Default::default(),
             paused_until_ns: 0,
@@ -334,14 +337,14 @@ impl WorkDelays {
 
     /// Draws how long one piece of work takes: the usual time of its lane, plus the delay of a slow host.
     fn draw_duration(&self, lane: Lane) -> Duration {
-        let DelayState { rng, slow_ms, .. } = &mut *self.state();
+        let DelayState { rng, usual_extra_ms, slow_ms, .. } = &mut *self.state();
         let usual_us = match lane {
             Lane::Log => rng.range(100, 1_500),
             Lane::Apply | Lane::Read | Lane::Scrub | Lane::Entries => rng.range(0, 1_000),
             Lane::Spare | Lane::Flush => rng.range(500, 8_000),
             Lane::Snapshot => rng.range(500, 10_000),
         };
-        let slow_us_max = *slow_ms * 1_000;
+        let slow_us_max = (*usual_extra_ms + *slow_ms) * 1_000;
         let slow_us_min = slow_us_max * SLOW_PERCENT_MIN / 100;
         let slow_us = if slow_us_max > 0 { rng.range(slow_us_min, slow_us_max) } else { 0 };
         Duration::from_micros(usual_us + slow_us)
@@ -417,7 +420,7 @@ mod tests {
 
     #[test]
     fn a_stalled_disk_delays_writes() {
-        let delays = WorkDelays::new(Rng::new(1, "pace"));
+        let delays = WorkDelays::new(Rng::new(1, "pace"), 0);
         delays.hang_disk_until(9);
         delays.hang_disk_until(5);
         let blocked_until = |lane| delays.state().blocked_until_ns(lane);
@@ -442,7 +445,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn every_lane_of_the_store_does_its_work() {
-        let blocking = SimBlocking::new(WorkDelays::new(Rng::new(1, "lanes")));
+        let blocking = SimBlocking::new(WorkDelays::new(Rng::new(1, "lanes"), 0));
         for lane in LANES {
             let (done, is_done) = oneshot::channel();
             blocking.run(lane, Box::new(move || done.send(lane).unwrap())).await;

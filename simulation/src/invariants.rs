@@ -1,7 +1,7 @@
 //! The invariants that are checked during a run, on every replica: one file each, and a table of them all.
 //!
 //! They see what operators see: the status of each node, polled all the time. What needs the clients' responses is in
-//! the auditor, and in `payments_go_on.rs` and `each_event_arrives_once.rs`.
+//! the auditor, and in `payments_go_on.rs`, `leaders_stay.rs` and `each_event_arrives_once.rs`.
 //!
 //! To add an invariant: a file with a type that implements [`Invariant`], and a line in [`all`] and [`TABLE`].
 
@@ -10,8 +10,10 @@ pub mod backups_are_true;
 mod committed_is_durable;
 mod digests_agree;
 pub mod each_event_arrives_once;
+mod impact;
 mod indexes_are_ordered;
 mod leader_ids_rise;
+pub mod leaders_stay;
 mod log_time_is_right;
 mod membership_changes_are_durable;
 pub mod payments_go_on;
@@ -193,7 +195,8 @@ pub const TABLE: &[Entry] = &[
     Entry { name: "term_is_monotone", about: "a node's term never decreases, even across crashes" },
     Entry {
         name: "recovery_repairs_the_log",
-        about: "recovery makes all valid records durable, erases a torn tail, and refuses only a damaged log",
+        about: "recovery makes all valid records durable, erases a torn tail, keeps all that is anchored, \
+                and refuses only a damaged log",
     },
     Entry { name: "votes_are_durable", about: "a leader was elected by votes that survive a power failure" },
     Entry { name: "applied_is_monotone", about: "applied index and log time never decrease while a node runs" },
@@ -283,7 +286,10 @@ pub const TABLE: &[Entry] = &[
         name: "the_digest_is_what_is_stored",
         about: "a digest recomputed from storage matches the running digest",
     },
-    Entry { name: "a_healthy_majority_pays", about: "a repaired majority serves payments while other faults persist" },
+    Entry {
+        name: "a_healthy_majority_pays",
+        about: "a repaired majority serves a steady load while other faults persist",
+    },
     Entry { name: "payments_go_on", about: "payment downtime is bounded while a majority is healthy and connected" },
     Entry {
         name: "vouchers_keep_their_terms",
@@ -329,7 +335,10 @@ pub const TABLE: &[Entry] = &[
     },
     Entry { name: "open_under_overload", about: "under any load, payments and inquiries maintain a minimum goodput" },
     Entry { name: "the_scenario_happens", about: "a scenario injects all its faults and reaches its marks" },
-    Entry { name: "leaders_stay", about: "leader changes stay within the scenario's limit, if it sets one" },
+    Entry {
+        name: leaders_stay::NAME,
+        about: "a recent fault justifies each leader change, within the scenario's limit",
+    },
     Entry {
         name: "the_cluster_heals",
         about: "after the faults end, the cluster elects a leader, converges and serves requests in bounded time",
@@ -339,7 +348,15 @@ pub const TABLE: &[Entry] = &[
         about: "an older binary is refused only after the version was raised",
     },
     Entry { name: "every_outcome_is_found_out", about: "retrying with the same ids resolves every unknown outcome" },
-    Entry { name: "a_node_repairs_only_damage", about: "a node repairs its state only after a disk fault" },
+    Entry {
+        name: "damage_has_its_outcome",
+        about: "a node refuses to start without an essential file, and repairs its state only after damage",
+    },
+    Entry { name: "the_anchor_keeps_up", about: "both slots of the anchor follow the log, and cover it after a stop" },
+    Entry {
+        name: "a_wrong_replica_is_fenced",
+        about: "a replica with a wrong digest is fenced durably, and is never the confirmed source of a repair",
+    },
     Entry { name: "a_node_stops_only_for_a_reason", about: "a node exits only after a fatal fault" },
     Entry {
         name: "a_node_stops_when_it_is_told_to",

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     auditor::{Books, codes, records::*},
-    invariants::Observation,
+    invariants::{Observation, leaders_stay::Election},
     marks::{self, Mark, MarkCount},
     time::NS_PER_SECOND,
 };
@@ -74,14 +74,14 @@ fn is_second_leader(now: &Observation, before: Option<&Observation>, others: &[&
     leads(now) && !was_leader && others.iter().any(|other| leads(other) && is_recent(other))
 }
 
-/// Counts how often the responses and the final state show each mark. `leaders` has the time at which each term's
+/// Counts how often the responses and the final state show each mark. `elections` has the time at which each term's
 /// leader was first seen.
-pub fn in_history(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<MarkCount> {
+pub fn in_history(history: &[Call], books: &Books, elections: &[Election]) -> Vec<MarkCount> {
     vec![
         marks::OVERLOADED.times(count_matching(history, |call| is_unavailable_with(call, "overloaded"))),
         marks::LOAD_SHED.times(count_matching(history, |call| is_unavailable_with(call, "more calls than this node"))),
         marks::ACKNOWLEDGED_LATE.times(count_matching(history, is_acknowledged_late)),
-        marks::LEADER_DEPOSED.times(count_leader_changes_during_writes(history, leaders)),
+        marks::LEADER_DEPOSED.times(count_leader_changes_during_writes(history, elections)),
         marks::CONDITIONS_HELD
             .times(count_steps(history, |step, result| !step.conditions.is_empty() && result.status == CREATED)),
         marks::BOUND_REFUSED.times(count_steps(history, is_refused_by_bound)),
@@ -108,9 +108,9 @@ fn count_steps(history: &[Call], matches: fn(&Step, &StepResult) -> bool) -> u64
 }
 
 /// Counts the leaders, apart from the first, that were first seen while a write was in flight.
-fn count_leader_changes_during_writes(history: &[Call], leaders_seen_ns: &[u64]) -> u64 {
+fn count_leader_changes_during_writes(history: &[Call], elections: &[Election]) -> u64 {
     let mut count = 0;
-    for &seen_ns in leaders_seen_ns.iter().skip(1) {
+    for &Election { at_ns: seen_ns, .. } in elections.iter().skip(1) {
         let is_in_flight = |call: &Call| call.invoked_ns < seen_ns && seen_ns < call.answered_ns;
         if history.iter().any(|call| call.op.is_write() && is_in_flight(call)) {
             count += 1;

@@ -90,7 +90,10 @@ marks! {
     READ_STOPPED = "a node stopped at a failed read" within 800;
     FLIP_STOPPED = "a node stopped at a read that returned wrong data" within 400;
     ROT_STOPPED = "a node stopped at a corrupted log" within 400;
-    SHORT_LOG_REFUSED = "a node refused a log that had lost its end after a clean stop" within 300;
+    SHORT_LOG_REFUSED = "a node refused a log that had lost its end" within 300;
+    DAMAGED_LOG_ACCEPTED = "a node started with a damaged log" within 300;
+    FAILING_DISK_STOPPED = "a node stopped because its disk was failing" within 400;
+    FENCED = "a replica with a wrong digest was fenced" within 150;
     STATE_REPAIRED = "a node repaired its damaged state" within 150;
     REOPENED = "a node reopened its store within its process" within 300;
     SYNC_STOPPED = "a node stopped at a failed sync" within 200;

@@ -11,6 +11,7 @@
 //!
 //! Not here: the effects of faults (`cluster.rs`, `disk.rs`, `environment.rs`).
 
+mod damage;
 mod drill;
 mod faults;
 pub mod file;
@@ -23,10 +24,11 @@ pub mod topologies;
 mod torn_log;
 mod validate;
 
+pub use damage::{Condition, Damage, DamageKind, DataFile};
 pub use drill::{Crowd, Import, LoadPhase, MEASURING_MS, RequestMix};
 pub use faults::{
-    Act, DOWN_FOR_SNAPSHOT_MS_MIN, Description, Direction, End, GradualPartition, GrowthStage, KINDS, Kind, LogDamage,
-    Place, STEPS, Step, Survival,
+    Act, DOWN_FOR_SNAPSHOT_MS_MIN, Description, Direction, End, GradualPartition, GrowthStage, KINDS, Kind, Place,
+    STEPS, Step, Survival,
 };
 pub use limits::{PendingsQuota, QuotaScope, RoomFor};
 pub use places::{DataCenter, Latency, Network};
@@ -83,6 +85,9 @@ pub struct Plan {
     pub interrupted_init: Option<InterruptedInit>,
     #[serde(rename = "fault")]
     pub faults: Vec<Fault>,
+    /// From this time of the load on, only the customers pay. Such a period takes little real time.
+    #[serde(default)]
+    pub quiet_from_ms: Option<u64>,
     /// The minority whose faults stay in place during a liveness phase after the load. `None` omits that phase.
     #[serde(default)]
     pub stays_faulty: Option<Vec<Target>>,
@@ -155,6 +160,12 @@ pub struct Tuning {
     pub deadline_ms: u64,
     /// How many accounts with a small balance the clients pay from.
     pub wallets: u64,
+    /// The pause before each pass of the scrubber.
+    pub scrub_pause_ms: u64,
+    /// The longest delay that is added to each piece of disk work, on all nodes and throughout the run.
+    pub disk_delay_ms: u64,
+    /// The share of each client's calls whose deadline is close to the client's last response time.
+    pub hurried_calls_percent: u64,
     /// How many accounts one flush writes, a multiple of 32. `None`: as many as in production, so each flush writes
     /// all.
     #[serde(default)]
@@ -322,6 +333,9 @@ impl Plan {
                 flush_events: 300,
                 deadline_ms: 2_000,
                 wallets: 12,
+                scrub_pause_ms: 1_000,
+                disk_delay_ms: 0,
+                hurried_calls_percent: 0,
                 accounts_per_stripe: None,
                 page_text_bytes_max: None,
                 expiries_per_entry_max: None,
@@ -339,6 +353,7 @@ impl Plan {
             forges_records: false,
             interrupted_init: None,
             faults: Vec::new(),
+            quiet_from_ms: None,
             stays_faulty: None,
             older: 0,
             changes_members_from_ms: None,
@@ -381,7 +396,7 @@ impl Plan {
     }
 
     /// Returns the plan of the scenario `only-NAME`, which has one kind of fault three times. A fault that may change
-    /// the members or that damages a state happens only once.
+    /// the members happens only once.
     pub fn of_single_fault(seed: u64, name: &str) -> Plan {
         let mut rng = Rng::new(seed, "alone");
         // These faults need five nodes. For example, a ring of three nodes would be fully connected.
@@ -400,7 +415,7 @@ impl Plan {
 
         for at_ms in [1_000, 4_500, 8_000] {
             let kind = Kind::draw(name, nodes, &mut rng);
-            let happens_once = kind.may_change_members() || kind.damages_state();
+            let happens_once = kind.may_change_members();
             plan = plan.with(at_ms, 2_000, kind);
             if happens_once {
                 break;
@@ -408,8 +423,8 @@ impl Plan {
         }
         fit_faults(&mut plan.faults, nodes, plan.duration_ms);
 
-        // Only a flushed value can be damaged.
-        if plan.faults[0].kind.damages_state() {
+        // Only a flushed state can be damaged.
+        if matches!(plan.faults[0].kind, Kind::Damage(_) | Kind::WrongDigest { .. }) {
             plan.tuning.flush_events = 20;
         }
         // Skipping an entry proves little unless a client sends its request again.
@@ -430,7 +445,8 @@ impl Plan {
     /// Returns whether the faults allow arbitrary changes of members. No fault may change the members itself, write to
     /// the logs, or destroy a node's data, which a cluster of one or two voters doesn't survive.
     pub fn allows_member_changes(&self) -> bool {
-        let forbids = |kind: &Kind| kind.may_change_members() || kind.damages_state() || *kind == Kind::EntrySkipped;
+        let forbids =
+            |kind: &Kind| kind.may_change_members() || kind.needs_other_voters() || *kind == Kind::EntrySkipped;
         !self.faults.iter().any(|fault| forbids(&fault.kind))
     }
 
@@ -443,21 +459,6 @@ impl Plan {
     pub fn requiring_mark(mut self, mark: &Mark) -> Plan {
         self.must_reach.push(mark.name.into());
         self
-    }
-
-    /// Returns whether all faults are of one kind, and an election is enough to recover from that kind.
-    pub fn needs_only_an_election(&self) -> bool {
-        let is_one_kind = self.faults.windows(2).all(|pair| pair[0].kind.name() == pair[1].kind.name());
-        let stalls_leader = |fault: &Fault| {
-            matches!(
-                fault.kind,
-                Kind::LargeMessagesLost { .. }
-                    | Kind::NoNewConnections { .. }
-                    | Kind::SlowApply { .. }
-                    | Kind::SlowFlush { .. }
-            )
-        };
-        is_one_kind && !self.faults.iter().any(stalls_leader)
     }
 
     /// Appends a fault. The caller keeps the faults in the order of their times.

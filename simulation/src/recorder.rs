@@ -22,7 +22,10 @@ pub use self::member_changes::{HostAction, MemberChanges};
 use crate::{
     auditor::{Books, call_text, limits::Limits, records::*},
     injected_fault::InjectedFault,
-    invariants::{self, AcknowledgedMember, Disks, Invariant, Notice, Observation, payments_go_on::HealthyPeriod},
+    invariants::{
+        self, AcknowledgedMember, Disks, Invariant, Notice, Observation, leaders_stay::Election,
+        payments_go_on::HealthyPeriod,
+    },
     mark_detection,
     marks::Mark,
     plan::{GrowthStage, Network},
@@ -126,6 +129,8 @@ pub enum Command {
 #[derive(Default)]
 pub struct RunData {
     pub liveness: Liveness,
+    /// Whether the load has reached `Plan::quiet_from_ms`.
+    pub is_quiet: bool,
     pub history: Vec<Call>,
     /// The lines of the trace.
     pub trace: Vec<Line>,
@@ -167,7 +172,7 @@ pub struct RunData {
     /// When which majorities were healthy.
     pub healthy_periods: Vec<HealthyPeriod>,
     /// When the leader of each term was first seen.
-    pub leaders_seen_ns: Vec<u64>,
+    pub elections: Vec<Election>,
     /// The highest term in which a leader was seen.
     last_leader_term: u64,
     /// Nodes that lost unsynced writes in their last crash.
@@ -183,8 +188,10 @@ pub struct RunData {
     pub ids: BTreeMap<usize, u64>,
     /// Nodes whose synced data the plan took: no invariant applies to them until they are replaced.
     pub lost_nodes: BTreeSet<usize>,
-    /// The number of each state that the plan has damaged and that is still in use, by node index.
-    pub damaged_states: BTreeMap<usize, u64>,
+    /// The nodes that have had a falsified digest.
+    pub wrong_digests: BTreeSet<usize>,
+    /// Describes the damage whose outcome is still open. It is `None` until the faults have ended.
+    pub unsettled_damage: Option<Vec<String>>,
 }
 
 /// The recorder of a run, shared by all its parts. Clones are the same recorder.
@@ -228,7 +235,7 @@ impl Recorder {
     /// dismiss its read confirmer before the majority has elected another leader.
     pub fn is_under_load(&self) -> bool {
         let is_paused = matches!(self.data().command_running, Some(Command::Grow { deposition: Some(_), .. }));
-        self.is_injecting_faults() && !is_paused
+        self.is_injecting_faults() && !is_paused && !self.data().is_quiet
     }
 
     /// Returns whether the load has begun, and neither the liveness phase nor the healing has.
@@ -332,13 +339,16 @@ impl Recorder {
     }
 
     /// Records a node's status, and checks the invariants on it, unless the plan has destroyed the node's data.
-    pub fn observation(&self, observation: Observation) {
+    pub fn observation(&self, mut observation: Observation) {
         self.trace_status(&observation);
 
         let mut data = self.data();
         data.committed_index = data.committed_index.max(observation.status.committed_index);
         if data.lost_nodes.contains(&observation.node) {
             return;
+        }
+        if data.wrong_digests.contains(&observation.node) {
+            observation.status.digest.clear();
         }
         data.note_new_leader(&observation);
         let previous = data.observations.get(&observation.node);
@@ -422,10 +432,10 @@ impl RunData {
     }
 
     /// Notes when a status first shows the leader of a higher term, and asks for a check of the votes on the disks.
-    fn note_new_leader(&mut self, Observation { at_ns, status, .. }: &Observation) {
+    fn note_new_leader(&mut self, Observation { at_ns, node, status, .. }: &Observation) {
         if status.role == "Leader" && status.term > self.last_leader_term {
             self.last_leader_term = status.term;
-            self.leaders_seen_ns.push(*at_ns);
+            self.elections.push(Election { at_ns: *at_ns, leader: *node });
             self.needs_disk_check = true;
         }
     }

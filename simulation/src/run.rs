@@ -14,8 +14,8 @@ use crate::{
     cluster::{Cluster, RunStats},
     injected_fault::InjectedFault,
     invariants::{
-        each_event_arrives_once,
-        payments_go_on::{self, LongPause, Pause},
+        each_event_arrives_once, leaders_stay,
+        payments_go_on::{self, Pause},
     },
     mark_detection,
     marks::{self, MarkCount},
@@ -23,7 +23,7 @@ use crate::{
     printer::Verbosity,
     race_summary::{self, RaceSummary},
     recorder::{Line, Recorder, SKIPPED, Violation},
-    time::as_seconds,
+    time::{NS_PER_MS, as_seconds},
 };
 
 /// The invariant that a run violates if it doesn't reach the situation that its scenario is for.
@@ -104,7 +104,7 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> RecordedRun {
         finished.check_consumed_events(books);
     }
     finished.check_pauses();
-    finished.check_leaders_count();
+    finished.check_elections();
     finished.count_marks();
     finished.check_scenario_happened();
 
@@ -122,8 +122,10 @@ struct FinishedRun<'a> {
     /// The final state of the ledger, unless it could not be read.
     books: Option<Books>,
     verdict: Verdict,
-    /// For each fault, the longest time without an acknowledged payment while a majority was healthy.
-    pauses: BTreeMap<&'static str, Pause>,
+    /// The times without an acknowledged payment while a majority was healthy.
+    pauses: Vec<Pause>,
+    /// The faults, including those that were skipped in part. Their first steps may have stopped a node.
+    attempted_faults: Vec<InjectedFault>,
     race: RaceSummary,
 }
 
@@ -133,6 +135,7 @@ impl<'a> FinishedRun<'a> {
         let mut data = recorder.data();
         let history = std::mem::take(&mut data.history);
         let books = data.books.take();
+        let attempted_faults = data.faults.clone();
         data.faults.retain(|fault| fault.skip_reason.is_none());
 
         let verdict = auditor::audit(
@@ -141,9 +144,9 @@ impl<'a> FinishedRun<'a> {
             plan.tuning.page_text_bytes_max,
             &data.limits,
         );
-        let pauses = payments_go_on::longest_pauses(&history, &data.healthy_periods, &data.faults);
+        let pauses = payments_go_on::find(&history, &data.healthy_periods);
         let race = race_summary::summarize(plan, &history, &data.faults, books.as_ref());
-        Self { plan, recorder, history, books, verdict, pauses, race }
+        Self { plan, recorder, history, books, verdict, pauses, attempted_faults, race }
     }
 
     /// Reports the first transfer or step that was booked twice.
@@ -187,37 +190,31 @@ impl<'a> FinishedRun<'a> {
         }
     }
 
-    /// Checks that payments never paused for longer than the plan's faults justify.
-    ///
-    /// The operator who changes the members adds faults of its own. So the plan's bound applies until those changes
-    /// begin, and the general bound applies to the whole run.
+    /// Reports the first pause of payments that is longer than the faults justify.
     fn check_pauses(&self) {
-        let network = self.plan.network;
-        let plan_bound_ms = network.scale_ms(payments_go_on::bound_ms(self.plan.needs_only_an_election()));
-        let general_bound_ms = network.scale_ms(payments_go_on::PAUSE_MAX_MS);
-
-        let changes_began_ns = self.recorder.data().member_changes.began_ns;
-        let violation = match changes_began_ns {
-            Some(began_ns) => payments_go_on::check(&self.pauses_before(began_ns), plan_bound_ms),
-            None => payments_go_on::check(&self.pauses, plan_bound_ms),
-        };
-        let violation = violation.or_else(|| payments_go_on::check(&self.pauses, general_bound_ms));
-        if let Some(LongPause { text, ended_ns }) = violation {
-            self.recorder.violation_at("payments_go_on", text, ended_ns, None);
+        for pause in &self.pauses {
+            if let Some(text) = payments_go_on::check(pause, &self.attempted_faults, self.plan.network) {
+                return self.recorder.violation_at("payments_go_on", text, pause.to_ns, None);
+            }
         }
     }
 
-    /// Returns the longest pause of each fault, as if the run had ended at `end_ns`.
-    fn pauses_before(&self, end_ns: u64) -> BTreeMap<&'static str, Pause> {
+    /// Checks the number of leader changes against the plan's limit, and against the faults.
+    fn check_elections(&self) {
         let data = self.recorder.data();
-        let healthy = payments_go_on::periods_before(&data.healthy_periods, end_ns);
-        payments_go_on::longest_pauses(&self.history, &healthy, &data.faults)
-    }
+        let leaders_count = data.elections.len();
+        // The operator who changes the members also transfers the leadership, and removes leaders.
+        let end_ns = data.member_changes.began_ns.unwrap_or(u64::MAX);
+        let elections = Vec::from_iter(data.elections.iter().copied().filter(|election| election.at_ns < end_ns));
+        let aftermath_ns = self.plan.network.scale_ms(leaders_stay::AFTERMATH_MS) * NS_PER_MS;
+        let unjustified = leaders_stay::check(&elections, &self.attempted_faults, self.plan.nodes, aftermath_ns);
+        drop(data);
 
-    fn check_leaders_count(&self) {
-        let leaders_count = self.recorder.data().leaders_seen_ns.len();
+        if let Some((at_ns, text)) = unjustified {
+            self.recorder.violation_at(leaders_stay::NAME, text, at_ns, None);
+        }
         if self.plan.leaders_max.is_some_and(|max| leaders_count > max) {
-            self.recorder.violation("leaders_stay", format!("{leaders_count} leaders were elected"));
+            self.recorder.violation(leaders_stay::NAME, format!("{leaders_count} leaders were elected"));
         }
     }
 
@@ -227,7 +224,7 @@ impl<'a> FinishedRun<'a> {
         let history = &self.history;
         let no_books = Books::default();
         let books = self.books.as_ref().unwrap_or(&no_books);
-        let mut counts = mark_detection::in_history(history, books, &data.leaders_seen_ns);
+        let mut counts = mark_detection::in_history(history, books, &data.elections);
         let reads_count = mark_detection::places::reads_in_lost_data_center(self.plan, history, &data.faults);
         counts.push(marks::READ_IN_LOST_DATA_CENTER.times(reads_count));
         for mark in mark_detection::limits::in_history(history) {
@@ -274,7 +271,7 @@ impl<'a> FinishedRun<'a> {
             trace_lines: data.trace_lines,
             calls: self.history.len() as u64,
             transfers: self.verdict.statuses.values().sum(),
-            pauses_ms: self.pauses.iter().map(|(fault, pause)| ((*fault).to_owned(), pause.ms())).collect(),
+            pauses_ms: payments_go_on::longest_by_fault(&self.pauses, &data.faults),
             statuses: self.verdict.statuses.iter().map(|(status, count)| (status_name(status), *count)).collect(),
             faults: stats.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect(),
             faults_skipped: count_skipped(&data.trace),

@@ -33,6 +33,8 @@ pub struct Wires(Arc<Mutex<State>>);
 struct State {
     /// The bandwidth of each link, or `None` if it is unlimited.
     kbit_per_s: Option<u64>,
+    /// A further limit for each link, which only this host has.
+    uplink_kbit_per_s: Option<u64>,
     /// When each link has sent all that was written to it, by the host at its other end.
     busy_until_ns: BTreeMap<String, u64>,
     /// The hosts to which this host can't open connections.
@@ -43,6 +45,17 @@ impl Wires {
     /// Limits the bandwidth of each link. `None` removes the limit.
     pub fn set_bandwidth(&self, kbit_per_s: Option<u64>) {
         self.state().kbit_per_s = kbit_per_s;
+    }
+
+    /// Limits the bandwidth of each link further. `None` removes that limit.
+    pub fn set_uplink(&self, kbit_per_s: Option<u64>) {
+        self.state().uplink_kbit_per_s = kbit_per_s;
+    }
+
+    /// Returns the lower of the two limits.
+    fn bandwidth(&self) -> Option<u64> {
+        let state = self.state();
+        [state.kbit_per_s, state.uplink_kbit_per_s].into_iter().flatten().min()
     }
 
     /// Resets the connections to a host, and drops the packets of new ones.
@@ -103,7 +116,7 @@ impl AsyncWrite for Connection {
         if self.wires.is_blocked(&self.host) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        let Some(kbit_per_s) = self.wires.state().kbit_per_s else {
+        let Some(kbit_per_s) = self.wires.bandwidth() else {
             return Pin::new(&mut self.io).poll_write(cx, buf);
         };
 

@@ -34,7 +34,8 @@ use crate::schema::Family;
 /// The file of a checkpoint that holds the name of its image.
 const MANIFEST_FILE: &str = "MANIFEST";
 
-type Image = BTreeMap<(Family, Vec<u8>), Bytes>;
+/// The values of a state, by their family and key.
+pub type Image = BTreeMap<(Family, Vec<u8>), Bytes>;
 /// The changes since the last flush. A value of `None` marks a deleted row.
 type Overlay = BTreeMap<(Family, Vec<u8>), Option<Bytes>>;
 
@@ -84,21 +85,12 @@ impl MemoryEngines {
         *self.states() = saved.0;
     }
 
-    /// Flips a bit in one of a family's flushed values, which the random number `choice` selects. Returns false if the
-    /// engine in `dir` has no such value.
-    pub fn corrupt_value(&self, dir: &Path, family: Family, choice: u64) -> bool {
+    /// Lets `access` read or change the flushed rows of the engine in `dir`, as a fault of the disk could. Returns
+    /// `None` if there is no such engine.
+    pub fn with_flushed_rows<T>(&self, dir: &Path, access: impl FnOnce(&mut Image) -> T) -> Option<T> {
         let states = self.states();
-        let Some(state) = states.get(dir) else { return false };
-        let mut rows = state.rows.write().expect(POISONED);
-        let mut candidates = Vec::from_iter(rows.iter_mut().filter(|(key, _)| key.0 == family));
-        if candidates.is_empty() {
-            return false;
-        }
-        let (_, value) = candidates.swap_remove(choice as usize % candidates.len());
-        let mut bytes = value.to_vec();
-        bytes[0] ^= 1;
-        *value = bytes.into();
-        true
+        let mut rows = states.get(dir)?.rows.write().expect(POISONED);
+        Some(access(&mut rows))
     }
 
     fn states(&self) -> MutexGuard<'_, States> {

@@ -11,10 +11,11 @@ use jangbu_client::Client;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::{
-    Retries, balance_inquiry, client_config, connect, first_id, named, next_payment, recorded_call, wait_for_load,
+    Retries, balance_inquiry, client_config, connect, first_id, named, next_payment, recorded_call, small_payment,
+    wait_for_load,
 };
 use crate::{
-    auditor::records::{Answer, Level, Op},
+    auditor::records::{Answer, Level, Op, Transfer},
     recorder::{Phase, Recorder},
 };
 
@@ -37,6 +38,12 @@ pub fn customer_number(node: usize) -> u32 {
     FIRST_NUMBER + node as u32
 }
 
+/// Returns the first payment of a customer. To recognize a repeated old payment, a node reads its state from the disk,
+/// which is where applying can block.
+pub(super) fn old_payment() -> Transfer {
+    small_payment(first_id(customer_number(0)))
+}
+
 /// Pays through the node `pays_at` and reads from the node `reads_at`, until the load ends.
 pub async fn customer(recorder: Recorder, seed: u64, pays_at: usize, reads_at: usize) {
     let customer = Customer::new(&recorder, seed, pays_at, reads_at);
@@ -51,6 +58,13 @@ pub async fn customer(recorder: Recorder, seed: u64, pays_at: usize, reads_at: u
         due.tick().await;
         if recorder.phase() != Phase::Load {
             break;
+        }
+        if recorder.data().is_quiet {
+            // No other client sends requests, so the customers measure pauses more finely.
+            due.reset_after(PAYMENT_INTERVAL / 2);
+            let id = ids.next().expect("the range has no end");
+            customer.pay(Op::CreateTransfers(vec![small_payment(id), old_payment()])).await;
+            continue;
         }
         let answer = customer.pay(next_payment(&mut ids)).await;
         if matches!(answer, Answer::Written { .. }) {

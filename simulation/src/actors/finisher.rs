@@ -1,6 +1,6 @@
 //! The finisher, which checks that the cluster has recovered after all faults have ended.
 //!
-//! Each member must serve a payment, a hold must expire, and each unknown outcome must be resolved. Then the replicas
+//! Damage must heal, each member must serve a payment, a hold must expire, and each unknown outcome must be resolved. Then the replicas
 //! must agree. The finisher reads their books (all accounts and change events), and keeps them for the auditor.
 //!
 //! A function that returns an error ends the run with a violation of `the_cluster_heals`.
@@ -10,11 +10,11 @@ use std::{cell::RefCell, rc::Rc, time::Duration};
 use jangbu_client::Client;
 use jangbu_proto::cluster::v1::VerifyRequest;
 use jangbu_raft_store::control::VERSION_MAX;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     HEALING_MAX, OperatorApi, PAGE_ROWS, RETRY_PAUSE, Retries, Stub, call_until_served, client_config, connect,
-    consumer, named, race, read_replicas, recorded_call, small_payment,
+    consumer, first_id, named, next_payment, race, read_replicas, recorded_call, small_payment,
 };
 use crate::{
     auditor::{Books, call_text::describe_answer, difference::describe_row, records::*},
@@ -26,6 +26,9 @@ use crate::{
 
 /// The number of the client that pays through the first node. The other nodes' clients have the numbers that follow.
 const FIRST_PAYER_NUMBER: u32 = 2_000;
+
+/// The number of the client that pays while damaged nodes heal.
+const DAMAGE_PAYER_NUMBER: u32 = 2_500;
 
 /// The number of the client that resolves unknown outcomes.
 const RESOLVER_NUMBER: u32 = 3_000;
@@ -59,13 +62,15 @@ async fn finish(
     members: &RefCell<Vec<usize>>,
     workload: &SharedWorkload,
 ) -> Result<(), String> {
-    // First wait for the operator's and the clients' open calls. A node that is stopping could answer one call and not
+    let first_members = members.borrow().clone();
+    let config = client_config(seed, "damage", Duration::from_secs(1), 3);
+    wait_for_damage(recorder, &connect(first_members, named(DAMAGE_PAYER_NUMBER, config))).await?;
+
+    // Wait for the operator's and the clients' open calls. A node that is stopping could answer one call and not
     // the next.
     wait_until(recorder, "the calls in flight", || is_idle(recorder)).await?;
 
     let members = members.borrow().clone();
-    wait_until(recorder, "the repair of a damaged state", || are_states_intact(recorder, &members)).await?;
-
     let client_of = |nodes: &[usize], number: u32| {
         let config = client_config(seed, &format!("finisher {number}"), Duration::from_secs(5), 100);
         connect(nodes.iter().copied(), named(number, config))
@@ -115,13 +120,24 @@ fn is_idle(recorder: &Recorder) -> bool {
     is_operator_idle && data.callers_running == 0 && data.stopping.is_empty()
 }
 
-/// Returns whether no member uses a state that the plan has damaged, or that the member itself reports as damaged.
-fn are_states_intact(recorder: &Recorder, members: &[usize]) -> bool {
-    let data = recorder.data();
-    members.iter().all(|node| {
-        let reports_damage = data.observations.get(node).is_some_and(|seen| !seen.status.state_damage.is_empty());
-        !reports_damage && !data.damaged_states.contains_key(node)
-    })
+/// Waits until all damage has had its outcome. Keeps paying meanwhile, because some remedies need new entries.
+async fn wait_for_damage(recorder: &Recorder, client: &Client) -> Result<(), String> {
+    let limit = recorder.network().scale(HEALING_MAX);
+    let deadline = Instant::now() + limit;
+    let mut ids = first_id(DAMAGE_PAYER_NUMBER)..;
+    loop {
+        let unsettled = recorder.data().unsettled_damage.clone();
+        match unsettled {
+            Some(damage) if damage.is_empty() => return Ok(()),
+            Some(damage) if Instant::now() > deadline => return Err(format!("after {limit:?}, {}", damage.join(", "))),
+            Some(_) => {
+                let payment = next_payment(&mut ids);
+                recorded_call(recorder, client, DAMAGE_PAYER_NUMBER, payment, Level::Linearizable, Retries::On).await;
+            }
+            None => {}
+        }
+        sleep(RETRY_PAUSE).await;
+    }
 }
 
 /// Checks that a node serves a new payment. `client` knows only that node.

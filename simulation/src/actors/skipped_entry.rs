@@ -67,7 +67,7 @@ pub async fn skip_and_retry(recorder: Recorder, seed: u64, logs: Vec<StoppedLog>
 /// Opens the log of a stopped node, appends an entry, and waits until the entry is synced.
 async fn append_durably(seed: u64, stopped: StoppedLog, entry: Entry) {
     let StoppedLog { setup, disk, .. } = stopped;
-    let blocking = Arc::new(SimBlocking::new(WorkDelays::new(Rng::new(seed, "skipping"))));
+    let blocking = Arc::new(SimBlocking::new(WorkDelays::new(Rng::new(seed, "skipping"), 0)));
     let mut log = LogStore::open(setup, disk, blocking, Fatal::default()).await.expect("the log is intact");
     log.append([entry], IOFlushed::noop()).await.expect("the entry follows the log's last");
     log.synced().await.expect("the disk works");

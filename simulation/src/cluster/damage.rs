@@ -1,107 +1,414 @@
-//! The faults `log-end-lost` and `state-damaged`, which permanently damage the files of one node.
+//! The fault `damage`, and the outcome that each kind of damage must have. Source: `docs/internals/repair.md`.
 //!
-//! Invariants
-//! * A node whose log has lost its end after a clean stop refuses to start (checked in `recovery.rs`).
-//! * A node whose state is damaged is never replaced for that. It must repair itself (checked in `actors/finisher.rs`).
+//! | damaged file                           | a running node               | the next start                   |
+//! |----------------------------------------|------------------------------|----------------------------------|
+//! | a table of the state                   | repairs its state            | repairs its state                |
+//! | a table that only the snapshot has     | takes a new snapshot         | succeeds                         |
+//! | an entry's body that a snapshot covers | purges the entry             | succeeds                         |
+//! | another part of an applied entry       | purges the entry's segment   | fails, or keeps the anchored log |
+//! | any other part of a segment            | may exit when it needs it    | fails, or keeps the anchored log |
+//! | the anchor                             | continues                    | fails unless a slot is intact    |
+//! | `identity` or `CURRENT`                | continues                    | fails                            |
+//! | any other file                         | continues                    | succeeds                         |
+//!
+//! A node may exit after a failing or wrong read, but it must start again once the fault has ended. A refused start must
+//! destroy nothing, so the damage is mostly undone after a refusal, and the node must then start. Otherwise, the node is
+//! replaced.
+//!
+//! Not here: the checks of a recovered log and of the anchor (`recovery.rs`), and wrong digests (`divergence.rs`).
 
-use jangbu_raft_store::{group_directory::GroupDirectory, schema::Family};
+use std::{collections::BTreeSet, path::PathBuf};
 
-use super::{Cluster, hosts::Node, revert::Revert};
-use crate::plan::{LogDamage, Survival, Target};
+use jangbu_proto::cluster::v1::StatusReply;
+use jangbu_raft_store::{log::record::HEADER_BYTES, schema::Family};
 
-impl Cluster<'_> {
-    /// Tells a node to stop. Its log is damaged once it has stopped cleanly.
-    pub(super) fn stop_for_log_damage(&mut self, node: Target, damage: LogDamage, now_ms: u64) -> Revert {
-        let node_index = self.resolve(node);
-        self.request_stop(node_index, now_ms);
-        let node = &mut self.nodes[node_index];
-        if node.stop_requested_ms.is_some() {
-            node.planned_log_damage = Some(damage);
-        }
-        Revert::Nothing
+use super::{
+    Cluster, NodeState,
+    hosts::{Node, durable_log},
+    revert::Revert,
+};
+use crate::{
+    disk::{DiskFaults, ReadFault, SavedFile},
+    marks,
+    plan::{Condition, Damage, DamageKind, DataFile, Survival, file::name_of},
+};
+
+/// How long a crashed node is down while its file is damaged.
+const DOWN_MS: u64 = 50;
+
+/// The time between two checks of the damage that remains after the faults have ended.
+const SETTLE_EVERY_MS: u64 = 50;
+
+/// The share of the refusals after which the damage is undone, if that is possible.
+const UNDONE_PERCENT: u64 = 85;
+
+/// The lasting damage that a node has suffered.
+#[derive(Default)]
+pub(super) struct NodeDamage {
+    /// The damage that waits for the node to stop, with the index of each fault in `RunData::faults`.
+    planned: Vec<(usize, Damage)>,
+    /// The damaged files that the node hasn't replaced or removed yet.
+    files: Vec<DamagedFile>,
+    /// The number of the state that has a corrupt value, while that state is in use.
+    state_number: Option<u64>,
+    /// How often a table was damaged. Each time justifies one repair.
+    pub(super) tables_count: u32,
+    /// Whether the log was ever damaged, so that the invariants can't always read it.
+    pub(super) has_struck_log: bool,
+    /// Whether a snapshot was ever lost, so that the node may be unable to recover from other damage.
+    pub(super) has_lost_snapshot: bool,
+}
+
+struct DamagedFile {
+    damage: Damage,
+    path: PathBuf,
+    /// The file's inode number, or `None` if the file was deleted.
+    inode: Option<usize>,
+    /// The intact file, if the node was down when the file was damaged.
+    intact: Option<SavedFile>,
+    /// Whether only the body of an entry is damaged, and the node's snapshot covers that entry.
+    is_covered: bool,
+    /// The index of an applied entry that is damaged, which the scrubber must find.
+    applied_index: Option<u64>,
+    /// The position in the log at which the damaged records end.
+    end_position: u64,
+}
+
+impl Node {
+    /// Returns whether the node has lasting damage that it must heal, or that may keep it from starting.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.damage.state_number.is_some() || self.damage.files.iter().any(|file| self.needs_attention(file))
     }
 
-    /// Damages the log of a node that has just stopped cleanly, if that was planned.
-    pub(super) fn damage_log_if_planned(&mut self, node_index: usize) {
-        let node = &mut self.nodes[node_index];
-        let Some(damage) = node.planned_log_damage.take() else { return };
-        let Some(tail) = node.disk.durable_log_tail() else { return };
-        // A node exits without its final anchor if it was still starting, or if its disk hangs or fails.
-        let has_closed_log =
-            node.recovery.is_none() && !node.had_disk_fault && node.delays.are_usual(self.recorder.now_ns());
-        if !has_closed_log || !self.recorder.is_injecting_faults() || self.is_replacing() {
-            return;
+    pub(super) fn has_damaged_state(&self) -> bool {
+        self.damage.state_number.is_some()
+    }
+
+    /// Returns whether the node's damage allows it to refuse to start.
+    pub(super) fn may_refuse_to_start(&self) -> bool {
+        self.needs_lost_snapshot() || self.damage.files.iter().any(|file| self.may_prevent_start(file))
+    }
+
+    /// Returns whether the node may have no membership left, which a repair needs (`docs/internals/repair.md`).
+    fn needs_lost_snapshot(&self) -> bool {
+        self.damage.has_lost_snapshot && self.has_damaged_state()
+    }
+
+    /// Returns whether the node's damage allows it to exit while it serves. A deleted file that is open still works.
+    pub(super) fn may_exit_while_serving(&self) -> bool {
+        self.damage.files.iter().any(|file| file.damage.file.is_segment() && file.inode.is_some())
+    }
+
+    /// Returns whether the node's damage requires it to refuse to start.
+    pub(super) fn must_refuse_to_start(&self) -> bool {
+        let is_essential = |file: &DamagedFile| matches!(file.damage.file, DataFile::Identity | DataFile::Current);
+        self.damage.files.iter().any(|file| is_essential(file) || self.has_destroyed_anchor(file))
+    }
+
+    fn may_prevent_start(&self, file: &DamagedFile) -> bool {
+        match file.damage.file {
+            DataFile::NewestSegment | DataFile::OlderSegment => !file.is_covered || self.damage.has_lost_snapshot,
+            DataFile::Identity | DataFile::Current => true,
+            _ => self.has_destroyed_anchor(file),
+        }
+    }
+
+    fn has_destroyed_anchor(&self, file: &DamagedFile) -> bool {
+        file.damage.file == DataFile::Anchor && self.disk.visible_anchor_slots().is_empty()
+    }
+
+    fn needs_attention(&self, file: &DamagedFile) -> bool {
+        file.damage.file == DataFile::SnapshotTable || file.applied_index.is_some() || self.may_prevent_start(file)
+    }
+}
+
+impl Cluster<'_> {
+    /// Brings a node into the fault's condition, and damages its file or begins to disturb its reads.
+    pub(super) fn inject_damage(&mut self, damage: Damage, now_ms: u64) -> Revert {
+        let node_index = self.resolve(damage.node);
+        let [kind, file, condition] = [name_of(&damage.damage), name_of(&damage.file), name_of(&damage.condition)];
+        let text = format!("{} ({condition}): {file}, {kind}", self.nodes[node_index].name);
+        self.set_fault_description(&[node_index], text);
+        match damage.condition {
+            Condition::Running => {}
+            Condition::Stopped => self.request_stop(node_index, now_ms),
+            Condition::Crashed => {
+                let survival = *self.rng.pick(&[Survival::All, Survival::Some, Survival::Nothing]);
+                let revert = self.take_down(node_index, survival);
+                self.revert_at(now_ms + DOWN_MS, revert);
+            }
+        }
+
+        if damage.damage.is_lasting() {
+            self.nodes[node_index].damage.planned.push((self.current_fault, damage));
+            return Revert::Nothing;
+        }
+        let fault = Some(ReadFault { file: damage.file, percent: *self.rng.pick(&[10, 50, 100]) });
+        let faults = match damage.damage {
+            DamageKind::FailingReads => DiskFaults { failing_reads: fault, ..DiskFaults::default() },
+            _ => DiskFaults { wrong_reads: fault, ..DiskFaults::default() },
+        };
+        self.break_disk(damage.node, faults)
+    }
+
+    /// Returns whether only a minority of the voters would have lost data if this node were to lose some now.
+    pub(super) fn can_afford_to_lose(&self, node_index: usize) -> bool {
+        let members = self.members.borrow();
+        let is_affected = |member: &usize| self.nodes[*member].lost || self.nodes[*member].is_damaged();
+        let mut affected = BTreeSet::from_iter(members.iter().copied().filter(is_affected));
+        affected.insert(node_index);
+        // The clients know only the initial voters, so one of them must remain.
+        let keeps_initial_voter = members.iter().any(|member| *member < self.plan.nodes && !affected.contains(member));
+        // While nodes are joining, it isn't known which of them vote.
+        !self.is_changing_members() && keeps_initial_voter && 2 * affected.len() < members.len()
+    }
+
+    /// Applies the planned damage whose time has come, and forgets the damage that the node has removed.
+    pub(super) fn update_damage(&mut self, node_index: usize) {
+        for (fault, damage) in std::mem::take(&mut self.nodes[node_index].damage.planned) {
+            let node = &mut self.nodes[node_index];
+            if damage.condition == Condition::Stopped && node.state == NodeState::Up {
+                node.damage.planned.push((fault, damage));
+            } else if self.recorder.is_injecting_faults() {
+                let skip_reason = self.apply_damage(node_index, damage).err();
+                self.recorder.data().faults[fault].skip_reason = skip_reason;
+            }
+        }
+
+        let Node { disk, damage, .. } = &mut self.nodes[node_index];
+        damage.files.retain(|file| {
+            let has_directory = file.path.parent().is_some_and(|directory| disk.mount().exists(directory));
+            let is_rewritten = file.damage.file == DataFile::Anchor && disk.visible_anchor_slots().len() == 2;
+            has_directory && disk.inode(&file.path) == file.inode && !is_rewritten
+        });
+        self.note_repair(node_index);
+    }
+
+    /// Damages a file permanently. Returns the reason if that isn't possible.
+    fn apply_damage(&mut self, node_index: usize, damage: Damage) -> Result<(), &'static str> {
+        if self.nodes[node_index].lost || self.nodes[node_index].replaced || !self.can_afford_to_lose(node_index) {
+            return Err("its node was lost, or a majority would have been damaged");
         }
         self.check_disks();
-        self.mark_lost(node_index);
-        self.recorder.confirm_fault("log-end-lost", Some(node_index));
+        match damage.file {
+            DataFile::StateTable => self.corrupt_value(node_index)?,
+            DataFile::SharedTable => {
+                self.corrupt_value(node_index)?;
+                // Without a snapshot of its own, the node needs a peer's anyway.
+                let _ = self.damage_file(node_index, Damage { file: DataFile::SnapshotTable, ..damage });
+            }
+            _ => self.damage_file(node_index, damage)?,
+        }
 
-        let node = &mut self.nodes[node_index];
-        node.disk.damage_log_end(&tail, damage);
-        node.tail_before_damage = Some(tail);
-        self.recorder.line("faults", "rot", format!("the end of the log of {} is lost: {damage:?}", node.name));
+        let node_damage = &mut self.nodes[node_index].damage;
+        node_damage.tables_count += u32::from(damage.file.is_table());
+        node_damage.has_struck_log |= damage.file.is_segment();
+        node_damage.has_lost_snapshot |= damage.file == DataFile::SnapshotManifest;
+        // Whatever recovery would still accept of a damaged log must be what was written.
+        self.check_disks();
+        Ok(())
     }
 
     /// Flips a bit in one flushed value of a node's state. Snapshots that the node takes later contain that value too.
-    pub(super) fn damage_state(&mut self, node: Target, at_start: bool, with_snapshot: bool) -> Revert {
-        let node_index = self.resolve(node);
-        let revert = if at_start { self.take_down(node_index, Survival::Nothing) } else { Revert::Nothing };
-
-        // Each start reads the metadata. A page of the journal is never rewritten, so its damage lasts.
-        let family = if at_start { Family::Meta } else { Family::Journal };
+    fn corrupt_value(&mut self, node_index: usize) -> Result<(), &'static str> {
+        const NO_VALUE: &str = "the node had flushed too little, or uses RocksDB";
         let node = &mut self.nodes[node_index];
-        let engines = node.memory_engines.as_ref().expect("the plan was validated");
-        let number = durable_state_number(node);
-        let dir = node.group_dir().join(format!("state-{number}"));
-        if !engines.corrupt_value(&dir, family, self.rng.next_u64()) {
-            self.skip_current_fault("the node had flushed too little");
-            return revert;
-        }
+        // A start reads the metadata before a flush can overwrite it, and a page of the journal is never rewritten.
+        let prevents_start = node.state == NodeState::Down && self.rng.percent(50);
+        let family = if prevents_start { Family::Meta } else { Family::Journal };
+        let number = node.durable_state_number().ok_or(NO_VALUE)?;
 
-        if with_snapshot {
-            node.had_disk_fault = true;
-            node.disk.rot(".sst", 100);
+        let engines = node.memory_engines.as_ref().ok_or(NO_VALUE)?;
+        let corrupted = engines.with_flushed_rows(&node.state_dir(number), |rows| {
+            let keys = Vec::from_iter(rows.keys().filter(|key| key.0 == family).cloned());
+            if keys.is_empty() {
+                return false;
+            }
+            let value = rows.get_mut(self.rng.pick(&keys)).expect("the key was just listed");
+            let mut bytes = value.to_vec();
+            bytes[0] = bytes[0].wrapping_add(1);
+            *value = bytes.into();
+            true
+        });
+        if corrupted != Some(true) {
+            return Err(NO_VALUE);
         }
-        self.recorder.data().damaged_states.insert(node_index, number);
-        self.check_disks();
-        revert
+        node.damage.state_number = Some(number);
+        Ok(())
+    }
+
+    /// Damages a random file of one kind, and notes which of the log's records that affects.
+    fn damage_file(&mut self, node_index: usize, damage: Damage) -> Result<(), &'static str> {
+        let node = &self.nodes[node_index];
+        let path = node.disk.pick_file(damage.file).ok_or("the node had no such file")?;
+        let mut records = node.disk.durable_records(&path);
+        let held_entries = durable_log(node).ok().flatten().map(|log| log.entries).unwrap_or_default();
+        let anchor = node.disk.visible_anchor_slots().into_iter().min().unwrap_or(0);
+        let intact = (node.state == NodeState::Down).then(|| node.disk.save_file(&path));
+        let bytes = node.disk.damage(&path, damage.damage);
+        records.retain(|record| record.start < bytes.end && bytes.start < record.end);
+
+        let status = self.last_status(node_index);
+        let is_covered = match &records[..] {
+            [record] if damage.damage == DamageKind::FlippedBit => {
+                let is_in_body = bytes.start >= record.start + HEADER_BYTES;
+                // A node without a snapshot reports the index 0.
+                let is_in_snapshot = record.entry.is_some_and(|log_id| log_id.index.max(1) <= status.snapshot_index);
+                is_in_body && is_in_snapshot && record.end_position <= anchor
+            }
+            _ => false,
+        };
+
+        // An open file outlives its name, so the scrubber can't notice a deletion.
+        let inode = node.disk.inode(&path);
+        let mut damaged_entries = records.iter().filter_map(|record| record.entry);
+        let applied_entry = damaged_entries.find(|log_id| {
+            let is_held = held_entries.iter().any(|entry| entry.log_id == *log_id);
+            inode.is_some() && is_held && log_id.index <= status.applied_index
+        });
+
+        let name = path.file_name().unwrap_or_default().display();
+        self.recorder.line(&node.name, "damaged", format!("bytes {bytes:?} of {name}"));
+        self.nodes[node_index].damage.files.push(DamagedFile {
+            damage,
+            path,
+            inode,
+            intact,
+            is_covered,
+            applied_index: applied_entry.map(|log_id| log_id.index),
+            end_position: records.last().map_or(0, |record| record.end_position),
+        });
+        Ok(())
     }
 
     /// Notes that a node has durably replaced its damaged state.
-    pub(super) fn note_repair(&mut self, node_index: usize) {
-        let Some(damaged_number) = self.recorder.data().damaged_states.get(&node_index).copied() else { return };
-        let node = &self.nodes[node_index];
-        if durable_state_number(node) != damaged_number {
-            self.recorder.data().damaged_states.remove(&node_index);
+    fn note_repair(&mut self, node_index: usize) {
+        let node = &mut self.nodes[node_index];
+        let Some(damaged_number) = node.damage.state_number else { return };
+        if node.durable_state_number().is_some_and(|number| number != damaged_number) {
+            node.damage.state_number = None;
             self.recorder.line(&node.name, "installed", "its damaged state is replaced".into());
             // The leader would soon resend any entries that the repair has dropped, which would hide their loss.
             self.check_disks();
         }
     }
 
+    /// Tells the finisher which members it must still wait for. Once a node has healed all that a running node can
+    /// heal, it is restarted, which shows whether the remaining damage prevents a start.
+    pub(super) fn settle_damage(&mut self, now_ms: u64) {
+        if !now_ms.is_multiple_of(SETTLE_EVERY_MS) {
+            return;
+        }
+        let mut unsettled = Vec::new();
+        let members = self.members.borrow().clone();
+        for node_index in members {
+            let name = self.nodes[node_index].name.clone();
+            if self.nodes[node_index].lost {
+                unsettled.push(format!("{name} has not been replaced"));
+            } else if let Some(remedy) = self.missing_remedy(node_index) {
+                unsettled.push(format!("{name} has not {remedy}"));
+            } else if self.nodes[node_index].may_refuse_to_start() {
+                unsettled.push(format!("{name} has neither started with its damaged files nor refused to"));
+                if self.is_serving(node_index) {
+                    self.stop(node_index, Survival::All);
+                    self.nodes[node_index].up_at_ms = Some(now_ms + DOWN_MS);
+                }
+            }
+        }
+        self.recorder.data().unsettled_damage = Some(unsettled);
+    }
+
+    /// Describes a remedy that the documents promise for a running node, if the node has yet to apply it.
+    fn missing_remedy(&self, node_index: usize) -> Option<&'static str> {
+        let node = &self.nodes[node_index];
+        let status = self.last_status(node_index);
+        if node.has_damaged_state() || !status.state_damage.is_empty() {
+            return Some("repaired its state");
+        }
+        if self.has_unconfirmed_copy(node_index) {
+            return Some("had its copy of a peer's state confirmed");
+        }
+        if node.divergence.is_some() {
+            return Some("been fenced for its wrong digest");
+        }
+
+        for file in &node.damage.files {
+            // A segment whose damage the node has seen must be freed, because the next start reads all of it.
+            let was_seen = file.inode.is_some_and(|inode| node.disk.was_damage_read(inode));
+            if file.applied_index.is_some_and(|index| was_seen || index > status.purged_index) {
+                return Some("purged its damaged log segment");
+            }
+            if file.damage.file == DataFile::SnapshotTable {
+                return Some("replaced its damaged snapshot");
+            }
+        }
+        None
+    }
+
+    pub(super) fn has_unconfirmed_copy(&self, node_index: usize) -> bool {
+        self.last_status(node_index).warnings.iter().any(|warning| warning.contains("unconfirmed copy"))
+    }
+
+    /// Returns the last status that a node has reported, or an empty status.
+    fn last_status(&self, node_index: usize) -> StatusReply {
+        self.recorder.data().observations.get(&node_index).map(|seen| seen.status.clone()).unwrap_or_default()
+    }
+
+    /// Checks that a node doesn't serve although it had to refuse to start.
+    pub(super) fn check_required_refusal(&mut self, node_index: usize) {
+        if self.nodes[node_index].must_refuse && self.is_serving(node_index) {
+            let node = &mut self.nodes[node_index];
+            node.must_refuse = false;
+            let text = format!("{} has started without its anchor, its identity or its CURRENT file", node.name);
+            self.recorder.violation("damage_has_its_outcome", text);
+        }
+    }
+
     /// Checks that a fault explains each repair. Otherwise, a repair would hide bugs such as a missing sync.
     pub(super) fn check_repairs_are_explained(&self) {
         for (node_index, node) in self.nodes.iter().enumerate() {
-            let data = self.recorder.data();
-            let repairs_count = data.observations.get(&node_index).map_or(0, |seen| seen.status.recent_repairs_count);
-            let was_damaged =
-                data.faults.iter().any(|fault| fault.kind == "state-damaged" && fault.nodes.contains(&node_index));
-            drop(data);
-            if repairs_count > 0 && !was_damaged && !node.had_disk_fault {
-                let text = format!("{} has repaired a state that no fault had damaged", node.name);
-                self.recorder.violation("a_node_repairs_only_damage", text);
+            let repairs_count = self.last_status(node_index).recent_repairs_count;
+            let justified_count = node.damage.tables_count;
+            if repairs_count > justified_count && node.disk.stats().disturbances() == 0 {
+                let text = format!("{} needed {repairs_count} repairs for {justified_count} damaged tables", node.name);
+                self.recorder.violation("damage_has_its_outcome", text);
             }
         }
     }
 
-    pub(super) fn has_damaged_state(&self, node_index: usize) -> bool {
-        self.recorder.data().damaged_states.contains_key(&node_index)
-    }
-}
+    /// Undoes the damage because of which a node has refused to start, or else marks the node as lost.
+    pub(super) fn handle_refusal(&mut self, node_index: usize) {
+        let node = &mut self.nodes[node_index];
+        let can_undo = node.damage.files.iter().all(|file| file.intact.is_some() || !node.may_prevent_start(file));
+        if !can_undo || node.needs_lost_snapshot() || !self.rng.percent(UNDONE_PERCENT) {
+            return self.mark_lost(node_index);
+        }
 
-/// Returns the number of the state that a node would use after a power failure.
-fn durable_state_number(node: &Node) -> u64 {
-    let image = node.disk.durable_image(&node.group_dir());
-    let directory = GroupDirectory::new(image.mount(), node.engines.clone(), node.group_dir());
-    directory.current().ok().flatten().unwrap_or(0)
+        let undone = Vec::from_iter(node.damage.files.extract_if(.., |file| file.intact.is_some()));
+        for intact in undone.into_iter().rev().filter_map(|file| file.intact) {
+            node.disk.restore_file(intact);
+        }
+        node.failures_count = 0;
+        self.recorder.line(&node.name, "restored", "its damaged files are intact again".into());
+    }
+
+    /// Forgets the damaged segments of a node whose recovery has accepted its log.
+    pub(super) fn accept_damaged_log(&mut self, node_index: usize, anchor: u64) {
+        let files = &mut self.nodes[node_index].damage.files;
+        // The node may change any of its files from now on.
+        for file in files.iter_mut().filter(|file| file.damage.file != DataFile::Current) {
+            file.intact = None;
+        }
+        let accepted = Vec::from_iter(files.extract_if(.., |file| file.damage.file.is_segment()));
+        if !accepted.is_empty() {
+            self.recorder.mark(&marks::DAMAGED_LOG_ACCEPTED);
+        }
+        // Beyond the anchor, damage looks like a torn write (decision 0051). The node may have forgotten what it has
+        // acknowledged, which no protocol survives, so it takes no further part.
+        if accepted.iter().any(|file| file.end_position > anchor) {
+            self.mark_lost(node_index);
+            self.stop(node_index, Survival::All);
+            self.nodes[node_index].must_stay_down = true;
+        }
+    }
 }

@@ -1,4 +1,6 @@
-//! Disk faults: slow, hanging, full, failing, corrupted, restored and lost disks.
+//! Disk faults: slow, hanging, full, failing, restored and lost disks.
+//!
+//! Not here: damage to single files (`damage.rs`).
 
 use jangbu_raft_store::blocking::Lane;
 
@@ -15,17 +17,11 @@ use crate::{
     time::NS_PER_MS,
 };
 
-/// How long a node is down before it reads from a disk that returns wrong bits.
-const DOWN_BEFORE_FLIPS_MS: u64 = 50;
-
 /// How long a node is down while its disk is restored.
 const DOWN_FOR_RESTORE_MS: u64 = 100;
 
-/// Bit rot strikes within this share of a segment's used bytes, so that later records mostly prove the damage.
-const LOG_ROT_WITHIN_PERCENT: u64 = 90;
-
 /// No run installs so many snapshots on one node, each of which moves the state to the next directory.
-const STATE_DIRS_MAX: u32 = 1_000;
+const STATE_DIRS_MAX: u64 = 1_000;
 
 impl Cluster<'_> {
     pub(super) fn slow_disk(&mut self, node: Target, ms: u64) -> Revert {
@@ -56,12 +52,8 @@ impl Cluster<'_> {
         self.take_down(leader, Survival::All)
     }
 
-    /// Gives a node's disk the faults that `set_faults` chooses.
-    pub(super) fn break_disk(&mut self, node: Target, set_faults: impl FnOnce(&mut DiskFaults)) -> Revert {
+    pub(super) fn break_disk(&mut self, node: Target, faults: DiskFaults) -> Revert {
         let node_index = self.resolve(node);
-        let mut faults = DiskFaults::default();
-        set_faults(&mut faults);
-        self.nodes[node_index].had_disk_fault = true;
         Revert::Setting(Setting::BrokenDisk { node_index, faults })
     }
 
@@ -87,16 +79,6 @@ impl Cluster<'_> {
         Revert::Setting(Setting::LowDisks { node_indexes, room_for })
     }
 
-    /// Lets some reads of a node return a wrong bit. With `restart`, the node also has to recover from such reads.
-    pub(super) fn flip_reads(&mut self, node: Target, percent: u64, restart: bool, now_ms: u64) -> Revert {
-        if restart {
-            let node_index = self.resolve(node);
-            let revert = self.take_down(node_index, Survival::Nothing);
-            self.revert_at(now_ms + DOWN_BEFORE_FLIPS_MS, revert);
-        }
-        self.break_disk(node, |faults| faults.reads_flip_percent = percent)
-    }
-
     /// Lets a node lose power when its disk reaches the operation `step`.
     pub(super) fn set_trap(&mut self, node: Target, step: Step, survival: Survival) -> Revert {
         let node_index = self.resolve(node);
@@ -104,54 +86,6 @@ impl Cluster<'_> {
         self.set_fault_description(&[node_index], text);
         self.nodes[node_index].disk.set_trap(step, survival);
         Revert::Nothing
-    }
-
-    /// Powers a node off, and corrupts its log while it is down.
-    pub(super) fn rot_at_rest(&mut self, node: Target) -> Revert {
-        let node_index = self.resolve(node);
-        let revert = self.take_down(node_index, Survival::Nothing);
-        self.rot_log(node_index);
-        revert
-    }
-
-    /// Corrupts the log of a running node.
-    pub(super) fn rot_while_running(&mut self, node: Target) -> Revert {
-        let node_index = self.resolve(node);
-        self.rot_log(node_index);
-        Revert::Nothing
-    }
-
-    /// Flips a bit in the synced part of a node's log.
-    fn rot_log(&mut self, node_index: usize) {
-        self.check_disks();
-        self.mark_lost(node_index);
-
-        // Only in the newest segment can damage be mistaken for a torn tail.
-        let path_part = match self.nodes[node_index].disk.durable_log_tail() {
-            Some(newest) if self.rng.percent(50) => newest.path.display().to_string(),
-            _ => "/log/".to_owned(),
-        };
-        let offset = self.nodes[node_index].disk.rot(&path_part, LOG_ROT_WITHIN_PERCENT);
-        if offset.is_none() {
-            self.skip_current_fault("the log was empty");
-        }
-        let text = offset.map_or("nothing to rot".into(), |offset| format!("a bit flips at byte {offset}"));
-        self.recorder.line("faults", "rot", text);
-
-        // Whatever recovery would still accept of the damaged log must be what was written.
-        self.check_disks();
-    }
-
-    /// Flips a bit in a snapshot on the leader's disk.
-    pub(super) fn rot_snapshot(&mut self) {
-        let node_index = self.resolve(Target::Leader);
-        self.nodes[node_index].had_disk_fault = true;
-        let offset = self.nodes[node_index].disk.rot("/snapshots/", 100);
-        if offset.is_some() {
-            self.recorder.confirm_fault("snapshot-damaged", None);
-        }
-        let text = offset.map_or("no snapshot to rot".into(), |offset| format!("a bit flips at byte {offset}"));
-        self.recorder.line("faults", "rot", text);
     }
 
     /// Powers a node off, and replaces its disk by an empty one.
@@ -162,7 +96,7 @@ impl Cluster<'_> {
         let node = &mut self.nodes[node_index];
         node.disk.wipe();
         for number in 0..STATE_DIRS_MAX {
-            node.engines.forget(&node.data_dir.join(format!("group-0/state-{number}")));
+            node.engines.forget(&node.state_dir(number));
         }
         if self.root.is_some() {
             let _ = std::fs::remove_dir_all(&node.data_dir);
@@ -205,7 +139,7 @@ impl Cluster<'_> {
     pub(super) fn mark_lost(&mut self, node_index: usize) {
         self.recorder.data().lost_nodes.insert(node_index);
         self.recorder.data().observations.remove(&node_index);
-        self.nodes[node_index].had_disk_fault = true;
+        self.nodes[node_index].divergence = None;
         self.nodes[node_index].lost = true;
     }
 }

@@ -20,12 +20,11 @@ const SINGLE_EVENTS: &[&str] = &[
     "crash-at-step",
     "finalize",
     "grow",
-    "log-end-lost",
     "move-leader",
     "replace",
-    "rot-alive",
     "snapshot",
     "snapshot-older",
+    "wrong-digest",
 ];
 
 /// What the trace has said about the faults in `RunData::faults`.

@@ -10,7 +10,9 @@
 //! Not here: what such a majority must achieve (`invariants/payments_go_on.rs`).
 
 use super::{Cluster, NodeBits, NodeState, has_node, node_bit, revert::Revert, settings::Setting};
-use crate::{disk::DiskFaults, invariants::payments_go_on::HealthyPeriod, links::Link, time::NS_PER_MS};
+use crate::{
+    disk::DiskFaults, invariants::payments_go_on::HealthyPeriod, links::Link, recorder::Phase, time::NS_PER_MS,
+};
 
 /// The simulated time between two checks of the majorities.
 const EVERY_MS: u64 = 10;
@@ -21,8 +23,9 @@ impl Cluster<'_> {
         if !now_ms.is_multiple_of(EVERY_MS) {
             return;
         }
+        self.check_anchors(now_ms);
         let now_ns = now_ms * NS_PER_MS;
-        let can_pay = self.recorder.is_injecting_faults() && !self.is_replacing() && !self.is_growth_interrupted();
+        let can_pay = self.recorder.phase() == Phase::Load && !self.is_replacing() && !self.is_growth_interrupted();
         let healthy = if can_pay { self.healthy_majorities(now_ns) } else { Vec::new() };
 
         for (majority, from_ns) in std::mem::take(&mut self.healthy_since) {
@@ -82,13 +85,14 @@ impl Cluster<'_> {
         reachable
     }
 
-    fn is_healthy(&self, node_index: usize, now_ns: u64) -> bool {
+    pub(super) fn is_healthy(&self, node_index: usize, now_ns: u64) -> bool {
         let node = &self.nodes[node_index];
         let runs = node.state == NodeState::Up && node.stop_requested_ms.is_none() && !node.lost;
         // The load of a crowd is made for its CPUs: payments must go on.
         let keeps_up = !node.cpu.is_slow() || self.plan.crowd.is_some();
         runs && keeps_up
-            && !self.has_damaged_state(node_index)
+            && !node.is_damaged()
+            && node.divergence.is_none()
             && node.disk.faults() == DiskFaults::default()
             && node.delays.are_usual(now_ns)
             && node.clock.is_right(now_ns)
@@ -97,6 +101,7 @@ impl Cluster<'_> {
     fn are_connected(&self, member: usize, peer: usize) -> bool {
         let link = Link::new(&self.nodes[member].name, &self.nodes[peer].name);
         let is_impaired = self.active_faults.iter().any(|fault| match &fault.revert {
+            Revert::Setting(Setting::Uplink { node_index, .. }) => [member, peer].contains(node_index),
             Revert::Setting(setting) => impairs(setting, &link),
             _ => false,
         });

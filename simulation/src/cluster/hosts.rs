@@ -20,18 +20,26 @@ use jangbu_raft_store::{
     StoreEnv,
     control::VERSION_MAX,
     engine::{EngineFactory, memory::MemoryEngines, rocks::RocksEngines},
+    group_directory::GroupDirectory,
     log::{Inspection, inspect},
     vfs::{StdVfs, Vfs},
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Cluster, NodeState, has_node, recovery::Recovery, torn_log::TornLog};
+use super::{
+    Cluster, NodeState,
+    damage::NodeDamage,
+    divergence::Divergence,
+    has_node,
+    recovery::{AnchorCheck, Recovery},
+    torn_log::TornLog,
+};
 use crate::{
     cpu::Cpu,
-    disk::{LogTail, SimDisk},
+    disk::SimDisk,
     environment::{CLIENT_PORT, PEER_PORT, RelayConfig, SimBlocking, SimClock, SimEntropy, SimTransport, WorkDelays},
     invariants::{Binary, Notice},
-    plan::{DataCenter, Engine, LogDamage, Plan},
+    plan::{DataCenter, Engine, Plan},
     random::Rng,
     wires::Wires,
 };
@@ -41,6 +49,10 @@ pub(super) const OLDER_VERSION_MAX: u32 = VERSION_MAX - 1;
 
 /// The size of RocksDB's block cache. It is small, because many simulated nodes share one machine.
 const ROCKS_CACHE_BYTES: usize = 8 << 20;
+
+// These intervals are short enough for a run of seconds to have many of them.
+const DIGEST_INTERVAL: u64 = 64;
+const SAVE_DIGESTS_EVERY: Duration = Duration::from_secs(2);
 
 /// The exit reason of a node that has stopped without an error.
 pub(super) const CLEAN_EXIT: &str = "it stopped by itself";
@@ -70,16 +82,21 @@ pub(super) struct Node {
     pub(super) wiped: bool,
     /// The node was replaced or switched off for good, and never starts again.
     pub(super) replaced: bool,
-    /// The node's disk has had a fault, so the node may exit with an error.
-    pub(super) had_disk_fault: bool,
+    /// The node is lost, and may not start until it is replaced.
+    pub(super) must_stay_down: bool,
+    /// The disk's `DiskStats::disturbances` when the current process started.
+    pub(super) disturbances_at_start: u64,
+    pub(super) damage: NodeDamage,
+    /// The current process has found damage with which it must not serve.
+    pub(super) must_refuse: bool,
+    /// The wrong digest that the node has, until the node is fenced.
+    pub(super) divergence: Option<Divergence>,
+    /// What the last check of the anchor has found, if the node has been healthy since.
+    pub(super) anchor_check: Option<AnchorCheck>,
     /// What the node found at its last start, until it has recovered its log.
     pub(super) recovery: Option<Recovery>,
     /// The fault `torn-log`, while one of its crashes is still to come.
     pub(super) torn_log: Option<TornLog>,
-    /// The fault `log-end-lost`, while it waits for the node to stop.
-    pub(super) planned_log_damage: Option<LogDamage>,
-    /// The durable end of the log before `log-end-lost` damaged it, until a recovery accepts the log.
-    pub(super) tail_before_damage: Option<LogTail>,
     /// Why the process has exited, until the cluster has handled that.
     pub(super) exit_reason: Rc<RefCell<Option<String>>>,
     /// How often the node has exited with an error.
@@ -98,7 +115,7 @@ impl Node {
     fn new(plan: &Plan, id: u64, root: Option<&Path>) -> Self {
         let name = format!("n{id}");
         let disk = SimDisk::new(Rng::new(plan.seed, &format!("disk {name}")));
-        let delays = WorkDelays::new(Rng::new(plan.seed, &format!("pace {name}")));
+        let delays = WorkDelays::new(Rng::new(plan.seed, &format!("pace {name}")), plan.tuning.disk_delay_ms);
         let data_dir = match root {
             Some(root) => root.join(&name),
             None => PathBuf::from("/data"),
@@ -131,11 +148,14 @@ impl Node {
             lost: false,
             wiped: false,
             replaced: false,
-            had_disk_fault: false,
+            must_stay_down: false,
+            disturbances_at_start: 0,
+            damage: NodeDamage::default(),
+            must_refuse: false,
+            divergence: None,
+            anchor_check: None,
             recovery: None,
             torn_log: None,
-            planned_log_damage: None,
-            tail_before_damage: None,
             exit_reason: Rc::default(),
             failures_count: 0,
             stop: Rc::default(),
@@ -146,7 +166,12 @@ impl Node {
 
     /// Returns whether the node is down, and nothing keeps it down.
     pub(super) fn may_start(&self) -> bool {
-        self.state == NodeState::Down && self.outages_count == 0 && !self.replaced
+        self.state == NodeState::Down && self.outages_count == 0 && !self.replaced && !self.must_stay_down
+    }
+
+    /// Returns whether a passing fault of the disk has failed or falsified an operation of the current process.
+    pub(super) fn was_disturbed(&self) -> bool {
+        self.disk.stats().disturbances() > self.disturbances_at_start
     }
 
     pub(super) fn group_dir(&self) -> PathBuf {
@@ -155,6 +180,16 @@ impl Node {
 
     pub(super) fn log_dir(&self) -> PathBuf {
         self.group_dir().join("log")
+    }
+
+    pub(super) fn state_dir(&self, number: u64) -> PathBuf {
+        self.group_dir().join(format!("state-{number}"))
+    }
+
+    /// Returns the number of the state that the node would use after a power failure, unless `CURRENT` is unreadable.
+    pub(super) fn durable_state_number(&self) -> Option<u64> {
+        let image = self.disk.durable_image(&self.group_dir());
+        GroupDirectory::new(image.mount(), self.engines.clone(), self.group_dir()).current().ok()?
     }
 
     /// Returns the newest cluster version that the node's binary knows.
@@ -276,7 +311,6 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
     let node_index = id as usize - 1;
     let is_older = node_index < plan.nodes && has_node(plan.older, node_index);
     let cluster_version_max = if is_older { OLDER_VERSION_MAX } else { VERSION_MAX };
-    let damages_state = plan.faults.iter().any(|fault| fault.kind.damages_state());
     NodeConfig {
         node_id: id,
         data_dir: data_dir.to_owned(),
@@ -311,9 +345,9 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             id_filter_bytes: None,
             block_cache_bytes: None,
             disk_free_bytes_min: None,
-            scrub_bytes_per_second: 4 << 20,
-            // Frequent passes make a run slower, so only the plans that need the scrubber have them.
-            scrub_pause_ms: if damages_state { 1_000 } else { 60_000 },
+            // The sizes of RocksDB's files vary between runs, so the scrubber's pauses must not depend on them.
+            scrub_bytes_per_second: if plan.engine == Engine::Rocks { 1 << 29 } else { 4 << 20 },
+            scrub_pause_ms: tuning.scrub_pause_ms,
         },
         logging: Logging::default(),
         tracing: Tracing::default(),
@@ -322,6 +356,8 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             page_text_bytes_max: tuning.page_text_bytes_max,
             expiries_per_entry_max: tuning.expiries_per_entry_max,
             cached_pendings_max: tuning.cached_pendings_max,
+            digest_interval: Some(DIGEST_INTERVAL),
+            save_digests_every: Some(SAVE_DIGESTS_EVERY),
         },
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!     network.rs   partitions, delays, losses         machines.rs   processes, power, binaries, clocks
-//!     disks.rs     slow, full, corrupted disks        messages.rs   duplicates, replays, losses, snapshot transfers
+//!     disks.rs     slow, full and lost disks          messages.rs   duplicates, replays, losses, snapshot transfers
+//!     damage.rs    damaged files                      divergence.rs a wrong digest
 //! ```
 //!
 //! Each returns how to revert the fault when its time is over (`revert.rs`).
@@ -17,6 +18,7 @@ use super::{
     torn_log::Crashes,
 };
 use crate::{
+    disk::DiskFaults,
     message_faults::SnapshotFault,
     plan::{Fault, Kind, Target},
     recorder::Command,
@@ -93,6 +95,9 @@ impl Cluster<'_> {
             Kind::Hold { a, b } => self.hold(a, b),
             Kind::SlowLink { a, b, ms } => self.slow_link(a, b, ms),
             Kind::LowBandwidth { kbit_per_s } => Revert::Setting(Setting::Bandwidth { kbit_per_s }),
+            Kind::SlowUplink { node, kbit_per_s } => {
+                Revert::Setting(Setting::Uplink { node_index: self.resolve(node), kbit_per_s })
+            }
             Kind::OneWayConnections { node, accepts } => {
                 Revert::Setting(Setting::OneWayConnections { node_index: self.resolve(node), accepts })
             }
@@ -104,20 +109,16 @@ impl Cluster<'_> {
             Kind::SlowFlush { node, ms } => self.slow_lane(node, Lane::Flush, ms),
             Kind::DiskHangs { node } => self.hang_disk(node, now_ms + for_ms),
             Kind::StorageHangs => self.hang_storage(now_ms + for_ms),
-            Kind::SyncFails { node } => self.break_disk(node, |faults| faults.sync_fails = true),
-            Kind::ReadFails { node, percent } => self.break_disk(node, |faults| faults.reads_fail_percent = percent),
-            Kind::ReadFlips { node, percent, restart } => self.flip_reads(node, percent, restart, now_ms),
-            Kind::DiskFull { node } => self.break_disk(node, |faults| faults.full = true),
+            Kind::SyncFails { node } => self.break_disk(node, DiskFaults { sync_fails: true, ..DiskFaults::default() }),
+            Kind::DiskFull { node } => self.break_disk(node, DiskFaults { full: true, ..DiskFaults::default() }),
             Kind::DiskLow { node, count, room_for } => self.lower_disk_space(node, count, room_for),
             Kind::CrashAtStep { node, step, survival } => self.set_trap(node, step, survival),
             Kind::TornLog { node, extent, tear, at_new_segment, second_crash } => {
                 let crashes = Crashes { tear, at_new_segment, second_crash, down_ms: for_ms };
                 self.tear_logs(node, extent, crashes, now_ms)
             }
-            Kind::BitRot { node } => self.rot_at_rest(node),
-            Kind::RotAlive { node } => self.rot_while_running(node),
-            Kind::LogEndLost { node, damage } => self.stop_for_log_damage(node, damage, now_ms),
-            Kind::StateDamaged { node, at_start, with_snapshot } => self.damage_state(node, at_start, with_snapshot),
+            Kind::Damage(damage) => self.inject_damage(damage, now_ms),
+            Kind::WrongDigest { node } => self.falsify_digest(node, now_ms),
             Kind::Wipe { node } => self.wipe(node),
             Kind::DiskRestored { node } => self.save_volume(node),
 
@@ -125,10 +126,7 @@ impl Cluster<'_> {
             Kind::SnapshotCut { end, after } => {
                 self.force_snapshot_transfer(for_ms, now_ms, FollowUp::Tamper(SnapshotFault::Cut { end, after }))
             }
-            Kind::SnapshotDamaged { on_disk: true } => {
-                self.force_snapshot_transfer(for_ms, now_ms, FollowUp::RotSnapshot)
-            }
-            Kind::SnapshotDamaged { on_disk: false } => {
+            Kind::SnapshotDamaged => {
                 self.force_snapshot_transfer(for_ms, now_ms, FollowUp::Tamper(SnapshotFault::Damage))
             }
             Kind::SnapshotForeign => {
@@ -195,7 +193,6 @@ impl Cluster<'_> {
         match next {
             FollowUp::TakeSnapshot => self.have_others_take_snapshots(),
             FollowUp::Tamper(fault) => self.message_faults().tamper(fault),
-            FollowUp::RotSnapshot => self.rot_snapshot(),
             FollowUp::RestoreVolume(snapshot) => self.restore_volume(snapshot, now_ms),
             FollowUp::Clog { node_index, for_ms } => self.clog(node_index, now_ms + for_ms),
             FollowUp::Restart { node_index } => self.request_stop(node_index, now_ms),

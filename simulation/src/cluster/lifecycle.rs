@@ -2,12 +2,14 @@
 
 use jangbu_raft_store::control::VERSION_MAX;
 
-use super::{Cluster, NodeState, STOPPING_MAX_MS, hosts::CLEAN_EXIT, recovery::Recovery, revert::Revert};
+use super::{
+    Cluster, NodeState, STOPPING_MAX_MS, divergence::OUTVOTED, hosts::CLEAN_EXIT, recovery::Recovery, revert::Revert,
+};
 use crate::{
     invariants::{Binary, Notice},
     marks,
     plan::{GrowthStage, Survival},
-    recorder::{Command, Liveness},
+    recorder::{Command, Liveness, Phase},
     time::NS_PER_MS,
 };
 
@@ -19,6 +21,9 @@ const REMOVED: &str = "was removed from the cluster";
 
 /// Part of the error of a node that has needed too many repairs (`NodeError::FailingDisk`).
 const FAILING_DISK: &str = "its disk is failing";
+
+/// A node may exit with a failing disk only after so many repairs (`docs/internals/repair.md`).
+const REPAIRS_BEFORE_FAILING: u32 = 2;
 
 /// How long a node is down after its power has failed at a planned operation of its disk.
 const DOWN_AFTER_TRAP_MS: u64 = 300;
@@ -40,9 +45,10 @@ impl Cluster<'_> {
             self.handle_sprung_trap(node_index, now_ms);
             self.continue_torn_log(node_index, now_ms);
             self.check_recovery(node_index);
-            self.note_installations(node_index);
+            self.note_installations(node_index, now_ms);
             self.note_reopening(node_index);
-            self.note_repair(node_index);
+            self.check_required_refusal(node_index);
+            self.resolve_deadlock(node_index, now_ms);
             self.note_clock(node_index, now_ms);
             self.check_stop_deadline(node_index, now_ms);
 
@@ -50,6 +56,8 @@ impl Cluster<'_> {
             if let Some(why) = exit_reason {
                 self.handle_exit(node_index, &why, now_ms);
             }
+            self.update_damage(node_index);
+            self.replace_if_due(node_index);
             self.start_if_due(node_index, now_ms);
         }
     }
@@ -76,6 +84,27 @@ impl Cluster<'_> {
         }
     }
 
+    /// Replaces a lost node, once it has refused its disk repeatedly or the faults have ended.
+    fn replace_if_due(&mut self, node_index: usize) {
+        let node = &self.nodes[node_index];
+        if !node.lost || node.replaced {
+            return;
+        }
+        let has_given_up = node.must_stay_down || node.failures_count >= FAILURES_BEFORE_REPLACEMENT;
+        let is_due = has_given_up || self.recorder.phase() == Phase::Healing;
+        // The liveness phase has chosen its majority among the present voters.
+        let is_liveness_phase = self.recorder.data().liveness == Liveness::Running;
+        if is_due && !is_liveness_phase && !self.is_changing_members() {
+            self.replace(node_index);
+        }
+    }
+
+    /// Returns whether a node has reported its status since it last started or reopened its store.
+    pub(super) fn is_serving(&self, node_index: usize) -> bool {
+        let incarnation = self.incarnations.borrow()[node_index];
+        self.recorder.data().observations.get(&node_index).is_some_and(|seen| seen.incarnation == incarnation)
+    }
+
     fn start_if_due(&mut self, node_index: usize, now_ms: u64) {
         let node = &self.nodes[node_index];
         let is_due = node.up_at_ms.is_some_and(|up_at_ms| up_at_ms <= now_ms);
@@ -86,10 +115,11 @@ impl Cluster<'_> {
 
     /// Notes that a node has installed a snapshot. That shows as a switch to another state directory. Only the first
     /// switch is not an installation: it creates the empty state.
-    fn note_installations(&mut self, node_index: usize) {
+    fn note_installations(&mut self, node_index: usize, now_ms: u64) {
         let node = &mut self.nodes[node_index];
         let state_switches = node.disk.stats().state_switches;
-        if state_switches > node.state_switches && node.state_switches > 0 && !node.lost {
+        let switches_before = std::mem::replace(&mut node.state_switches, state_switches);
+        if state_switches > switches_before && switches_before > 0 && !node.lost {
             self.recorder.line(&node.name, "installed", "a snapshot is its state now".into());
             self.recorder.mark(&marks::SNAPSHOT_INSTALLED);
             if self.plan.read_replica_indexes().contains(&node_index) {
@@ -98,14 +128,16 @@ impl Cluster<'_> {
             if self.recorder.data().torn_nodes.contains(&node_index) {
                 self.recorder.mark(&marks::SNAPSHOT_OVER_TORN);
             }
+            self.check_new_state(node_index, now_ms);
         }
-        node.state_switches = state_switches;
     }
 
     /// Counts a node that has reopened its store as stopped and started, because its applied index may go back.
     fn note_reopening(&mut self, node_index: usize) {
-        let node = &self.nodes[node_index];
+        let node = &mut self.nodes[node_index];
         if node.disk.take_reopened() {
+            node.recovery = Recovery::begin(&node.disk);
+            node.must_refuse = node.must_refuse_to_start();
             self.incarnations.borrow_mut()[node_index] += 2;
             self.recorder.line(&node.name, "reopened", "its store, within the same process".into());
             self.recorder.mark(&marks::REOPENED);
@@ -134,11 +166,13 @@ impl Cluster<'_> {
         self.recorder.line(&self.nodes[node_index].name, "ended", why.clone());
         self.mark_exit(node_index, &why);
         if why == CLEAN_EXIT {
-            self.damage_log_if_planned(node_index);
+            self.check_final_anchor(node_index, now_ms);
         }
 
         if why.contains(REMOVED) && self.plan.changes_members_from_ms.is_some() {
             self.end_as_removed(node_index);
+        } else if why.contains(OUTVOTED) && self.nodes[node_index].divergence.is_some() {
+            self.handle_fence(node_index, now_ms);
         } else if why.contains(TOO_OLD) {
             self.restart_with_newer_binary(node_index, now_ms);
         } else if self.nodes[node_index].stop_requested_ms.is_some() {
@@ -165,41 +199,46 @@ impl Cluster<'_> {
         // The second message is about an end of the log that no two reads agree on.
         let saw_corruption = why.contains("damaged data") || why.contains("different data on a second read");
         let node = &self.nodes[node_index];
-        if node.tail_before_damage.is_some() {
+        if why.contains("ends before its anchor") {
             self.recorder.mark(&marks::SHORT_LOG_REFUSED);
-        } else if saw_corruption && node.lost {
+        } else if saw_corruption && node.may_refuse_to_start() {
             self.recorder.mark(&marks::ROT_STOPPED);
         } else if saw_corruption && node.disk.stats().flips > 0 {
             self.recorder.mark(&marks::FLIP_STOPPED);
         }
     }
 
-    /// Checks that a fault explains a node's failure, and schedules a restart with backoff. A node that has lost data
-    /// is replaced in the end.
+    /// Checks that a fault explains a node's failure, and schedules a restart with backoff.
     fn handle_failure(&mut self, node_index: usize, why: &str, now_ms: u64) {
+        let was_serving = self.is_serving(node_index);
         let node = &self.nodes[node_index];
+        let is_refusal = !was_serving && node.may_refuse_to_start() && !node.was_disturbed();
+        // Disturbed reads cause repairs too.
+        let had_enough_damage =
+            node.damage.tables_count > REPAIRS_BEFORE_FAILING || node.disk.stats().disturbances() > 0;
+        let has_failing_disk = why.contains(FAILING_DISK) && had_enough_damage;
         // A node exits if stalled work keeps it from closing its store for a repair.
-        let is_repair_stalled = self.has_damaged_state(node_index) && !node.delays.are_usual(now_ms * NS_PER_MS);
-        let is_explained = node.had_disk_fault || node.lost || node.replaced || is_repair_stalled;
-        if !is_explained {
+        let is_repair_stalled = node.is_damaged() && !node.delays.are_usual(now_ms * NS_PER_MS);
+
+        let is_passing = node.was_disturbed() || node.may_exit_while_serving() || is_repair_stalled;
+        if !(is_refusal || has_failing_disk || is_passing || node.lost || node.replaced) {
             let text = format!("{} ended without a fault that must end it: {why}", node.name);
             self.recorder.violation("a_node_stops_only_for_a_reason", text);
         }
         self.stop(node_index, Survival::All);
+        if has_failing_disk {
+            // As if the data were moved to a new disk, earlier repairs no longer count.
+            let node = &self.nodes[node_index];
+            node.disk.remove_durably(&node.group_dir().join("repairs"));
+            self.recorder.mark(&marks::FAILING_DISK_STOPPED);
+        } else if is_refusal && !self.nodes[node_index].lost {
+            self.handle_refusal(node_index);
+        }
 
         let node = &mut self.nodes[node_index];
-        // Wrong reads end with their fault, as if the data were moved to a new disk. Earlier repairs then don't count.
-        if why.contains(FAILING_DISK) && node.disk.stats().flips > 0 {
-            let _ = node.disk.mount().remove_file(&node.group_dir().join("repairs"));
-        }
         node.failures_count += 1;
         let delay_ms = RESTART_DELAY_MS * u64::from(node.failures_count);
         node.up_at_ms = Some(now_ms + delay_ms.min(RESTART_DELAY_MS_MAX));
-        // The liveness phase has chosen its majority among the present voters.
-        let may_replace = self.recorder.data().liveness != Liveness::Running;
-        if node.lost && node.failures_count >= FAILURES_BEFORE_REPLACEMENT && may_replace {
-            self.replace(node_index);
-        }
     }
 
     /// Installs the newer binary on a node whose binary was refused as too old, as an operator would after reading the
@@ -236,6 +275,8 @@ impl Cluster<'_> {
         self.mark_restart(node_index);
         let node = &mut self.nodes[node_index];
         node.recovery = Recovery::begin(&node.disk);
+        node.must_refuse = node.must_refuse_to_start();
+        node.disturbances_at_start = node.disk.stats().disturbances();
         node.state = NodeState::Up;
         node.up_at_ms = None;
         self.incarnations.borrow_mut()[node_index] += 1;
@@ -281,7 +322,6 @@ impl Cluster<'_> {
         node.disk.crash(survival);
         let has_lost_writes = node.disk.stats().writes_lost > lost_before;
         node.stop_requested_ms = None;
-        node.planned_log_damage = None;
         self.recorder.data().stopping.remove(&node_index);
         self.note_binary(node_index, None);
         if has_lost_writes {
@@ -338,7 +378,6 @@ impl Cluster<'_> {
         if self.is_read_replica(old) {
             return self.retire_read_replica(old);
         }
-        self.replacements_count += 1;
         let new = self.add_node();
         self.stop(old, Survival::All);
         self.nodes[old].replaced = true;

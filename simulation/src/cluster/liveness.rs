@@ -52,12 +52,15 @@ impl Cluster<'_> {
         let minority = Vec::from_iter(minority.iter().map(|target| self.index_of_target(*target)));
         let mut candidates = self.members.borrow().clone();
         let quorum = candidates.len() / 2 + 1;
-        candidates.retain(|node_index| !self.nodes[*node_index].lost && !self.has_damaged_state(*node_index));
+        candidates.retain(|node_index| {
+            let node = &self.nodes[*node_index];
+            !node.lost && !node.is_damaged() && node.divergence.is_none()
+        });
         candidates.sort_by_key(|node_index| minority.contains(node_index));
         candidates.get(..quorum).map(Vec::from)
     }
 
-    fn is_changing_members(&self) -> bool {
+    pub(super) fn is_changing_members(&self) -> bool {
         let data = self.recorder.data();
         let changes_members = |command: &Command| matches!(command, Command::Grow { .. } | Command::Replace { .. });
         data.commands.iter().chain(&data.command_running).any(changes_members)
@@ -107,6 +110,7 @@ impl Cluster<'_> {
                 | Setting::SlowNode { node_index, .. }
                 | Setting::SlowCpu { node_index, .. }
                 | Setting::BrokenDisk { node_index, .. }
+                | Setting::Uplink { node_index, .. }
                 | Setting::Drift { node_index, .. }
                 | Setting::OneWayConnections { node_index, .. } => is_outside(node_index),
                 Setting::LowDisks { node_indexes, .. } => node_indexes.iter().all(is_outside),

@@ -189,7 +189,9 @@ impl Cluster<'_> {
 
     /// Installs a binary, and restarts the node.
     pub(super) fn install(&mut self, node_index: usize, version_max: u32, now_ms: u64) {
-        if !self.nodes[node_index].replaced && !self.nodes[node_index].lost {
+        // A node that joins later needs the newer binary, in case the version is raised meanwhile.
+        let is_initial = node_index < self.plan.nodes;
+        if is_initial && !self.nodes[node_index].replaced && !self.nodes[node_index].lost {
             self.nodes[node_index].install_binary(version_max);
             self.request_stop(node_index, now_ms);
         }

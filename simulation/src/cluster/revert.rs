@@ -71,7 +71,6 @@ pub(super) enum Revert {
 pub(super) enum FollowUp {
     TakeSnapshot,
     Tamper(SnapshotFault),
-    RotSnapshot,
     RestoreVolume(VolumeSnapshot),
     Clog { node_index: usize, for_ms: u64 },
     Restart { node_index: usize },
@@ -191,7 +190,7 @@ impl Cluster<'_> {
         self.revert_at(now_ms + down_ms, Revert::CrashLoopStart { node_index, crashes_left });
     }
 
-    /// Ends all faults, and replaces the nodes that are lost for good.
+    /// Ends all faults, except for lasting damage.
     pub(super) fn heal(&mut self, now_ms: u64) {
         self.recorder.line("faults", "heal", "all faults are lifted".into());
         self.active_faults.clear();
@@ -210,12 +209,6 @@ impl Cluster<'_> {
             self.repair_machine(node_index, now_ms);
         }
         self.reset_delays_and_losses();
-
-        for node_index in 0..self.nodes.len() {
-            if self.nodes[node_index].lost && !self.nodes[node_index].replaced {
-                self.replace(node_index);
-            }
-        }
         self.recorder.enter(Phase::Healing);
     }
 

@@ -18,6 +18,7 @@ pub(super) enum Setting {
     SlowLane { node_index: usize, lane: Lane, ms: u64 },
     SlowSyncs { ms: u64 },
     Bandwidth { kbit_per_s: u64 },
+    Uplink { node_index: usize, kbit_per_s: u64 },
     OneWayConnections { node_index: usize, accepts: bool },
     SlowNode { node_index: usize, ms: u64 },
     SlowCpu { node_index: usize, bytes_per_ms: u64 },
@@ -39,6 +40,7 @@ impl Cluster<'_> {
             Setting::SlowLane { node_index, lane, ms } => self.nodes[*node_index].delays.delay_lane(*lane, *ms),
             Setting::SlowSyncs { ms } => self.delay_syncs(*ms),
             Setting::Bandwidth { kbit_per_s } => self.set_bandwidth(Some(*kbit_per_s)),
+            Setting::Uplink { node_index, kbit_per_s } => self.nodes[*node_index].wires.set_uplink(Some(*kbit_per_s)),
             Setting::OneWayConnections { node_index, accepts } => {
                 self.change_firewall(*node_index, *accepts, Wires::block)
             }
@@ -100,6 +102,7 @@ impl Cluster<'_> {
             Setting::SlowLane { node_index, lane, .. } => self.nodes[node_index].delays.delay_lane(lane, 0),
             Setting::SlowSyncs { .. } => self.delay_syncs(0),
             Setting::Bandwidth { .. } => self.set_bandwidth(None),
+            Setting::Uplink { node_index, .. } => self.nodes[node_index].wires.set_uplink(None),
             Setting::OneWayConnections { node_index, accepts } => {
                 self.change_firewall(node_index, accepts, Wires::unblock)
             }
@@ -131,13 +134,12 @@ impl Cluster<'_> {
     }
 }
 
-/// Returns the faults of a disk that has both sets. Where both have a percentage, the newer one applies.
+/// Returns the faults of a disk that has both sets. Where both disturb reads in the same way, the newer applies.
 fn combine(older: DiskFaults, newer: DiskFaults) -> DiskFaults {
-    let newest = |older_percent: u64, newer_percent: u64| if newer_percent > 0 { newer_percent } else { older_percent };
     DiskFaults {
         full: older.full || newer.full,
         sync_fails: older.sync_fails || newer.sync_fails,
-        reads_fail_percent: newest(older.reads_fail_percent, newer.reads_fail_percent),
-        reads_flip_percent: newest(older.reads_flip_percent, newer.reads_flip_percent),
+        failing_reads: newer.failing_reads.or(older.failing_reads),
+        wrong_reads: newer.wrong_reads.or(older.wrong_reads),
     }
 }

@@ -15,11 +15,10 @@ use crate::{
 pub(super) fn reason_until_triggered(kind: &Kind) -> Option<&'static str> {
     match kind {
         Kind::CrashAtStep { .. } => Some("the node didn't reach the step"),
-        Kind::LogEndLost { .. } => Some("its node didn't stop cleanly during the load, or a node was being replaced"),
+        Kind::Damage(damage) if damage.damage.is_lasting() => Some("its node didn't stop during the load"),
         Kind::TornLog { .. } => Some("no node crashed"),
         Kind::LeaderDeposedGrowing { .. } => Some("the growth didn't reach its stage during the load"),
-        Kind::SnapshotDamaged { on_disk: true } => Some("the leader had no snapshot on its simulated disk"),
-        Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign => {
+        Kind::SnapshotCut { .. } | Kind::SnapshotDamaged | Kind::SnapshotForeign => {
             Some("no snapshot transfer got that far")
         }
         Kind::DiskRestored { .. } => Some("its node was not a follower, or a node was lost"),
@@ -43,14 +42,20 @@ impl Cluster<'_> {
     pub(super) fn obstacle_to(&self, kind: &Kind) -> Option<&'static str> {
         let has_equal_ends =
             kind.link_ends().is_some_and(|[first, second]| self.index_of_target(first) == self.index_of_target(second));
-        let has_lost_node = self.replacements_count > 0 || self.nodes.iter().any(|node| node.lost);
+        let is_damaged = |member: &usize| self.nodes[*member].lost || self.nodes[*member].is_damaged();
+        let has_damaged_member = self.members.borrow().iter().any(is_damaged);
+        let is_affordable = |node: &Target| self.can_afford_to_lose(self.index_of_target(*node));
 
         match kind {
-            // A node that is being replaced is missing already: no quorum survives the loss of another.
-            Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } if self.is_replacing() => {
-                Some("a node was being replaced")
+            Kind::Wipe { node } | Kind::Replace { node } if !is_affordable(node) => {
+                Some("another node was damaged, lost or joining")
             }
-            Kind::Replace { .. } if has_lost_node => Some("a node was lost or replaced already"),
+            Kind::WrongDigest { .. } if self.nodes.iter().any(|node| node.divergence.is_some()) => {
+                Some("a node still had a wrong digest")
+            }
+            Kind::LeaderDeposedGrowing { .. } if self.is_changing_members() || has_damaged_member => {
+                Some("a node was damaged, lost or joining")
+            }
             Kind::LeaderDeposed | Kind::GradualPartition(_) if self.members.borrow().len() < DEPOSITION_VOTERS_MIN => {
                 Some("the cluster had fewer than three voters")
             }

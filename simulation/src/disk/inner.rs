@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     Inner, Survival, Trap,
-    changes::{Change, File, NameChange, used_bytes},
+    changes::{Change, File, NameChange},
 };
 use crate::plan::{Act, Place};
 
@@ -103,21 +103,6 @@ impl Inner {
     pub(super) fn injected_error(&mut self, text: &str) -> io::Error {
         self.stats.failures += 1;
         io::Error::other(format!("{text}, on purpose"))
-    }
-
-    /// Flips one bit in the result of a read, as often as the faults say. The stored data stays intact.
-    pub(super) fn maybe_flip_bit(&mut self, read: &mut [u8]) {
-        let percent = self.faults.reads_flip_percent;
-        let used = used_bytes(read);
-        if percent == 0 || used == 0 {
-            return;
-        }
-        if self.rng.percent(percent) {
-            let bit = self.rng.below(8);
-            let offset = self.rng.below(used as u64) as usize;
-            read[offset] ^= 1 << bit;
-            self.stats.flips += 1;
-        }
     }
 
     /// Counts a failure of a full disk, and returns its error.

@@ -5,7 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
-use jangbu_raft_store::log::record::{ALIGNMENT, ChecksumKey, HEADER_BYTES, HEADER_CHECKSUM};
+use jangbu_raft_store::{
+    LogId,
+    log::record::{ALIGNMENT, ChecksumKey, HEADER_BYTES, HEADER_CHECKSUM, Kind},
+    log_id,
+};
 
 use super::SimDisk;
 
@@ -16,7 +20,16 @@ pub(super) const MAGIC: &[u8] = b"JBLR";
 const POSITION_AT: usize = 16;
 const DURABLE_AT: usize = 24;
 const BODY_BYTES_AT: usize = 32;
+const KIND_AT: usize = 36;
 const BODY_CHECKSUM_AT: usize = 40;
+const SUBJECT_AT: usize = 48;
+
+/// The size of a slot of the anchor, including its padding.
+const SLOT_BYTES: usize = 4 << 10;
+
+// These are the offsets of the fields in a slot of the anchor.
+const SLOT_POSITION_AT: usize = 12;
+const SLOT_CHECKSUM_AT: usize = 44;
 
 /// The offset of the checksum key in a segment.
 const KEY_AT: usize = HEADER_BYTES + 8;
@@ -25,6 +38,8 @@ const KEY_AT: usize = HEADER_BYTES + 8;
 #[derive(Clone)]
 pub struct LogTail {
     pub path: PathBuf,
+    /// The position of the segment's first byte in the log's stream.
+    start: u64,
     /// The segment's bytes up to its first invalid record.
     pub valid: Vec<u8>,
     /// The records from there on that have a valid header. Recovery must erase them.
@@ -35,10 +50,15 @@ pub struct LogTail {
     pub has_headless_successor: bool,
 }
 
-/// A record with a valid header. Its numbers are offsets in its segment.
+/// A record with a valid header. Offsets count from the beginning of its segment.
 #[derive(Clone)]
 pub struct Record {
+    pub start: usize,
     pub end: usize,
+    /// The position in the log's stream at which the record ends.
+    pub end_position: u64,
+    /// The log id, if the record is an entry.
+    pub entry: Option<LogId>,
     /// How far the segment was synced when the record was written.
     pub synced: usize,
     /// Whether the body matches its checksum, and is padded with zeros.
@@ -57,6 +77,42 @@ impl SimDisk {
         let inner = self.lock();
         LogTail::find(inner.durable_names.iter().map(|(path, file)| (path, &inner.files[*file].durable)))
     }
+
+    /// Returns the durable records of the file at `path` that have a valid header, or nothing if it isn't a segment.
+    pub fn durable_records(&self, path: &Path) -> Vec<Record> {
+        let inner = self.lock();
+        let bytes = &inner.files[inner.durable_names[path]].durable;
+        let Some(segment) = segment_number(path).and_then(|number| Segment::open(number, bytes)) else {
+            return Vec::new();
+        };
+        (0..bytes.len()).step_by(ALIGNMENT as usize).filter_map(|offset| segment.record(offset)).collect()
+    }
+
+    /// Returns the position in each valid slot of the anchor, in ascending order, as a process would read it now.
+    pub fn visible_anchor_slots(&self) -> Vec<u64> {
+        let inner = self.lock();
+        let anchor = inner.names.iter().find(|(path, _)| path.ends_with("ANCHOR"));
+        anchor.map(|(_, file)| anchor_slots(&inner.files[*file].bytes)).unwrap_or_default()
+    }
+
+    /// Returns the same as [`Self::visible_anchor_slots`], without what is unsynced.
+    pub fn durable_anchor_slots(&self) -> Vec<u64> {
+        let inner = self.lock();
+        let anchor = inner.durable_names.iter().find(|(path, _)| path.ends_with("ANCHOR"));
+        anchor.map(|(_, file)| anchor_slots(&inner.files[*file].durable)).unwrap_or_default()
+    }
+}
+
+/// Parses an anchor, whose format is described in `raft-store/log/src/log/anchor.rs`.
+fn anchor_slots(bytes: &[u8]) -> Vec<u64> {
+    let position_in = |slot: &[u8]| {
+        let checksum = u32::from_le_bytes(field(slot, SLOT_CHECKSUM_AT)?);
+        let position = u64::from_le_bytes(field(slot, SLOT_POSITION_AT)?);
+        (checksum == crc32c::crc32c(&slot[..SLOT_CHECKSUM_AT])).then_some(position)
+    };
+    let mut positions = Vec::from_iter(bytes.chunks(SLOT_BYTES).filter_map(position_in));
+    positions.sort_unstable();
+    positions
 }
 
 impl LogTail {
@@ -70,10 +126,9 @@ impl LogTail {
         self.stale.iter().any(|record| record.synced > self.valid.len())
     }
 
-    /// Returns whether this tail still has a header for the last record of `earlier`. A final mark may be missing.
-    pub fn reaches(&self, earlier: &LogTail) -> bool {
-        let end = self.stale.last().map_or(self.valid.len(), |record| record.end);
-        self.path == earlier.path && end + HEADER_BYTES >= earlier.valid.len()
+    /// Returns the position in the log's stream at which the last record with a valid header ends.
+    pub fn end_position(&self) -> u64 {
+        self.stale.last().map_or(self.start + self.valid.len() as u64, |record| record.end_position)
     }
 
     /// Finds the tail among a disk's files, which are sorted by their paths.
@@ -125,6 +180,7 @@ impl<'a> Segment<'a> {
         let offsets_behind = (end..self.bytes.len()).step_by(ALIGNMENT as usize);
         LogTail {
             path: path.to_owned(),
+            start: self.start,
             valid: self.bytes[..end].to_vec(),
             stale: offsets_behind.filter_map(|offset| self.record(offset)).collect(),
             has_cut_header: self.begins_header(end) && self.record(end).is_none(),
@@ -158,7 +214,16 @@ impl<'a> Segment<'a> {
             let is_padded_with_zeros = padded[body_bytes..].iter().all(|byte| *byte == 0);
             is_padded_with_zeros && self.key.of_body(&[&padded[..body_bytes]]) == body_checksum
         });
-        Some(Record { end, synced: durable.saturating_sub(self.start) as usize, is_intact })
+        let subject = |index: usize| field(&header, SUBJECT_AT + 8 * index).map(u64::from_le_bytes);
+        let is_entry = header[KIND_AT] == Kind::Entry as u8;
+        Some(Record {
+            start: offset,
+            end,
+            end_position: self.start + end as u64,
+            entry: if is_entry { Some(log_id(subject(0)?, subject(1)?, subject(2)?)) } else { None },
+            synced: durable.saturating_sub(self.start) as usize,
+            is_intact,
+        })
     }
 }
 

@@ -45,6 +45,8 @@ struct Handle {
     disk: SimDisk,
     incarnation: u64,
     file: usize,
+    /// The path at which the file was opened.
+    path: PathBuf,
     place: Option<Place>,
     /// Whether the file is a segment of the log.
     is_segment: bool,
@@ -94,7 +96,8 @@ impl Vfs for Mount {
         if is_segment && matches!(mode, OpenMode::Write) {
             inner.stats.segments_opened += 1;
         }
-        Ok(Box::new(Handle { disk: self.disk.clone(), incarnation: self.incarnation, file, place, is_segment }))
+        let disk = self.disk.clone();
+        Ok(Box::new(Handle { disk, incarnation: self.incarnation, file, path: path.into(), place, is_segment }))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -124,6 +127,8 @@ impl Vfs for Mount {
             }
             let file = inner.file(from)?;
             inner.change_name(NameChange::rename(from, to, file));
+            // Bad blocks don't follow a segment that is reused.
+            inner.forget_damage(file, 0..usize::MAX);
             // The file `CURRENT` names the state directory that is in use.
             if place_of(to) == Some(Place::Current) {
                 inner.stats.state_switches += 1;
@@ -195,16 +200,11 @@ impl Vfs for Mount {
 impl VfsFile for Handle {
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
-        let percent = inner.faults.reads_fail_percent;
-        if percent > 0 && inner.rng.percent(percent) {
-            return Err(inner.injected_error("reading failed"));
-        }
-
         let file = &inner.files[self.file].bytes;
         let start = (offset as usize).min(file.len());
         let count = bytes.len().min(file.len() - start);
         bytes[..count].copy_from_slice(&file[start..start + count]);
-        inner.maybe_flip_bit(&mut bytes[..count]);
+        inner.disturb_read(&self.path, self.file, start, &mut bytes[..count])?;
         Ok(count)
     }
 
@@ -215,6 +215,7 @@ impl VfsFile for Handle {
             if inner.faults.full && end > inner.files[self.file].bytes.len() {
                 return Err(inner.disk_full_error());
             }
+            inner.forget_damage(self.file, offset as usize..end);
             inner.stats.writes += 1;
             inner.stats.bytes_written += bytes.len() as u64;
             inner.change(self.file, Change::Write { offset: offset as usize, bytes: bytes.to_vec() });

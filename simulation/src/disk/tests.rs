@@ -94,10 +94,11 @@ fn a_trap_crashes_the_host_before_or_after_its_step() {
 fn a_corrupted_read_leaves_the_stored_data_intact() {
     let disk = disk();
     let mount = disk.mount();
-    let path = Path::new("/data/log");
+    let path = Path::new("/data/identity");
     let file = mount.open(path, OpenMode::Create).unwrap();
     file.write_all_at(b"what is written\0\0\0", 0).unwrap();
-    disk.set_faults(DiskFaults { reads_flip_percent: 100, ..DiskFaults::default() });
+    let wrong_reads = Some(ReadFault { file: crate::plan::DataFile::Identity, percent: 100 });
+    disk.set_faults(DiskFaults { wrong_reads, ..DiskFaults::default() });
     let read = read_file(&*mount, path).unwrap();
     let flipped: u32 = read.iter().zip(b"what is written\0\0\0").map(|(a, b)| (a ^ b).count_ones()).sum();
     assert_eq!(flipped, 1);

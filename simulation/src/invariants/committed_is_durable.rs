@@ -2,7 +2,7 @@
 //! log loses an entry that it held durably. Source: Raft, "Log Matching", "Leader Completeness"; checked on what would
 //! survive if all machines lost power now.
 //!
-//! A node whose synced data the plan destroyed counts as if it still held it. But a log with a flipped bit must be
+//! A node whose synced data the plan destroyed counts as if it still held it. But a damaged log must be
 //! refused, or hold what it held before, except for its last write: that looks like a torn tail (decision 0004).
 
 use std::{
@@ -137,7 +137,8 @@ impl Invariant for CommittedIsDurable {
             }
         }
 
-        self.held = logs.into_iter().map(|log| (log.node, log.entries)).collect();
+        // A log that is unreadable now must still have its entries if the node accepts it later.
+        self.held.extend(logs.into_iter().map(|log| (log.node, log.entries)));
         violation
     }
 }

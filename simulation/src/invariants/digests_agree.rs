@@ -21,6 +21,10 @@ impl Invariant for DigestsAgree {
     }
 
     fn check(&mut self, Observation { node, status, .. }: &Observation) -> Option<String> {
+        // The recorder removes a digest that the plan has falsified.
+        if status.digest.is_empty() {
+            return None;
+        }
         let digest = status.digest.to_vec();
         let index = status.applied_index;
         let first = self.first_reports.entry(index).or_insert_with(|| Report { node: *node, digest: digest.clone() });

@@ -1,5 +1,5 @@
 //! Payments go on: while one and the same majority of the nodes is healthy and connected, the time without an
-//! acknowledged payment has a bound. Source: Raft, "Timing and availability"; the bound is that of our own timeouts.
+//! acknowledged payment has a bound. Source: Raft, "Timing and availability"; the bounds are in `impact.rs`.
 //!
 //! ```text
 //!     healthy     n1 n2 n3 ─────────────┐ n1 dies
@@ -11,21 +11,19 @@
 //! time in which its nodes restart, connect and elect a leader. Customers try to pay through each node all the time
 //! (`actors::customer`): in a pause there is always a payment that waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::impact::Impact;
 use crate::{
     auditor::{codes::transfer::LOW_DISK_SPACE, limits::limit_in, records::*},
     injected_fault::{InjectedFault, NO_FAULT},
+    plan::Network,
     time::{NS_PER_MS, as_seconds},
     vouchers,
 };
 
-/// The longest pause. A leader whose entries are lost waits for up to 4.4 s before it lets another lead
-/// (`node/src/group/watchdog.rs`), and the election may take 3.2 s (`Timings::takeover_max`).
-pub const PAUSE_MAX_MS: u64 = 10_000;
-
-/// The longest pause in a run with one kind of fault, if that fault needs no more than an election.
-const PAUSE_MAX_ALONE_MS: u64 = 4_000;
+/// A fault counts towards the bound of a pause that begins this long after the fault's end, on `metro`.
+const AFTERMATH_MS: u64 = 4_000;
 
 /// A pause still belongs to a fault if it begins this long before the fault's start, or after its end.
 const FAULT_MARGIN_NS: u64 = 500_000_000;
@@ -53,24 +51,21 @@ impl Pause {
     }
 }
 
-/// Returns the longest pause of a run for each kind of fault. A pause belongs to the fault under which it began.
-pub fn longest_pauses(
-    history: &[Call],
-    healthy: &[HealthyPeriod],
-    faults: &[InjectedFault],
-) -> BTreeMap<&'static str, Pause> {
+/// Returns the pauses between the payments within each healthy period.
+pub fn find(history: &[Call], healthy: &[HealthyPeriod]) -> Vec<Pause> {
     let payments = history.iter().filter(|call| is_served_payment(call));
     let mut paid_at_ns: Vec<u64> = payments.map(|call| call.answered_ns).collect();
     paid_at_ns.sort_unstable();
+    healthy.iter().flat_map(|period| pauses_within(period, &paid_at_ns)).collect()
+}
 
-    let mut longest: BTreeMap<&'static str, Pause> = BTreeMap::new();
-    for period in healthy {
-        for pause in pauses_within(period, &paid_at_ns) {
-            let longest_so_far = longest.entry(fault_of(&pause, faults)).or_insert(pause);
-            if pause.ms() > longest_so_far.ms() {
-                *longest_so_far = pause;
-            }
-        }
+/// Returns the milliseconds of the longest pause for each kind of fault. A pause belongs to the fault under which it
+/// began.
+pub fn longest_by_fault(pauses: &[Pause], faults: &[InjectedFault]) -> BTreeMap<String, u64> {
+    let mut longest: BTreeMap<String, u64> = BTreeMap::new();
+    for pause in pauses {
+        let longest_ms = longest.entry(fault_of(pause, faults).to_owned()).or_default();
+        *longest_ms = pause.ms().max(*longest_ms);
     }
     longest
 }
@@ -110,12 +105,6 @@ fn pauses_within(period: &HealthyPeriod, paid_at_ns: &[u64]) -> Vec<Pause> {
     pauses
 }
 
-/// Returns the parts of the healthy periods that lie before `end_ns`.
-pub fn periods_before(healthy: &[HealthyPeriod], end_ns: u64) -> Vec<HealthyPeriod> {
-    let begun = healthy.iter().filter(|period| period.from_ns < end_ns);
-    begun.map(|period| HealthyPeriod { from_ns: period.from_ns, to_ns: period.to_ns.min(end_ns) }).collect()
-}
-
 /// Returns the kind of fault that was active when a pause began, or the label for no fault or for several kinds.
 fn fault_of(pause: &Pause, faults: &[InjectedFault]) -> &'static str {
     let mut active_kinds: Vec<&'static str> = Vec::new();
@@ -133,32 +122,28 @@ fn fault_of(pause: &Pause, faults: &[InjectedFault]) -> &'static str {
     }
 }
 
-/// Returns the longest pause that a plan's faults may cause on the network `metro`.
-pub fn bound_ms(needs_only_an_election: bool) -> u64 {
-    if needs_only_an_election { PAUSE_MAX_ALONE_MS } else { PAUSE_MAX_MS }
-}
+/// Describes a pause, if it is longer than the faults before and during it justify.
+pub fn check(pause: &Pause, faults: &[InjectedFault], network: Network) -> Option<String> {
+    // No bound is lower than this one, which spares most pauses the search.
+    if pause.ms() <= Impact::Harmless.pause_ms_max(0) {
+        return None;
+    }
+    let since_ns = pause.from_ns.saturating_sub(network.scale_ms(AFTERMATH_MS) * NS_PER_MS);
+    let recent = faults.iter().filter(|fault| fault.from_ns <= pause.to_ns && since_ns <= fault.to_ns);
+    let mut kinds = BTreeSet::from_iter(recent.map(|fault| fault.kind));
+    kinds.retain(|kind| Impact::of(kind) != Impact::Harmless);
 
-/// A pause that exceeds its bound.
-#[derive(Debug, PartialEq, Eq)]
-pub struct LongPause {
-    /// The description of the violation.
-    pub text: String,
-    pub ended_ns: u64,
-}
-
-/// Returns the longest pause, if it exceeds the bound.
-pub fn check(longest: &BTreeMap<&'static str, Pause>, bound_ms: u64) -> Option<LongPause> {
-    let (fault, pause) = longest.iter().max_by_key(|(_, pause)| pause.ms())?;
+    let impact = kinds.iter().map(|kind| Impact::of(kind)).max().unwrap_or(Impact::Harmless);
+    let bound_ms = network.scale_ms(impact.pause_ms_max(kinds.len()));
     if pause.ms() <= bound_ms {
         return None;
     }
-    let text = format!(
-        "no payment was acknowledged in the {} ms from {:.3} s on, \
-         although a majority was healthy and connected (fault: {fault})",
+    Some(format!(
+        "no payment was acknowledged in the {} ms from {:.3} s on, although a majority was healthy and connected; \
+         the recent faults {kinds:?} justify {bound_ms} ms",
         pause.ms(),
         as_seconds(pause.from_ns)
-    );
-    Some(LongPause { text, ended_ns: pause.to_ns })
+    ))
 }
 
 #[cfg(test)]
@@ -181,13 +166,13 @@ mod tests {
 
     /// Returns the longest pause of each fault in milliseconds. The times of the payments, and the start and end of
     /// each healthy period, are given in seconds.
-    fn pauses(paid_s: &[u64], healthy_s: &[(u64, u64)], faults: &[InjectedFault]) -> Vec<(&'static str, u64)> {
+    fn pauses(paid_s: &[u64], healthy_s: &[(u64, u64)], faults: &[InjectedFault]) -> Vec<(String, u64)> {
         let history: Vec<Call> = paid_s.iter().map(|at| paid(*at)).collect();
         let healthy: Vec<HealthyPeriod> = healthy_s
             .iter()
             .map(|(from, to)| HealthyPeriod { from_ns: from * NS_PER_SECOND, to_ns: to * NS_PER_SECOND })
             .collect();
-        longest_pauses(&history, &healthy, faults).into_iter().map(|(fault, pause)| (fault, pause.ms())).collect()
+        longest_by_fault(&find(&history, &healthy), faults).into_iter().collect()
     }
 
     fn fault(kind: &'static str, from_s: u64, to_s: u64) -> InjectedFault {
@@ -196,16 +181,16 @@ mod tests {
 
     #[test]
     fn only_a_pause_of_one_healthy_majority_counts() {
-        assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 10)], &[]), [(NO_FAULT, 7_000)]);
-        assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 3), (5, 10)], &[]), [(NO_FAULT, 4_000)], "unhealthy in between");
-        assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 4), (3, 10)], &[]), [(NO_FAULT, 6_000)], "one after the other");
-        assert_eq!(pauses(&[], &[(3, 5)], &[]), [(NO_FAULT, 2_000)], "none is paid at all");
+        assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 10)], &[]), [(NO_FAULT.into(), 7_000)]);
+        assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 3), (5, 10)], &[]), [(NO_FAULT.into(), 4_000)], "unhealthy in between");
+        assert_eq!(pauses(&[1, 2, 9, 10], &[(0, 4), (3, 10)], &[]), [(NO_FAULT.into(), 6_000)], "one after the other");
+        assert_eq!(pauses(&[], &[(3, 5)], &[]), [(NO_FAULT.into(), 2_000)], "none is paid at all");
         assert!(pauses(&[1, 9], &[], &[]).is_empty());
     }
 
     #[test]
     fn an_empty_period_at_the_time_of_a_payment_has_a_pause_of_zero() {
-        assert_eq!(pauses(&[3], &[(3, 3)], &[]), [(NO_FAULT, 0)]);
+        assert_eq!(pauses(&[3], &[(3, 3)], &[]), [(NO_FAULT.into(), 0)]);
     }
 
     #[test]
@@ -213,18 +198,18 @@ mod tests {
         let kill = fault("kill", 2, 4);
         let pause = fault("pause", 8, 9);
         let seen = pauses(&[2, 5, 6, 8, 20], &[(0, 20)], &[kill.clone(), pause]);
-        assert_eq!(seen, [("kill", 3_000), (NO_FAULT, 2_000), ("pause", 12_000)]);
+        assert_eq!(seen, [("kill".into(), 3_000), (NO_FAULT.into(), 2_000), ("pause".into(), 12_000)]);
         let seen = pauses(&[2, 5], &[(0, 5)], &[kill.clone(), kill, fault("hold", 1, 3)]);
-        assert_eq!(seen, [(NO_FAULT, 2_000), (SEVERAL, 3_000)]);
+        assert_eq!(seen, [(NO_FAULT.into(), 2_000), (SEVERAL.into(), 3_000)]);
     }
 
     #[test]
-    fn a_pause_above_the_bound_is_a_violation() {
-        let longest_of =
-            |to_s| BTreeMap::from([("kill", Pause { from_ns: NS_PER_SECOND, to_ns: to_s * NS_PER_SECOND })]);
-        assert_eq!(check(&longest_of(11), PAUSE_MAX_MS), None);
-        let LongPause { text, ended_ns } = check(&longest_of(12), PAUSE_MAX_MS).unwrap();
-        assert!(text.contains("11000 ms from 1.000 s") && text.contains("kill"), "{text}");
-        assert_eq!(ended_ns, 12 * NS_PER_SECOND);
+    fn the_bound_of_a_pause_follows_from_the_recent_faults() {
+        let pause = Pause { from_ns: 10 * NS_PER_SECOND, to_ns: 15 * NS_PER_SECOND };
+        let check_with = |fault| check(&pause, &[fault], Network::Metro);
+        assert_eq!(check_with(fault("disk-hangs", 9, 20)), None);
+        assert!(check_with(fault("disk-hangs", 1, 2)).is_some(), "the fault is too old");
+        let text = check_with(fault("kill", 9, 20)).unwrap();
+        assert!(text.contains("5000 ms from 10.000 s") && text.contains("kill"), "{text}");
     }
 }

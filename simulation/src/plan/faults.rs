@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Extent, SecondCrash, Target, Tear};
+use super::{Damage, Extent, SecondCrash, Target, Tear};
 
 /// A fault that forces a snapshot transfer keeps its follower down at least this long, so that the other nodes can
 /// purge the entries that the follower lacks.
@@ -58,18 +58,6 @@ pub enum Place {
     /// A snapshot that is being received, or prepared for a repair.
     Incoming,
     Identity,
-}
-
-/// How a log loses its end.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "kebab-case")]
-pub enum LogDamage {
-    /// The last used block is overwritten with random bytes.
-    Overwritten,
-    /// The newest segment is truncated within its used part.
-    Truncated,
-    /// The newest segment is deleted.
-    Deleted,
 }
 
 /// One end of a snapshot's transfer.
@@ -252,6 +240,11 @@ pub enum Kind {
     LowBandwidth {
         kbit_per_s: u64,
     },
+    /// Each link from one node to a peer has this bandwidth.
+    SlowUplink {
+        node: Target,
+        kbit_per_s: u64,
+    },
     /// Connections between a node and its peers open in only one direction. The others are reset.
     OneWayConnections {
         node: Target,
@@ -298,18 +291,6 @@ pub enum Kind {
     SyncFails {
         node: Target,
     },
-    /// Some reads of a disk fail.
-    ReadFails {
-        node: Target,
-        percent: u64,
-    },
-    /// Some reads of a disk silently return one wrong bit.
-    ReadFlips {
-        node: Target,
-        percent: u64,
-        /// The node crashes first, so that it reads all that it needs to start again.
-        restart: bool,
-    },
     DiskFull {
         node: Target,
     },
@@ -319,26 +300,11 @@ pub enum Kind {
         count: usize,
         room_for: super::RoomFor,
     },
-    /// A bit flips in the synced log of a running node.
-    RotAlive {
+    /// One of a node's files is damaged, or can't be read correctly for a while.
+    Damage(Damage),
+    /// A node restarts with a well-formed state whose digest differs from the other replicas'.
+    WrongDigest {
         node: Target,
-    },
-    /// A bit flips in the synced log of a node that is down.
-    BitRot {
-        node: Target,
-    },
-    /// A node stops cleanly, and its log loses its end before the node starts again.
-    LogEndLost {
-        node: Target,
-        damage: LogDamage,
-    },
-    /// A bit flips in a flushed value of a node's state.
-    StateDamaged {
-        node: Target,
-        /// Whether the node loses power, and needs the value to start again. Otherwise the node keeps running.
-        at_start: bool,
-        /// Whether the node's snapshot is damaged too, so that the repair needs a peer's.
-        with_snapshot: bool,
     },
     /// The wall clock of a node is off for a while.
     ClockOffset {
@@ -369,10 +335,8 @@ pub enum Kind {
         /// How many messages of the transfer pass before the crash.
         after: u64,
     },
-    /// A node that comes back needs a snapshot, and it is damaged: in transit, or on the sender's disk.
-    SnapshotDamaged {
-        on_disk: bool,
-    },
+    /// A node that comes back needs a snapshot, and it is damaged in transit.
+    SnapshotDamaged,
     /// A node that comes back needs a snapshot, and is offered another cluster's.
     SnapshotForeign,
     /// Snapshots that a node was sent are sent to it again, now older than what it has.
@@ -480,8 +444,9 @@ pub const KINDS: &[Description] = &[
     plain("slow-apply", "a node applies entries slowly, or not at all", 2),
     plain("slow-flush", "a node flushes its state slowly, or not at all", 2),
     plain("low-bandwidth", "the links between nodes have low bandwidth", 1),
+    plain("slow-uplink", "one node's links to its peers have low bandwidth", 2),
     plain("one-way-connections", "connections between a node and its peers open in only one direction", 2),
-    plain("falls-behind", "a node is down while large entries are written", 0),
+    plain("falls-behind", "a node is down while large entries are written", 1),
     plain("disk-hangs", "a disk stalls all writes", 4),
     plain("storage-hangs", "all disks hang, and the leader crashes", 3),
     plain("slow-node", "a node's disk and all its links become slow", 3),
@@ -489,21 +454,17 @@ pub const KINDS: &[Description] = &[
     plain("crash-at-step", "the power fails at a durability point", 6),
     plain("torn-log", "a crash tears a write to the log, and the power fails again after the restart", 0),
     plain("sync-fails", "fsync fails", 3),
-    plain("read-fails", "some disk reads fail", 2),
-    plain("read-flips", "some disk reads silently return a flipped bit", 2),
     plain("disk-full", "a disk runs out of space", 2),
     plain("disk-low", "some disks run low on space; new records are refused if a majority is low", 0),
-    plain("bit-rot", "a bit flips in a synced log while its node is down", 3),
-    plain("rot-alive", "a bit flips in a synced log while its node is running", 1),
-    plain("log-end-lost", "a node stops cleanly, and the end of its log is destroyed", 0),
-    plain("state-damaged", "a bit flips in a node's state, which the node must repair", 0),
+    plain("damage", "a file of a running, stopped or crashed node is damaged, deleted or misread", 0),
+    plain("wrong-digest", "a node restarts with a state whose digest is wrong, and must be fenced", 0),
     plain("clock-offset", "a wall clock has a temporary offset", 3),
     plain("clocks-offset", "all wall clocks have the same temporary offset", 2),
     plain("clock-drift", "a wall clock drifts", 2),
     plain("clock-jump", "a wall clock is stepped permanently", 3),
     plain("snapshot", "a snapshot is taken and the log purged", 5),
     relayed("snapshot-cut", "the sender or receiver crashes during a snapshot transfer", 3),
-    relayed("snapshot-damaged", "a snapshot is damaged in transit or on the sender's disk", 2),
+    relayed("snapshot-damaged", "a snapshot is damaged in transit", 2),
     relayed("snapshot-foreign", "a node is offered another cluster's snapshot", 1),
     relayed("snapshot-older", "old snapshots are replayed", 1),
     relayed("large-messages-lost", "a node's large entries are dropped; heartbeats and votes get through", 2),
@@ -553,6 +514,7 @@ impl Kind {
             Kind::SlowApply { .. } => "slow-apply",
             Kind::SlowFlush { .. } => "slow-flush",
             Kind::LowBandwidth { .. } => "low-bandwidth",
+            Kind::SlowUplink { .. } => "slow-uplink",
             Kind::OneWayConnections { .. } => "one-way-connections",
             Kind::FallsBehind { .. } => "falls-behind",
             Kind::DiskHangs { .. } => "disk-hangs",
@@ -562,11 +524,8 @@ impl Kind {
             Kind::SlowCpu { .. } => "slow-cpu",
             Kind::CrashAtStep { .. } => "crash-at-step",
             Kind::TornLog { .. } => "torn-log",
-            Kind::ReadFails { .. } => "read-fails",
-            Kind::ReadFlips { .. } => "read-flips",
-            Kind::RotAlive { .. } => "rot-alive",
             Kind::SnapshotCut { .. } => "snapshot-cut",
-            Kind::SnapshotDamaged { .. } => "snapshot-damaged",
+            Kind::SnapshotDamaged => "snapshot-damaged",
             Kind::SnapshotForeign => "snapshot-foreign",
             Kind::SnapshotOlder { .. } => "snapshot-older",
             Kind::NoNewConnections { .. } => "no-new-connections",
@@ -579,9 +538,8 @@ impl Kind {
             Kind::SyncFails { .. } => "sync-fails",
             Kind::DiskFull { .. } => "disk-full",
             Kind::DiskLow { .. } => "disk-low",
-            Kind::BitRot { .. } => "bit-rot",
-            Kind::LogEndLost { .. } => "log-end-lost",
-            Kind::StateDamaged { .. } => "state-damaged",
+            Kind::Damage(_) => "damage",
+            Kind::WrongDigest { .. } => "wrong-digest",
             Kind::ClockOffset { .. } => "clock-offset",
             Kind::ClocksOffset { .. } => "clocks-offset",
             Kind::ClockDrift { .. } => "clock-drift",
@@ -607,17 +565,24 @@ impl Kind {
     }
 
     /// Returns whether the fault replaces a node, or damages a node so that it must be replaced.
-    pub(super) fn may_replace_node(&self) -> bool {
-        self.loses_synced_data() || matches!(self, Kind::Replace { .. })
+    fn may_replace_node(&self) -> bool {
+        match self {
+            Kind::Damage(damage) => damage.damage.is_lasting(),
+            _ => matches!(self, Kind::Wipe { .. } | Kind::DiskRestored { .. } | Kind::Replace { .. }),
+        }
     }
 
-    pub fn damages_state(&self) -> bool {
-        matches!(self, Kind::StateDamaged { .. })
+    /// Returns whether a node may need two other voters to recover from the fault.
+    pub(super) fn needs_other_voters(&self) -> bool {
+        match self {
+            Kind::Damage(damage) => damage.file.is_table(),
+            _ => matches!(self, Kind::WrongDigest { .. }),
+        }
     }
 
-    /// Returns whether a read of a snapshot's file may return other bytes than were written.
+    /// Returns whether a read of a snapshot's file may fail, or return other bytes than were written.
     pub fn may_corrupt_snapshot(&self) -> bool {
-        matches!(self, Kind::ReadFlips { .. } | Kind::SnapshotDamaged { .. } | Kind::StateDamaged { .. })
+        matches!(self, Kind::Damage(_) | Kind::SnapshotDamaged)
     }
 
     /// Returns whether two nodes join.
@@ -628,19 +593,5 @@ impl Kind {
     /// Returns whether the fault changes the nodes' binaries or the cluster's version.
     pub(super) fn is_about_versions(&self) -> bool {
         matches!(self, Kind::RollingUpgrade { .. } | Kind::Finalize)
-    }
-
-    /// Returns whether a node may lose synced data. Two such nodes may lose all copies of a committed entry, which no
-    /// protocol survives.
-    pub(super) fn loses_synced_data(&self) -> bool {
-        matches!(
-            self,
-            Kind::BitRot { .. }
-                | Kind::RotAlive { .. }
-                | Kind::LogEndLost { .. }
-                | Kind::Wipe { .. }
-                | Kind::DiskRestored { .. }
-                | Kind::SyncFails { .. }
-        )
     }
 }

@@ -13,8 +13,8 @@ mod sequences;
 
 use super::{
     Act, ClientPlan, DataCenter, Description, End, Engine, Extent, Fault, GrowthStage, HABITS, Habit, KINDS, Kind,
-    LogDamage, Network, PendingsQuota, Place, Plan, QuotaScope, RoomFor, STEPS, SecondCrash, Step, Survival, TERMS,
-    Target, Tear, Tuning, validate::keep_only_first,
+    Network, PendingsQuota, Place, Plan, QuotaScope, RoomFor, STEPS, SecondCrash, Step, Survival, TERMS, Target, Tear,
+    Tuning,
 };
 use crate::random::Rng;
 
@@ -24,8 +24,8 @@ const GROWTH_MS: u64 = 3_500;
 /// The time for the cluster to recover from one deposition during its growth, and for the next.
 const FURTHER_STAGE_MS: u64 = 2_500;
 
-/// One seed in this many runs on RocksDB, which is slower and uses real files.
-const ROCKS_ONE_IN: u64 = 12;
+/// One seed in this many draws RocksDB, which is slower and uses real files. About half of those keep it.
+const ROCKS_ONE_IN: u64 = 6;
 
 /// These habits make the transfers of other habits fail, so fewer seeds and clients have them.
 const RARE_HABITS: [Habit; 2] = [Habit::Control, Habit::Refund];
@@ -60,6 +60,7 @@ impl Plan {
         plan.add_member_changes();
         plan.prepend_gradual_partition();
         plan.add_liveness_phase();
+        plan.keep_deterministic();
         plan
     }
 
@@ -88,11 +89,21 @@ impl Plan {
         self.faults.sort_by_key(|fault| fault.at_ms);
     }
 
+    /// Replaces RocksDB if a fault charges time for each byte, because the sizes of its files vary between runs.
+    fn keep_deterministic(&mut self) {
+        let counts_bytes = |fault: &Fault| {
+            matches!(fault.kind, Kind::LowBandwidth { .. } | Kind::SlowUplink { .. } | Kind::SlowCpu { .. })
+        };
+        if self.faults.iter().any(counts_bytes) {
+            self.engine = Engine::Memory;
+        }
+    }
+
     /// Keeps the log for absent voters in some seeds, unless a fault needs a snapshot transfer.
     fn keep_log_for_absent_voters(&mut self) {
         let mut rng = Rng::new(self.seed, "absent voters");
         let needs_transfer = self.faults.iter().any(|fault| {
-            matches!(fault.kind, Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign)
+            matches!(fault.kind, Kind::SnapshotCut { .. } | Kind::SnapshotDamaged | Kind::SnapshotForeign)
         });
         if !needs_transfer && rng.percent(25) {
             self.tuning.absent_voter_log_bytes = *rng.pick(&[64 << 10, 1 << 30]);
@@ -332,8 +343,7 @@ impl Plan {
         // because a wrong quorum shows least often there.
         let is_joint = stages[0] == GrowthStage::Joint;
         let is_kept = is_joint || rng.percent(50);
-        let may_replace_node = self.faults.iter().any(|fault| fault.kind.may_replace_node());
-        if is_kept && self.nodes == 3 && !may_replace_node {
+        if is_kept && self.nodes == 3 {
             self.append_growth(stages);
         }
     }
@@ -371,6 +381,9 @@ fn draw_tuning(seed: u64, rng: &mut Rng) -> Tuning {
         flush_events: *rng.pick(&[1, 20, 300, 100_000]),
         deadline_ms: *rng.pick(&[500, 2_000, 5_000]),
         wallets: *rng.pick(&[3, 12, 60]),
+        scrub_pause_ms: *rng.pick(&[300, 1_000, 3_000]),
+        disk_delay_ms: *rng.pick(&[0, 0, 0, 5, 20]),
+        hurried_calls_percent: *rng.pick(&[5, 30]),
         accounts_per_stripe: Rng::new(seed, "stripes").percent(50).then_some(32),
         page_text_bytes_max: None,
         expiries_per_entry_max: None,
@@ -388,6 +401,8 @@ fn draw_clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
     let common_habits = draw_common_habits(rng);
     let has_bulk_client = rng.percent(15);
     let clients_count = rng.range(2, 6);
+    // Faults cost less time than calls, so half of the seeds have few calls.
+    let think_times_ms: &[u64] = if rng.percent(50) { &[50, 200] } else { &[5, 20, 50, 200] };
 
     let mut clients = Vec::new();
     for index in 0..clients_count {
@@ -396,7 +411,7 @@ fn draw_clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
         habits.push(if index.is_multiple_of(2) { Habit::Pay } else { *rng.pick(&common_habits) });
         habits.extend(draw_subset(&rare_habits, 50, &mut rare_rng));
 
-        let think_ms = *rng.pick(&[5, 20, 50, 200]);
+        let think_ms = *rng.pick(think_times_ms);
         let events_max = if has_bulk_client && index == 0 { 400 } else { *rng.pick(&[1, 4, 20]) };
         clients.push(ClientPlan { habits, think_ms, events_max, data_center: None });
     }
@@ -437,22 +452,51 @@ fn draw_faults(nodes: usize, duration_ms: u64, rng: &mut Rng) -> Vec<Fault> {
     }
 
     let mean_interval_ms: u64 = *rng.pick(&[1_000, 2_000, 4_000]);
+    let spread_percent = *rng.pick(&[0, 0, 30]);
     let mut faults = Vec::new();
     for _ in 0..duration_ms / mean_interval_ms {
         let name = draw_by_weight(&enabled, rng);
-        let kind = Kind::draw(name, nodes, rng);
-        let for_ms = match rng.below(4) {
-            0 => rng.range(10, 300),
-            1 | 2 => rng.range(300, 2_500),
-            _ => rng.range(2_500, 8_000),
-        };
-        faults.push(Fault { at_ms: rng.below(duration_ms), for_ms, kind });
+        let at_ms = rng.below(duration_ms);
+        let for_ms = draw_duration_ms(rng);
+        let is_spread = rng.percent(spread_percent);
+        let kinds =
+            if is_spread { draw_for_several_nodes(name, nodes, rng) } else { vec![Kind::draw(name, nodes, rng)] };
+        faults.extend(kinds.into_iter().map(|kind| Fault { at_ms, for_ms, kind }));
+    }
+
+    // Some counters and backoffs of a node matter only when the same fault comes again and again.
+    if rng.percent(30) {
+        let kind = Kind::draw(draw_by_weight(&enabled, rng), nodes, rng);
+        let for_ms = draw_duration_ms(rng).min(duration_ms / 4);
+        let period_ms = for_ms + rng.range(500, 2_500);
+        let times_ms = (0..duration_ms).step_by(period_ms as usize);
+        faults.extend(times_ms.map(|at_ms| Fault { at_ms, for_ms, kind: kind.clone() }));
     }
 
     faults.sort_by_key(|fault| fault.at_ms);
     super::fit_faults(&mut faults, nodes, duration_ms);
-    keep_only_first(&mut faults, Kind::loses_synced_data);
     faults
+}
+
+fn draw_duration_ms(rng: &mut Rng) -> u64 {
+    match rng.below(4) {
+        0 => rng.range(10, 300),
+        1 | 2 => rng.range(300, 2_500),
+        _ => rng.range(2_500, 8_000),
+    }
+}
+
+/// Draws one fault, and gives it to two or more nodes. A fault that has no single node is returned once.
+fn draw_for_several_nodes(name: &str, nodes: usize, rng: &mut Rng) -> Vec<Kind> {
+    let mut node_indexes = Vec::from_iter(0..nodes);
+    rng.shuffle(&mut node_indexes);
+    node_indexes.truncate(rng.range(2, nodes as u64) as usize);
+
+    // Each clone of the generator draws the same fields.
+    let draw_at = |node_index: usize| Kind::draw_at(name, Target::Node(node_index), nodes, &mut rng.clone());
+    let mut kinds = Vec::from_iter(node_indexes.into_iter().map(draw_at));
+    kinds.dedup();
+    kinds
 }
 
 /// Draws the kinds of faults that a seed enables.
@@ -540,9 +584,9 @@ impl Kind {
         Kind::draw_at(name, node, nodes, rng)
     }
 
-    /// Draws the fields of a fault as [`Kind::draw`] does. A fault of a single node affects `node`.
+    /// Draws the fields of a fault as [`Kind::draw`] does. A fault of a single node or link affects `node`.
     fn draw_at(name: &str, node: Target, nodes: usize, rng: &mut Rng) -> Kind {
-        let [a, b] = draw_link(nodes, rng);
+        let [a, b] = draw_link(node, nodes, rng);
         match name {
             "kill" => Kind::Kill { node },
             "power-off" => Kind::PowerOff { node },
@@ -574,14 +618,11 @@ impl Kind {
                 Kind::CrashAtStep { node, step, survival: *rng.pick(&[Survival::Nothing, Survival::Some]) }
             }
             "torn-log" => draw_torn_log(node, true, rng),
-            "read-fails" => Kind::ReadFails { node, percent: *rng.pick(&[1, 10, 100]) },
-            "read-flips" => Kind::ReadFlips { node, percent: *rng.pick(&[1, 10, 100]), restart: rng.percent(60) },
-            "rot-alive" => Kind::RotAlive { node },
             "snapshot-cut" => {
                 let end = *rng.pick(&[End::Sender, End::Receiver]);
                 Kind::SnapshotCut { end, after: rng.below(4) }
             }
-            "snapshot-damaged" => Kind::SnapshotDamaged { on_disk: rng.percent(40) },
+            "snapshot-damaged" => Kind::SnapshotDamaged,
             "snapshot-foreign" => Kind::SnapshotForeign,
             "snapshot-older" => Kind::SnapshotOlder { node },
             "no-new-connections" => Kind::NoNewConnections { node },
@@ -602,8 +643,9 @@ impl Kind {
             "slow-apply" => Kind::SlowApply { node, ms: *rng.pick(&[300, 3_000, 3_600_000]) },
             "slow-flush" => Kind::SlowFlush { node, ms: *rng.pick(&[300, 3_000, 3_600_000]) },
             "low-bandwidth" => Kind::LowBandwidth { kbit_per_s: *rng.pick(&[5_000, 12_000]) },
+            "slow-uplink" => Kind::SlowUplink { node, kbit_per_s: *rng.pick(&[100, 500, 5_000]) },
             "one-way-connections" => Kind::OneWayConnections { node, accepts: rng.percent(30) },
-            "falls-behind" => Kind::FallsBehind { node, mebibytes: 1 },
+            "falls-behind" => Kind::FallsBehind { node, mebibytes: *rng.pick(&[1, 4]) },
             "sync-fails" => Kind::SyncFails { node },
             "disk-full" => Kind::DiskFull { node },
             "disk-low" => {
@@ -612,12 +654,8 @@ impl Kind {
                 let room_for = *rng.pick(&[RoomFor::FewHolds, RoomFor::Splits, RoomFor::Nothing]);
                 Kind::DiskLow { node, count, room_for }
             }
-            "bit-rot" => Kind::BitRot { node },
-            "log-end-lost" => {
-                let damage = *rng.pick(&[LogDamage::Overwritten, LogDamage::Truncated, LogDamage::Deleted]);
-                Kind::LogEndLost { node, damage }
-            }
-            "state-damaged" => Kind::StateDamaged { node, at_start: rng.percent(50), with_snapshot: rng.percent(70) },
+            "damage" => Kind::Damage(damage::draw_damage(node, rng)),
+            "wrong-digest" => Kind::WrongDigest { node },
             "clock-offset" => Kind::ClockOffset { node, ms: draw_skew_ms(rng) },
             "clocks-offset" => Kind::ClocksOffset { ms: draw_skew_ms(rng) },
             "clock-drift" => Kind::ClockDrift { node, ppm: *rng.pick(&[-100_000, -500, 500, 100_000]) },
@@ -657,14 +695,15 @@ fn draw_follower(nodes: usize, rng: &mut Rng) -> Target {
     Target::Follower(rng.below(nodes as u64 - 1) as usize)
 }
 
-/// Draws the ends of a link: the leader and a follower, or any two different nodes.
-fn draw_link(nodes: usize, rng: &mut Rng) -> [Target; 2] {
-    if rng.percent(50) {
-        return [Target::Leader, draw_follower(nodes, rng)];
-    }
-    let first = rng.below(nodes as u64) as usize;
+/// Draws the ends of a link between `node` and another node, in either order.
+fn draw_link(node: Target, nodes: usize, rng: &mut Rng) -> [Target; 2] {
     let distance = rng.range(1, nodes as u64 - 1) as usize;
-    [Target::Node(first), Target::Node((first + distance) % nodes)]
+    let other = match node {
+        Target::Leader => Target::Follower(distance - 1),
+        Target::Follower(_) => Target::Leader,
+        Target::Node(index) => Target::Node((index + distance) % nodes),
+    };
+    if rng.percent(50) { [node, other] } else { [other, node] }
 }
 
 /// Draws the error of a clock, from 50 ms to an hour, in either direction.

@@ -39,6 +39,14 @@ const STALL_MS: Values = Values::Between(1, 3_600_000);
 /// A clock is wrong by at most a year.
 const OFFSET_MS: Values = Values::Signed(365 * 86_400_000);
 const TEARS: Values = Values::Other(r#""prefix", "hole", "cut-header", "garbage", "scattered" or "kill""#);
+const FILES: Values = Values::Other(
+    "\"newest-segment\", \"older-segment\", \"spare-segment\", \"anchor\", \"identity\", \"current\", \"state-table\", \
+     \"shared-table\", \"snapshot-table\", \"snapshot-manifest\" or \"repair-record\"",
+);
+const DAMAGE_KINDS: Values = Values::Other(
+    "\"flipped-bit\", \"overwritten-block\", \"truncated\", \"deleted\", \"unreadable-block\", \
+     or the passing \"failing-reads\" or \"wrong-reads\"",
+);
 const SECOND_CRASHES: Values = Values::Other(r#""in-recovery", "after-recovery", "first-appends" or "next-segment""#);
 const STAGES: Values =
     Values::Other(r#"a list of "learners", "joint", "replicated" and { promoting = { after_ms = 0 to 1000 } }"#);
@@ -78,6 +86,7 @@ const FIELDS: &[Field] = &[
     row("slow-apply", "ms", "the delay of each batch of entries", STALL_MS),
     row("slow-flush", "ms", "the delay of each flush", STALL_MS),
     row("low-bandwidth", "kbit_per_s", "the bandwidth of each link", Values::Between(100, 1_000_000)),
+    row("slow-uplink", "kbit_per_s", "the bandwidth of each of its links", Values::Between(10, 1_000_000)),
     row("one-way-connections", "accepts", "whether only inbound connections work, rather than only outbound", BOOLEAN),
     row("falls-behind", "mebibytes", "the amount written while the node is down", Values::Between(1, 64)),
     row("slow-node", "ms", "the latency of the disk and of each link", DELAY_MS),
@@ -95,24 +104,15 @@ const FIELDS: &[Field] = &[
     row("torn-log", "second_crash", "when the power fails after the restart", SECOND_CRASHES),
     row("disk-low", "count", "the number of low disks, starting at `node`", Values::Other("1 to the number of voters")),
     row("disk-low", "room_for", "what still fits", Values::Other(r#""few-holds", "splits" or "nothing""#)),
-    row("read-fails", "percent", "the percentage of reads that fail", PERCENT),
-    row("read-flips", "percent", "the percentage of reads with a flipped bit", PERCENT),
-    row("read-flips", "restart", "whether the node crashes first, so that recovery reads the disk", BOOLEAN),
-    row(
-        "log-end-lost",
-        "damage",
-        "how the log tail is lost",
-        Values::Other(r#""overwritten", "truncated" or "deleted""#),
-    ),
-    row("state-damaged", "at_start", "whether the node loses power and detects the damage at startup", BOOLEAN),
-    row("state-damaged", "with_snapshot", "whether the node's own snapshot is damaged too", BOOLEAN),
+    row("damage", "file", "the kind of file", FILES),
+    row("damage", "damage", "what happens to it", DAMAGE_KINDS),
+    row("damage", "condition", "the node's condition", Values::Other(r#""running", "stopped" or "crashed""#)),
     row("clock-offset", "ms", "how far the clock is ahead", OFFSET_MS),
     row("clocks-offset", "ms", "how far the clocks are ahead", OFFSET_MS),
     row("clock-drift", "ppm", "how much faster the clock runs, in parts per million", Values::Signed(1_000_000)),
     row("clock-jump", "ms", "how far the clock jumps ahead", OFFSET_MS),
     row("snapshot-cut", "end", "which node crashes", Values::Other(r#""sender" or "receiver""#)),
     row("snapshot-cut", "after", "the number of snapshot messages delivered first", Values::Between(0, 1_000)),
-    row("snapshot-damaged", "on_disk", "whether it is damaged on the sender's disk rather than in transit", BOOLEAN),
     row("duplicate", "percent", "the percentage of messages delivered twice", PERCENT),
     row("replay", "calls", "the number of earlier calls to resend", Values::Between(1, 1_000)),
     row("rolling-upgrade", "back", "whether to roll back to the older binary", BOOLEAN),
@@ -165,17 +165,15 @@ pub(super) fn field(kind: &str, name: &str) -> Option<&'static Field> {
 /// Returns what `for_ms` means for a fault, or `None` if the fault has no duration.
 pub(super) fn duration(kind: &Kind) -> Option<&'static str> {
     match kind {
-        Kind::ClockJump { .. } | Kind::CrashAtStep { .. } | Kind::RotAlive { .. } => None,
-        Kind::Snapshot { .. } | Kind::SnapshotOlder { .. } | Kind::LogEndLost { .. } => None,
-        Kind::StateDamaged { .. } => Some("with `at_start`, how long the node is down"),
+        Kind::ClockJump { .. } | Kind::CrashAtStep { .. } | Kind::WrongDigest { .. } => None,
+        Kind::Snapshot { .. } | Kind::SnapshotOlder { .. } => None,
+        Kind::Damage(_) => Some("how long passing damage lasts"),
         Kind::MoveLeader | Kind::Finalize | Kind::Replace { .. } | Kind::Grow => None,
         Kind::RollingRestart | Kind::RollingUpgrade { .. } => Some("the interval between node restarts"),
-        Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign => {
+        Kind::SnapshotCut { .. } | Kind::SnapshotDamaged | Kind::SnapshotForeign => {
             Some("how long follower-1 is down before the transfer; values below 1500 are treated as 1500")
         }
-        Kind::Kill { .. } | Kind::PowerOff { .. } | Kind::Wipe { .. } | Kind::BitRot { .. } => {
-            Some("how long the node is down")
-        }
+        Kind::Kill { .. } | Kind::PowerOff { .. } | Kind::Wipe { .. } => Some("how long the node is down"),
         Kind::CrashLoop { .. } | Kind::TornLog { .. } => Some("how long the node is down after its first crash"),
         Kind::DiskRestored { .. } => Some("the time between taking the disk snapshot and restoring it"),
         _ => Some("how long the fault lasts"),

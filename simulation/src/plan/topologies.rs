@@ -28,12 +28,6 @@ pub fn plan_of(seed: u64) -> Plan {
     plan
 }
 
-/// Gives a plan a liveness phase in a random topology.
-pub(super) fn cut_at_random(plan: &mut Plan, voters_count: usize, rng: &mut Rng) {
-    let all = enumerate(voters_count);
-    rng.pick(&all).add_to(plan, rng);
-}
-
 impl Topology {
     /// Cuts the links at the end of the load, and chooses a connected majority for the liveness phase.
     fn add_to(&self, plan: &mut Plan, rng: &mut Rng) {

@@ -11,8 +11,8 @@ use anyhow::{Result, anyhow, bail, ensure};
 use jangbu_vouchers::terms::Scheme;
 
 use super::{
-    ClientPlan, Crowd, DOWN_FOR_SNAPSHOT_MS_MIN, Engine, Fault, GrowthStage, Kind, MEASURING_MS, Plan, QuotaScope,
-    RequestMix, STEPS, Target, Tuning, file,
+    ClientPlan, Crowd, DOWN_FOR_SNAPSHOT_MS_MIN, Damage, Engine, Fault, GrowthStage, Kind, MEASURING_MS, Plan,
+    QuotaScope, RequestMix, STEPS, Target, Tuning, file,
     reference::{self, Values},
 };
 use crate::marks;
@@ -51,6 +51,7 @@ impl Plan {
         ensure!(matches!(self.nodes, 3 | 5), "nodes: must be 3 or 5, not {}", self.nodes);
         within("read_replicas", self.read_replicas, 0..=4)?;
         within("duration_ms", self.duration_ms, 1..=TIME_MS_MAX)?;
+        within("quiet_from_ms", self.quiet_from_ms.unwrap_or(0), 0..=self.duration_ms)?;
         within("callers_sharing", self.callers_sharing, 0..=100)?;
         ensure!(self.older >> self.nodes == 0, "older: must list only initial voters, n1 to n{}", self.nodes);
         if let Some(init) = self.interrupted_init {
@@ -142,7 +143,8 @@ impl Plan {
         let end_ms = self.duration_ms;
         ensure!(fault.at_ms < end_ms, "at_ms: must be less than `duration_ms` ({end_ms}), not {}", fault.at_ms);
         within("for_ms", fault.for_ms, 0..=TIME_MS_MAX)?;
-        let needs_duration = reference::duration(&fault.kind).is_some();
+        let is_lasting_damage = matches!(fault.kind, Kind::Damage(damage) if damage.damage.is_lasting());
+        let needs_duration = reference::duration(&fault.kind).is_some() && !is_lasting_damage;
         ensure!(fault.for_ms > 0 || !needs_duration, "for_ms: must be greater than 0 for `{}`", fault.kind.name());
         if let Kind::GradualPartition(course) = fault.kind {
             let steps_ms = course.one_way_ms + course.retransmitted_ms;
@@ -191,10 +193,14 @@ impl Plan {
             Kind::Replace { node: Target::Node(index) } if replicas.contains(index) => {
                 bail!("node: must be a voter; a read replica can't be replaced")
             }
-            Kind::StateDamaged { node, .. } => {
-                let is_read_replica = matches!(node, Target::Node(index) if replicas.contains(index));
-                ensure!(!is_read_replica, "node: must be a voter, not a read replica");
-                ensure!(self.engine == Engine::Memory, "kind: `state-damaged` requires the `memory` engine");
+            Kind::Damage(Damage { node: Target::Node(index), .. })
+            | Kind::WrongDigest { node: Target::Node(index) }
+                if replicas.contains(index) =>
+            {
+                bail!("node: must be a voter, not a read replica")
+            }
+            Kind::WrongDigest { .. } if self.takes_backups => {
+                bail!("kind: `wrong-digest` can't be combined with `takes_backups`, because a backup trusts its node")
             }
             Kind::DiskRestored { node } => {
                 ensure!(*node != Target::Leader, "node: must be a follower, not the leader");
@@ -238,7 +244,7 @@ pub fn fit_faults(faults: &mut Vec<Fault>, voters_count: usize, duration_ms: u64
 }
 
 /// Removes each fault that `is_limited` selects, except for the first.
-pub(super) fn keep_only_first(faults: &mut Vec<Fault>, is_limited: fn(&Kind) -> bool) {
+fn keep_only_first(faults: &mut Vec<Fault>, is_limited: fn(&Kind) -> bool) {
     let Some(first) = faults.iter().position(|fault| is_limited(&fault.kind)) else { return };
     let mut later = faults.split_off(first + 1);
     later.retain(|fault| !is_limited(&fault.kind));
@@ -254,7 +260,7 @@ fn last_step_ms(fault: &Fault, voters_count: usize) -> u64 {
     let after_ms = match fault.kind {
         Kind::RollingUpgrade { finalize_percent: Some(percent), .. } => last_turn_ms.max(all_turns_ms * percent / 100),
         Kind::RollingRestart | Kind::RollingUpgrade { .. } => last_turn_ms,
-        Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign => {
+        Kind::SnapshotCut { .. } | Kind::SnapshotDamaged | Kind::SnapshotForeign => {
             fault.for_ms.max(DOWN_FOR_SNAPSHOT_MS_MIN)
         }
         Kind::DiskRestored { .. } | Kind::CrashLoop { .. } | Kind::TornLog { .. } => fault.for_ms,
@@ -308,6 +314,9 @@ fn validate_tuning(tuning: &Tuning) -> Result<()> {
     within("absent_voter_log_bytes", tuning.absent_voter_log_bytes, 0..=1 << 40)?;
     within("flush_events", tuning.flush_events, 1..=10_000_000)?;
     within("deadline_ms", tuning.deadline_ms, 10..=60_000)?;
+    within("scrub_pause_ms", tuning.scrub_pause_ms, 1..=TIME_MS_MAX)?;
+    within("disk_delay_ms", tuning.disk_delay_ms, 0..=100)?;
+    within("hurried_calls_percent", tuning.hurried_calls_percent, 0..=100)?;
     // The ids of more wallets would be those of the merchants.
     within("wallets", tuning.wallets, 1..=900)?;
 

@@ -1,31 +1,50 @@
-//! Adds a liveness phase to a random plan, with faults that begin at the end of the load and therefore last.
+//! Adds a liveness phase to a random plan: draws the healthy majority, and the faults that last outside of it.
 //!
-//! Faults that happen to be active at that time last too. But they seldom strike the leader, which is the only node of
-//! a minority that can stop a majority.
+//! ```text
+//!     load ─┬─ rounds of long faults of any voters ─┬─ a long fault within the majority ─┬─ liveness phase
+//!           └─ in most plans                        └─ in some plans                     ├─ the majority is repaired
+//!                                                                                        └─ the minority's faults last
+//! ```
+//!
+//! Faults that happen to be active outside the majority at the end of the load last too.
 
 use crate::{
-    plan::{Fault, Kind, Plan, Target, topologies},
+    plan::{Fault, KINDS, Kind, Network, Plan, Target},
     random::Rng,
 };
 
-/// The faults that a node of the minority may suffer permanently.
-const NODE_FAULTS: &[&str] = &[
+/// The faults that affect one node, or one of its links, for as long as they last.
+const CONTINUOUS_FAULTS: &[&str] = &[
     "kill",
     "pause",
     "disk-hangs",
+    "disk-full",
     "slow-disk",
     "slow-node",
     "slow-apply",
     "slow-flush",
+    "slow-uplink",
     "clock-offset",
     "one-way-connections",
+    "no-new-connections",
+    "large-messages-lost",
+    "falls-behind",
+    "one-way",
+    "partial",
+    "slow-link",
+    "loss",
 ];
 
 /// The share of the suitable plans that get a liveness phase.
-const PLANS_PERCENT: u64 = 75;
+const PLANS_PERCENT: u64 = 90;
 
-/// The time for the first steps of a situation, which is added to the load.
-const PREPARATION_MS: u64 = 2_000;
+/// The time that is added to the load before the phase, in which the last short faults end.
+const SETTLING_MS: u64 = 1_000;
+
+// These are the limits for lasting faults that slow a node down.
+const UPLINK_KBIT_PER_S_MIN: u64 = 500;
+const STALLED_MS: u64 = 3_600_000;
+const SLOW_MS_MAX: u64 = 50;
 
 impl Plan {
     /// Adds a liveness phase to most plans in which no operator changes the members arbitrarily.
@@ -34,34 +53,63 @@ impl Plan {
         if self.changes_members_from_ms.is_some() || !rng.percent(PLANS_PERCENT) {
             return;
         }
-        self.duration_ms += PREPARATION_MS;
+        self.duration_ms += SETTLING_MS;
+        self.quiet_from_ms = Some(self.duration_ms);
 
         let has_grown = self.faults.iter().any(|fault| fault.kind.grows());
         let voters_count = if has_grown { self.nodes + 2 } else { self.nodes };
-        let mut minority = vec![Target::Leader];
-        if voters_count == 5 {
-            minority.push(Target::Follower(rng.below(4) as usize));
+        let mut voters = Vec::from_iter((0..voters_count - 1).map(Target::Follower));
+        rng.shuffle(&mut voters);
+        // The first voters are the minority. Half of the minorities have the leader.
+        voters.insert(if rng.percent(50) { 0 } else { voters.len() }, Target::Leader);
+        if rng.percent(70) {
+            self.add_long_faults(&voters, &mut rng);
         }
 
-        match (voters_count, rng.below(10)) {
-            (5, 0..2) => self.add_leader_without_quorum(),
-            (5, 2..4) => self.add_wrong_clocks(&mut rng),
-            (3, 0..2) => self.add_slow_catch_up(&mut rng),
-            (_, 4) => topologies::cut_at_random(self, voters_count, &mut rng),
-            (_, 5) => {
-                self.add_lasting(Kind::SlowApply { node: Target::Leader, ms: 3_600_000 });
-                self.stays_faulty = Some(minority);
-            }
-            (_, 6) => {
-                self.add_lasting(Kind::draw("slow-syncs", voters_count, &mut rng));
-                self.add_lasting(Kind::Kill { node: Target::Leader });
-                self.stays_faulty = Some(minority);
-            }
-            _ => self.add_faulty_minority(minority, &mut rng),
+        // The leader may change while the majority has its own faults, so the voters are then drawn by their names.
+        let minority_fails_at_ms = self.duration_ms - 1;
+        if !has_grown && rng.percent(50) {
+            voters = Vec::from_iter((0..voters_count).map(Target::Node));
+            rng.shuffle(&mut voters);
+            let for_ms = self.draw_long_duration_ms(&mut rng);
+            let node = *rng.pick(&voters[voters_count / 2..]);
+            let kind = self.draw_continuous_fault(node, voters_count, &mut rng);
+            self.insert_fault(Fault { at_ms: self.duration_ms + SETTLING_MS, for_ms, kind });
+            self.duration_ms += SETTLING_MS + for_ms;
         }
-        for (slowness, percent) in [("slow-syncs", 15), ("low-bandwidth", 10)] {
+
+        let minority = voters[..voters_count / 2].to_vec();
+        for &node in &minority {
+            for _ in 0..rng.range(1, 2) {
+                let kind = self.draw_continuous_fault(node, voters_count, &mut rng);
+                let for_ms = self.duration_ms + 1 - minority_fails_at_ms;
+                self.insert_fault(Fault { at_ms: minority_fails_at_ms, for_ms, kind });
+            }
+        }
+        if rng.percent(30) {
+            self.cut_random_links(&minority, &voters, &mut rng);
+        }
+        for (slowness, percent) in [("slow-syncs", 30), ("low-bandwidth", 20)] {
             if rng.percent(percent) {
                 self.add_lasting(Kind::draw(slowness, voters_count, &mut rng));
+            }
+        }
+        self.stays_faulty = Some(minority);
+        self.avoid_slow_leaders(voters_count);
+    }
+
+    /// Mitigates the lasting faults with which a leader commits too slowly for the load, but too often to be replaced.
+    /// That is a known fault: `scenarios/known-faults/slow-leader-*`.
+    fn avoid_slow_leaders(&mut self, voters_count: usize) {
+        let lasting = self.faults.iter_mut().filter(|fault| fault.at_ms + fault.for_ms >= self.duration_ms);
+        for fault in lasting {
+            match &mut fault.kind {
+                Kind::SlowUplink { kbit_per_s, .. } => *kbit_per_s = UPLINK_KBIT_PER_S_MIN.max(*kbit_per_s),
+                // Slow storage is a problem only if a second voter fails too.
+                _ if voters_count == 3 => {}
+                Kind::SlowApply { ms, .. } => *ms = STALLED_MS,
+                Kind::SlowDisk { ms, .. } | Kind::SlowNode { ms, .. } => *ms = SLOW_MS_MAX.min(*ms),
+                _ => {}
             }
         }
     }
@@ -71,58 +119,66 @@ impl Plan {
         self.insert_fault(Fault { at_ms: self.duration_ms - 1, for_ms: 2, kind });
     }
 
-    /// Gives each node of the minority one or two random faults.
-    fn add_faulty_minority(&mut self, minority: Vec<Target>, rng: &mut Rng) {
-        for &node in &minority {
-            for _ in 0..rng.range(1, 2) {
-                let name = *rng.pick(NODE_FAULTS);
-                self.add_lasting(Kind::draw_at(name, node, self.nodes, rng));
+    /// Extends the load by rounds of long faults of any voters. Some plans repeat the same round.
+    fn add_long_faults(&mut self, voters: &[Target], rng: &mut Rng) {
+        let rounds_count = if self.network == Network::Metro { rng.range(1, 4) } else { 1 };
+        let repeats = rng.percent(35);
+
+        let mut kinds = Vec::new();
+        for round in 0..rounds_count {
+            if round == 0 || !repeats {
+                kinds = self.draw_round(voters, rng);
+            }
+            let begin_ms = self.duration_ms + rng.range(500, 4_000);
+            let end_ms = begin_ms + self.draw_long_duration_ms(rng);
+            for kind in kinds.iter().cloned() {
+                let at_ms = begin_ms + rng.pick(&[0, 0, 2_000]);
+                self.insert_fault(Fault { at_ms, for_ms: end_ms - at_ms, kind });
+            }
+            self.duration_ms = end_ms;
+        }
+    }
+
+    /// Draws a duration that exceeds the nodes' election and stall timeouts.
+    fn draw_long_duration_ms(&self, rng: &mut Rng) -> u64 {
+        let timings = self.network.setting().timings();
+        let timeout_ms = (timings.disk_hang() + timings.election_max).as_millis() as u64;
+        rng.range(timeout_ms, timeout_ms + 10_000)
+    }
+
+    /// Draws the simultaneous faults of one round. The first mostly strikes the leader.
+    fn draw_round(&self, voters: &[Target], rng: &mut Rng) -> Vec<Kind> {
+        let mut kinds = Vec::new();
+        for index in 0..rng.range(1, voters.len() as u64 - 1) {
+            let node = if index == 0 && rng.percent(70) { Target::Leader } else { *rng.pick(voters) };
+            kinds.push(self.draw_continuous_fault(node, voters.len(), rng));
+        }
+        if rng.percent(15) {
+            kinds.push(Kind::draw("slow-syncs", voters.len(), rng));
+        }
+        kinds
+    }
+
+    /// Draws one of [`CONTINUOUS_FAULTS`]. Faults of single messages are drawn only if the plan has a relay anyway.
+    fn draw_continuous_fault(&self, node: Target, voters_count: usize, rng: &mut Rng) -> Kind {
+        let needs_relay = |name: &str| KINDS.iter().any(|kind| kind.name == name && kind.needs_relay);
+        let mut names = CONTINUOUS_FAULTS.to_vec();
+        names.retain(|name| self.needs_relay() || !needs_relay(name));
+        let name = *rng.pick(&names);
+        Kind::draw_at(name, node, voters_count, rng)
+    }
+
+    /// Cuts each link of the minority with a probability of one half, mostly in both directions.
+    fn cut_random_links(&mut self, minority: &[Target], voters: &[Target], rng: &mut Rng) {
+        for (position, &node) in minority.iter().enumerate() {
+            for &peer in &voters[position + 1..] {
+                match rng.below(8) {
+                    0 => self.add_lasting(Kind::OneWay { from: node, to: peer }),
+                    1 => self.add_lasting(Kind::OneWay { from: peer, to: node }),
+                    2 | 3 => self.add_lasting(Kind::Partial { a: node, b: peer }),
+                    _ => {}
+                }
             }
         }
-        self.stays_faulty = Some(minority);
-    }
-
-    /// Leaves the leader of five voters with one follower, which the majority needs.
-    fn add_leader_without_quorum(&mut self) {
-        self.add_lasting(Kind::Kill { node: Target::Follower(0) });
-        for follower in [1, 2] {
-            self.add_lasting(Kind::Partial { a: Target::Leader, b: Target::Follower(follower) });
-        }
-        self.stays_faulty = Some(vec![Target::Leader, Target::Follower(0)]);
-    }
-
-    /// Restarts two of five voters with wrong clocks, and transfers the leadership to one of them. Each looks like the
-    /// other's best successor, because they reach only one further voter, over slow links.
-    fn add_wrong_clocks(&mut self, rng: &mut Rng) {
-        let pair = vec![Target::Node(0), Target::Node(1)];
-        let restart_ms = self.duration_ms - PREPARATION_MS;
-        let ms = *rng.pick(&[-30_000, 30_000]);
-        for &node in &pair {
-            self.insert_fault(Fault { at_ms: restart_ms, for_ms: 0, kind: Kind::ClockJump { node, ms } });
-            self.insert_fault(Fault { at_ms: restart_ms, for_ms: 50, kind: Kind::Kill { node } });
-        }
-
-        // The two nodes first need the time to compare their clocks with all others.
-        let at_ms = restart_ms + 500;
-        self.insert_fault(Fault { at_ms, for_ms: PREPARATION_MS, kind: Kind::Partition { first: 0b111 } });
-        for &node in &pair {
-            let kind = Kind::SlowLink { a: node, b: Target::Node(2), ms: 200 };
-            self.insert_fault(Fault { at_ms, for_ms: PREPARATION_MS, kind });
-        }
-        self.add_lasting(Kind::MoveLeader);
-        self.stays_faulty = Some(pair);
-    }
-
-    /// Makes the majority depend on a follower that must first copy large entries over a slow link.
-    fn add_slow_catch_up(&mut self, rng: &mut Rng) {
-        // With a purged log, the follower receives a snapshot instead.
-        if rng.percent(75) {
-            self.tuning.snapshot_after_log_bytes = 64 << 20;
-        }
-        let kind = Kind::FallsBehind { node: Target::Node(2), mebibytes: 4 };
-        self.insert_fault(Fault { at_ms: self.duration_ms - PREPARATION_MS, for_ms: PREPARATION_MS, kind });
-        self.add_lasting(Kind::draw("low-bandwidth", self.nodes, rng));
-        self.add_lasting(Kind::Kill { node: Target::Node(1) });
-        self.stays_faulty = Some(vec![Target::Node(1)]);
     }
 }
