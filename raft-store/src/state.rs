@@ -29,7 +29,8 @@ use crate::{accounts::ACCOUNTS_PER_STRIPE, flushed_state::FlushedState, refusals
 /// accounts, so a full page of the longest texts would take several times as long to encode as any other response.
 pub const PAGE_TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// By default, the digest is recorded at every index that is a multiple of this, for replicas to compare. A power of two.
+/// By default, the digest is recorded at every index that is a multiple of this, for replicas to compare. It is a
+/// power of two.
 pub const DIGEST_INTERVAL: u64 = 1_024;
 
 /// The number of digests that are kept. At 1,000 entries a second they cover the last 17 minutes.

@@ -1,7 +1,8 @@
 //! The finisher, which checks that the cluster has recovered after all faults have ended.
 //!
-//! Damage must heal, each member must serve a payment, a hold must expire, and each unknown outcome must be resolved. Then the replicas
-//! must agree. The finisher reads their books (all accounts and change events), and keeps them for the auditor.
+//! Damage must heal, each member must serve a payment, a hold must expire, and each unknown outcome must be resolved.
+//! Then the replicas must agree. The finisher reads their books (all accounts and change events), and keeps them for
+//! the auditor.
 //!
 //! A function that returns an error ends the run with a violation of `the_cluster_heals`.
 

@@ -11,9 +11,9 @@
 //! | `identity` or `CURRENT`                | continues                    | fails                            |
 //! | any other file                         | continues                    | succeeds                         |
 //!
-//! A node may exit after a failing or wrong read, but it must start again once the fault has ended. A refused start must
-//! destroy nothing, so the damage is mostly undone after a refusal, and the node must then start. Otherwise, the node is
-//! replaced.
+//! A node may exit after a failing or wrong read, but it must start again once the fault has ended. A refused start
+//! must destroy nothing, so the damage is mostly undone after a refusal, and the node must then start. Otherwise, the
+//! node is replaced.
 //!
 //! Not here: the checks of a recovered log and of the anchor (`recovery.rs`), and wrong digests (`divergence.rs`).
 

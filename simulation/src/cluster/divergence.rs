@@ -8,8 +8,8 @@
 //! * The replica is fenced durably, once the other voters can outvote it.
 //! * No repair takes the wrong state for a confirmed one.
 //!
-//! Not checked: a leader's snapshot is trusted, and so is an unconfirmed copy (`docs/internals/repair.md`). The fault is
-//! undone on a node that gets the wrong state in one of these ways.
+//! Not checked: a leader's snapshot is trusted, and so is an unconfirmed copy (`docs/internals/repair.md`). The fault
+//! is undone on a node that gets the wrong state in one of these ways.
 
 use jangbu_raft_store::{
     codec::{add_checksum, verify_checksum},

@@ -162,8 +162,8 @@ impl Log {
 
     /// Renames a purged segment to a spare, or removes it if there are enough spares.
     ///
-    /// The change is durable when this returns. The segment may have been purged because it is damaged, and would prevent
-    /// the next start if a power failure brought it back.
+    /// The change is durable when this returns. The segment may have been purged because it is damaged, and would
+    /// prevent the next start if a power failure brought it back.
     fn recycle_one(&self, segment: &Segment) -> io::Result<()> {
         if self.spares().ready.len() >= self.config.spares_max {
             self.vfs.remove_file(&segment.path)?;

@@ -52,7 +52,8 @@ const EARLIEST_AT_MS: u64 = 2_500;
 const SNAPSHOT_AHEAD_MS: u64 = 600;
 
 impl Plan {
-    /// Adds damaged files to most plans: in some a single one, and in others one every second. In some, the same damage comes again and again.
+    /// Adds damaged files to most plans: in some a single one, and in others one every second. In some, the same
+    /// damage comes again and again.
     pub(super) fn add_damage(&mut self) {
         let mut rng = Rng::new(self.seed, "damage");
         if !rng.percent(65) {
