@@ -54,7 +54,8 @@ budget      spare     6        1      bench/budget ledger proto raft-store
 checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
 fuzz        spare     1        8      tests/fuzz proto ops/formats
-liveness    spare     4        1      node/src/group node/src/peers lib/transport bench/lab/src/faults
+liveness    spare     9        1      node/src/group node/src/peers lib/transport bench/lab/src/faults
+disks       spare     5        0      raft-store node/src/repair* node/src/group/scrubber.rs
 recovery    spare     3        0      ops/cli/src/recovery raft-store/src/recover* node/src/group/stop_notice.rs docs/operating/recovery.md
 upgrade     spare     2        13     tests/upgrade
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
@@ -125,11 +126,21 @@ suite_cluster() {
 }
 
 suite_liveness() {
-    build_for "all programs" --bins
+    build_for "all tests" --bins --tests
+    stage "a voter that avoids the leadership" rust_tests --test cluster -- --ignored failover::
     stage "all topologies of cut links" "$binaries/jangbu-sim" run --scenario cut-links --seeds 0..74
     requires root is_root || return 0
     need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime
     stage "payments continue while a majority is healthy" "$binaries/jangbu-lab" faults --times 1 liveness
+    stage "only a slow leader is replaced" "$binaries/jangbu-lab" faults --times 1 slowness
+}
+
+suite_disks() {
+    requires root is_root || return 0
+    need strace
+    build_for "all tests" --bins --tests
+    stage "deleted files, bad blocks and read errors" \
+        rust_tests --test cluster -- --ignored lost_files:: bad_blocks:: failing_disks::
 }
 
 suite_recovery() {

@@ -42,6 +42,9 @@ pub struct NodeConfig {
     /// The name of this node's data centre, for operators and for placement. At most 64 bytes.
     #[serde(default)]
     pub data_center: String,
+    /// Whether this voter is the last choice among the voters that are fit to lead.
+    #[serde(default)]
+    pub avoid_leadership: bool,
     /// How far apart the nodes are; it sets every timeout between them.
     #[serde(default)]
     pub network: Network,

@@ -19,9 +19,11 @@ pub mod leader_check;
 pub mod leadership;
 pub mod log_readers;
 pub mod membership;
+pub mod probe;
 pub mod quotas;
 pub mod read_index;
 pub mod scrubber;
+pub mod slow_leader;
 pub mod snapshot_schedule;
 pub mod step_down;
 pub mod stop_notice;
@@ -51,8 +53,10 @@ use crate::{
         leader_check::LeaderCheck,
         leadership::Leadership,
         membership::Membership,
+        probe::Prober,
         quotas::QuotaCheck,
         read_index::Reader,
+        slow_leader::SlowLeaderCheck,
         snapshot_schedule::SnapshotSchedule,
         step_down::StepDown,
         stop_notice::NoticeHandler,
@@ -84,6 +88,7 @@ pub struct Group {
     pub leadership: watch::Receiver<Leadership>,
     pub applied: AppliedIndex,
     pub condition: Arc<Condition>,
+    pub prober: Arc<Prober>,
     pub batcher: Batcher,
     pub reader: Arc<Reader>,
     pub quotas: Arc<QuotaCheck>,
@@ -107,6 +112,7 @@ impl Group {
         let Process { config, environment, identity, peers, metrics, background, .. } = &**process;
         let network = Network { peers: peers.clone() };
         let raft_config = Arc::new(raft_config(&peers.common.timings)?);
+        let apply_time = state_machine.apply_time();
         let raft = Raft::build(config.node_id, raft_config, network, log.clone(), state_machine).await;
         let raft = raft.map_err(|error| NodeError::RaftStopped(error.to_string()))?;
 
@@ -121,6 +127,7 @@ impl Group {
             Arc::new(QuotaCheck::new(state.clone(), reader.clone(), disk_space.clone(), metrics.clone(), &config.oidc));
         let membership = Arc::new(Membership {
             raft: raft.clone(),
+            proposer: proposer.clone(),
             peers: peers.clone(),
             identity: identity.clone(),
             state: state.clone(),
@@ -156,6 +163,7 @@ impl Group {
             one_at_a_time: Default::default(),
         };
         let condition = Arc::new(Condition::new(process.clone(), log_stats.clone(), state.damage()));
+        let prober = Prober { raft: raft.clone(), peers: peers.clone(), log: log_stats.clone(), apply_time };
         let group = Self {
             raft,
             log,
@@ -166,6 +174,7 @@ impl Group {
             leadership,
             applied,
             condition,
+            prober: Arc::new(prober),
             batcher,
             reader,
             quotas,
@@ -224,7 +233,7 @@ impl Group {
 
     /// Starts the tasks that replace a leader which has failed, or which holds the cluster back.
     fn start_failover(&self, process: &Process) {
-        let Process { peers, background, .. } = process;
+        let Process { config, peers, background, .. } = process;
         let watchdog = Watchdog {
             raft: self.raft.clone(),
             log: self.log_stats.clone(),
@@ -241,7 +250,17 @@ impl Group {
             leadership: self.leadership.clone(),
             should_step_down: watch::Sender::new(false),
         };
+        let slow_leader_check = SlowLeaderCheck {
+            raft: self.raft.clone(),
+            peers: peers.clone(),
+            prober: self.prober.clone(),
+            applied: self.applied.clone(),
+            condition: self.condition.clone(),
+            membership: self.membership.clone(),
+            leadership: self.leadership.clone(),
+        };
         let step_down = StepDown {
+            avoids_leadership: config.avoid_leadership,
             clock_is_wrong: process.clock_skew.watch(),
             holds_cluster_back: leader_check.should_step_down.subscribe(),
             damage: self.state.damage(),
@@ -259,9 +278,10 @@ impl Group {
         };
         background.spawn(watchdog.run());
         background.spawn(leader_check.run());
+        background.spawn(slow_leader_check.run());
         background.spawn(step_down.run());
         background.spawn(campaigns.run());
-        background.spawn(fast_failover::watch(self.raft.clone(), peers.clone()));
+        background.spawn(fast_failover::watch(self.raft.clone(), peers.clone(), config.avoid_leadership));
     }
 }
 

@@ -60,8 +60,8 @@ pub use flushed_state::FilterUsage;
 pub use jangbu_control as control;
 pub use jangbu_raft_log::{
     AppliedEntry, ChecksumKey, Command, DataDirectory, DirectoryStatus, Entry, Fatal, Identity, LeaderId, LogConfig,
-    LogId, LogScrub, LogSetup, LogStats, LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, identity,
-    log, log_id, manifest, panics, responder, runtime, type_config, vfs,
+    LogId, LogScrub, LogSetup, LogStats, LogStore, RecentMean, StoreError, SyncHistogram, TypeConfig, Vote, blocking,
+    identity, log, log_id, manifest, panics, responder, runtime, type_config, vfs,
 };
 pub use loader::StoreLoader;
 pub use reader::{MissingStart, Page, Read, ScrubPass, ScrubStep, StateReader, VerifyReport};

@@ -28,7 +28,7 @@ use jangbu_proto::{
     convert::event_result,
 };
 use jangbu_raft_log::{
-    AppliedEntry, Command, Entry, Fatal, LogId, LogStore, StoreError, TypeConfig,
+    AppliedEntry, Command, Entry, Fatal, LogId, LogStore, RecentMean, StoreError, TypeConfig,
     blocking::{Blocking, Lane, run_blocking},
     type_config::{SnapshotMeta, StoredMembership},
 };
@@ -37,6 +37,7 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine},
 };
 use prost::Message as _;
+use tokio::time::Instant;
 
 use crate::{
     flush::{Flusher, Flushes},
@@ -60,6 +61,7 @@ pub struct StateMachine {
     pub(crate) blocking: Arc<dyn Blocking>,
     pub(crate) fatal: Fatal,
     scratch: Scratch,
+    apply_time: Arc<RecentMean>,
 }
 
 /// Buffers that are reused from entry to entry.
@@ -121,7 +123,13 @@ impl StateMachine {
             blocking,
             fatal,
             scratch: Scratch::default(),
+            apply_time: Arc::default(),
         }
+    }
+
+    /// Returns the mean time in which recent entries were applied, including lookups and waits for a flush.
+    pub fn apply_time(&self) -> Arc<RecentMean> {
+        self.apply_time.clone()
     }
 
     /// Applies one committed entry of any kind in memory, and returns its encoded replies.
@@ -358,12 +366,14 @@ impl StateMachine {
             if let EntryPayload::Normal(Command(body)) = &entry.payload {
                 bytes_since_yield += body.len();
             }
+            let began = Instant::now();
             let applied = self.apply_or_fail(entry).await?;
             // The response doesn't depend on the flush, so it is sent before the flush can block.
             if let Some(responder) = responder {
                 responder.send(applied);
             }
             self.flush_if_due_or_fail().await?;
+            self.apply_time.record(began.elapsed());
             if bytes_since_yield >= YIELD_AFTER_BYTES {
                 bytes_since_yield = 0;
                 tokio::task::yield_now().await;

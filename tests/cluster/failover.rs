@@ -2,10 +2,15 @@
 //!
 //! Not here: the leader that is killed under load, which the default suite tests (`tests/leader_crash.rs`).
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use jangbu_tests::{ACCOUNTS, Cluster, Consistency, Signal, Workload, check_history, payment, until};
+use jangbu_proto::cluster::v1::MoveLeaderRequest;
+use jangbu_tests::{ACCOUNTS, Cluster, Consistency, Settings, Signal, Workload, check_history, payment, until};
+use tokio::time::sleep;
 use tonic::Code;
+
+/// How long a voter must have been fit before a leader that avoids the leadership hands over to it.
+const FIT_FOR_MIN: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_follower_causes_no_errors_and_catches_up() {
@@ -125,4 +130,32 @@ async fn a_paused_leader_resumes_as_a_follower_and_serves_no_stale_read() {
     }
     cluster.until_serving().await;
     check_history(&mut cluster, &history).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `liveness`"]
+async fn a_voter_that_avoids_the_leadership_is_the_last_choice_and_hands_over_once() {
+    let mut cluster = Cluster::not_started(Settings::default());
+    for id in cluster.ids() {
+        let environment =
+            [("JANGBU__NETWORK", "metro".to_owned()), ("JANGBU__AVOID_LEADERSHIP", (id == 1).to_string())];
+        cluster.node_mut(id).start_in(&environment, None);
+    }
+    cluster.initialize().await;
+    cluster.until_serving().await;
+
+    // Without the setting, the voter with the lowest id would be chosen.
+    cluster.move_leader(3).await;
+    let moved = cluster.client(3).operator().move_leader(MoveLeaderRequest { node_id: 0 }).await.unwrap();
+    assert_eq!(moved.into_inner().leader_id, 2);
+
+    let began = Instant::now();
+    cluster.move_leader(1).await;
+    sleep(FIT_FOR_MIN - Duration::from_secs(5)).await;
+    until("node 1 hands over", async || (cluster.status(1).await.leader_id > 1).then_some(())).await;
+    assert!(began.elapsed() >= FIT_FOR_MIN);
+
+    cluster.move_leader(1).await;
+    sleep(FIT_FOR_MIN + Duration::from_secs(5)).await;
+    assert_eq!(cluster.node(1).output().matches("because avoid_leadership is set").count(), 1);
 }

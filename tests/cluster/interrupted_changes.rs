@@ -43,7 +43,6 @@ const CHANGES: &[(&str, &str, &str)] = &[
     ),
     ("node replace 2 127.0.0.1:9", "AddMember", "may have completed: the addition of 127.0.0.1:9"),
     ("leader move 2", "MoveLeader", "may have completed: the transfer of leadership to node 2"),
-    ("leader balance --prefer dc-3", "MoveLeader", "may have completed: the transfer of leadership to node 3"),
     ("upgrade finalize", "FinalizeUpgrade", "may have completed: the cluster version upgrade"),
 ];
 

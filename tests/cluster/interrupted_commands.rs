@@ -101,7 +101,6 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("skip-entry", Brief("files of this machine, of which one is replaced whole")),
     ("leader show", Waiting("leader show", UNCHANGED)),
     ("leader move", In("an_interrupted_request_reports_")),
-    ("leader balance", Waiting("leader balance --prefer seoul", UNCHANGED)),
     ("account create", Waiting("account create --ledger 1 --code 1", PERHAPS)),
     ("account show", Waiting("account show 1", UNCHANGED)),
     ("account history", Waiting("account history 1", UNCHANGED)),

@@ -46,9 +46,7 @@ async fn a_cluster_grows_to_five_shrinks_back_and_moves_to_other_machines_withou
     phase("growing 3 -> 5", since).await;
 
     // Of the two that go, one leads.
-    let balance = ["leader", "balance", "--prefer", "dc-5,dc-4"];
-    typed_until_done(&cluster, &voters, &[&balance[..], &["--dry-run"]].concat()).await;
-    typed_until_done(&cluster, &voters, &balance).await;
+    typed_until_done(&cluster, &voters, &["leader", "move", "5"]).await;
     let since = Instant::now();
     for id in more.into_iter().rev() {
         typed_until_done(&cluster, &voters, &["node", "decommission", &id.to_string()]).await;

@@ -56,4 +56,6 @@ pub use process::{Ended, Process, Signal};
 pub use relay::Relay;
 pub use s3::{Storage, StorageFault};
 pub use wait::{DEADLINE, until, until_ok, until_ok_with_progress};
-pub use workload::{ACCOUNTS, AnswerTimes, LEDGER, Latencies, Payments, Workload, open_accounts, payment};
+pub use workload::{
+    ACCOUNTS, AnswerTimes, LEDGER, Latencies, Payments, Workload, library_client, open_accounts, payment,
+};

@@ -131,12 +131,9 @@ impl Workload {
             answer_times: Vec::new(),
         };
         for number in 0..payments.callers_count {
-            let mut endpoints: Vec<String> =
-                nodes.iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
+            let mut endpoints = nodes.to_vec();
             endpoints.rotate_left(number % nodes.len());
-            let transport = transport(cluster.certs.as_ref(), Principal::Service);
-            let config = ClientConfig { deadline: payments.deadline, transport, ..ClientConfig::default() };
-            let client = Client::connect(endpoints, config).expect("the harness made these addresses");
+            let client = library_client(cluster, &endpoints, payments.deadline);
 
             let caller = Caller { client, history: workload.history.clone(), answer_times: Arc::default() };
             workload.answer_times.push(caller.answer_times.clone());
@@ -208,6 +205,14 @@ impl Latencies {
         let index = (self.0.len() as f64 * share) as usize;
         self.0.get(index).copied().unwrap_or_default()
     }
+}
+
+/// Returns a client with the Rust library that knows only these nodes, and begins with the first of them.
+pub fn library_client(cluster: &Cluster, nodes: &[u64], deadline: Duration) -> Client {
+    let endpoints: Vec<String> = nodes.iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
+    let transport = transport(cluster.certs.as_ref(), Principal::Service);
+    let config = ClientConfig { deadline, transport, ..ClientConfig::default() };
+    Client::connect(endpoints, config).expect("the harness made these addresses")
 }
 
 /// Creates the test accounts, if they don't exist yet.

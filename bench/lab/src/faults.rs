@@ -3,6 +3,7 @@
 //! ```text
 //!     cluster     the faults, and a cluster that can have them
 //!     situations  lasting faults that leave a healthy majority, each on a cluster of its own
+//!     slowness    slow links and disks under a steady load, and whether they cause an election
 //!     disk        a file system for each node, which can hang or be slow
 //!     dns         two DNS servers for the nodes' names
 //!     clients     plain gRPC clients, one at each node
@@ -30,6 +31,7 @@ pub(crate) mod cluster;
 pub(crate) mod disk;
 mod dns;
 mod situations;
+mod slowness;
 mod table;
 
 use std::{
@@ -46,6 +48,7 @@ use self::{
     clients::PlainClients,
     cluster::{FAULTS, Fault, FaultyCluster},
     situations::{SITUATIONS, Trial},
+    slowness::CASES,
     table::{Table, Waits, longer},
 };
 use crate::network::{self, Network};
@@ -93,13 +96,14 @@ pub(crate) const NODES_COUNT: usize = 3;
   jangbu-lab faults                                            every fault, five times each
   jangbu-lab faults --network loopback --times 1 'leader is'   faults whose name contains these words
   jangbu-lab faults --times 1 liveness                         six persistent faults that leave a healthy majority
+  jangbu-lab faults --times 1 slowness                         only a slow leader is replaced
 
 Requires root. Exits with code 1 if a wait exceeds its limit, or 77 if not run as root.")]
 pub struct Arguments {
     /// Run only the faults whose name contains one of these strings.
     words: Vec<String>,
     /// Test only this value of the nodes' `network` setting. Default: both values, but only metro for the liveness
-    /// situations.
+    /// and slowness cases.
     #[arg(long, value_parser = DISTANCES)]
     network: Option<String>,
     /// Number of repetitions of each fault.
@@ -115,13 +119,14 @@ impl Arguments {
     pub async fn run(self) -> Result<(), Failure> {
         let mut names: Vec<&str> = FAULTS.iter().map(|fault| fault.name).collect();
         names.extend(SITUATIONS.iter().map(|situation| situation.name));
+        names.extend(CASES.iter().map(|case| case.name));
         if let Some(word) = self.words.iter().find(|word| !names.iter().any(|name| name.contains(word.as_str()))) {
             return Err(Failure::usage(format!("no fault has `{word}` in its name")));
         }
         leave_the_host_or_exit();
         let table = self.measure().await;
         output::line(&table.text())?;
-        if table.has_broken_bounds { Err(Failure::general("a client's wait time exceeded its limit")) } else { Ok(()) }
+        if table.has_broken_bounds { Err(Failure::general("a result is outside its limit")) } else { Ok(()) }
     }
 
     fn selects(&self, name: &str) -> bool {
@@ -131,12 +136,15 @@ impl Arguments {
     async fn measure(&self) -> Table {
         let mut faults = FAULTS.to_vec();
         let mut situations = SITUATIONS.to_vec();
+        let mut cases = CASES.to_vec();
         let mut distances = DISTANCES.to_vec();
         faults.retain(|fault| self.selects(fault.name));
         situations.retain(|situation| self.selects(situation.name));
+        cases.retain(|case| self.selects(case.name));
         distances.retain(|distance| self.network.as_deref().is_none_or(|wanted| wanted == *distance));
 
-        let cluster_sizes: Vec<usize> = situations.iter().map(|situation| situation.nodes_count).collect();
+        let mut cluster_sizes: Vec<usize> = situations.iter().map(|situation| situation.nodes_count).collect();
+        cluster_sizes.extend(cases.iter().map(|case| case.nodes_count));
         let situation_disks_count = cluster_sizes.iter().sum::<usize>() * self.times as usize;
         let mut disks = disk::make(distances.len() * NODES_COUNT + situation_disks_count);
         let mut take_disks = |count: usize| disks.split_off(disks.len() - count);
@@ -159,6 +167,13 @@ impl Arguments {
             }
             let longest = all.iter().copied().fold([0.0; 2], longer);
             table.add(situation.name, distance, PAUSE_MAX.as_secs_f64() * 1e3, &all, longest);
+        }
+        for case in &cases {
+            for _ in 0..self.times {
+                let report = case.run(&network, distance, take_disks(case.nodes_count), self.hold).await;
+                eprintln!("{distance:<9} {:<60} {} elections", case.name, report.elections_count);
+                table.add_slowness(case.name, distance, &report);
+            }
         }
         table
     }

@@ -134,20 +134,29 @@ impl Network {
         ip(&format!("link set node-{id} master far"));
     }
 
-    /// Limits the rate at which a node receives data.
-    pub(crate) fn limit_bandwidth(&self, id: u64, mbit_per_s: u32) {
-        tc(&format!("qdisc add dev node-{id} root tbf rate {mbit_per_s}mbit burst 32kb latency 100ms"));
+    /// Limits the rate at which a node sends or receives data.
+    pub(crate) fn limit_bandwidth(&self, id: u64, direction: Direction, shape: Shape) {
+        let Shape { kbit_per_s, burst_kib, queue_ms } = shape;
+        let bucket = format!("tbf rate {kbit_per_s}kbit burst {burst_kib}kb latency {queue_ms}ms");
+        self.change_queue(id, direction, "add", &format!("root {bucket}"));
     }
 
-    /// Returns whether a node's bandwidth limit has delayed any packet.
+    /// Returns whether the limit on a node's downlink has delayed any packet.
     pub(crate) fn has_throttled(&self, id: u64) -> bool {
         let json = tc(&format!("-s -j qdisc show dev node-{id}"));
         let queues: serde_json::Value = serde_json::from_str(&json).expect("tc prints JSON");
         queues[0]["overlimits"].as_u64().is_some_and(|count| count > 0)
     }
 
-    pub(crate) fn remove_bandwidth_limit(&self, id: u64) {
-        tc(&format!("qdisc del dev node-{id} root"));
+    pub(crate) fn remove_bandwidth_limit(&self, id: u64, direction: Direction) {
+        self.change_queue(id, direction, "del", "root");
+    }
+
+    fn change_queue(&self, id: u64, direction: Direction, verb: &str, queue: &str) {
+        match direction {
+            Direction::Up => self.at_node(id, || tc(&format!("qdisc {verb} dev eth0 {queue}"))),
+            Direction::Down => tc(&format!("qdisc {verb} dev node-{id} {queue}")),
+        };
     }
 
     /// Undoes [`Network::lose`] and [`Network::move_away`].
@@ -159,6 +168,23 @@ impl Network {
     }
 }
 
+/// One direction of a node's link, as seen from the node.
+#[derive(Clone, Copy)]
+pub(crate) enum Direction {
+    Up,
+    Down,
+}
+
+/// A bandwidth limit, as a token bucket.
+#[derive(Clone, Copy)]
+pub(crate) struct Shape {
+    pub(crate) kbit_per_s: u32,
+    /// How much data may pass at full speed after an idle period.
+    pub(crate) burst_kib: u32,
+    /// How long a packet may wait. Packets that would wait longer are dropped.
+    pub(crate) queue_ms: u32,
+}
+
 /// Packets that a fault loses.
 #[derive(Clone, Copy)]
 pub(crate) enum Packets {
@@ -167,6 +193,8 @@ pub(crate) enum Packets {
     Large,
     /// Those that open a TCP connection, as with a firewall that knows the old ones.
     Opening,
+    /// A random quarter of the packets.
+    Quarter,
 }
 
 impl Packets {
@@ -175,6 +203,8 @@ impl Packets {
             Packets::All => "",
             Packets::Large => "ip length > 1400",
             Packets::Opening => "tcp flags & (syn | ack) == syn",
+            // A packet passes the filter twice.
+            Packets::Quarter => "numgen random mod 1000 < 134",
         }
     }
 }

@@ -15,10 +15,10 @@ use jangbu_proto::{
     batch::{Batch, RepliesBuilder},
     cluster::v1::{
         Accepted, AppendReply, AppendRequest, AuditRecord, ConditionReply, ConditionRequest, DigestAt, DigestsReply,
-        DigestsRequest, ForwardReply, ForwardRequest, PrepareSnapshotReply, PrepareSnapshotRequest, ReadIndexReply,
-        ReadIndexRequest, ReadSnapshotReply, ReadSnapshotRequest, RecordRequest, SnapshotMessage, SnapshotReply,
-        TransferLeaderReply, TransferLeaderRequest, VoteReply, VoteRequest, peer_server::Peer,
-        transfer_leader_reply::Outcome as Transferred,
+        DigestsRequest, EchoReply, EchoRequest, ForwardReply, ForwardRequest, PrepareSnapshotReply,
+        PrepareSnapshotRequest, ProbeReply, ProbeRequest, ReadIndexReply, ReadIndexRequest, ReadSnapshotReply,
+        ReadSnapshotRequest, RecordRequest, SnapshotMessage, SnapshotReply, TransferLeaderReply, TransferLeaderRequest,
+        VoteReply, VoteRequest, peer_server::Peer, transfer_leader_reply::Outcome as Transferred,
     },
     reason,
     request::PackedRequest,
@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{
     error::CallError,
-    group::Group,
+    group::{Group, condition::reaches_quorum},
     peers::{
         append, convert,
         envelope::{self, PeerIdentity},
@@ -231,12 +231,37 @@ impl Peer for PeerApi {
         let from = self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         // A node whose Raft core is blocked must not look like a possible successor.
         self.group.raft.with_raft_state(|_| ()).await.map_err(stopped)?;
+        if request.requires_quorum {
+            let membership = self.group.raft.server_metrics().borrow_watched().membership_config.clone();
+            if !reaches_quorum(&self.process.peers, &membership).await {
+                return Err(to_status(CallError::unavailable(reason::NO_QUORUM, "no quorum responds to this node")));
+            }
+        }
         Ok(Response::new(ConditionReply {
             fitness: self.group.condition.fitness().into(),
             applied_index: self.group.applied.get(),
             reaches_leader: self.process.peers.reaches_leader(from),
             is_restoring_snapshot: self.group.snapshot_reception.is_in_progress(),
         }))
+    }
+
+    async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeReply>, Status> {
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
+        let leader = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
+        let Some(speed) = self.group.prober.measure_without(leader).await else {
+            let message = "no quorum without the leader responds to this node in time";
+            return Err(to_status(CallError::unavailable(reason::NO_QUORUM, message)));
+        };
+        Ok(Response::new(speed.into()))
+    }
+
+    async fn echo(&self, request: Request<EchoRequest>) -> Result<Response<EchoReply>, Status> {
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
+        self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
+        let sync_ns = self.group.log_stats.recent_sync_time().as_nanos() as u64;
+        Ok(Response::new(EchoReply { padding: request.padding, sync_ns }))
     }
 
     async fn prepare_snapshot(

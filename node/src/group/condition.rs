@@ -7,6 +7,7 @@
 //! * Safety never depends on a report. A wrong report can only cause or prevent a transfer of the leadership.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -49,12 +50,22 @@ pub struct Findings {
     pub lagging_voters: Vec<u64>,
     /// The voters that have told this leader that they are receiving or installing a snapshot.
     pub restoring_voters: Vec<u64>,
+    /// The voters that responded in this leader's last round of checks.
+    pub voters: BTreeMap<u64, VoterFitness>,
     /// Whether this node leads, and commits have stalled until a voter has caught up.
     pub is_restoring_quorum: bool,
     /// The longest sync of the log during the current election.
     pub election_sync_max: Duration,
     /// When this node last began to transfer the leadership because it wasn't fit to lead.
     pub stepped_down_at: Option<Instant>,
+}
+
+/// The fitness that a voter reports to this leader.
+#[derive(Clone, Copy)]
+pub struct VoterFitness {
+    pub fitness: Fitness,
+    /// The time since which the voter has reported this fitness in every round.
+    pub since: Instant,
 }
 
 impl Condition {
@@ -77,6 +88,8 @@ impl Condition {
             Fitness::Draining
         } else if self.has_stepped_down_within(SUSPECT_FOR) {
             Fitness::Suspect
+        } else if self.process.config.avoid_leadership {
+            Fitness::LastChoice
         } else {
             Fitness::Fit
         }
@@ -115,20 +128,55 @@ pub fn list_nodes(ids: &[u64]) -> String {
     names.join(", ")
 }
 
+/// Returns whether `ids` include a majority of the voters. During a change, that applies to the old and the new voters.
+pub fn is_quorum(membership: &StoredMembership, ids: &BTreeSet<u64>) -> bool {
+    let is_majority = |voters: &BTreeSet<u64>| voters.intersection(ids).count() > voters.len() / 2;
+    membership.get_joint_config().iter().all(is_majority)
+}
+
+/// Returns whether this node can call enough voters to be elected. Blocks on them.
+pub async fn reaches_quorum(peers: &Peers, membership: &StoredMembership) -> bool {
+    let mut responses = ask_voters(peers, membership, peers.common.timings.read_index_max());
+    let mut reached = BTreeSet::from([peers.common.identity.node_id]);
+    while !is_quorum(membership, &reached) {
+        let Some((id, _)) = responses.next().await else { return false };
+        reached.insert(id);
+    }
+    true
+}
+
 /// Asks all other voters for their conditions, and yields each response that arrives within `limit`.
 pub fn ask_voters(
     peers: &Peers,
     membership: &StoredMembership,
     limit: Duration,
 ) -> impl Stream<Item = (u64, ConditionReply)> + Unpin + use<> {
+    ask(peers, membership, limit, ConditionRequest::default())
+}
+
+/// Does what [`ask_voters`] does, but yields only the voters that reach a quorum themselves.
+pub fn ask_electable_voters(
+    peers: &Peers,
+    membership: &StoredMembership,
+    limit: Duration,
+) -> impl Stream<Item = (u64, ConditionReply)> + Unpin + use<> {
+    ask(peers, membership, limit, ConditionRequest { requires_quorum: true, ..ConditionRequest::default() })
+}
+
+fn ask(
+    peers: &Peers,
+    membership: &StoredMembership,
+    limit: Duration,
+    request: ConditionRequest,
+) -> impl Stream<Item = (u64, ConditionReply)> + Unpin + use<> {
     let calls = FuturesUnordered::new();
     for id in membership.voter_ids().filter(|id| *id != peers.common.identity.node_id) {
         let node = membership.membership().get_node(&id).expect("a voter is a member");
         let link = peers.link(id, node, Purpose::Control);
+        let request = ConditionRequest { envelope: Some(link.envelope()), ..request.clone() };
         calls.push(async move {
             let mut client = link.client().ok()?;
-            let call = client.condition(ConditionRequest { envelope: Some(link.envelope()) });
-            let reply = timeout(limit, call).await.ok()?.ok()?;
+            let reply = timeout(limit, client.condition(request)).await.ok()?.ok()?;
             Some((id, reply.into_inner()))
         });
     }

@@ -37,8 +37,8 @@ use crate::peers::Peers;
 const ATTEMPTS_MAX: u32 = 8;
 
 /// Checks whether the leader's process is gone whenever a connection to this node's peer port ends.
-pub async fn watch(raft: Raft, peers: Arc<Peers>) {
-    let probe = LeaderProbe { raft, peers };
+pub async fn watch(raft: Raft, peers: Arc<Peers>, avoids_leadership: bool) {
+    let probe = LeaderProbe { raft, peers, avoids_leadership };
     loop {
         probe.peers.common.connection_ended.notified().await;
         // An error: Raft has stopped, and the node ends with the cause (`node.rs`).
@@ -56,13 +56,14 @@ struct LeaderTerm {
     id: u64,
     vote: Vote,
     leader: NodeInfo,
-    /// This node's position among the remaining voters.
+    /// This node's position among the remaining voters. A node that avoids the leadership comes after all others.
     turn: u32,
 }
 
 struct LeaderProbe {
     raft: Raft,
     peers: Arc<Peers>,
+    avoids_leadership: bool,
 }
 
 impl LeaderProbe {
@@ -96,7 +97,9 @@ impl LeaderProbe {
         let metrics = metrics.borrow_watched();
         let id = metrics.current_leader.filter(|id| *id != metrics.id)?;
         let membership = &metrics.membership_config;
-        let turn = membership.voter_ids().filter(|voter| *voter != id).position(|voter| voter == metrics.id)? as u32;
+        let position = membership.voter_ids().filter(|voter| *voter != id).position(|voter| voter == metrics.id)?;
+        let skipped_turns = if self.avoids_leadership { membership.voter_ids().count() - 1 } else { 0 };
+        let turn = (position + skipped_turns) as u32;
         let leader = self.peers.present(id, membership.membership().get_node(&id)?).into_owned();
         Some(LeaderTerm { id, vote: metrics.vote, leader, turn })
     }

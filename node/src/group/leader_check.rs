@@ -9,7 +9,8 @@
 //! Invariants
 //! * A delay that all voters share is no reason to step down. Overload and large entries cause such delays.
 //!
-//! Not here: a leader that can't commit (`watchdog.rs`), the transfer of the leadership (`step_down.rs`).
+//! Not here: a leader that can't commit (`watchdog.rs`) or commits slowly (`slow_leader.rs`), the transfer of the
+//! leadership (`step_down.rs`).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,7 +26,7 @@ use tokio::{
 use crate::{
     group::{
         applied_index::AppliedIndex,
-        condition::{Condition, ask_voters},
+        condition::{Condition, VoterFitness, ask_voters},
         lag::Deficit,
         leadership::Leadership,
     },
@@ -58,6 +59,7 @@ impl LeaderCheck {
                 changed = leadership.changed() => if changed.is_err() { return },
                 () = self.check_periodically() => {}
             }
+            self.condition.findings().voters.clear();
             self.publish(None);
         }
     }
@@ -73,8 +75,7 @@ impl LeaderCheck {
             ticks.tick().await;
             let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
             let reports: Reports = ask_voters(&self.peers, &membership, timings.read_index_max()).collect().await;
-            let restoring = reports.iter().filter(|(_, report)| report.is_restoring_snapshot);
-            self.condition.findings().restoring_voters = restoring.map(|(id, _)| *id).collect();
+            self.record(&reports);
 
             let furthest_index = reports.values().map(|report| report.applied_index).max().unwrap_or(0);
             let is_behind = deficit.observe(self.synced_and_applied_index(), furthest_index) > timings.disk_hang();
@@ -93,6 +94,17 @@ impl LeaderCheck {
             } else {
                 self.publish(None);
             }
+        }
+    }
+
+    fn record(&self, reports: &Reports) {
+        let mut findings = self.condition.findings();
+        let restoring = reports.iter().filter(|(_, report)| report.is_restoring_snapshot);
+        findings.restoring_voters = restoring.map(|(id, _)| *id).collect();
+
+        findings.voters.retain(|id, voter| reports.get(id).is_some_and(|report| report.fitness() == voter.fitness));
+        for (id, report) in reports {
+            findings.voters.entry(*id).or_insert(VoterFitness { fitness: report.fitness(), since: Instant::now() });
         }
     }
 

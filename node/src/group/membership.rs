@@ -60,7 +60,10 @@ use self::answering::{VoterChange, check_successor};
 use crate::{
     environment::{Entropy, draw_id},
     error::CallError,
-    group::leadership::{self, Leadership, Route},
+    group::{
+        leadership::{self, Leadership, Route},
+        write::proposer::Proposer,
+    },
     identity::Identity,
     peers::{Peers, envelope},
 };
@@ -89,6 +92,7 @@ const IDENTIFY_PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Membership {
     pub raft: Raft,
+    pub proposer: Arc<Proposer>,
     pub peers: Arc<Peers>,
     pub identity: Arc<Identity>,
     pub state: StateReader,
@@ -305,11 +309,19 @@ impl Membership {
         if is_named {
             // A transfer to a dead node would stop all writes until the next election.
             self.check_answers(deadline, |answering| check_successor(&final_voters(&metrics), to, answering)).await?;
+            self.check_is_electable(to, deadline).await?;
         }
         if lag_entries(&self.metrics(), to).is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
             return Err(CallError::precondition(reason::LAGGING, format!("node {to} hasn't caught up yet")));
         }
+
+        // openraft gives the successor only an election timeout to get the last entries, which a slow link exceeds.
+        let pause = self.proposer.pause();
+        let has_all_entries = |metrics: &RaftMetrics<TypeConfig>| lag_entries(metrics, to).is_none_or(|lag| lag == 0);
+        let wait = self.raft.wait(Some(self.answer_limit(deadline)));
+        let _ = wait.metrics(has_all_entries, "the successor has all entries").await;
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
+        drop(pause);
         match timeout_at(deadline, leadership.wait_for(has_moved)).await {
             Ok(Ok(now)) => Ok((now.leader_id().unwrap_or_default(), now.term)),
             _ => Err(CallError::unavailable(reason::NO_LEADER, format!("node {to} did not take over in time"))),

@@ -23,7 +23,7 @@
 //! * Safety never depends on silence. To the other nodes it looks like a lost connection.
 //! * One slow voter or a high load doesn't silence a leader, because every commit restarts the timeout.
 //!
-//! Not here: a leader that commits, but is slow or unreachable for requests (`leader_check.rs`).
+//! Not here: a leader that commits, but is slow (`slow_leader.rs`) or unreachable for requests (`leader_check.rs`).
 //!
 //! [`Common::is_silent`]: crate::peers::Common
 

@@ -3,8 +3,9 @@ use std::{fs, time::Duration};
 use jangbu_node::NodeError;
 use jangbu_proto::{
     cluster::v1::{
-        AppendRequest, ConditionRequest, DigestsRequest, Envelope, ForwardRequest, IdentifyRequest, ReadIndexRequest,
-        RecordRequest, TransferLeaderRequest, Vote, VoteRequest, peer_client::PeerClient,
+        AppendRequest, ConditionRequest, DigestsRequest, EchoRequest, Envelope, ForwardRequest, IdentifyRequest,
+        ProbeRequest, ReadIndexRequest, RecordRequest, TransferLeaderRequest, Vote, VoteRequest,
+        peer_client::PeerClient,
     },
     reason::details,
 };
@@ -78,7 +79,9 @@ async fn every_peer_call_requires_a_valid_envelope() {
         peer.transfer_leader(transfer).await.map(|_| ()),
         peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(|_| ()),
         peer.forward(ForwardRequest { envelope: envelope.clone(), ..ForwardRequest::default() }).await.map(|_| ()),
-        peer.condition(ConditionRequest { envelope: envelope.clone() }).await.map(|_| ()),
+        peer.condition(ConditionRequest { envelope: envelope.clone(), requires_quorum: false }).await.map(|_| ()),
+        peer.probe(ProbeRequest { envelope: envelope.clone() }).await.map(|_| ()),
+        peer.echo(EchoRequest { envelope: envelope.clone(), ..EchoRequest::default() }).await.map(|_| ()),
         peer.digests(DigestsRequest { envelope, with_history: false }).await.map(|_| ()),
     ];
     for (call, answer) in answers.into_iter().enumerate() {

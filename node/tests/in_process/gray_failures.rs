@@ -326,6 +326,21 @@ async fn a_leader_with_a_stalled_disk_reports_it_and_steps_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_leadership_is_not_transferred_to_a_voter_that_reaches_no_quorum() {
+    let (mut cluster, faults) = adjusted(slow_elections).await;
+    let leader = cluster.leader(1).await;
+    let (dead, cut_off) = (others(leader)[0], others(leader)[1]);
+    cluster.kill(dead).await;
+    *faults[cut_off as usize - 1].unreachable.lock().unwrap() = Some(cluster.nodes[&leader].peer_address.clone());
+
+    for (node_id, expected) in [(cut_off, reason::NO_QUORUM_LEFT), (0, reason::UNKNOWN_NODE)] {
+        let status = cluster.operator(leader).await.move_leader(MoveLeaderRequest { node_id }).await.unwrap_err();
+        assert_eq!(reason_of(&status), expected, "{status:?}");
+    }
+    cluster.pay(leader, 1, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_no_follower_can_connect_to_steps_down() {
     let (cluster, faults) = cluster().await;
     let sick = cluster.leader(1).await;

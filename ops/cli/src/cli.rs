@@ -96,7 +96,7 @@ pub enum Command {
     Recover(recover::Arguments),
     /// Skip a log entry that crashes every node on startup.
     SkipEntry(skip_entry::Arguments),
-    /// Show the leader, or transfer leadership: show, move, balance.
+    /// Show the leader, or transfer leadership: show, move.
     #[command(subcommand)]
     Leader(leader::Command),
     /// Create, read and control accounts: create, show, history, list, freeze, unfreeze, set-limit.

@@ -49,12 +49,20 @@ const RESTORE_FILE: &str = "restore.json";
 /// The file that `jangbu backup restore` keeps in the data directory until it has finished.
 const UNFINISHED_RESTORE_FILE: &str = "restored-from";
 
-pub(crate) async fn enroll(pod: &PodOptions, settings: &Path, restore_command: &[String]) -> Result<(), Failure> {
+pub(crate) async fn enroll(
+    pod: &PodOptions,
+    settings: &Path,
+    avoid_leadership_in: &[String],
+    restore_command: &[String],
+) -> Result<(), Failure> {
     let parsed = small_file::read(settings)?.parse::<Table>();
-    let settings = parsed.map_err(|error| Failure::usage(format!("{}: {error}", settings.display())))?;
+    let mut settings = parsed.map_err(|error| Failure::usage(format!("{}: {error}", settings.display())))?;
     let volume = Volume::open(&pod.volume)?;
     loop {
-        if let Some(enrolled) = volume.read(ENROLLED_FILE)? {
+        if let Some(enrolled) = volume.read::<Enrolled>(ENROLLED_FILE)? {
+            if avoid_leadership_in.contains(&enrolled.assignment.data_center) {
+                set(&mut settings, "avoid_leadership", true)?;
+            }
             return volume.configure_node(settings, &enrolled);
         }
         volume.check_restored_by(restore_command)?;

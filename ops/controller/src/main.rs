@@ -101,6 +101,9 @@ enum Command {
         /// tls.cluster, tls.server_ca, tls.client and tls.peer.
         #[arg(long, value_name = "FILE", default_value = "/etc/jangbu/node.toml")]
         settings: PathBuf,
+        /// Set avoid_leadership if the node is in one of these data centres.
+        #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+        avoid_leadership_in: Vec<String>,
         /// The command that restores a backup. It runs only if the controller requests a restore, with --into,
         /// --node-id, --peer-address, --client-address and --data-center appended.
         #[arg(last = true, value_name = "RESTORE")]
@@ -141,7 +144,9 @@ async fn run(cli: Cli) -> Result<(), Failure> {
             let metrics = Metrics::start(&metrics).await?;
             interruption::until_signal(controller::run(config, metrics)).await
         }
-        Command::Enroll { pod, settings, restore } => agent::enroll(&pod, &settings, &restore).await,
+        Command::Enroll { pod, settings, avoid_leadership_in, restore } => {
+            agent::enroll(&pod, &settings, &avoid_leadership_in, &restore).await
+        }
         Command::Renew { pod } => interruption::until_signal(agent::renew(&pod)).await,
     }
 }

@@ -52,6 +52,9 @@ voters:
   # machines: no two voters share a machine.
   # preferred: voters are spread where possible. Use this only for evaluation.
   spread: zones
+  # The zones whose voters are the last choice for leader, such as a distant third site. A machine without a zone label
+  # is a zone with the machine's name.
+  avoidLeadershipIn: []
   # The RELEASE Service, which exposes only the client ports. Each voter's own Service is always a ClusterIP.
   service: { type: ClusterIP, annotations: {}, loadBalancerSourceRanges: [] }
 

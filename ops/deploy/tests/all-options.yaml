@@ -7,6 +7,7 @@ commonLabels: { cost-center: "42" }
 commonAnnotations: { example.com/owner: payments }
 voters:
   count: 5
+  avoidLeadershipIn: [zone-c]
   storage: { className: fast }
   service: &service
     type: LoadBalancer

@@ -110,7 +110,7 @@ class Chart(unittest.TestCase):
         example = (ROOT / "node/jangbud.example.toml").read_text()
         settings = tomllib.loads(re.sub(r"(?m)^# (\w+ = |\[\[)", r"\1", example))
         schema = json.loads((CHART / "values.schema.json").read_text())["properties"]["settings"]["properties"]
-        set_by_chart = {"node_id", "data_dir", "data_center", "listen", "advertise", "tls", "oidc"}
+        set_by_chart = {"node_id", "data_dir", "data_center", "avoid_leadership", "listen", "advertise", "tls", "oidc"}
         self.assertEqual(set(schema), set(settings) - set_by_chart)
         for section in set(schema) - {"network"}:
             self.assertEqual(set(schema[section]["properties"]), set(settings[section]))
@@ -157,6 +157,11 @@ class Chart(unittest.TestCase):
     def test_the_controller_knows_what_is_restored(self):
         config = tomllib.loads(self.objects["ConfigMap", "books-controller"]["data"]["controller.toml"])
         self.assertEqual(config["restore_source"], "old/jangbu up to 2026-11-23T09:00:00Z")
+
+    def test_only_voters_avoid_the_leadership(self):
+        option = "--avoid-leadership-in=zone-c"
+        self.assertIn(option, self.pods["books"]["spec"]["initContainers"][0]["command"])
+        self.assertNotIn(option, self.pods["books-replica"]["spec"]["initContainers"][0]["command"])
 
     def test_settings_keep_their_types(self):
         settings = node_settings(self.pods["books"])

@@ -26,6 +26,7 @@ pub mod type_config;
 pub mod blocking;
 pub mod error;
 pub mod panics;
+mod recent_mean;
 pub mod testing;
 pub mod vfs;
 
@@ -33,4 +34,5 @@ pub use error::{Fatal, StoreError};
 pub use identity::{DataDirectory, DirectoryStatus, Identity};
 pub use log::{ChecksumKey, LogConfig, LogScrub, LogSetup, LogStats, SyncHistogram};
 pub use log_store::LogStore;
+pub use recent_mean::RecentMean;
 pub use type_config::{AppliedEntry, Command, Entry, LeaderId, LogId, TypeConfig, Vote, log_id};

@@ -484,6 +484,11 @@ impl LogStats {
         self.0.memory().queue.unsynced_for()
     }
 
+    /// Returns the mean duration of the last few syncs.
+    pub fn recent_sync_time(&self) -> Duration {
+        self.0.sync_times.recent.get()
+    }
+
     /// Returns the durations of the syncs since the log was opened.
     pub fn sync_times(&self) -> SyncHistogram {
         self.0.sync_times.read()

@@ -315,6 +315,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
         node_id: id,
         data_dir: data_dir.to_owned(),
         data_center: DataCenter::of_node(node_index).to_string(),
+        avoid_leadership: false,
         network: plan.network.setting(),
         listen: Listen {
             client: format!("{name}:{CLIENT_PORT}"),

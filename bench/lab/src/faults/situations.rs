@@ -19,7 +19,7 @@ use super::{
     disk::{SlowDisk, StoppedThread},
     dns,
 };
-use crate::network::{Network, Packets, around, between, mount_privately, run};
+use crate::network::{Direction, Network, Packets, Shape, around, between, mount_privately, run};
 
 /// A lasting fault, and the cluster that it needs.
 #[derive(Clone, Copy)]
@@ -56,7 +56,7 @@ pub(super) const SITUATIONS: [Situation; 6] = [
 ];
 
 /// At this rate, the largest replication message takes longer than the progress timeout of `metro`.
-const SLOW_LINK_MBIT_PER_S: u32 = 12;
+const SLOW_LINK: Shape = Shape { kbit_per_s: 12_000, burst_kib: 32, queue_ms: 100 };
 
 /// This delay exceeds the shortest election timeout of `metro`.
 const SYNC_DELAY: Duration = Duration::from_millis(350);
@@ -131,7 +131,7 @@ impl<'a> Trial<'a> {
             Kind::SlowLink => {
                 self.cluster.nodes.node_mut(1).kill();
                 self.book_large_entries(history).await;
-                self.network.limit_bandwidth(1, SLOW_LINK_MBIT_PER_S);
+                self.network.limit_bandwidth(1, Direction::Down, SLOW_LINK);
                 // Without node 2, nothing commits until node 1 has caught up.
                 self.cluster.kill(2);
                 self.cluster.start_node(1);
@@ -271,7 +271,7 @@ impl<'a> Trial<'a> {
     pub(super) fn repair(&mut self) {
         match self.kind {
             Kind::WrongClocks => self.cluster.restart(&LATE_NODES),
-            Kind::SlowLink => self.network.remove_bandwidth_limit(1),
+            Kind::SlowLink => self.network.remove_bandwidth_limit(1, Direction::Down),
             Kind::SlowDisks => self.slow_disks.clear(),
             Kind::DnsServerLost | Kind::TwoLinksLost | Kind::ApplyBlocked => {}
         }

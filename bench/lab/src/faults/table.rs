@@ -2,6 +2,8 @@
 
 use jangbu_program::output;
 
+use super::slowness::Report;
+
 /// From this many waits on, their median is judged. Of fewer, only those that didn't end.
 const JUDGED_COUNT: usize = 5;
 
@@ -18,6 +20,7 @@ pub(crate) fn longer(left: Waits, right: Waits) -> Waits {
 #[derive(Default)]
 pub(crate) struct Table {
     rows: Vec<[String; 6]>,
+    slowness_rows: Vec<[String; 5]>,
     pub(crate) has_broken_bounds: bool,
 }
 
@@ -43,7 +46,27 @@ impl Table {
         self.rows.push([distance.into(), name.into(), plain, library, bound_ms.to_string(), pause]);
     }
 
+    pub(super) fn add_slowness(&mut self, name: &str, distance: &str, report: &Report) {
+        self.has_broken_bounds |= !report.is_as_expected;
+        let recovery = report.recovered_after.map_or("-".to_owned(), |time| format!("{} s", time.as_secs()));
+        let verdict = if report.is_as_expected { "passed" } else { "FAILED" };
+        let elections = report.elections_count.to_string();
+        self.slowness_rows.push([distance.into(), name.into(), elections, recovery, verdict.into()]);
+    }
+
     pub(crate) fn text(&self) -> String {
+        let mut tables = Vec::new();
+        if !self.rows.is_empty() {
+            tables.push(self.waits_text());
+        }
+        if !self.slowness_rows.is_empty() {
+            let header = ["network", "fault", "elections", "90 % served after", "result"];
+            tables.push(output::table(&header, self.slowness_rows.clone()));
+        }
+        tables.join("\n\n")
+    }
+
+    fn waits_text(&self) -> String {
         format!(
             "{}\nTime from the fault to the next acknowledged payment, in milliseconds (median / worst). The limit \
              applies to the median; the worst case may be up to twice the limit. The longest pause is measured over \

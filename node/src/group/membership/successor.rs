@@ -1,15 +1,19 @@
 //! Chooses the voter to which a leader transfers the leadership.
 //!
 //! The voters are asked anew for each choice, because nodes are often stopped or drained within moments of each other.
+//!
+//! Invariants
+//! * A successor has just reached a quorum over its own connections. Otherwise it couldn't be elected, and the transfer
+//!   would stop all writes until the next election.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, future::ready};
 
 use futures_util::StreamExt as _;
 use jangbu_proto::{cluster::v1::Fitness, reason};
 use tokio::time::{Instant, sleep};
 
 use super::{LAG_ENTRIES_MAX, Membership, lag_entries};
-use crate::{error::CallError, group::condition::ask_voters};
+use crate::{error::CallError, group::condition::ask_electable_voters};
 
 /// A voter that could take over. The best successor sorts first, so the order of the fields matters.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -22,12 +26,11 @@ pub struct Successor {
 }
 
 impl Membership {
-    /// Returns the best successor among the voters that respond. Blocks on them. Fails unless they form a quorum with
-    /// this node, because no successor could be elected otherwise.
+    /// Returns the best successor among the voters that reach a quorum. Blocks on them.
     pub async fn successor(&self, deadline: Instant) -> Result<Successor, CallError> {
         let limit = self.answer_limit(deadline);
         let ends_at = Instant::now() + limit;
-        let mut responses = ask_voters(&self.peers, &self.metrics().membership_config, limit);
+        let mut responses = ask_electable_voters(&self.peers, &self.metrics().membership_config, limit);
         let mut fitness_by_id = BTreeMap::new();
         let mut is_complete = false;
         loop {
@@ -55,14 +58,19 @@ impl Membership {
         }
     }
 
-    /// Returns the best of the voters that have responded, or `None` if they don't form a quorum with this node.
+    /// Fails unless a voter reaches a quorum. Blocks on that voter.
+    pub(super) async fn check_is_electable(&self, id: u64, deadline: Instant) -> Result<(), CallError> {
+        let limit = self.answer_limit(deadline);
+        let responses = ask_electable_voters(&self.peers, &self.metrics().membership_config, limit);
+        if responses.any(|(responder, _)| ready(responder == id)).await {
+            return Ok(());
+        }
+        let message = format!("node {id} can't connect to a quorum of the voters, so leadership was not transferred");
+        Err(CallError::precondition(reason::NO_QUORUM_LEFT, message))
+    }
+
     fn best_of(&self, fitness_by_id: &BTreeMap<u64, Fitness>) -> Option<Successor> {
         let metrics = self.metrics();
-        let has_responded = |id: &&u64| **id == metrics.id || fitness_by_id.contains_key(id);
-        let is_quorum = |voters: &BTreeSet<u64>| voters.iter().filter(has_responded).count() > voters.len() / 2;
-        if !metrics.membership_config.get_joint_config().iter().all(is_quorum) {
-            return None;
-        }
         let successors = fitness_by_id.iter().map(|(&id, &fitness)| {
             let lag_entries = lag_entries(&metrics, id).unwrap_or(u64::MAX);
             Successor { is_lagging: lag_entries > LAG_ENTRIES_MAX, fitness, lag_entries, id }

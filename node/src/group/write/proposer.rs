@@ -14,7 +14,10 @@
 //!
 //! Not here: checking that this node leads. Raft refuses the proposal if it doesn't.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
 
 use bytes::Bytes;
 use jangbu_proto::{
@@ -39,6 +42,16 @@ use crate::clock_skew::ClockSkew;
 pub struct Proposer {
     raft: Raft,
     clock_skew: Arc<ClockSkew>,
+    pauses_count: AtomicUsize,
+}
+
+/// A guard that refuses all proposals until it is dropped.
+pub struct Pause<'a>(&'a Proposer);
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.0.pauses_count.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// Why a proposal has no result.
@@ -52,7 +65,13 @@ pub enum Unapplied {
 
 impl Proposer {
     pub fn new(raft: Raft, clock_skew: Arc<ClockSkew>) -> Self {
-        Self { raft, clock_skew }
+        Self { raft, clock_skew, pauses_count: AtomicUsize::new(0) }
+    }
+
+    /// Refuses new proposals, so that a successor can catch up before it takes over.
+    pub fn pause(&self) -> Pause<'_> {
+        self.pauses_count.fetch_add(1, Ordering::Relaxed);
+        Pause(self)
     }
 
     /// Proposes the requests as one entry and waits until it is applied here. Blocks on a quorum, without a limit.
@@ -98,6 +117,9 @@ impl Proposer {
     }
 
     async fn commit(&self, body: Bytes, observer: Option<Arc<dyn WriteObserver>>) -> Result<AppliedEntry, Unapplied> {
+        if self.pauses_count.load(Ordering::Relaxed) > 0 {
+            return Err(Unapplied::NotProposed);
+        }
         let written = match observer {
             None => self.raft.client_write(Command(body)).await,
             Some(observer) => self.write_observed(Command(body), observer).await,

@@ -92,7 +92,7 @@ async fn three_damaged_nodes_keep_paying_remember_the_damage_and_send_no_snapsho
     }
 
     // Any node without damage would be preferred as the leader.
-    let request = ConditionRequest { envelope: Some(bank.cluster.envelope(2, 1).await) };
+    let request = ConditionRequest { envelope: Some(bank.cluster.envelope(2, 1).await), requires_quorum: false };
     let condition = PeerClient::new(channel(&bank.cluster.nodes[&1].peer_address)).condition(request).await.unwrap();
     assert!(condition.into_inner().fitness() >= Fitness::Damaged);
 

@@ -1,7 +1,5 @@
 //! `jangbu leader`: shows the leader, and transfers leadership.
 
-mod balance;
-
 use clap::Subcommand;
 use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{failure::Failure, output};
@@ -19,24 +17,6 @@ pub enum Command {
     Move {
         /// The id of the new leader. Default: any other voter.
         node: Option<u64>,
-    },
-    /// Transfer leadership back to the preferred data centre.
-    #[command(
-        after_help = "A cluster has a single leader, so this command doesn't balance load. Use it when a failover or \
-an upgrade has left the leader far from its clients. It transfers leadership at most once, and refuses to do so \
-while a voter is unavailable or the new leader is lagging.
-
-Examples:
-  jangbu leader balance --prefer seoul,daejeon --dry-run
-  jangbu leader balance --prefer seoul,daejeon"
-    )]
-    Balance {
-        /// Data centres in order of preference. A data centre is skipped if all its voters are drained.
-        #[arg(long, required = true, value_name = "NAMES", value_delimiter = ',', env = "JANGBU_LEADER_PREFER")]
-        prefer: Vec<String>,
-        /// Show what would happen without making any changes.
-        #[arg(long)]
-        dry_run: bool,
     },
 }
 
@@ -56,7 +36,6 @@ impl Command {
                 }
                 Leader { leader_id: status.leader_id, term: status.term }
             }
-            Command::Balance { prefer, dry_run } => return balance::run(global, &prefer, dry_run).await,
             Command::Move { node } => {
                 let (operator, _) = nodes::leader(global).await?;
                 let reply = operator.move_leader(node.unwrap_or(0)).await?;

@@ -53,7 +53,6 @@ const ASK_A_CLUSTER: &[&str] = &[
     "export NOWHERE",
     "leader show",
     "leader move",
-    "leader balance --prefer seoul",
     "account create --ledger 1 --code 1",
     "account show 1",
     "account history 1",

@@ -56,7 +56,14 @@ spec:
     # This container has the node's resources, because a restore loads the state.
     - name: enroll
       {{- include "jangbu.container" (list $ $part) | nindent 6 }}
-      command: [jangbu-controller, enroll, --controller, "{{ $controller }}:7410"]
+      command:
+        - jangbu-controller
+        - enroll
+        - --controller
+        - "{{ $controller }}:7410"
+        {{- range $part.avoidLeadershipIn }}
+        - {{ printf "--avoid-leadership-in=%s" . | quote }}
+        {{- end }}
       {{- if $restore }}
       args:
         - --

@@ -41,11 +41,6 @@ const PLANS_PERCENT: u64 = 90;
 /// The time that is added to the load before the phase, in which the last short faults end.
 const SETTLING_MS: u64 = 1_000;
 
-// These are the limits for lasting faults that slow a node down.
-const UPLINK_KBIT_PER_S_MIN: u64 = 500;
-const STALLED_MS: u64 = 3_600_000;
-const SLOW_MS_MAX: u64 = 50;
-
 impl Plan {
     /// Adds a liveness phase to most plans in which no operator changes the members arbitrarily.
     pub(super) fn add_liveness_phase(&mut self) {
@@ -95,23 +90,6 @@ impl Plan {
             }
         }
         self.stays_faulty = Some(minority);
-        self.avoid_slow_leaders(voters_count);
-    }
-
-    /// Mitigates the lasting faults with which a leader commits too slowly for the load, but too often to be replaced.
-    /// That is a known fault: `scenarios/known-faults/slow-leader-*`.
-    fn avoid_slow_leaders(&mut self, voters_count: usize) {
-        let lasting = self.faults.iter_mut().filter(|fault| fault.at_ms + fault.for_ms >= self.duration_ms);
-        for fault in lasting {
-            match &mut fault.kind {
-                Kind::SlowUplink { kbit_per_s, .. } => *kbit_per_s = UPLINK_KBIT_PER_S_MIN.max(*kbit_per_s),
-                // Slow storage is a problem only if a second voter fails too.
-                _ if voters_count == 3 => {}
-                Kind::SlowApply { ms, .. } => *ms = STALLED_MS,
-                Kind::SlowDisk { ms, .. } | Kind::SlowNode { ms, .. } => *ms = SLOW_MS_MAX.min(*ms),
-                _ => {}
-            }
-        }
     }
 
     /// Adds a fault in the last millisecond of the load, so that it lasts throughout the liveness phase.
