@@ -291,7 +291,7 @@ fn state_in_use(cluster: &Cluster, id: u64) -> String {
 }
 
 fn log_segments(cluster: &Cluster, id: u64) -> Vec<PathBuf> {
-    damage::files_ending(&cluster.node(id).data.join("group-0/log"), ".log")
+    damage::files_ending(&cluster.node(id).data.join("group-0/log"), ".segment")
 }
 
 fn name(path: &Path) -> String {

@@ -4,7 +4,7 @@
 //! append, save_vote, …  ->  queue  ->  Log lane: write all that is queued, one fdatasync, then the callbacks in order
 //!        |                                   |
 //!        v                                   v
-//! index + cache (memory)              000000000007.log   spare-000000000003
+//! index + cache (memory)              000000000007.segment   spare-000000000003
 //! ```
 //!
 //! A position is a byte's offset in the stream since its beginning; it never restarts, however often files are reused.

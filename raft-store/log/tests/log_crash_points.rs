@@ -596,7 +596,7 @@ async fn a_segment_that_is_being_read_is_not_reused() {
 fn segments(disk: &CrashVfs) -> Vec<std::path::PathBuf> {
     use jangbu_raft_log::vfs::Vfs;
     let paths = disk.list(Path::new(DIR)).unwrap();
-    paths.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "log")).collect()
+    paths.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "segment")).collect()
 }
 
 /// Up to the last byte that is not zero, and on to the end of its record.

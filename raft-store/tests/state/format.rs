@@ -1,4 +1,4 @@
-//! Data of format 9 opens: an unintended change of the format shows here.
+//! Data of format 10 opens: an unintended change of the format shows here.
 //!
 //! To make one for a new format: `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state
 //! its digest below.
@@ -16,7 +16,7 @@ use crate::{
 const DIGEST: &str = "a30722206968f3411efbfab41245398b";
 
 fn fixture() -> PathBuf {
-    PathBuf::from("tests/fixtures/format-9")
+    PathBuf::from("tests/fixtures/format-10")
 }
 
 fn write_fixture() {

@@ -127,7 +127,7 @@ fn a_short_log_or_a_missing_anchor_is_recovered_only_on_request() {
         if loses_anchor {
             fs::remove_file(dir.join("group-0/ANCHOR")).unwrap();
         } else {
-            let segment = fs::File::options().write(true).open(dir.join("group-0/log/000000000001.log")).unwrap();
+            let segment = fs::File::options().write(true).open(dir.join("group-0/log/000000000001.segment")).unwrap();
             segment.set_len(vote_offset).unwrap();
         }
 

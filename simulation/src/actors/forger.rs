@@ -129,10 +129,10 @@ impl LogFiles {
 }
 
 impl Segment {
-    /// Returns `None` unless the file's name has the form `NUMBER.log`.
+    /// Returns `None` unless the file's name has the form `NUMBER.segment`.
     fn from_path(path: PathBuf) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
-        let number = name.strip_suffix(".log")?.parse().ok()?;
+        let number = name.strip_suffix(".segment")?.parse().ok()?;
         Some(Self { number, path })
     }
 }

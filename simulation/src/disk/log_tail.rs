@@ -150,7 +150,7 @@ pub(super) fn segment_number(path: &Path) -> Option<u64> {
     if !path.parent()?.ends_with("log") {
         return None;
     }
-    path.file_name()?.to_str()?.strip_suffix(".log")?.parse().ok()
+    path.file_name()?.to_str()?.strip_suffix(".segment")?.parse().ok()
 }
 
 struct Segment<'a> {

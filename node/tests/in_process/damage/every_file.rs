@@ -196,7 +196,7 @@ impl Original {
 
     fn assert_is_representative(&self) {
         let log = files_under(&self.directory().join("group-0/log"));
-        assert!(log.iter().filter(|file| file_name(file).ends_with(".log")).count() >= 3, "{log:?}");
+        assert!(log.iter().filter(|file| file_name(file).ends_with(".segment")).count() >= 3, "{log:?}");
 
         let mut tables = files_under(&self.directory().join("group-0/state-0"));
         tables.retain(|file| file_name(file).ends_with(".sst"));
@@ -235,7 +235,7 @@ impl Original {
             ["identity"] | ["group-0", "CURRENT"] => &[Outcome::Refuses],
             // After a clean stop, each of the anchor's two blocks holds a complete copy.
             ["group-0", "ANCHOR"] if matches!(case.damage, Damage::Delete | Damage::Empty) => &[Outcome::Refuses],
-            ["group-0", "log", name] if name.ends_with(".log") => self.expected_for_segment(case),
+            ["group-0", "log", name] if name.ends_with(".segment") => self.expected_for_segment(case),
             ["group-0", "state-0", name] if name == "CURRENT" || name.ends_with(".sst") => &[Outcome::Repairs],
             ["group-0", "state-0", name] if name.starts_with("MANIFEST-") => match case.damage {
                 Damage::Delete | Damage::Empty | Damage::Zero(Block::First) | Damage::Overwrite(Block::First) => {

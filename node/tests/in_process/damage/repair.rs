@@ -319,7 +319,7 @@ async fn a_copy_that_only_earlier_digests_confirm_reports_none_until_the_third_v
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_starts_again_after_the_scrubber_has_found_a_bad_block_in_its_newest_segment() {
     let mut bank = Bank::with_history(1, with_scrubber).await;
-    let segment = bank.cluster.data_dir(1).join("group-0/log/000000000001.log");
+    let segment = bank.cluster.data_dir(1).join("group-0/log/000000000001.segment");
     OpenOptions::new().write(true).open(&segment).unwrap().write_all_at(&[0; 4 << 10], 0).unwrap();
     until(async || segment.exists(), |exists| !exists).await;
 

@@ -1,7 +1,7 @@
 //! Recovers the log from its files at start-up, and decides what is kept, cut off or refused as damage.
 //!
 //! ```text
-//! …06.log             07.log                                         08.log
+//! …06.segment         07.segment                                     08.segment
 //! [header][..][..]    [header][entry][entry][invalid][entry]  zeros  (no header: was being created)
 //!                                           ^ cut off here, if no record behind it says that this was durable
 //! ```
@@ -394,6 +394,11 @@ impl Directory<'_> {
             match Name::of(&path) {
                 Name::Segment(sequence) => listing.segments.push(sequence),
                 Name::Spare(number) => listing.spares.push((number, path)),
+                Name::OldSegment => {
+                    let reason = "this log segment has an earlier format, which this binary doesn't read. Run the \
+                                  binary that wrote it, and don't change or remove the directory";
+                    return Err(StoreError::Refused { path, reason: reason.into() });
+                }
                 Name::Unknown => {
                     tracing::warn!(path = %path.display(), "ignored an unknown file in the log's directory")
                 }

@@ -1,9 +1,11 @@
 //! Segment files: creates, names and reuses them.
 //!
 //! ```text
-//! 000000000007.log       the seventh segment ever; its number is under the checksum of each of its records
+//! 000000000007.segment   the seventh segment ever; its number is under the checksum of each of its records
 //! spare-000000000003     prepared for reuse: zeros, or an older segment that was purged
 //! ```
+//!
+//! The suffix isn't `.log`, because clean-up jobs delete such files.
 //!
 //! A segment is never truncated or moved. When everything in it is purged it becomes a spare, and later another
 //! segment: its blocks are allocated already, so a sync doesn't wait for the file system's own journal.
@@ -63,13 +65,15 @@ pub(super) struct Spares {
 pub(super) enum Name {
     Segment(u64),
     Spare(u64),
+    /// A segment of an earlier format, whose suffix was `.log`.
+    OldSegment,
     Unknown,
 }
 
 impl Name {
     pub(super) fn of(path: &Path) -> Self {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if let Some(digits) = name.strip_suffix(".log")
+        if let Some(digits) = name.strip_suffix(".segment")
             && let Ok(sequence) = digits.parse()
         {
             return Self::Segment(sequence);
@@ -79,12 +83,15 @@ impl Name {
         {
             return Self::Spare(number);
         }
+        if name.strip_suffix(".log").is_some_and(|digits| digits.len() == 12 && digits.parse::<u64>().is_ok()) {
+            return Self::OldSegment;
+        }
         Self::Unknown
     }
 }
 
 pub(super) fn segment_path(dir: &Path, sequence: u64) -> PathBuf {
-    dir.join(format!("{sequence:012}.log"))
+    dir.join(format!("{sequence:012}.segment"))
 }
 
 /// Creates an empty segment, from `spare` if there is one. Its name is durable when this returns; blocks on a disk.
@@ -228,5 +235,6 @@ mod tests {
         assert_eq!(Name::of(&Spares::default().next_path(dir)), Name::Spare(1));
         assert_eq!(Name::of(Path::new("/log/notes.txt")), Name::Unknown);
         assert_eq!(Name::of(Path::new("/log/x.log")), Name::Unknown);
+        assert_eq!(Name::of(Path::new("/log/000000000007.log")), Name::OldSegment);
     }
 }

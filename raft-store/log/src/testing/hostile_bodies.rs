@@ -161,7 +161,7 @@ fn numbered(number: u64) -> Piece {
 
 /// Returns a header for each numbered piece in the newest segment, valid in that place under the guessed key.
 fn forge(rehearsed: &CrashVfs, forgery: u8) -> BTreeMap<u64, Piece> {
-    let sequence = |path: &Path| path.file_name()?.to_str()?.strip_suffix(".log")?.parse::<u64>().ok();
+    let sequence = |path: &Path| path.file_name()?.to_str()?.strip_suffix(".segment")?.parse::<u64>().ok();
     let paths = rehearsed.list(Path::new(DIR)).expect("the directory was made durably");
     let (segment, path) = paths.iter().filter_map(|path| Some((sequence(path)?, path))).max().expect("there is one");
     let bytes = rehearsed.contents(path);
