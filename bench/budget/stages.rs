@@ -217,6 +217,7 @@ async fn log_record(rounds: u64, body: impl Fn(u64) -> Bytes) {
         must_exist: false,
         snapshot_index: None,
         new_key: ChecksumKey::new([1; 16]),
+        owner: None,
     };
     let lanes = Arc::new(Lanes::new("budget"));
     let mut log = LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await.expect("a log");

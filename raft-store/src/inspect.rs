@@ -142,6 +142,7 @@ impl Inspector {
             must_exist: self.directory.is_initialized(),
             snapshot_index: self.snapshot_index()?,
             accepts_lost_end: self.accepts_lost_end,
+            log_fingerprint: self.directory.log_fingerprint(),
         };
         inspect_part(&*self.vfs, &self.group.log(), GROUP, rules, wanted, entries_max)
     }

@@ -81,6 +81,7 @@ impl StoreLoader {
             must_exist: is_initialized,
             new_key: config.new_keys.log,
             snapshot_index,
+            owner: Some(directory.clone()),
         };
         let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone()).await?;
 
@@ -92,7 +93,7 @@ impl StoreLoader {
                 let number = group_directory.prepare(is_initialized)?;
                 if !is_initialized {
                     group_directory.engines.create(&group_directory.state(number))?;
-                    directory.initialize(new_incarnation)?;
+                    directory.initialize(new_incarnation, log.fingerprint())?;
                 }
                 let snapshots = Snapshots::new(group_directory, directory, group, number, blocking);
                 Ok::<_, StoreError>((Repair::open(snapshots.clone(), log), snapshots))

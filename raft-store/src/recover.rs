@@ -183,6 +183,7 @@ impl Survivor {
             must_exist: true,
             snapshot_index: self.inspector.snapshot_index()?,
             new_key: Keys::random().log,
+            owner: Some(self.inspector.directory.clone()),
         };
         let lanes = Arc::new(Lanes::new("recover"));
         match self.lost_end {

@@ -138,6 +138,7 @@ async fn plant(data_dir: &Path, poison: &[Transfer]) -> u64 {
         must_exist: true,
         snapshot_index: None,
         new_key: ChecksumKey::new([1; 16]),
+        owner: None,
     };
     let lanes = Arc::new(Lanes::new("plant"));
     let opened = LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <data_dir>/lock        held while a node runs
-//! <data_dir>/identity    { magic u32, version u32, node_id u64, incarnation [u8; 16],
+//! <data_dir>/identity    { magic u32, version u32, node_id u64, incarnation [u8; 16], log_fingerprint u64,
 //!                          has_cluster u8, status u8, zero [u8; 6], cluster_id [u8; 16],
 //!                          the data of the status, predecessor ids [[u8; 16]], checksum u32 }
 //! ```
@@ -12,6 +12,9 @@
 //! exists, log and state were created before, and their absence is a loss.
 //!
 //! A log is only used once the identity exists. So a missing identity next to a log with records is a loss too.
+//!
+//! The identity records the fingerprint of the log that was created with this incarnation. Recovery refuses segments
+//! and an anchor with another fingerprint, because another node's log is missing what this node has acknowledged.
 //!
 //! Invariants
 //! * A directory keeps its node id and its incarnation permanently. Only a recovery changes its cluster.
@@ -41,7 +44,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
 /// other results.
 const FORMAT_VERSION: u32 = 10;
 /// The length of the identity file of an active directory without predecessors.
-const BYTES_MIN: usize = 60;
+const BYTES_MIN: usize = 68;
 /// The number of zeros between the status and the cluster id.
 const PADDING_BYTES: usize = 6;
 
@@ -74,6 +77,7 @@ pub enum DirectoryStatus {
 #[derive(Debug, Clone)]
 struct IdentityFile {
     identity: Identity,
+    log_fingerprint: u64,
     status: DirectoryStatus,
     /// The ids of the clusters that recoveries of this directory have superseded, oldest first.
     predecessors: Vec<[u8; 16]>,
@@ -146,6 +150,11 @@ impl DataDirectory {
         self.file().identity
     }
 
+    /// Returns the fingerprint of this directory's log, or `None` if the directory isn't initialized.
+    pub fn log_fingerprint(&self) -> Option<u64> {
+        self.get().map(|file| file.log_fingerprint)
+    }
+
     /// Returns whether a node may start with this directory. One that isn't initialized is active.
     pub fn status(&self) -> DirectoryStatus {
         self.get().map_or(DirectoryStatus::Active, |file| file.status)
@@ -169,10 +178,11 @@ impl DataDirectory {
     }
 
     /// Records that log and state were created: from now on their absence is a loss. Blocks on a disk.
-    pub fn initialize(&self, incarnation: [u8; 16]) -> Result<(), StoreError> {
+    pub fn initialize(&self, incarnation: [u8; 16], log_fingerprint: u64) -> Result<(), StoreError> {
         assert!(!self.is_initialized(), "a directory is initialized once");
         let identity = Identity { node_id: self.0.node_id, incarnation, cluster_id: None };
-        self.write(IdentityFile { identity, status: DirectoryStatus::Active, predecessors: Vec::new() })
+        let status = DirectoryStatus::Active;
+        self.write(IdentityFile { identity, log_fingerprint, status, predecessors: Vec::new() })
     }
 
     /// Binds the directory to a cluster. Blocks on a disk. Does nothing if the directory belongs to that cluster
@@ -206,7 +216,7 @@ impl DataDirectory {
     pub fn finish_recovery(&self, cluster_id: [u8; 16], predecessors: Vec<[u8; 16]>) -> Result<(), StoreError> {
         assert!(matches!(self.status(), DirectoryStatus::Recovering { .. }), "the recovery has begun");
         let identity = Identity { cluster_id: Some(cluster_id), ..self.identity() };
-        self.write(IdentityFile { identity, status: DirectoryStatus::Active, predecessors })
+        self.write(IdentityFile { identity, status: DirectoryStatus::Active, predecessors, ..self.file() })
     }
 
     /// Returns whether a clone of this value also keeps the directory locked.
@@ -259,7 +269,7 @@ fn refused(path: &Path, reason: impl Into<String>) -> StoreError {
 }
 
 fn encode(file: &IdentityFile) -> Vec<u8> {
-    let IdentityFile { identity, status, predecessors } = file;
+    let IdentityFile { identity, log_fingerprint, status, predecessors } = file;
     let (status_code, status_data) = match status {
         DirectoryStatus::Active => (0, Vec::new()),
         DirectoryStatus::Superseded { successor } => (1, successor.to_vec()),
@@ -271,6 +281,7 @@ fn encode(file: &IdentityFile) -> Vec<u8> {
     bytes.put_u32_le(FORMAT_VERSION);
     bytes.put_u64_le(identity.node_id);
     bytes.put_slice(&identity.incarnation);
+    bytes.put_u64_le(*log_fingerprint);
     bytes.put_u8(identity.cluster_id.is_some() as u8);
     bytes.put_u8(status_code);
     bytes.put_bytes(0, PADDING_BYTES);
@@ -291,7 +302,7 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<IdentityFile, StoreError> {
     }
 
     let mut rest = contents;
-    if bytes.len() < BYTES_MIN || rest.get_u32_le() != MAGIC {
+    if rest.len() < 2 * size_of::<u32>() || rest.get_u32_le() != MAGIC {
         return damaged("this is not an identity file");
     }
     let version = rest.get_u32_le();
@@ -303,6 +314,9 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<IdentityFile, StoreError> {
         return Err(refused(path, reason));
     }
 
+    if bytes.len() < BYTES_MIN {
+        return damaged("the file is too short");
+    }
     match decode(rest) {
         Some(file) => Ok(file),
         None => damaged("the status is unknown, or the length is wrong"),
@@ -313,6 +327,7 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<IdentityFile, StoreError> {
 fn decode(mut rest: &[u8]) -> Option<IdentityFile> {
     let node_id = rest.get_u64_le();
     let incarnation = take_id(&mut rest)?;
+    let log_fingerprint = rest.try_get_u64_le().ok()?;
     let has_cluster = rest.get_u8() == 1;
     let status_code = rest.get_u8();
     rest.advance(PADDING_BYTES);
@@ -326,7 +341,7 @@ fn decode(mut rest: &[u8]) -> Option<IdentityFile> {
         _ => return None,
     };
     let (predecessors, []) = rest.as_chunks() else { return None };
-    Some(IdentityFile { identity, status, predecessors: predecessors.to_vec() })
+    Some(IdentityFile { identity, log_fingerprint, status, predecessors: predecessors.to_vec() })
 }
 
 fn take_id(bytes: &mut &[u8]) -> Option<[u8; 16]> {
@@ -358,7 +373,7 @@ mod tests {
         let path = dir.path().join("node");
         let directory = open(&path, 7).unwrap();
         assert!(!directory.is_initialized());
-        directory.initialize([1; 16]).unwrap();
+        directory.initialize([1; 16], 5).unwrap();
         directory.join([2; 16]).unwrap();
         directory.join([2; 16]).unwrap();
         assert!(directory.join([3; 16]).unwrap_err().to_string().contains("belongs to cluster 02020202"));
@@ -371,7 +386,7 @@ mod tests {
     fn a_superseded_directory_is_inactive_until_a_recovery_has_finished() {
         let dir = tempfile::tempdir().unwrap();
         let reopen = || open(dir.path(), 7).unwrap();
-        reopen().initialize([1; 16]).unwrap();
+        reopen().initialize([1; 16], 5).unwrap();
         reopen().join([2; 16]).unwrap();
 
         reopen().mark_superseded([3; 16]).unwrap();
@@ -390,7 +405,7 @@ mod tests {
     fn a_directory_is_refused_under_another_id_and_while_in_use() {
         let dir = tempfile::tempdir().unwrap();
         let directory = open(dir.path(), 7).unwrap();
-        directory.initialize([1; 16]).unwrap();
+        directory.initialize([1; 16], 5).unwrap();
         assert!(open(dir.path(), 7).err().unwrap().to_string().contains("another process"));
         drop(directory);
         assert!(open(dir.path(), 8).err().unwrap().to_string().contains("belongs to node 7"));
@@ -400,9 +415,11 @@ mod tests {
     fn a_directory_of_another_format_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let identity = Identity { node_id: 7, incarnation: [1; 16], cluster_id: None };
-        let mut bytes = encode(&IdentityFile { identity, status: DirectoryStatus::Active, predecessors: Vec::new() });
+        let status = DirectoryStatus::Active;
+        let mut bytes = encode(&IdentityFile { identity, log_fingerprint: 5, status, predecessors: Vec::new() });
         bytes[4] = 1;
-        bytes.truncate(BYTES_MIN - 4);
+        // Earlier formats were shorter.
+        bytes.truncate(BYTES_MIN - 12);
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         replace_file(&StdVfs, &dir.path().join("identity"), &bytes).unwrap();
         assert!(open(dir.path(), 7).err().unwrap().to_string().contains("has format 1, but this binary reads only"));
@@ -411,7 +428,7 @@ mod tests {
     #[test]
     fn any_flipped_bit_is_noticed() {
         let dir = tempfile::tempdir().unwrap();
-        open(dir.path(), 7).unwrap().initialize([1; 16]).unwrap();
+        open(dir.path(), 7).unwrap().initialize([1; 16], 5).unwrap();
         let file = StdVfs.open(&dir.path().join("identity"), OpenMode::Write).unwrap();
         let mut bytes = [0; BYTES_MIN];
         assert_eq!(file.read_at(&mut bytes, 0).unwrap(), BYTES_MIN);

@@ -67,6 +67,7 @@ use writer::{Queue, SegmentWriter};
 use crate::{
     blocking::{Blocking, Lane, run_blocking},
     error::{Fatal, StoreError},
+    identity::DataDirectory,
     type_config::{self, Entry, LogId, Vote},
     vfs::Vfs,
 };
@@ -104,6 +105,8 @@ pub struct LogSetup {
     pub snapshot_index: Option<u64>,
     /// The key of the checksums, if the log is created now.
     pub new_key: ChecksumKey,
+    /// The data directory that the log must belong to. With `None`, the log of any node is accepted.
+    pub owner: Option<DataDirectory>,
 }
 
 /// The open log of one group.
@@ -399,6 +402,10 @@ impl LogMemory {
     /// Returns the newest unpurged entry whose body recovery found damaged.
     pub(crate) fn last_damaged(&self) -> Option<LogId> {
         self.last_damaged.filter(|damaged| damaged.index >= self.index.first())
+    }
+
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.durable_end.log_fingerprint
     }
 
     fn entry_on_disk(&self, index: u64) -> EntryOnDisk {

@@ -106,6 +106,11 @@ impl LogStore {
         self.0.scrub(start, end, bytes_max).await
     }
 
+    /// Returns the value that distinguishes this log from the log of any other node or incarnation.
+    pub fn fingerprint(&self) -> u64 {
+        self.0.memory().fingerprint()
+    }
+
     pub fn stats(&self) -> LogStats {
         LogStats(self.0.clone())
     }
@@ -318,6 +323,7 @@ mod tests {
             must_exist: false,
             snapshot_index: None,
             new_key: ChecksumKey::new([1; 16]),
+            owner: None,
         };
         let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default());
         let mut log = lanes.finish(opening).await.unwrap();

@@ -117,6 +117,7 @@ async fn open_with(config: LogConfig, disk: &CrashVfs, lanes: &ManualLanes) -> R
         must_exist: false,
         snapshot_index: None,
         new_key: ChecksumKey::new([1; 16]),
+        owner: None,
     };
     let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default());
     lanes.finish(opening).await
@@ -472,6 +473,7 @@ async fn a_missing_log_is_not_recreated() {
         must_exist: true,
         snapshot_index: None,
         new_key: ChecksumKey::new([1; 16]),
+        owner: None,
     };
     let vfs = Arc::new(CrashVfs::default());
     let opened = lanes.finish(LogStore::open(setup, vfs, Arc::new(lanes.clone()), Fatal::default())).await;
@@ -491,6 +493,7 @@ async fn after_the_first_failure_nothing_is_written_and_every_caller_gets_the_er
             must_exist: false,
             snapshot_index: None,
             new_key: ChecksumKey::new([1; 16]),
+            owner: None,
         };
         let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), fatal.clone());
         let mut log = lanes.finish(opening).await.unwrap();

@@ -72,7 +72,15 @@ impl TestLog {
 
 fn setup(snapshot_index: Option<u64>) -> LogSetup {
     let config = LogConfig { segment_bytes: 4096, spares_max: 0, ..LogConfig::default() };
-    LogSetup { dir: DIR.into(), group: 0, config, must_exist: true, snapshot_index, new_key: ChecksumKey::new([1; 16]) }
+    LogSetup {
+        dir: DIR.into(),
+        group: 0,
+        config,
+        must_exist: true,
+        snapshot_index,
+        new_key: ChecksumKey::new([1; 16]),
+        owner: None,
+    }
 }
 
 /// Returns a payload that can be searched for in the segments.
@@ -352,7 +360,8 @@ async fn a_lost_identity_is_not_mistaken_for_a_first_start() {
     let mut subject = TestLog::with_entries(0).await;
     let disk = subject.disk.clone();
     let open = || DataDirectory::open(Arc::new(disk.clone()), Path::new("/node"), 1);
-    open().expect("the first start was interrupted after it had created the log").initialize([1; 16]).unwrap();
+    let directory = open().expect("the first start was interrupted after it had created the log");
+    directory.initialize([1; 16], subject.log.fingerprint()).unwrap();
     subject.append(0..1).await;
 
     let identity = Path::new("/node/identity");

@@ -61,6 +61,7 @@ async fn write() -> CrashVfs {
         must_exist: false,
         snapshot_index: None,
         new_key: ChecksumKey::new([1; 16]),
+        owner: None,
     };
     let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default());
     let mut log = lanes.finish(opening).await.unwrap();

@@ -35,6 +35,7 @@ async fn open(dir: &std::path::Path, lanes: &Arc<Lanes>) -> LogStore {
         must_exist: false,
         snapshot_index: None,
         new_key: ChecksumKey::new([1; 16]),
+        owner: None,
     };
     LogStore::open(setup, Arc::new(StdVfs), lanes.clone(), Fatal::default()).await.unwrap()
 }

@@ -88,7 +88,15 @@ impl Cluster<'_> {
         let node = &self.nodes[node_index];
         let config = node.config.borrow().log();
         let new_key = ChecksumKey::new([0; 16]);
-        let setup = LogSetup { dir: node.log_dir(), group: 0, config, must_exist: true, snapshot_index: None, new_key };
+        let setup = LogSetup {
+            dir: node.log_dir(),
+            group: 0,
+            config,
+            must_exist: true,
+            snapshot_index: None,
+            new_key,
+            owner: None,
+        };
         StoppedLog { node: node_index, setup, disk: node.disk.mount() }
     }
 

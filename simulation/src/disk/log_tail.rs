@@ -29,7 +29,7 @@ const SLOT_BYTES: usize = 4 << 10;
 
 // These are the offsets of the fields in a slot of the anchor.
 const SLOT_POSITION_AT: usize = 12;
-const SLOT_CHECKSUM_AT: usize = 44;
+const SLOT_CHECKSUM_AT: usize = 52;
 
 /// The offset of the checksum key in a segment.
 const KEY_AT: usize = HEADER_BYTES + 8;

@@ -4,7 +4,8 @@
 //! anchor. The file has two slots in separate pages. Updates alternate between them, and the newest valid slot counts.
 //!
 //! ```text
-//! slot: { magic u32, segment u64, position u64, vote [u8; 24], checksum u32 }, then zeros to the end of the page
+//! slot: { magic u32, segment u64, position u64, vote [u8; 24], log_fingerprint u64, checksum u32 },
+//!       then zeros to the end of the page
 //! ```
 //!
 //! Invariants
@@ -35,7 +36,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"JBAN");
 const SLOTS_COUNT: usize = 2;
 
 /// The number of bytes that a slot uses, including its checksum.
-const SLOT_BYTES: usize = 48;
+const SLOT_BYTES: usize = 56;
 
 /// A point up to which the log is synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +47,8 @@ pub(super) struct Anchor {
     pub(super) position: u64,
     /// The last vote before `position`.
     pub(super) vote: Option<Vote>,
+    /// The fingerprint of the log that this anchor belongs to.
+    pub(super) log_fingerprint: u64,
 }
 
 /// The anchor's file, open for updates.
@@ -80,7 +83,12 @@ impl Anchor {
         if crc32c::crc32c(rest) != u32::from_le_bytes(*checksum) || rest.get_u32_le() != MAGIC {
             return None;
         }
-        Some(Self { segment: rest.get_u64_le(), position: rest.get_u64_le(), vote: LogIdOrVote::get(&mut rest).vote() })
+        Some(Self {
+            segment: rest.get_u64_le(),
+            position: rest.get_u64_le(),
+            vote: LogIdOrVote::get(&mut rest).vote(),
+            log_fingerprint: rest.get_u64_le(),
+        })
     }
 
     /// Encodes a slot as a whole page, which the kernel can write without reading it first.
@@ -90,6 +98,7 @@ impl Anchor {
         page.put_u64_le(self.segment);
         page.put_u64_le(self.position);
         LogIdOrVote::of_vote(self.vote).put(&mut page);
+        page.put_u64_le(self.log_fingerprint);
         let checksum = crc32c::crc32c(&page);
         page.put_u32_le(checksum);
         page.resize(PAGE_BYTES, 0);

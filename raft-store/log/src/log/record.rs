@@ -68,6 +68,12 @@ impl ChecksumKey {
         self.checksum(0, pieces)
     }
 
+    /// Returns a value that identifies the log with this key, and doesn't reveal the key.
+    pub(crate) fn fingerprint(self) -> u64 {
+        // No segment has this number, so the result is not the checksum of any record.
+        self.checksum(u64::MAX, &[])
+    }
+
     fn checksum(self, prefix: u64, pieces: &[&[u8]]) -> u64 {
         let mut hasher = SipHasher13::new_with_key(&self.0);
         hasher.write(&prefix.to_le_bytes());

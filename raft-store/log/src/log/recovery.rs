@@ -19,6 +19,7 @@
 //! | no segment, in an initialized directory                                                | the log is lost                             | fail                  |
 //! | a gap in the segments' numbers                                                         | purged, but the removal was not durable     | remove the older ones |
 //! | the oldest segment begins behind the first entry that wasn't purged                    | a segment is lost                           | fail                  |
+//! | a segment or an anchor with another fingerprint than the identity's                    | copied from another node                    | fail                  |
 //! | a segment header of an unknown version                                                 | written by a later binary                   | fail                  |
 //! | the newest segment, or the first of a new log, has no valid header and nothing durable | crash while the segment was created         | remove it             |
 //! | any other segment without a valid header                                               | damage                                      | fail                  |
@@ -67,7 +68,8 @@ use super::{
 };
 use crate::{
     blocking::Blocking,
-    error::{Fatal, StoreError},
+    error::{Fatal, REPLACE_ADVICE, StoreError},
+    identity::DataDirectory,
     type_config::{self, Entry, LogId, Vote},
     vfs::{OpenMode, Vfs, create_dir_durable, replace_file},
 };
@@ -95,8 +97,9 @@ pub(super) fn open(
     blocking: Arc<dyn Blocking>,
     fatal: Fatal,
 ) -> Result<Arc<Log>, StoreError> {
-    let LogSetup { dir, group, config, must_exist, snapshot_index, new_key } = setup;
-    let rules = RecoveryRules { must_exist, snapshot_index, accepts_lost_end };
+    let LogSetup { dir, group, config, must_exist, snapshot_index, new_key, owner } = setup;
+    let log_fingerprint = owner.as_ref().and_then(DataDirectory::log_fingerprint);
+    let rules = RecoveryRules { must_exist, snapshot_index, accepts_lost_end, log_fingerprint };
     let directory = Directory { vfs: &*vfs, dir: &dir, group, rules };
     let listing = directory.list()?;
     let scan = directory.scan_and_confirm(&listing)?;
@@ -118,7 +121,8 @@ pub(super) fn open(
     let writer = SegmentWriter::new(last.clone(), recovered.end);
     let (ready, spare_number) = directory.adopt_spares(&listing, config.spares_max)?;
     let Replay { vote, committed, index, damaged, .. } = recovered.replay;
-    let durable_end = Anchor { segment: last.sequence, position: recovered.end, vote };
+    let durable_end =
+        Anchor { segment: last.sequence, position: recovered.end, vote, log_fingerprint: last.key.fingerprint() };
     let anchor_file = if has_lost_end { None } else { Some(AnchorFile::create(&*vfs, &dir, durable_end)?) };
 
     let keep_from = index.first_position().unwrap_or(recovered.end);
@@ -181,6 +185,8 @@ pub struct RecoveryRules {
     pub snapshot_index: Option<u64>,
     /// Whether a [`LostEnd`] is reported instead of being an error.
     pub accepts_lost_end: bool,
+    /// The fingerprint that the segments and the anchor must have, if it is known.
+    pub log_fingerprint: Option<u64>,
 }
 
 /// An entry whose record has an intact header and a damaged body.
@@ -454,6 +460,7 @@ impl Directory<'_> {
         let anchor = Anchor::read(self.vfs, self.dir)?;
         let mut files = self.newest_run(&listing.segments)?;
         let headless = self.split_headless(&mut files)?;
+        self.check_owner(anchor, &files)?;
         if files.is_empty() && self.rules.must_exist {
             return Err(StoreError::damaged(self.dir, 0, "this node's log is missing: no segment files found"));
         }
@@ -494,6 +501,21 @@ impl Directory<'_> {
         }
         replay.check_damaged_entries(self.rules.snapshot_index)?;
         Ok(Scan { files, headless, replay, end, stale, torn, unconfirmed, lost_end })
+    }
+
+    /// Fails if the anchor or a segment belongs to the log of another node or incarnation.
+    fn check_owner(&self, anchor: Option<Anchor>, files: &[SegmentFile]) -> Result<(), StoreError> {
+        let Some(expected) = self.rules.log_fingerprint else { return Ok(()) };
+        let path = match files.iter().find(|file| file.key.fingerprint() != expected) {
+            Some(file) => file.path.clone(),
+            None if anchor.is_some_and(|anchor| anchor.log_fingerprint != expected) => anchor_path(self.dir),
+            None => return Ok(()),
+        };
+        let reason = format!(
+            "this file belongs to another node, or to another incarnation of this node, so it may be missing entries \
+             and votes that this node has acknowledged. {REPLACE_ADVICE}"
+        );
+        Err(StoreError::Refused { path, reason })
     }
 
     /// Compares the end of the log with its anchor. A loss is an error, unless the rules accept it.

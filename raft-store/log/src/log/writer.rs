@@ -274,7 +274,8 @@ impl Log {
     fn write_step(self: &Arc<Self>) {
         let mut memory = self.memory();
         let round = memory.queue.take();
-        let round_end = Anchor { segment: memory.queue.sequence, position: round.end, vote: memory.vote };
+        let round_end =
+            Anchor { segment: memory.queue.sequence, position: round.end, vote: memory.vote, ..memory.durable_end };
         drop(memory);
 
         if let Some(written) = self.write_round(round) {

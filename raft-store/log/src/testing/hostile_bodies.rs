@@ -147,7 +147,8 @@ impl Crashed {
 async fn open(new_key: ChecksumKey, disk: &CrashVfs, lanes: &ManualLanes) -> Result<LogStore, StoreError> {
     // More than a page: the writer fills up each page that it begins with zeros.
     let config = LogConfig { segment_bytes: 8 << 10, spares_max: 1, ..LogConfig::default() };
-    let setup = LogSetup { dir: DIR.into(), group: 0, config, must_exist: false, snapshot_index: None, new_key };
+    let setup =
+        LogSetup { dir: DIR.into(), group: 0, config, must_exist: false, snapshot_index: None, new_key, owner: None };
     lanes.finish(LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default())).await
 }
 
