@@ -77,6 +77,9 @@ const WRITE_ENTRIES_MAX: u64 = 64;
 /// The log's anchor is updated at the same interval.
 const WRITE_COMMITTED_EVERY: Duration = Duration::from_millis(250);
 
+/// How often the log checks that its files still exist. Each check costs two system calls per file.
+pub const CHECK_FILES_EVERY: Duration = Duration::from_secs(1);
+
 pub struct Group {
     pub raft: Raft,
     pub log: LogStore,
@@ -229,6 +232,7 @@ impl Group {
         background.spawn(self.snapshots.clone().run());
         background.spawn(self.backup_lag.clone().run());
         background.spawn(write_commits(self.log.clone()));
+        background.spawn(check_files(self.log.clone()));
     }
 
     /// Starts the tasks that replace a leader which has failed, or which holds the cluster back.
@@ -294,6 +298,14 @@ async fn write_commits(log: LogStore) {
         if log.write_committed().is_err() {
             return;
         }
+    }
+}
+
+/// Periodically checks that the log's files haven't been deleted or replaced. Never returns.
+async fn check_files(log: LogStore) {
+    loop {
+        tokio::time::sleep(CHECK_FILES_EVERY).await;
+        log.check_files().await;
     }
 }
 

@@ -30,6 +30,9 @@ use crate::{
 /// overload, shorter than the timeouts of most load balancers.
 pub const PROOF_LIMIT: Duration = Duration::from_secs(2);
 
+/// How long a node warns that it has copied a deleted file back, so that periodic health checks see the warning.
+const COPIED_BACK_WARNING_FOR: Duration = Duration::from_secs(3_600);
+
 pub struct Health {
     pub process: Arc<Process>,
     pub group: Arc<Group>,
@@ -129,6 +132,18 @@ impl Health {
     /// Returns the conditions that will make this node fail unless an operator fixes them.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
+        if let Some(reason) = self.group.log_stats.lost_files() {
+            warnings.push(format!(
+                "its files are missing, so it acknowledges nothing ({reason}); don't restart it, because its open \
+                 files may be the only copy"
+            ));
+        }
+        if let Some(path) = self.group.log_stats.file_copied_back_within(COPIED_BACK_WARNING_FOR) {
+            warnings.push(format!(
+                "{} was deleted or replaced, and was copied back; exclude the data directory from clean-up jobs",
+                path.display()
+            ));
+        }
         if let Some(unsynced) = self.disk_hangs_for() {
             warnings.push(format!("{DISK_WARNING} has stalled for {unsynced:.1?}"));
         }

@@ -18,6 +18,7 @@
 //! * Raft campaigns only when all ports are open.
 //! * When Raft or the store can't be trusted any more, [`Node::serve`] closes all ports at once and returns the cause.
 //!   A node that listens but can't commit is worse than one that is gone.
+//! * Missing files cause no exit and no reopening until they return, because the open files may be the only copy.
 //!
 //! Not here: signals and files (`main.rs`).
 
@@ -26,7 +27,8 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt, future::BoxFuture};
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
-    DataDirectory, Fatal, Keys, Raft, Store, StoreConfig, StoreError, StoreLoader, type_config::StoredMembership,
+    DataDirectory, Fatal, Keys, LogStats, Raft, Store, StoreConfig, StoreError, StoreLoader,
+    type_config::StoredMembership,
 };
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
@@ -39,7 +41,7 @@ use crate::{
     config::NodeConfig,
     environment::{Environment, draw_id},
     error::NodeError,
-    group::{Group, scrubber::Scrubber, stop_notice},
+    group::{CHECK_FILES_EVERY, Group, scrubber::Scrubber, stop_notice},
     identity::Identity,
     loading::log_while_loading,
     monitoring::MonitoringPort,
@@ -105,8 +107,8 @@ struct Setup {
     config: NodeConfig,
     environment: Environment,
     monitoring: Option<MonitoringPort>,
-    /// The running Raft instance, for the watchdog's probe.
-    raft: watch::Sender<Option<Raft>>,
+    /// The running Raft instance and its log, for the watchdog's probe.
+    raft: watch::Sender<Option<(Raft, LogStats)>>,
 }
 
 /// Handles on a store that show whether any of its parts is still in use.
@@ -213,7 +215,7 @@ impl Node {
         );
         listeners.serve(&process, &group, setup.monitoring.as_ref()).await?;
         group.raft.run();
-        setup.raft.send_replace(Some(group.raft.clone()));
+        setup.raft.send_replace(Some((group.raft.clone(), group.log_stats.clone())));
         Ok(Opened::Serving(Self { process, group, setup, store: open_store, api_address, endings }))
     }
 
@@ -246,7 +248,10 @@ impl Node {
         move || {
             let raft = current.borrow().clone();
             let probe = async move {
-                if let Some(raft) = raft {
+                // While files are missing, the core may be waiting to save a vote, and a restart would lose them.
+                if let Some((raft, log)) = raft
+                    && log.lost_files().is_none()
+                {
                     drop(raft.with_raft_state(|_| ()).await);
                 }
             };
@@ -291,7 +296,7 @@ impl Node {
     async fn serve_until(&mut self, stop: &CancellationToken) -> Result<(), NodeError> {
         let ended = tokio::select! {
             biased;
-            cause = self.failed() => Err(cause),
+            cause = self.must_end() => Err(cause),
             () = stop.cancelled() => Ok(()),
         };
         match &ended {
@@ -309,6 +314,39 @@ impl Node {
         }
         tokio::join!(self.close(), record_if_superseded(&self.process.identity, &ended));
         ended
+    }
+
+    /// Waits until this node must exit or reopen, and returns the cause. If lost data is the cause, also waits until
+    /// the log's files are in place.
+    async fn must_end(&mut self) -> NodeError {
+        let mut cause = self.failed().await;
+        loop {
+            let store_error = self.group.fatal.cause();
+            if let Some(error) = &store_error
+                && !error.is_lost_data()
+            {
+                return store_failed(error);
+            }
+            let is_lost_data = match cause {
+                NodeError::MustReopen | NodeError::FailingDisk { .. } => true,
+                NodeError::Removed { .. } | NodeError::Superseded { .. } => false,
+                _ => store_error.is_some(),
+            };
+            if !is_lost_data {
+                return cause;
+            }
+
+            // A hung disk must not keep the node from stopping.
+            let _ = timeout(LOG_CLOSE_LIMIT, self.group.log.check_files()).await;
+            if self.group.log_stats.lost_files().is_none() {
+                return cause;
+            }
+            tokio::select! {
+                biased;
+                Some(later) = self.endings.recv() => cause = later,
+                () = sleep(CHECK_FILES_EVERY) => {}
+            }
+        }
     }
 
     /// Waits until this node can't go on, and returns the cause.

@@ -135,8 +135,20 @@ impl GroupDirectory {
     pub fn make_state(&self, number: u64) -> Result<PathBuf, StoreError> {
         let dir = self.state(number);
         self.remove(&dir)?;
-        self.io("creating", &dir, create_dir_durable(&*self.vfs, &dir))?;
+        self.create(&dir)?;
         Ok(dir)
+    }
+
+    /// Durably creates a directory within the group's directory. Fails if the group's directory is missing, because its
+    /// volume may be unmounted.
+    pub(crate) fn create(&self, dir: &Path) -> Result<(), StoreError> {
+        self.io("listing", &self.dir, self.vfs.list(&self.dir))?;
+        self.io("creating", dir, create_dir_durable(&*self.vfs, dir))
+    }
+
+    /// Returns whether a file is known to be missing. Any other error doesn't count, because it may be transient.
+    pub(crate) fn is_missing(&self, path: &Path) -> bool {
+        self.vfs.len(path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
     }
 
     /// Makes this the state in use. Durable when it returns.
@@ -180,7 +192,7 @@ impl GroupDirectory {
         Ok(Some(String::from_utf8_lossy(&reason).into_owned()))
     }
 
-    fn pointer(&self) -> PathBuf {
+    pub(crate) fn pointer(&self) -> PathBuf {
         self.dir.join("CURRENT")
     }
 

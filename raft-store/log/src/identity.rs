@@ -23,6 +23,8 @@
 //!
 //! Not here: which nodes belong to the cluster (membership, in the log).
 
+mod open_file;
+
 use std::{
     fmt,
     path::{Path, PathBuf},
@@ -31,11 +33,12 @@ use std::{
 
 use bytes::{Buf, BufMut};
 use jangbu_proto::phrases;
+pub(crate) use open_file::OpenIdentity;
 
 use crate::{
     error::StoreError,
     log::has_records,
-    vfs::{Vfs, create_dir_durable, read_file, replace_file},
+    vfs::{Vfs, create_dir_durable, read_file},
 };
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
@@ -88,11 +91,11 @@ struct IdentityFile {
 pub struct DataDirectory(Arc<Inner>);
 
 struct Inner {
-    vfs: Arc<dyn Vfs>,
     dir: PathBuf,
     node_id: u64,
     /// The identity file as it is on disk, or `None` until the directory is initialized.
     file: Mutex<Option<IdentityFile>>,
+    open_file: Arc<OpenIdentity>,
     _lock: Box<dyn Send + Sync>,
 }
 
@@ -126,7 +129,9 @@ impl DataDirectory {
             return Err(refused(&path, reason));
         }
 
-        let inner = Inner { vfs, dir: dir.into(), node_id, file: Mutex::new(file), _lock: lock };
+        let open_file = OpenIdentity::open(vfs, dir.into(), file.as_ref().map(encode));
+        let open_file = Arc::new(open_file.map_err(|error| StoreError::io("open", &path, error))?);
+        let inner = Inner { dir: dir.into(), node_id, file: Mutex::new(file), open_file, _lock: lock };
         Ok(Self(Arc::new(inner)))
     }
 
@@ -219,6 +224,16 @@ impl DataDirectory {
         self.write(IdentityFile { identity, status: DirectoryStatus::Active, predecessors, ..self.file() })
     }
 
+    /// Returns whether the identity was deleted or replaced, or its volume was unmounted. Blocks on a disk.
+    pub fn is_lost(&self) -> bool {
+        self.0.open_file.is_lost()
+    }
+
+    /// Returns the open identity file, which doesn't keep the directory locked.
+    pub(crate) fn open_file(&self) -> Arc<OpenIdentity> {
+        self.0.open_file.clone()
+    }
+
     /// Returns whether a clone of this value also keeps the directory locked.
     pub fn has_clones(&self) -> bool {
         Arc::strong_count(&self.0) > 1
@@ -234,7 +249,7 @@ impl DataDirectory {
 
     fn write(&self, file: IdentityFile) -> Result<(), StoreError> {
         let path = self.0.dir.join("identity");
-        replace_file(&*self.0.vfs, &path, &encode(&file)).map_err(|error| StoreError::io("write", path, error))?;
+        self.0.open_file.write(encode(&file)).map_err(|error| StoreError::io("write", path, error))?;
         *self.0.file.lock().expect("only copies are made under this lock") = Some(file);
         Ok(())
     }
@@ -361,7 +376,7 @@ impl fmt::Display for Hex<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vfs::{OpenMode, StdVfs};
+    use crate::vfs::{OpenMode, StdVfs, replace_file};
 
     fn open(dir: &Path, node_id: u64) -> Result<DataDirectory, StoreError> {
         DataDirectory::open(Arc::new(StdVfs), dir, node_id)

@@ -17,6 +17,7 @@
 //! cache.rs      the newest entries, in memory
 //! writer.rs     the queue, group commit, the next segment, reclaiming purged ones
 //! anchor.rs     the file that records the log's durable end
+//! lost_files.rs detects files that were deleted while they are open, and copies them back
 //! scrub.rs      verifies stored entries in the background
 //! recovery.rs   reads the files at start-up: what is kept, cut off or refused as damage
 //! sync_times.rs histogram of sync durations
@@ -33,6 +34,7 @@
 mod anchor;
 mod cache;
 mod index;
+mod lost_files;
 pub mod record;
 mod recovery;
 mod scrub;
@@ -51,6 +53,7 @@ use anchor::{Anchor, AnchorFile};
 use bytes::Bytes;
 use cache::Cache;
 use index::{EntryLocation, Index};
+use lost_files::LostFiles;
 pub use record::ChecksumKey;
 use record::{Body, Kind, LogIdOrVote};
 pub(crate) use recovery::has_records;
@@ -67,7 +70,7 @@ use writer::{Queue, SegmentWriter};
 use crate::{
     blocking::{Blocking, Lane, run_blocking},
     error::{Fatal, StoreError},
-    identity::DataDirectory,
+    identity::{DataDirectory, OpenIdentity},
     type_config::{self, Entry, LogId, Vote},
     vfs::Vfs,
 };
@@ -115,6 +118,8 @@ pub(crate) struct Log {
     group: u32,
     pub(crate) config: LogConfig,
     vfs: Arc<dyn Vfs>,
+    /// The identity of the data directory that the log belongs to, if the log has an owner.
+    identity: Option<Arc<OpenIdentity>>,
     blocking: Arc<dyn Blocking>,
     pub(crate) fatal: Fatal,
     /// The log's state in memory. Its lock is never held during disk I/O.
@@ -122,7 +127,7 @@ pub(crate) struct Log {
     /// The writer of the current segment. Only the Log lane uses it, so its lock is never contended.
     writer: Mutex<SegmentWriter>,
     spares: Mutex<segment::Spares>,
-    /// The anchor's file, which only the Spare lane uses. A log whose lost end was accepted has none until it is
+    /// The anchor's file, which the Spare lane updates. A log whose lost end was accepted has none until it is
     /// closed.
     anchor_file: Mutex<Option<AnchorFile>>,
     sync_times: SyncTimes,
@@ -145,6 +150,7 @@ pub(crate) struct LogMemory {
     last_damaged: Option<LogId>,
     /// Whether the log rejects entries and votes, because its final anchor wouldn't cover them.
     is_closed: bool,
+    lost_files: LostFiles,
 }
 
 /// Entries to read: the first ones from the disk, the others already in memory.

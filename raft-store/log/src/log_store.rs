@@ -70,9 +70,21 @@ impl LogStore {
     /// If the store has failed, this still anchors what was synced, and then returns the failure.
     pub async fn close(&self) -> Result<(), StoreError> {
         self.0.begin_closing();
-        let synced = self.synced().await;
+        self.check_files().await;
+        let synced = match self.stats().lost_files() {
+            None => self.synced().await,
+            Some(reason) => Err(StoreError::Fenced(reason)),
+        };
         self.0.finish_closing().await?;
         synced
+    }
+
+    /// Checks that the paths of the unpurged segments, the anchor and the identity still lead to the open files, and
+    /// copies a lost segment or anchor back. Blocks on a disk.
+    ///
+    /// If a loss remains, the log acknowledges nothing until a later check succeeds ([`LogStats::lost_files`]).
+    pub async fn check_files(&self) {
+        self.0.check_files().await;
     }
 
     /// Starts recording the log's durable end in the anchor, if that end has advanced. Returns immediately.

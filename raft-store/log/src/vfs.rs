@@ -16,7 +16,7 @@ mod direct;
 use std::{
     fs, io,
     io::IoSlice,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
 };
 
@@ -90,6 +90,8 @@ pub trait VfsFile: Send + Sync + 'static {
     /// afterwards.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
     fn len(&self) -> io::Result<u64>;
+    /// Returns whether `path` leads to this file. Returns false if it leads to another file, or to none.
+    fn is_at(&self, path: &Path) -> io::Result<bool>;
 
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
@@ -257,6 +259,18 @@ impl VfsFile for StdFile {
 
     fn len(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
+    }
+
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        let named = match fs::metadata(path) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                return Ok(false);
+            }
+            result => result?,
+        };
+        // An inode's number isn't reused while the file is open.
+        let opened = self.file.metadata()?;
+        Ok((named.dev(), named.ino()) == (opened.dev(), opened.ino()))
     }
 }
 

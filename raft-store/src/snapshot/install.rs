@@ -102,7 +102,7 @@ impl Snapshots {
         }
         let building = directory.snapshots().join("building");
         directory.remove(&building)?;
-        directory.io("creating", &building, jangbu_raft_log::vfs::create_dir_durable(&*directory.vfs, &building))?;
+        directory.create(&building)?;
         self.link_files(snapshot, &building)?;
         // The new state's snapshots must inherit these checksums. New ones would hide damage that occurs in between.
         let manifest = Manifest { source: self.source(state_number), ..snapshot.description().clone() };

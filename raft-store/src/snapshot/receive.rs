@@ -28,7 +28,7 @@ use jangbu_raft_log::{
     error::{Fatal, StoreError},
     log::LogStats,
     manifest::{self, FileInfo, Manifest},
-    vfs::{OpenMode, VfsFile, create_dir_durable, read_file, replace_file},
+    vfs::{OpenMode, VfsFile, read_file, replace_file},
 };
 
 use super::{Snapshot, SnapshotData, Snapshots, checksum, install};
@@ -227,7 +227,7 @@ impl Reception {
     ) -> Result<(Reception, Vec<(String, u64)>), ReceiveError> {
         let directory = snapshots.shared().directory.clone();
         if !directory.vfs.exists(root) {
-            directory.io("creating", root, create_dir_durable(&*directory.vfs, root))?;
+            directory.create(root)?;
         }
         let dir = root.join(manifest.directory_name());
         let mut reception = Reception { directory, dir, manifest, partial: BTreeMap::new() };
@@ -261,7 +261,7 @@ impl Reception {
             }
         }
         if !directory.vfs.exists(&self.dir) {
-            directory.io("creating", &self.dir, create_dir_durable(&*directory.vfs, &self.dir))?;
+            directory.create(&self.dir)?;
             directory.io("writing", &manifest, replace_file(&*directory.vfs, &manifest, offered))?;
         }
         Ok(())

@@ -31,7 +31,7 @@ use jangbu_raft_log::{
     manifest::{self, Manifest},
     panics::poisoned,
     type_config::StoredMembership,
-    vfs::{create_dir_durable, read_file, replace_file},
+    vfs::{read_file, replace_file},
 };
 use openraft::{EntryPayload, RaftLogReader as _, storage::RaftLogStorage as _};
 
@@ -153,7 +153,7 @@ impl Repair {
 
             let copy = directory.repair().join("own");
             directory.remove(&copy)?;
-            directory.io("creating", &copy, create_dir_durable(&*directory.vfs, &copy))?;
+            directory.create(&copy)?;
             snapshots.link_files(&snapshot, &copy)?;
             let path = copy.join(manifest::FILE_NAME);
             directory.io("writing", &path, replace_file(&*directory.vfs, &path, &snapshot.manifest()))?;

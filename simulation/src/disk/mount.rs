@@ -126,11 +126,12 @@ impl Vfs for Mount {
                 return Ok(());
             }
             let file = inner.file(from)?;
+            let is_rewritten = !inner.names.contains_key(to) && inner.stats.state_switches > 0;
             inner.change_name(NameChange::rename(from, to, file));
             // Bad blocks don't follow a segment that is reused.
             inner.forget_damage(file, 0..usize::MAX);
-            // The file `CURRENT` names the state directory that is in use.
-            if place_of(to) == Some(Place::Current) {
+            // The file `CURRENT` names the state directory that is in use. Rewriting a deleted one is no switch.
+            if place_of(to) == Some(Place::Current) && !is_rewritten {
                 inner.stats.state_switches += 1;
             }
             Ok(())
@@ -262,5 +263,10 @@ impl VfsFile for Handle {
     fn len(&self) -> io::Result<u64> {
         let inner = lock_if_alive(&self.disk, self.incarnation)?;
         Ok(inner.files[self.file].bytes.len() as u64)
+    }
+
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        let inner = lock_if_alive(&self.disk, self.incarnation)?;
+        Ok(inner.names.get(path) == Some(&self.file))
     }
 }

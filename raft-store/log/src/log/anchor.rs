@@ -17,6 +17,7 @@
 //! Not here: comparing the log with its anchor (`recovery.rs`), and the format version (`identity.rs`).
 
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::{Arc, MutexGuard},
 };
@@ -171,6 +172,19 @@ impl Log {
             Some(file) => (0..SLOTS_COUNT).try_for_each(|_| file.write(anchor)),
             None => AnchorFile::create(&*self.vfs, &self.dir, anchor).map(drop),
         }
+    }
+
+    /// Returns whether the anchor's path leads to the open file, or the log has no anchor. Blocks on a disk.
+    pub(super) fn is_anchor_in_place(&self) -> io::Result<bool> {
+        self.anchor_file().as_ref().map_or(Ok(true), |anchor| anchor.file.is_at(&anchor.path))
+    }
+
+    /// Writes the log's durable end to a new file at the anchor's path. Blocks on a disk.
+    pub(super) fn recreate_anchor(&self) -> Result<(), StoreError> {
+        let mut guard = self.anchor_file();
+        let anchor = self.memory().durable_end;
+        *guard = Some(AnchorFile::create(&*self.vfs, &self.dir, anchor)?);
+        Ok(())
     }
 
     fn anchor_file(&self) -> MutexGuard<'_, Option<AnchorFile>> {

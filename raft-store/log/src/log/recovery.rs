@@ -58,6 +58,7 @@ use super::{
     anchor::{Anchor, AnchorFile, anchor_path},
     cache::Cache,
     index::{EntryLocation, Index},
+    lost_files::LostFiles,
     record::{
         ALIGNMENT, Body, ChecksumKey, HEADER_BYTES, Header, Kind, LogIdOrVote, ParsedRecord, RecordError,
         SegmentHeader, parse, parse_header, record_bytes,
@@ -137,11 +138,13 @@ pub(super) fn open(
         is_anchor_stale: false,
         last_damaged: damaged.last().map(|entry| entry.log_id),
         is_closed: false,
+        lost_files: LostFiles::default(),
     };
     let log = Arc::new(Log {
         group,
         config,
         vfs: vfs.clone(),
+        identity: owner.as_ref().map(DataDirectory::open_file),
         blocking,
         fatal,
         memory: Mutex::new(memory),

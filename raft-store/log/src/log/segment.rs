@@ -15,6 +15,7 @@
 //!   new ones.
 //! * A name is durable before anything is written into the file.
 //! * A file that is being read is not reused.
+//! * A missing spare or purged segment is not an error, because nothing in it is needed.
 
 use std::{
     io::{self, IoSlice},
@@ -106,13 +107,12 @@ pub(super) fn create(
 ) -> Result<Segment, StoreError> {
     let path = segment_path(dir, sequence);
     let make = || -> io::Result<Box<dyn VfsFile>> {
-        let file = match &spare {
-            Some(spare) => {
-                vfs.rename(spare, &path)?;
-                vfs.open(&path, OpenMode::Write)?
-            }
-            None => vfs.open(&path, OpenMode::Create)?,
+        set_aside(vfs, &path)?;
+        let has_spare = match &spare {
+            Some(spare) => ignore_not_found(vfs.rename(spare, &path))?,
+            None => false,
         };
+        let file = vfs.open(&path, if has_spare { OpenMode::Write } else { OpenMode::Create })?;
         if file.len()? < segment_bytes {
             file.allocate(segment_bytes)?;
         }
@@ -121,6 +121,23 @@ pub(super) fn create(
     };
     let file = make().map_err(|error| StoreError::io("create a log segment", &path, error))?;
     Ok(Segment { sequence, start, key, path, file })
+}
+
+/// Renames any file that occupies a segment's path. The file isn't deleted, because its origin is unknown.
+pub(super) fn set_aside(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
+    if vfs.exists(path) {
+        vfs.rename(path, &path.with_extension("replaced"))?;
+    }
+    Ok(())
+}
+
+/// Returns whether an operation has succeeded. A missing file or directory is not an error.
+fn ignore_not_found(result: io::Result<()>) -> io::Result<bool> {
+    match result {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 impl Spares {
@@ -159,7 +176,7 @@ impl Log {
         for segment in purged {
             if Arc::strong_count(&segment) > 1 {
                 self.spares().purged.push(segment);
-            } else if let Err(error) = self.recycle_one(&segment) {
+            } else if let Err(error) = ignore_not_found(self.recycle_one(&segment)) {
                 // A disk that can't rename a file is not safe to write to.
                 self.fatal.raise(StoreError::io("reuse a purged log segment", &segment.path, error));
                 return;
@@ -172,6 +189,9 @@ impl Log {
     /// The change is durable when this returns. The segment may have been purged because it is damaged, and would
     /// prevent the next start if a power failure brought it back.
     fn recycle_one(&self, segment: &Segment) -> io::Result<()> {
+        if matches!(segment.file.is_at(&segment.path), Ok(false)) {
+            return Ok(());
+        }
         if self.spares().ready.len() >= self.config.spares_max {
             self.vfs.remove_file(&segment.path)?;
         } else {

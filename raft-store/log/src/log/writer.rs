@@ -15,6 +15,7 @@
 //! Invariants
 //! * A segment is complete and synced before the next one has a byte in it: only the last one can have a torn tail.
 //! * After the first failure nothing is written, and every waiting callback gets the error.
+//! * While files are lost, the writer pauses and keeps its records queued (`lost_files.rs`).
 //! * A purged segment is reused only after the purge itself is durable.
 //!
 //! Not here: limits. The queue is bounded by its callers: by admission on the leader, by the replication window on a
@@ -59,6 +60,8 @@ pub(crate) struct Queue {
     waiting: Vec<QueuedRecord>,
     /// The time at which the writer started, or last completed a sync. It is `None` while the writer is idle.
     writing_since: Option<Instant>,
+    /// Whether the writer has no next step, and waits for [`Log::resume_writer`].
+    is_paused: bool,
     /// The position that the next record gets.
     end: u64,
     /// The number of the segment that the next record goes to.
@@ -117,6 +120,7 @@ impl Queue {
         Self {
             waiting: Vec::new(),
             writing_since: None,
+            is_paused: false,
             end,
             sequence: segment.sequence,
             segment_start: segment.start,
@@ -273,6 +277,10 @@ impl Log {
     /// Writes everything that is queued, and then schedules its sync.
     fn write_step(self: &Arc<Self>) {
         let mut memory = self.memory();
+        if memory.lost_files.unresolved.is_some() {
+            memory.queue.is_paused = true;
+            return;
+        }
         let round = memory.queue.take();
         let round_end =
             Anchor { segment: memory.queue.sequence, position: round.end, vote: memory.vote, ..memory.durable_end };
@@ -335,10 +343,18 @@ impl Log {
         self.write_round(round).is_some()
     }
 
-    /// Writes a round's records without the final sync. If that fails, stops the log and returns `None`.
+    /// Writes a round's records without the final sync. If that fails, pauses or stops the log and returns `None`.
     fn write_round(self: &Arc<Self>, mut round: Round) -> Option<Written> {
+        let result = self.write(&round.records);
+        if let Err(error) = &result
+            && error.is_lost_data()
+        {
+            self.postpone(round, error);
+            return None;
+        }
+
         let callbacks = round.records.iter_mut().filter_map(|record| record.done.take()).collect();
-        match self.write(&round.records) {
+        match result {
             Ok(()) => {
                 self.memory().queue.written = round.end;
                 Some(Written { end: round.end, keep_from: round.keep_from, callbacks })
@@ -354,7 +370,9 @@ impl Log {
     /// current segment is used.
     fn write(self: &Arc<Self>, records: &[QueuedRecord]) -> Result<(), StoreError> {
         let mut writer = self.writer();
-        for record in records {
+        // A postponed round may begin with records that were synced along with their segment.
+        let durable = writer.durable;
+        for record in records.iter().skip_while(|record| record.position < durable) {
             if record.kind == Kind::SegmentHeader {
                 self.roll(&mut writer, record)?;
             }
@@ -374,6 +392,7 @@ impl Log {
         writer.write_staged(self.config.segment_bytes)?;
         writer.sync(head.position)?;
 
+        self.check_directory()?;
         let spare = self.spares().take();
         let bytes = self.config.segment_bytes;
         let next =
@@ -395,6 +414,52 @@ impl Log {
         };
         if !purged.is_empty() {
             self.retire(purged);
+        }
+    }
+
+    /// Returns a round to the queue and pauses the writer, because the directory for the next segment is gone.
+    fn postpone(self: &Arc<Self>, round: Round, error: &StoreError) {
+        let mut memory = self.memory();
+        let later = std::mem::replace(&mut memory.queue.waiting, round.records);
+        memory.queue.waiting.extend(later);
+        memory.queue.is_paused = true;
+        drop(memory);
+        self.pause_writer(error);
+    }
+
+    /// Makes the writer pause before its next write. Call this on the Log lane.
+    pub(super) fn pause_writer(self: &Arc<Self>, error: &StoreError) {
+        let mut memory = self.memory();
+        if memory.lost_files.unresolved.replace(error.to_string()).is_some() {
+            return;
+        }
+        // With a waiting record, an idle log counts as stalled too, and flushes of the state wait for it.
+        if !memory.is_closed {
+            self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), None);
+        }
+        self.wake(memory);
+        tracing::error!(%error, "files of this node are missing; it acknowledges nothing until they return");
+    }
+
+    /// Lets a paused writer continue. Call this on the Log lane.
+    pub(super) fn resume_writer(self: &Arc<Self>) {
+        let mut memory = self.memory();
+        let had_lost_files = memory.lost_files.unresolved.take().is_some();
+        let was_paused = std::mem::take(&mut memory.queue.is_paused);
+        drop(memory);
+        if had_lost_files {
+            tracing::info!("the missing files of this node have returned");
+        }
+        if was_paused {
+            self.next_step(Self::write_step);
+        }
+    }
+
+    /// Continues writing in `copy`, if that is a copy of the current segment. Call this on the Log lane.
+    pub(super) fn redirect_writer(&self, copy: &Arc<Segment>) {
+        let mut writer = self.writer();
+        if writer.current.sequence == copy.sequence {
+            writer.current = copy.clone();
         }
     }
 

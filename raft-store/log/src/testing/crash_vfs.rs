@@ -477,6 +477,10 @@ impl VfsFile for Handle {
     fn len(&self) -> io::Result<u64> {
         Ok(self.disk.alive()?.files[self.file].bytes.len() as u64)
     }
+
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.disk.alive()?.names.get(path) == Some(&self.file))
+    }
 }
 
 #[cfg(test)]

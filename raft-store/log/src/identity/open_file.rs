@@ -1,0 +1,91 @@
+//! Keeps the identity file open, to detect that the data directory was emptied, unmounted or replaced.
+//!
+//! Invariants
+//! * An identity that is gone is never written again, because its path may lie on the wrong volume by then.
+//!
+//! Not here: what a node does while its identity is gone (`log/lost_files.rs`).
+
+use std::{
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use crate::vfs::{OpenMode, Vfs, VfsFile, read_file, replace_file};
+
+/// The identity file of a data directory. Each method blocks on a disk.
+pub(crate) struct OpenIdentity {
+    vfs: Arc<dyn Vfs>,
+    dir: PathBuf,
+    /// The open file, or `None` until the directory is initialized. The lock is held while the file is replaced.
+    held: Mutex<Option<Held>>,
+}
+
+struct Held {
+    file: Box<dyn VfsFile>,
+    contents: Vec<u8>,
+}
+
+impl OpenIdentity {
+    /// Opens the identity in `dir`, which has these `contents`. They are `None` if the directory isn't initialized.
+    pub(super) fn open(vfs: Arc<dyn Vfs>, dir: PathBuf, contents: Option<Vec<u8>>) -> io::Result<Self> {
+        let identity = Self { vfs, dir, held: Mutex::new(None) };
+        if let Some(contents) = contents {
+            let file = identity.vfs.open(&identity.path(), OpenMode::Read)?;
+            *identity.held() = Some(Held { file, contents });
+        }
+        Ok(identity)
+    }
+
+    pub(crate) fn path(&self) -> PathBuf {
+        self.dir.join("identity")
+    }
+
+    /// Returns whether the path still leads to this identity, or to an exact copy of it.
+    pub(crate) fn is_in_place(&self) -> io::Result<bool> {
+        let mut guard = self.held();
+        let Some(held) = guard.as_mut() else { return Ok(true) };
+        if held.file.is_at(&self.path())? {
+            return Ok(true);
+        }
+        let Ok(copy) = self.open_copy(&held.contents) else { return Ok(false) };
+        held.file = copy;
+        Ok(true)
+    }
+
+    /// Returns whether the identity is known to be gone. An error doesn't count, because it may be transient.
+    pub(crate) fn is_lost(&self) -> bool {
+        matches!(self.is_in_place(), Ok(false))
+    }
+
+    /// Atomically and durably replaces the file's contents. Fails if the file is gone.
+    pub(super) fn write(&self, contents: Vec<u8>) -> io::Result<()> {
+        if !self.is_in_place()? {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let mut guard = self.held();
+        if let Some(held) = guard.as_mut() {
+            // The new file may get its name even if a later step fails.
+            held.contents.clone_from(&contents);
+        }
+        replace_file(&*self.vfs, &self.path(), &contents)?;
+        let file = self.vfs.open(&self.path(), OpenMode::Read)?;
+        *guard = Some(Held { file, contents });
+        Ok(())
+    }
+
+    /// Opens the file that is at the path now, and makes it durable. Fails unless the file has these `contents`.
+    fn open_copy(&self, contents: &[u8]) -> io::Result<Box<dyn VfsFile>> {
+        let file = self.vfs.open(&self.path(), OpenMode::Read)?;
+        if read_file(&*self.vfs, &self.path())? != contents {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        file.sync_data()?;
+        self.vfs.sync_dir(&self.dir)?;
+        Ok(file)
+    }
+
+    fn held(&self) -> MutexGuard<'_, Option<Held>> {
+        self.held.lock().expect("nothing under this lock panics")
+    }
+}

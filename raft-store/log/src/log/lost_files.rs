@@ -1,0 +1,176 @@
+//! Detects that the log's files were deleted, moved or replaced while they are open, and copies them back.
+//!
+//! Writes to an open file succeed although its name is gone, and are lost when the process exits. So the node
+//! periodically checks that each path still leads to the file that it has opened.
+//!
+//! | lost                                | action                                                |
+//! |-------------------------------------|-------------------------------------------------------|
+//! | an unpurged segment, or the anchor  | copy it back, and pause the writer while that fails   |
+//! | the log's directory or the identity | pause the writer until it returns                     |
+//! | a spare or a purged segment         | none (`segment.rs`)                                   |
+//!
+//! A paused writer acknowledges nothing. To the rest of the node, it looks like a stalled disk.
+//!
+//! Invariants
+//! * Directories and the identity are never recreated, because the volume may only be unmounted.
+//! * A loss never stops the store, because the open files may be the only copy.
+//! * Files are copied on the Log lane, so no record is written during a copy.
+//! * The anchor is written before the segments, so a start after an interrupted copy can't accept a shorter log.
+//!
+//! Not here: the files of the state and of snapshots (`raft-store/src/reader/scrub.rs`).
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{
+    Log, LogStats,
+    anchor::anchor_path,
+    segment::{Segment, set_aside},
+};
+use crate::{
+    blocking::{Lane, run_blocking},
+    error::StoreError,
+    vfs::{OpenMode, Vfs, VfsFile},
+};
+
+/// How many bytes of a segment are copied at a time.
+const COPIED_BYTES: usize = 1 << 20;
+
+/// The results of the checks.
+#[derive(Default)]
+pub(super) struct LostFiles {
+    /// The reason why the writer must pause, if it must.
+    pub(super) unresolved: Option<String>,
+    /// The last file that was copied back, and when.
+    last_copy: Option<(PathBuf, Instant)>,
+}
+
+impl LogStats {
+    /// Returns why the log acknowledges nothing, if files are lost that it can't copy back.
+    pub fn lost_files(&self) -> Option<String> {
+        self.0.memory().lost_files.unresolved.clone()
+    }
+
+    /// Returns the last lost file that was copied back, unless that was longer than `period` ago.
+    pub fn file_copied_back_within(&self, period: Duration) -> Option<PathBuf> {
+        let (path, copied_at) = self.0.memory().lost_files.last_copy.clone()?;
+        (copied_at.elapsed() < period).then_some(path)
+    }
+}
+
+impl Log {
+    /// Checks the paths, copies lost files back, and pauses or resumes the writer. Blocks on a disk.
+    pub(crate) async fn check_files(self: &Arc<Self>) {
+        // Payments don't wait for the Spare lane, and no segment is recycled while the check runs there.
+        let log = self.clone();
+        if !run_blocking(&*self.blocking, Lane::Spare, move || log.has_lost_files()).await {
+            return;
+        }
+        let log = self.clone();
+        let resolve = move || match log.copy_back_lost_files() {
+            Ok(()) => log.resume_writer(),
+            Err(error) => log.pause_writer(&error),
+        };
+        run_blocking(&*self.blocking, Lane::Log, resolve).await;
+    }
+
+    /// Returns whether a file is lost, or the writer is paused. Errors are ignored, because they may be transient.
+    fn has_lost_files(&self) -> bool {
+        let is_paused = self.memory().lost_files.unresolved.is_some();
+        let segments = self.memory().segments.clone();
+        is_paused
+            || self.identity.as_ref().is_some_and(|identity| identity.is_lost())
+            || matches!(self.is_anchor_in_place(), Ok(false))
+            || segments.iter().any(|segment| matches!(segment.file.is_at(&segment.path), Ok(false)))
+    }
+
+    /// Fails with a "not found" error unless the log's directory exists within this node's data directory. Call this
+    /// before creating a file.
+    pub(super) fn check_directory(&self) -> Result<(), StoreError> {
+        let is_directory_lost = self.vfs.list(&self.dir).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        let lost_path = match &self.identity {
+            Some(identity) if identity.is_lost() => identity.path(),
+            _ if is_directory_lost => self.dir.clone(),
+            _ => return Ok(()),
+        };
+        let error = io::Error::new(io::ErrorKind::NotFound, "it was deleted, replaced or unmounted");
+        Err(StoreError::io("find", lost_path, error))
+    }
+
+    /// Succeeds only if every path is known to lead to its open file afterwards.
+    fn copy_back_lost_files(&self) -> Result<(), StoreError> {
+        if let Some(identity) = &self.identity {
+            // An error must not count as the identity's return.
+            identity.is_in_place().map_err(|error| StoreError::io("check", identity.path(), error))?;
+        }
+        self.check_directory()?;
+
+        let anchor = anchor_path(&self.dir);
+        if !self.is_anchor_in_place().map_err(|error| StoreError::io("check", &anchor, error))? {
+            self.recreate_anchor()?;
+            self.report_copy(&anchor);
+        }
+
+        let segments = self.memory().segments.clone();
+        for (place, segment) in segments.iter().enumerate() {
+            let path = &segment.path;
+            if segment.file.is_at(path).map_err(|error| StoreError::io("check", path, error))? {
+                continue;
+            }
+            let file = copy_back(&*self.vfs, &self.dir, segment);
+            let file = file.map_err(|error| StoreError::io("copy back", path, error))?;
+            let copy = Arc::new(Segment { path: path.clone(), file, ..**segment });
+            self.redirect_writer(&copy);
+            // Only the Log lane adds and removes segments, so the place is still valid.
+            self.memory().segments[place] = copy;
+            self.report_copy(path);
+        }
+        Ok(())
+    }
+
+    fn report_copy(&self, path: &Path) {
+        tracing::error!(path = %path.display(), "a file of the log was deleted or replaced, and was copied back");
+        self.memory().lost_files.last_copy = Some((path.to_owned(), Instant::now()));
+    }
+}
+
+/// Copies a segment from its open file to its path, and opens the copy. The copy is durable when this returns.
+fn copy_back(vfs: &dyn Vfs, dir: &Path, segment: &Segment) -> io::Result<Box<dyn VfsFile>> {
+    let unfinished = dir.join("copy.unfinished");
+    if vfs.exists(&unfinished) {
+        vfs.remove_file(&unfinished)?;
+    }
+    let copy = vfs.open(&unfinished, OpenMode::Create)?;
+    if let Err(error) = copy_contents(&*segment.file, &*copy) {
+        // The disk may be full.
+        let _may_not_exist = vfs.remove_file(&unfinished);
+        return Err(error);
+    }
+    set_aside(vfs, &segment.path)?;
+    vfs.rename(&unfinished, &segment.path)?;
+    vfs.sync_dir(dir)?;
+
+    let file = vfs.open(&segment.path, OpenMode::Write)?;
+    if copy.is_at(&segment.path)? { Ok(file) } else { Err(io::Error::other("the copy was replaced too")) }
+}
+
+/// Copies and syncs a whole file. Each piece is read twice, because a wrong read would damage the copy permanently.
+fn copy_contents(from: &dyn VfsFile, to: &dyn VfsFile) -> io::Result<()> {
+    let mut piece = vec![0; COPIED_BYTES];
+    let mut again = vec![0; COPIED_BYTES];
+    for offset in (0..from.len()?).step_by(COPIED_BYTES) {
+        let count = from.read_at(&mut piece, offset)?;
+        let count_again = from.read_at(&mut again, offset)?;
+        if piece[..count] != again[..count_again] {
+            return Err(io::Error::other("the disk returned different data on a second read"));
+        }
+        to.write_all_at(&piece[..count], offset)?;
+    }
+    to.sync_data()
+}
