@@ -94,6 +94,12 @@ pub trait Engine: Send + Sync + 'static {
     /// Reads every table and verifies the engine's own checksums.
     fn scrub(&self) -> Result<(), StoreError>;
 
+    /// Fails with [`StoreError::Corrupt`] if a file that the next start needs is missing. Reads don't show that while
+    /// the file is open.
+    fn check_files(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Stops rewriting old tables in the background. A compaction that reads a damaged block fails all later writes.
     fn pause_compaction(&self) {}
 

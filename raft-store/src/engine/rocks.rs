@@ -249,6 +249,19 @@ impl RocksEngine {
         read_failed("reading", &self.dir, error)
     }
 
+    /// Returns the paths of the live tables, of RocksDB's file `CURRENT`, and of the manifest that `CURRENT` names.
+    fn needed_files(&self) -> Result<Vec<PathBuf>, StoreError> {
+        let tables = self.db.live_files().map_err(|error| self.failed("listing the tables of", error))?;
+        let mut paths: Vec<PathBuf> =
+            tables.iter().map(|table| self.dir.join(table.name.trim_start_matches('/'))).collect();
+        let current = self.dir.join("CURRENT");
+        if let Ok(manifest) = std::fs::read_to_string(&current) {
+            paths.push(self.dir.join(manifest.trim_end()));
+        }
+        paths.push(current);
+        Ok(paths)
+    }
+
     /// Returns a copy of the iterator's current row, or `None` if the iterator has run out of rows.
     fn row(&self, iterator: &DBRawIterator<'_>) -> Result<Option<Row>, StoreError> {
         match iterator.item() {
@@ -407,6 +420,17 @@ impl Engine for RocksEngine {
 
     fn scrub(&self) -> Result<(), StoreError> {
         self.db.verify_checksum().map_err(|error| self.read_failed(error))
+    }
+
+    fn check_files(&self) -> Result<(), StoreError> {
+        let mut missing = self.needed_files()?;
+        missing.retain(|path| matches!(path.try_exists(), Ok(false)));
+        // A compaction may have deleted tables since they were listed.
+        let still_needed = self.needed_files()?;
+        match missing.iter().find(|path| still_needed.contains(path)) {
+            Some(path) => Err(StoreError::Corrupt(format!("{} is missing", path.display()))),
+            None => Ok(()),
+        }
     }
 
     fn pause_compaction(&self) {

@@ -2,6 +2,7 @@
 //!
 //! A pass checks the snapshot's files against its manifest, and then the state's values against their checksums. The
 //! two share most tables. Only the first check covers every byte of a table, and only the second covers new tables.
+//! Before both, the pass checks that no file is missing, because an open file stays readable after its deletion.
 //!
 //! Invariants
 //! * A pass ends although the state grows, because it covers only the files and key ranges that existed before.
@@ -12,6 +13,7 @@
 use jangbu_raft_log::{
     blocking::{Lane, run_blocking},
     error::StoreError,
+    manifest,
 };
 
 use super::StateReader;
@@ -19,7 +21,7 @@ use crate::{
     codec::verify_checksum,
     engine::{AFTER_ALL_KEYS, Engine},
     schema::Family,
-    snapshot::{is_immutable, is_intact},
+    snapshot::{Snapshots, is_immutable, is_intact},
 };
 
 /// How many bytes of values one step reads.
@@ -43,6 +45,7 @@ pub struct ScrubStep {
 }
 
 enum Part {
+    FileNames,
     SnapshotFile(String),
     Family(Family),
     Values { family: Family, from: Vec<u8>, last: Vec<u8> },
@@ -58,6 +61,7 @@ impl ScrubPass {
                 bytes_estimate += file.bytes;
             }
         }
+        parts.push(Part::FileNames);
         ScrubPass { reader: reader.clone(), parts, bytes_estimate }
     }
 
@@ -87,14 +91,54 @@ impl ScrubStep {
 }
 
 fn verify(reader: &StateReader, part: &Part) -> Result<ScrubStep, StoreError> {
+    let snapshots = reader.snapshots.shared();
+    if snapshots.identity.is_lost() {
+        // The files may be intact on an unmounted volume, so their absence must not start a repair.
+        let path = snapshots.directory.state(reader.snapshots.state_number());
+        return Err(StoreError::Refused { path, reason: "the data directory is missing".into() });
+    }
+
     let engine = reader.shared.read().flushed.engine.clone();
     match part {
+        Part::FileNames => verify_file_names(reader, &*engine),
         Part::SnapshotFile(name) => verify_snapshot_file(reader, name),
         Part::Family(family) => match engine.at_or_before(*family, AFTER_ALL_KEYS)? {
             Some((last, _)) => verify_values(&*engine, *family, &[], &last),
             None => Ok(ScrubStep::intact(0, None)),
         },
         Part::Values { family, from, last } => verify_values(&*engine, *family, from, last),
+    }
+}
+
+/// Checks that the engine's files, the pointer to the state and the snapshot's manifest exist.
+fn verify_file_names(reader: &StateReader, engine: &dyn Engine) -> Result<ScrubStep, StoreError> {
+    engine.check_files()?;
+    let directory = &reader.snapshots.shared().directory;
+    if directory.is_missing(&directory.pointer()) {
+        // Installations write the pointer too, on the same lane.
+        let snapshots = reader.snapshots.clone();
+        drop(reader.blocking.run(Lane::Snapshot, Box::new(move || rewrite_missing_pointer(&snapshots))));
+    }
+
+    let mut step = ScrubStep::intact(0, None);
+    if let Some(newest) = reader.snapshots.newest()
+        && directory.is_missing(&newest.snapshot.dir().join(manifest::FILE_NAME))
+    {
+        step.damaged_snapshot_file = Some(manifest::FILE_NAME.to_owned());
+    }
+    Ok(step)
+}
+
+/// Writes the pointer to the state in use again, because a node can't start without it. The next pass retries.
+fn rewrite_missing_pointer(snapshots: &Snapshots) {
+    let directory = &snapshots.shared().directory;
+    let pointer = directory.pointer();
+    if !directory.is_missing(&pointer) {
+        return;
+    }
+    match directory.switch(snapshots.state_number()) {
+        Ok(()) => tracing::error!(path = %pointer.display(), "the pointer to the state was deleted, and was rewritten"),
+        Err(error) => tracing::error!(%error, "failed to rewrite the missing pointer to the state"),
     }
 }
 

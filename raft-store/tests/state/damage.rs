@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use jangbu_ledger::{ChangeEventsFilter, TransferId};
 use jangbu_raft_store::{
-    StoreError,
+    ScrubPass, StoreError,
     engine::{DAMAGE_MARKER, WriteBatch},
+    manifest,
     schema::{Family, HASH_KEY},
 };
 use openraft::storage::RaftStateMachine;
@@ -242,4 +243,43 @@ fn an_entry_that_cannot_be_read_stops_the_replica() {
     let entry = jangbu_raft_store::Entry { log_id: jangbu_raft_store::log_id(1, 1, index), payload };
     assert!(apply(replica.store(), entry).is_err());
     assert!(replica.store().fatal.cause().is_some());
+}
+
+/// Runs a pass of the scrubber, and returns the damaged files that only the snapshot has.
+fn scrub(replica: &mut Replica) -> Result<Vec<String>, StoreError> {
+    let mut pass = ScrubPass::new(&replica.store().reader);
+    let mut snapshot_files = Vec::new();
+    while let Some(step) = now(pass.step())? {
+        snapshot_files.extend(step.damaged_snapshot_file);
+    }
+    Ok(snapshot_files)
+}
+
+#[test]
+fn scrubbing_notices_a_deleted_file_that_the_engine_has_open() {
+    for part_of_name in [".sst", "MANIFEST-", "CURRENT"] {
+        let mut replica = filled(Kind::Rocks);
+        assert!(scrub(&mut replica).unwrap().is_empty());
+        for file in std::fs::read_dir(replica.dir.path().join("group-0/state-0")).unwrap().map(Result::unwrap) {
+            if file.file_name().to_string_lossy().contains(part_of_name) {
+                // A compaction may have deleted the file already.
+                let _ = std::fs::remove_file(file.path());
+            }
+        }
+        assert!(matches!(scrub(&mut replica), Err(StoreError::Corrupt(_))), "{part_of_name}");
+        assert!(replica.store().reader.damage().borrow().is_some());
+    }
+}
+
+#[test]
+fn scrubbing_reports_a_deleted_snapshot_manifest_and_rewrites_a_deleted_pointer() {
+    let mut replica = filled(Kind::Rocks);
+    let snapshot = replica.snapshot().snapshot;
+    std::fs::remove_file(snapshot.dir().join(manifest::FILE_NAME)).unwrap();
+    let pointer = replica.dir.path().join("group-0/CURRENT");
+    let contents = std::fs::read(&pointer).unwrap();
+    std::fs::remove_file(&pointer).unwrap();
+
+    assert_eq!(scrub(&mut replica).unwrap(), [manifest::FILE_NAME]);
+    assert_eq!(std::fs::read(&pointer).unwrap(), contents);
 }
