@@ -4,6 +4,7 @@
 //!     failover               a node that crashes or is paused interrupts service only briefly
 //!     partitions             real partitions and hanging disks interrupt service only briefly, and no money is wrong
 //!     durability             faults of one node's disk stay with that node
+//!     lost_files             files that are deleted under running nodes are noticed, and no payment is lost
 //!     restored_disk          a node that runs on an earlier copy of its disk is stopped before it can lose a payment
 //!     two_clusters           a client with endpoints of two clusters uses only one of them
 //!     idempotency            a transfer id has at most one effect, however often and wherever it is sent
@@ -72,6 +73,7 @@ mod import;
 mod inspect;
 mod interrupted_changes;
 mod interrupted_commands;
+mod lost_files;
 mod malformed_requests;
 mod membership;
 mod oidc;

@@ -9,6 +9,9 @@
 //! | any other part of a segment            | may exit when it needs it    | fails, or keeps the anchored log |
 //! | the anchor                             | continues                    | fails unless a slot is intact    |
 //! | `identity` or `CURRENT`                | continues                    | fails                            |
+//! | a deleted segment or anchor            | copies it back               | as above, until it is copied     |
+//! | a deleted `identity`                   | stops acknowledging          | fails                            |
+//! | a deleted `CURRENT`                    | writes it again              | fails, until it is written       |
 //! | any other file                         | continues                    | succeeds                         |
 //!
 //! A node may exit after a failing or wrong read, but it must start again once the fault has ended. A refused start
@@ -68,7 +71,7 @@ struct DamagedFile {
     intact: Option<SavedFile>,
     /// Whether only the body of an entry is damaged, and the node's snapshot covers that entry.
     is_covered: bool,
-    /// The index of an applied entry that is damaged, which the scrubber must find.
+    /// The index of an applied entry that is damaged, which the node must purge or copy back.
     applied_index: Option<u64>,
     /// The position in the log at which the damaged records end.
     end_position: u64,
@@ -102,7 +105,14 @@ impl Node {
     /// Returns whether the node's damage requires it to refuse to start.
     pub(super) fn must_refuse_to_start(&self) -> bool {
         let is_essential = |file: &DamagedFile| matches!(file.damage.file, DataFile::Identity | DataFile::Current);
-        self.damage.files.iter().any(|file| is_essential(file) || self.has_destroyed_anchor(file))
+        // A crash may have come after a deleted file was written again, but before its name was durable.
+        let is_back = |file: &DamagedFile| file.inode.is_none() && self.disk.mount().exists(&file.path);
+        self.damage.files.iter().any(|file| (is_essential(file) && !is_back(file)) || self.has_destroyed_anchor(file))
+    }
+
+    /// Returns whether the node's identity is deleted, so that the node must not write to its log.
+    fn has_lost_identity(&self) -> bool {
+        self.damage.files.iter().any(|file| file.damage.file == DataFile::Identity && file.inode.is_none())
     }
 
     fn may_prevent_start(&self, file: &DamagedFile) -> bool {
@@ -202,7 +212,9 @@ impl Cluster<'_> {
 
         let node_damage = &mut self.nodes[node_index].damage;
         node_damage.tables_count += u32::from(damage.file.is_table());
-        node_damage.has_struck_log |= damage.file.is_segment();
+        // Without its identity, a node pauses its log at any point, so the anchor may stay behind.
+        let pauses_log = damage.file == DataFile::Identity && damage.damage == DamageKind::Deleted;
+        node_damage.has_struck_log |= damage.file.is_segment() || pauses_log;
         node_damage.has_lost_snapshot |= damage.file == DataFile::SnapshotManifest;
         // Whatever recovery would still accept of a damaged log must be what was written.
         self.check_disks();
@@ -241,6 +253,10 @@ impl Cluster<'_> {
     fn damage_file(&mut self, node_index: usize, damage: Damage) -> Result<(), &'static str> {
         let node = &self.nodes[node_index];
         let path = node.disk.pick_file(damage.file).ok_or("the node had no such file")?;
+        let is_damaged_already = node.damage.files.iter().any(|file| file.path == path);
+        if damage.damage == DamageKind::Deleted && damage.file.is_segment() && is_damaged_already {
+            return Err("the node would copy the segment's earlier damage to a file that isn't tracked");
+        }
         let mut records = node.disk.durable_records(&path);
         let held_entries = durable_log(node).ok().flatten().map(|log| log.entries).unwrap_or_default();
         let anchor = node.disk.visible_anchor_slots().into_iter().min().unwrap_or(0);
@@ -259,12 +275,11 @@ impl Cluster<'_> {
             _ => false,
         };
 
-        // An open file outlives its name, so the scrubber can't notice a deletion.
         let inode = node.disk.inode(&path);
         let mut damaged_entries = records.iter().filter_map(|record| record.entry);
         let applied_entry = damaged_entries.find(|log_id| {
             let is_held = held_entries.iter().any(|entry| entry.log_id == *log_id);
-            inode.is_some() && is_held && log_id.index <= status.applied_index
+            is_held && log_id.index <= status.applied_index
         });
 
         let name = path.file_name().unwrap_or_default().display();
@@ -321,6 +336,9 @@ impl Cluster<'_> {
     /// Describes a remedy that the documents promise for a running node, if the node has yet to apply it.
     fn missing_remedy(&self, node_index: usize) -> Option<&'static str> {
         let node = &self.nodes[node_index];
+        if node.has_lost_identity() {
+            return None;
+        }
         let status = self.last_status(node_index);
         if node.has_damaged_state() || !status.state_damage.is_empty() {
             return Some("repaired its state");
@@ -333,6 +351,15 @@ impl Cluster<'_> {
         }
 
         for file in &node.damage.files {
+            if file.inode.is_none() && !file.damage.file.is_table() {
+                let is_needed = matches!(file.damage.file, DataFile::Anchor | DataFile::Current)
+                    || file.applied_index.is_some_and(|index| index > status.purged_index);
+                // `update_damage` forgets the deletion once the path leads to a file again.
+                if is_needed && self.is_serving(node_index) {
+                    return Some("copied its deleted file back");
+                }
+                continue;
+            }
             // A segment whose damage the node has seen must be freed, because the next start reads all of it.
             let was_seen = file.inode.is_some_and(|inode| node.disk.was_damage_read(inode));
             if file.applied_index.is_some_and(|index| was_seen || index > status.purged_index) {

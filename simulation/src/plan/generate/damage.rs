@@ -115,12 +115,6 @@ pub(super) fn draw_damage(node: Target, rng: &mut Rng) -> Damage {
 }
 
 /// Returns whether a node is known to mishandle this damage. Each case has a scenario in `scenarios/known-faults/`.
-fn is_known_fault(Damage { file, damage, condition, .. }: Damage) -> bool {
-    match (damage, file) {
-        (DamageKind::Deleted, DataFile::NewestSegment | DataFile::OlderSegment | DataFile::SpareSegment) => {
-            condition == Condition::Running
-        }
-        (DamageKind::UnreadableBlock, DataFile::Anchor | DataFile::SnapshotManifest) => true,
-        _ => false,
-    }
+fn is_known_fault(Damage { file, damage, .. }: Damage) -> bool {
+    damage == DamageKind::UnreadableBlock && matches!(file, DataFile::Anchor | DataFile::SnapshotManifest)
 }

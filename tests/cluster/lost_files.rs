@@ -1,0 +1,215 @@
+//! Files that disappear under running nodes, as when a clean-up job runs on every machine or a volume is unmounted.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use jangbu_proto::cluster::v1::TakeSnapshotRequest;
+use jangbu_tests::{Cluster, History, Settings, Sizes, Workload, check_history, damage, payment, until, until_ok};
+
+use crate::{
+    command::{UNHEALTHY, exits},
+    durability::heavy,
+};
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn segments_and_anchors_that_are_deleted_on_all_nodes_are_copied_back() {
+    let (cluster, workload) = start_without_purges().await;
+    let deleted = [".log", ".segment", "ANCHOR"].map(|ending| delete_on_all_nodes(&cluster, "group-0", ending));
+    until_they_exist(&deleted[1..].concat()).await;
+    assert_health_says(&cluster, "was copied back").await;
+    workload.until_progress(200, "after the deletion").await;
+    assert_restart_loses_nothing(cluster, workload.stop().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn the_oldest_segments_of_a_quiet_cluster_are_copied_back() {
+    let (cluster, workload) = start_without_purges().await;
+    let history = workload.stop().await;
+    let oldest = Vec::from_iter(cluster.ids().into_iter().map(|id| segments(&cluster, id).remove(0)));
+    oldest.iter().for_each(|segment| fs::remove_file(segment).expect("the segment exists"));
+    until_they_exist(&oldest).await;
+    assert_restart_loses_nothing(cluster, history).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn a_busy_cluster_purges_its_log_although_the_oldest_segments_are_deleted() {
+    let mut cluster = Cluster::start().await;
+    let workload = Workload::start_at(&cluster, &cluster.ids(), heavy()).await;
+    workload.until_progress(1_000, "before the deletion").await;
+    for id in cluster.ids() {
+        // The node may have recycled the segment since it was listed.
+        let _ = fs::remove_file(segments(&cluster, id).remove(0));
+    }
+    workload.until_progress(20_000, "so that new segments are begun").await;
+    // A purge past this index frees the segments that were deleted.
+    let last_index = cluster.status(1).await.last_log_index;
+    for id in cluster.ids() {
+        until(format!("node {id} has purged its log"), async || {
+            (cluster.status(id).await.purged_index > last_index).then_some(())
+        })
+        .await;
+        assert!(cluster.node_mut(id).runs());
+    }
+    assert_restart_loses_nothing(cluster, workload.stop().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn a_leader_whose_directory_is_emptied_reports_that_and_is_replaced() {
+    let (mut cluster, workload) = start_without_purges().await;
+    let emptied = cluster.leader().await;
+    empty_directory(&cluster, emptied);
+    assert_health_says(&cluster, "its files are missing").await;
+    let others = Vec::from_iter(cluster.ids().into_iter().filter(|id| *id != emptied));
+    cluster.leader_among(&others).await;
+    workload.until_progress(200, "with another leader").await;
+
+    let history = workload.stop().await;
+    assert!(cluster.node_mut(emptied).runs());
+    cluster.detach(emptied).kill();
+    assert_restart_loses_nothing(cluster, history).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn nodes_whose_directories_are_all_emptied_keep_running_and_acknowledge_nothing() {
+    let (mut cluster, workload) = start_without_purges().await;
+    cluster.ids().into_iter().for_each(|id| empty_directory(&cluster, id));
+    assert_nothing_is_acknowledged(&cluster, &workload.history).await;
+    workload.stop().await;
+    for id in cluster.ids() {
+        assert!(cluster.node_mut(id).runs());
+        assert!(!cluster.node(id).data.join("group-0").exists(), "node {id} has recreated its directory");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn payments_resume_when_the_unmounted_volumes_of_all_nodes_return() {
+    let (cluster, workload) = start_without_purges().await;
+    let mount_points = Vec::from_iter(cluster.ids().into_iter().map(|id| cluster.node(id).data.clone()));
+    for data in &mount_points {
+        fs::rename(data, data.with_extension("unmounted")).expect("the directory exists");
+        fs::create_dir(data).expect("the parent is writable");
+    }
+    assert_nothing_is_acknowledged(&cluster, &workload.history).await;
+
+    for data in &mount_points {
+        fs::rename(data.with_extension("unmounted"), data).expect("the mount point is still empty");
+    }
+    workload.until_progress(200, "after the volumes have returned").await;
+    assert_restart_loses_nothing(cluster, workload.stop().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn tables_that_are_deleted_on_all_nodes_are_repaired_from_the_snapshots() {
+    let (mut cluster, workload) = start_without_purges().await;
+    let history = workload.stop().await;
+    cluster.until_serving().await;
+    for id in cluster.ids() {
+        let take = async || cluster.client(id).operator().take_snapshot(TakeSnapshotRequest {}).await;
+        until_ok("a snapshot is taken", take).await;
+    }
+    assert!(!delete_on_all_nodes(&cluster, "group-0/state-0", ".sst").is_empty());
+    for id in cluster.ids() {
+        until(format!("node {id} has repaired its state"), async || {
+            let status = cluster.client(id).status().await.ok()?;
+            (status.recent_repairs_count > 0 && status.state_damage.is_empty()).then_some(())
+        })
+        .await;
+    }
+    assert_restart_loses_nothing(cluster, history).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn a_node_refuses_to_start_with_the_files_of_another_node() {
+    let (mut cluster, workload) = start_without_purges().await;
+    workload.stop().await;
+    cluster.kill_all();
+    let [own, other] = [2, 3].map(|id| cluster.node(id).data.join("group-0"));
+    fs::remove_dir_all(&own).expect("the directory exists");
+    fs::rename(other, own).expect("the directory exists");
+
+    cluster.node_mut(2).start();
+    let ended = cluster.node_ended(2, "it has another node's log").await;
+    ended.assert_gave_up_saying(&["belongs to another node", "jangbu node replace"]);
+}
+
+/// Starts a cluster under load whose logs have several segments, and whose scrubbers run often.
+async fn start_without_purges() -> (Cluster, Workload) {
+    let mut cluster = Cluster::not_started(Settings { sizes: Sizes::Shipped, ..Settings::default() });
+    for id in cluster.ids() {
+        cluster.node(id).adjust("[storage]\nlog_segment_bytes = 65536\nscrub_pause_ms = 500\n");
+    }
+    cluster.start_all();
+    cluster.initialize().await;
+    cluster.until_serving().await;
+    let workload = Workload::start(&cluster).await;
+    workload.until_progress(2_000, "before any file is lost").await;
+    (cluster, workload)
+}
+
+fn segments(cluster: &Cluster, id: u64) -> Vec<PathBuf> {
+    damage::files_ending(&cluster.node(id).data, ".segment")
+}
+
+/// Deletes the files with this ending below a directory of each node, and returns their paths.
+fn delete_on_all_nodes(cluster: &Cluster, directory: &str, ending: &str) -> Vec<PathBuf> {
+    let files_of = |id| damage::files_ending(&cluster.node(id).data.join(directory), ending);
+    let mut files = Vec::from_iter(cluster.ids().into_iter().flat_map(files_of));
+    files.retain(|file| fs::remove_file(file).is_ok());
+    files
+}
+
+/// Empties a node's data directory. The files are moved out first, because the node may still be creating new ones.
+fn empty_directory(cluster: &Cluster, id: u64) {
+    let data = &cluster.node(id).data;
+    let trash = data.with_extension("trash");
+    fs::rename(data, &trash).expect("the directory exists");
+    fs::create_dir(data).expect("the parent is writable");
+    fs::remove_dir_all(trash).expect("the directory is writable");
+}
+
+async fn until_they_exist(files: &[PathBuf]) {
+    until("the deleted files are back", async || files.iter().all(|file| file.exists()).then_some(())).await;
+}
+
+async fn assert_health_says(cluster: &Cluster, warning: &str) {
+    until(format!("a node warns: {warning}"), async || {
+        let mut warnings = Vec::new();
+        for id in cluster.ids() {
+            warnings.extend(cluster.status(id).await.warnings);
+        }
+        warnings.iter().any(|text| text.contains(warning)).then_some(())
+    })
+    .await;
+    let output = exits(UNHEALTHY, cluster, &["cluster", "health"]);
+    let health = String::from_utf8_lossy(&output.stdout);
+    assert!(health.contains(warning), "{health}");
+}
+
+/// Waits until all nodes have noticed that their files are missing, and asserts that a payment then fails on each.
+async fn assert_nothing_is_acknowledged(cluster: &Cluster, history: &History) {
+    for id in cluster.ids() {
+        until(format!("node {id} has noticed the loss"), async || {
+            let warnings = cluster.status(id).await.warnings;
+            warnings.iter().any(|warning| warning.contains("its files are missing")).then_some(())
+        })
+        .await;
+    }
+    for id in cluster.ids() {
+        let payments = [payment(1)];
+        history.asked(&payments[0]);
+        assert!(cluster.client(id).create_transfers(&payments, Duration::from_secs(2)).await.is_err());
+    }
+}
+
+async fn assert_restart_loses_nothing(mut cluster: Cluster, history: History) {
+    cluster.kill_all();
+    cluster.start_all();
+    check_history(&mut cluster, &history).await;
+}
