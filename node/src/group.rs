@@ -149,7 +149,7 @@ impl Group {
         let snapshots = SnapshotSchedule::new(
             &config.storage,
             raft.clone(),
-            log_stats.clone(),
+            log.clone(),
             applied.clone(),
             disk_space.clone(),
             peers,

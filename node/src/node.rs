@@ -463,8 +463,9 @@ impl OpenStore {
 
 fn store_failed(cause: &StoreError) -> NodeError {
     match cause {
-        // Recovery purges a damaged log entry if the snapshot covers it, and otherwise refuses the log.
+        // Recovery skips a damaged or unreadable log segment if the snapshot covers it, and otherwise refuses the log.
         StoreError::Corrupt(_) | StoreError::Damaged { .. } => NodeError::MustReopen,
+        StoreError::Io { doing: "read", .. } if cause.is_read_error() => NodeError::MustReopen,
         _ => NodeError::Fenced(cause.to_string()),
     }
 }

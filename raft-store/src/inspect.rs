@@ -17,7 +17,7 @@ use crate::{
     CACHE_BYTES, DataDirectory, DirectoryStatus, Identity, StoreError,
     engine::{DAMAGE_MARKER, Usage, rocks::RocksEngines},
     group_directory::GroupDirectory,
-    log::{DamagedEntry, InspectedPart, LostEnd, RecoveryRules, inspect_part},
+    log::{InspectedPart, LostEnd, RecoveryRules, inspect_part},
     manifest::{self, Manifest},
     state_header::StateHeader,
     type_config::{Command, Entry, LogId, Vote, encode_membership},
@@ -65,7 +65,7 @@ pub enum PayloadView {
     Expiry { time: u64 },
     /// An administrative action.
     Admin { time: u64, bytes: usize },
-    /// An entry that is damaged, or that this binary can't read, and why.
+    /// An entry that this binary can't read, and why.
     Unreadable { bytes: usize, reason: String },
     /// Voters (two sets while they change) and all nodes with their peer addresses.
     Membership { configs: Vec<Vec<u64>>, nodes: Vec<(u64, String)> },
@@ -108,24 +108,14 @@ impl Inspector {
         crate::snapshot::newest_index(&self.group)
     }
 
-    /// Returns the last entry that the node's newest snapshot covers.
-    pub(crate) fn snapshot_end(&self) -> Result<Option<LogId>, StoreError> {
-        let index = self.snapshot_index()?;
-        let mut ends = self.snapshots()?.into_iter().filter_map(|view| view.manifest.ok()?.last_log_id());
-        Ok(ends.find(|end| Some(end.index) == index))
-    }
-
     pub fn identity(&self) -> Identity {
         self.directory.identity()
     }
 
     /// Reads and verifies the whole log; returns the entries of `wanted`, at most `entries_max`.
     pub fn log(&self, wanted: Range<u64>, entries_max: usize) -> Result<LogView, StoreError> {
-        let InspectedPart { inspection, held, damaged, lost_end } = self.log_part(wanted, entries_max)?;
-
-        let mut entries: Vec<_> = inspection.entries.into_iter().map(EntryView::of).collect();
-        entries.extend(damaged.into_iter().map(EntryView::of_damaged));
-        entries.sort_by_key(|entry| entry.log_id.index);
+        let InspectedPart { inspection, held, lost_end } = self.log_part(wanted, entries_max)?;
+        let entries = inspection.entries.into_iter().map(EntryView::of).collect();
         Ok(LogView {
             vote: inspection.vote,
             committed: inspection.committed,
@@ -156,9 +146,13 @@ impl Inspector {
                 if !self.vfs.exists(&path) {
                     continue;
                 }
-                let bytes = self.group.io("reading", &path, read_file(&*self.vfs, &path))?;
+                let manifest = match self.group.io("reading", &path, read_file(&*self.vfs, &path)) {
+                    Ok(bytes) => Manifest::parse(&bytes).map_err(|error| error.to_string()),
+                    Err(error) if error.is_read_error() => Err(error.to_string()),
+                    Err(error) => return Err(error),
+                };
                 let name = dir.strip_prefix(parent.parent().unwrap_or(&parent)).unwrap_or(&dir).display().to_string();
-                views.push(SnapshotView { name, manifest: Manifest::parse(&bytes).map_err(|error| error.to_string()) });
+                views.push(SnapshotView { name, manifest });
             }
         }
         Ok(views)
@@ -213,11 +207,6 @@ impl EntryView {
             }
         };
         Self { log_id: entry.log_id, payload }
-    }
-
-    fn of_damaged(entry: DamagedEntry) -> Self {
-        let reason = format!("damaged in {} at byte {}; the snapshot covers it", entry.path.display(), entry.offset);
-        Self { log_id: entry.log_id, payload: PayloadView::Unreadable { bytes: entry.body_bytes as usize, reason } }
     }
 }
 

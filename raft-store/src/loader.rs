@@ -2,8 +2,8 @@
 //!
 //! Invariants
 //! * A database is created only at the first start.
-//! * No table or snapshot is deleted until the state has loaded, and the log continues it without a gap. RocksDB
-//!   deletes the tables that its manifest doesn't list, so the state is loaded read-only first.
+//! * No table, snapshot or skipped log segment is deleted until the state has loaded, and the log continues it without
+//!   a gap. RocksDB deletes the tables that its manifest doesn't list, so the state is loaded read-only first.
 //!
 //! Not here: recovering the log (`raft-store/log`), preparing a replacement for the state (`snapshot/repair.rs`).
 
@@ -125,7 +125,7 @@ impl StoreLoader {
 
         let applied_index = state.point().log_index;
         self.snapshots.on_lane(move |snapshots| snapshots.remove_obsolete_files(applied_index)).await?;
-        self.log.purge_damaged_entries().await?;
+        self.log.purge_skipped_segments().await?;
         state.digest_interval = self.config.state.digest_interval;
         state.saved_digests = self.repair.saved_digests().await;
         state.saved_digests.retain(|index, _| *index <= applied_index);

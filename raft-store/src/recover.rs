@@ -14,6 +14,7 @@
 //! * No node starts with the directory between `begin` and the last write of `finish`.
 //! * After an interruption, [`Survivor::open`] sees the old cluster's history again, without the entries that `finish`
 //!   has appended. So the recovery can simply be repeated.
+//! * Bad log segments that the snapshot covers are skipped. The node removes them once its state has loaded.
 //! * A directory that is in use, that was fenced, or that awaits a repair is refused.
 //!
 //! Not here: whether there is a better survivor, and whether the other nodes are really lost
@@ -59,8 +60,6 @@ pub struct Survivor {
     inspector: Inspector,
     /// The last entry of the flushed state.
     applied: Option<LogId>,
-    /// The index of the first entry in the log.
-    first_index: u64,
 }
 
 /// The cluster that a recovery creates.
@@ -98,15 +97,20 @@ impl Survivor {
         let applied = state.header.applied;
         let log = inspector.log_part(state.header.applied_index()..end, usize::MAX)?;
         let mut entries = log.inspection.entries.as_slice();
+        let mut logged_at_applied = log.inspection.purged.filter(|purged| purged.index == state.header.applied_index());
         if let Some(applied) = applied
             && let [logged, later @ ..] = entries
             && logged.log_id.index == applied.index
         {
-            // This happens if the log's lost end held a truncation. The remaining entries don't continue the state.
-            if logged.log_id != applied && log.lost_end.is_some() {
-                return Err(refuse(format!("its log and its state disagree on entry {}", applied.index)).into());
-            }
+            logged_at_applied = Some(logged.log_id);
             entries = later;
+        }
+        // This happens if the log's lost end held a truncation. The remaining entries don't continue the state.
+        if let Some(logged) = logged_at_applied
+            && logged_at_applied != applied
+            && log.lost_end.is_some()
+        {
+            return Err(refuse(format!("its log and its state disagree on entry {}", logged.index)).into());
         }
 
         let identity = inspector.identity();
@@ -124,7 +128,6 @@ impl Survivor {
             is_state_damaged: state.is_damaged,
             inspector,
             applied,
-            first_index: log.held.start,
         })
     }
 
@@ -156,17 +159,12 @@ impl Survivor {
         }
         self.inspector.directory.begin_recovery(last.index)?;
 
-        if let Some(applied) = self.applied {
-            // The state is ahead of the log if the node stopped between the installation of a snapshot and the purge
-            // that follows it, or if the log has lost its end.
-            if logged.is_none_or(|logged| logged.index < applied.index) {
-                log.purge(applied).await?;
-            } else if self.lost_end.is_some() {
-                // The lost end may have held a purge. The entries after the snapshot stay, because a repair replays
-                // them.
-                let is_continued = |end: &LogId| self.first_index <= end.index + 1 && end.index <= applied.index;
-                log.purge(self.inspector.snapshot_end()?.filter(is_continued).unwrap_or(applied)).await?;
-            }
+        // The state is ahead of the log if the node stopped between the installation of a snapshot and the purge that
+        // follows it, or if the log has lost its end.
+        if let Some(applied) = self.applied
+            && logged.is_none_or(|logged| logged.index < applied.index)
+        {
+            log.purge(applied).await?;
         }
         if let Some(LostEnd::Short { vote: Some(vote), .. }) = self.lost_end {
             // The new term must be higher than that of any lost entry.

@@ -44,6 +44,9 @@ pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Snapsho
 /// The size of one read when a file is checksummed or copied.
 const CHUNK_BYTES: usize = 1 << 20;
 
+/// The name of the directory in which a snapshot is built.
+const BUILDING: &str = "building";
+
 /// A complete snapshot on this node's disk. Clones are cheap; its directory stays while one of them lives.
 #[derive(Clone)]
 pub struct SnapshotData(Arc<Inner>);
@@ -141,6 +144,8 @@ struct Kept {
     /// The number of the state in use.
     state: u64,
     older: Vec<(PathBuf, Weak<Inner>)>,
+    /// The snapshots whose manifests couldn't be read at the start. The next snapshot makes them obsolete.
+    unreadable: Vec<PathBuf>,
     old_states: Vec<(PathBuf, Weak<dyn Engine>)>,
 }
 
@@ -158,12 +163,19 @@ impl Snapshots {
     }
 
     /// Keeps the loaded state and the newest snapshot that isn't ahead of it, and removes all other states and
-    /// snapshots. Blocks on the disk.
+    /// snapshots. A newer snapshot whose manifest can't be read stays until another replaces it. Blocks on the disk.
     pub(crate) fn remove_obsolete_files(&self, applied_index: u64) -> Result<(), StoreError> {
         let directory = &self.shared.directory;
         let newest = newest_stored(directory, applied_index)?.map(|(dir, manifest)| self.data(dir, manifest));
         for path in directory.io("listing", &directory.snapshots(), directory.vfs.list(&directory.snapshots()))? {
-            if newest.as_ref().is_none_or(|newest| newest.dir() != path) {
+            let newest_dir = newest.as_ref().map(SnapshotData::dir);
+            if Some(path.as_path()) == newest_dir {
+                continue;
+            }
+            // The names sort by log index.
+            if Some(path.as_path()) > newest_dir && may_be_usable(directory, &path, applied_index) {
+                self.kept().unreadable.push(path);
+            } else {
                 directory.remove(&path)?;
             }
         }
@@ -229,6 +241,9 @@ impl Snapshots {
         if let Some(older) = older {
             kept.older.push((older.0.dir.clone(), Arc::downgrade(&older.0)));
         }
+        for dir in std::mem::take(&mut kept.unreadable) {
+            kept.older.push((dir, Weak::new()));
+        }
         snapshot
     }
 
@@ -257,7 +272,7 @@ impl Snapshots {
     /// Builds a snapshot of what was flushed to an engine; `source` names its state. Blocks on the disk.
     fn build(&self, engine: &dyn Engine, source: String) -> Result<Snapshot, StoreError> {
         let directory = &self.shared.directory;
-        let building = directory.snapshots().join("building");
+        let building = directory.snapshots().join(BUILDING);
         directory.remove(&building)?;
         engine.checkpoint(&building)?;
 
@@ -408,8 +423,29 @@ pub(crate) fn is_intact(directory: &GroupDirectory, dir: &Path, info: &FileInfo)
     Ok((0..2).any(|_| checksum(&*file).is_ok_and(|checksum| checksum == info.xxh3_128)))
 }
 
-/// Reads the manifest of a snapshot's directory. Returns `None` if the manifest is missing or damaged.
+/// Returns whether a snapshot ends at or before `index_max`, or might do so if its manifest could be read.
+fn may_be_usable(directory: &GroupDirectory, dir: &Path, index_max: u64) -> bool {
+    let is_complete = file_name(dir) != BUILDING;
+    match try_read_manifest(directory, dir) {
+        Ok(manifest) => is_complete && manifest.is_some_and(|manifest| manifest.last_index() <= index_max),
+        Err(_) => is_complete,
+    }
+}
+
+/// Reads the manifest of a snapshot's directory. Returns `None` if the manifest is missing, damaged or unreadable.
 fn read_manifest(directory: &GroupDirectory, dir: &Path) -> Result<Option<Manifest>, StoreError> {
+    // A single failure may be transient.
+    match try_read_manifest(directory, dir).or_else(|_| try_read_manifest(directory, dir)) {
+        Err(error) if error.is_read_error() => {
+            tracing::warn!(%error, "ignoring a snapshot whose manifest is unreadable; check the disk");
+            Ok(None)
+        }
+        result => result,
+    }
+}
+
+/// Reads the manifest of a snapshot's directory. Returns `None` if the manifest is missing or damaged.
+fn try_read_manifest(directory: &GroupDirectory, dir: &Path) -> Result<Option<Manifest>, StoreError> {
     let path = dir.join(manifest::FILE_NAME);
     if !directory.vfs.exists(&path) {
         return Ok(None);

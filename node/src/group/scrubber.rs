@@ -139,6 +139,6 @@ impl Scrubber {
 
     async fn trigger_snapshot(&self) {
         // A Raft core that has stopped ends the process elsewhere.
-        let _ = self.group.raft.trigger().snapshot().await;
+        self.group.snapshots.trigger().await;
     }
 }

@@ -4,6 +4,9 @@
 //! found damage. openraft's own policy isn't used because it counts entries, and an entry may hold one transfer or
 //! eight thousand.
 //!
+//! Before each snapshot, the log begins a new segment, and the entries before it are applied. The snapshot then covers
+//! all older segments, so damage to them can't prevent a start.
+//!
 //! A purge keeps some of the entries that the snapshot covers, so that a peer that was briefly away can catch up from
 //! the log. Their number and their bytes are limited, because a restart reads the whole remaining log.
 //!
@@ -17,6 +20,7 @@
 //!   size between two snapshots.
 //! * Nor is the log kept beyond that configured size once it is as large as the room left on the disk
 //!   (`disk_space.rs`). So the extra entries are purged before the disk is low.
+//! * Frequent snapshots leave at most `SURPLUS_SEGMENTS_MAX` more segments than the log's size justifies.
 //! * The limits apply to each voter and backup separately, so an absent voter doesn't cause a gap in a backup.
 //!
 //! Not here: the contents of a snapshot (`raft-store`), sending it (`peers/snapshot_sender.rs`).
@@ -27,7 +31,7 @@ use std::{
 };
 
 use jangbu_proto::reason;
-use jangbu_raft_store::{LogStats, Raft};
+use jangbu_raft_store::{LogStats, LogStore, Raft};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
@@ -48,8 +52,20 @@ const LOG_GROWTH_FACTOR_MAX: u64 = 64;
 /// How long a requested snapshot is awaited before it is requested again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+/// How long a snapshot waits for a new segment and for the entries before it. Without a quorum, they are never applied.
+const NEW_SEGMENT_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How many surplus segments stay in the log behind a snapshot. A segment takes its full size on disk, however early a
+/// snapshot ends it.
+const SURPLUS_SEGMENTS_KEPT: usize = 4;
+
+/// The number of surplus segments from which a snapshot begins no new one. Only a log that is kept for a voter or a
+/// backup has that many.
+const SURPLUS_SEGMENTS_MAX: usize = 16;
+
 pub struct SnapshotSchedule {
     raft: Raft,
+    log_store: LogStore,
     log: LogStats,
     applied: AppliedIndex,
     after_log_bytes: u64,
@@ -69,14 +85,15 @@ impl SnapshotSchedule {
     pub fn new(
         storage: &Storage,
         raft: Raft,
-        log: LogStats,
+        log_store: LogStore,
         applied: AppliedIndex,
         disk_space: Arc<DiskSpace>,
         peers: &Peers,
     ) -> Self {
         Self {
             raft,
-            log,
+            log: log_store.stats(),
+            log_store,
             applied,
             after_log_bytes: storage.snapshot_after_log_bytes,
             log_retention_entries: storage.log_retention_entries,
@@ -115,10 +132,30 @@ impl SnapshotSchedule {
             if new_bytes >= due_bytes {
                 position_at_last_snapshot = position;
                 tracing::info!(applied = self.applied.get(), log_bytes, "taking a snapshot");
-                if self.raft.trigger().snapshot().await.is_err() {
+                if !self.trigger().await {
                     return;
                 }
             }
+        }
+    }
+
+    /// Begins a new segment and triggers a snapshot. Blocks on the disk. Returns false if Raft has stopped.
+    pub async fn trigger(&self) -> bool {
+        self.begin_segment(NEW_SEGMENT_WAIT_MAX).await;
+        self.raft.trigger().snapshot().await.is_ok()
+    }
+
+    /// Begins a new segment, and waits until the entries before it are applied. Gives up after `wait_max`, because the
+    /// snapshot is needed in any case.
+    async fn begin_segment(&self, wait_max: Duration) {
+        if self.log.surplus_segments_count() >= SURPLUS_SEGMENTS_MAX {
+            return;
+        }
+        let deadline = Instant::now() + wait_max;
+        // Without a spare, the new segment's syncs would be slower, and a full disk would stop the node.
+        let has_spare = timeout_at(deadline, self.log_store.prepare_spare()).await.unwrap_or(false);
+        if has_spare && let Ok(last_index) = self.log_store.start_new_segment() {
+            self.applied.reached(last_index, deadline).await;
         }
     }
 
@@ -146,7 +183,10 @@ impl SnapshotSchedule {
 
     /// Returns the last entry to purge behind a snapshot, or `None` if there is nothing to purge.
     fn last_to_purge(&self, snapshot_index: u64) -> Option<u64> {
-        let upto = self.log.last_to_purge(snapshot_index, self.log_retention_entries, self.log_retention_bytes)?;
+        let by_size = self.log.last_to_purge(snapshot_index, self.log_retention_entries, self.log_retention_bytes);
+        let excess_count = self.log.surplus_segments_count().saturating_sub(SURPLUS_SEGMENTS_KEPT);
+        let by_segments = self.log.last_in_oldest_segments(excess_count).filter(|last| *last <= snapshot_index);
+        let upto = by_size.max(by_segments)?;
         let purged_index = self.log.purged_index().unwrap_or(0);
         let spared = self.spare_voters(upto, purged_index).min(self.spare_readers(upto, purged_index));
         if spared == upto || spared > purged_index { Some(spared) } else { None }
@@ -229,10 +269,14 @@ impl SnapshotSchedule {
 
     /// Takes a snapshot of at least what is applied now; returns its index. Blocks on the disk.
     pub async fn take(&self, deadline: Instant) -> Result<u64, CallError> {
-        let applied = self.applied.get();
-        if applied == 0 {
+        if self.applied.get() == 0 {
             return Err(CallError::precondition(reason::NOT_INITIALIZED, "there is no state to snapshot yet"));
         }
+        // The other half of the time is left for the snapshot itself.
+        let half_of_the_time = deadline.saturating_duration_since(Instant::now()) / 2;
+        self.begin_segment(half_of_the_time.min(NEW_SEGMENT_WAIT_MAX)).await;
+
+        let applied = self.applied.get();
         let mut progress = self.raft.watch_snapshot_progress();
         let taken = async {
             loop {

@@ -262,7 +262,7 @@ impl Transfer {
                 self.link.common.outgoing_snapshots.urgent.closed().await;
             }
             let data = snapshot.read(&want.file, offset, CHUNK_BYTES).await;
-            if data.as_ref().is_err_and(StoreError::is_lost_data) {
+            if data.as_ref().is_err_and(|error| error.is_lost_data() || error.is_read_error()) {
                 self.link.common.outgoing_snapshots.refused.notify_one();
             }
             let data = data.map_err(|error| network_error(format!("reading the snapshot: {error}")))?;

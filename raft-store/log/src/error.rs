@@ -9,6 +9,7 @@
 use std::{io, path::PathBuf, sync::Arc};
 
 use jangbu_proto::phrases::DAMAGED_STATE;
+use rustix::io::Errno;
 use tokio::sync::watch;
 
 /// An error after which a replica can't go on.
@@ -81,6 +82,17 @@ impl StoreError {
             Self::Corrupt(_) | Self::Damaged { .. } => true,
             Self::Io { source, .. } => source.kind() == io::ErrorKind::NotFound,
             _ => false,
+        }
+    }
+
+    /// Returns whether a read has failed because of the disk, as opposed to a lack of memory or permissions. Only
+    /// meaningful for the error of a read.
+    pub fn is_read_error(&self) -> bool {
+        let Self::Io { source, .. } = self else { return false };
+        match Errno::from_io_error(source) {
+            // File systems report a bad medium or a wrong checksum with any of these codes.
+            Some(code) => [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::UCLEAN].contains(&code),
+            None => source.kind() == io::ErrorKind::Other,
         }
     }
 

@@ -57,9 +57,7 @@ use lost_files::LostFiles;
 pub use record::ChecksumKey;
 use record::{Body, Kind, LogIdOrVote};
 pub(crate) use recovery::has_records;
-pub use recovery::{
-    DamagedEntry, InspectedPart, Inspection, LostEnd, RecoveryRules, inspect, inspect_part, replace_entry,
-};
+pub use recovery::{InspectedPart, Inspection, LostEnd, RecoveryRules, inspect, inspect_part, replace_entry};
 pub use scrub::LogScrub;
 use segment::Segment;
 pub use sync_times::SyncHistogram;
@@ -104,7 +102,7 @@ pub struct LogSetup {
     pub config: LogConfig,
     /// Whether this node had a log before, so that an empty directory is a loss and not a first start.
     pub must_exist: bool,
-    /// The last index that the node's own snapshot covers. Entries up to it may have damaged bodies.
+    /// The last index that the node's own snapshot covers. Older segments that end by then may be damaged.
     pub snapshot_index: Option<u64>,
     /// The key of the checksums, if the log is created now.
     pub new_key: ChecksumKey,
@@ -146,11 +144,18 @@ pub(crate) struct LogMemory {
     durable_end: Anchor,
     /// Whether `durable_end` has advanced since the last update of the anchor was queued.
     is_anchor_stale: bool,
-    /// The newest entry whose body recovery found damaged. It may have been purged since.
-    last_damaged: Option<LogId>,
+    pub(crate) skipped: Skipped,
     /// Whether the log rejects entries and votes, because its final anchor wouldn't cover them.
     is_closed: bool,
     lost_files: LostFiles,
+}
+
+/// The segments that recovery has skipped, and that have yet to be removed.
+#[derive(Default)]
+pub(crate) struct Skipped {
+    pub(crate) paths: Vec<PathBuf>,
+    /// The last skipped entry, if no record has purged it. The index treats it as purged already.
+    pub(crate) last_entry: Option<LogId>,
 }
 
 /// Entries to read: the first ones from the disk, the others already in memory.
@@ -281,14 +286,16 @@ impl Log {
         Ok(())
     }
 
-    /// Begins a new segment although the current one isn't full. Returns the index of the last entry before it.
+    /// Begins a new segment, unless the current one holds no entry. Returns the index of the last entry.
     pub(crate) fn start_new_segment(self: &Arc<Self>) -> io::Result<u64> {
-        let mut memory = self.running_memory()?;
-        let head = memory.head();
-        let committed = LogIdOrVote::of(memory.committed);
-        memory.queue.roll(head, committed);
-        self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), None);
+        let mut memory = self.open_memory()?;
         let last_index = memory.index.last().map_or(0, |id| id.index);
+        let last_in_older_segments = memory.index.last_before(memory.queue.segment_start());
+        if last_in_older_segments == memory.index.last_before(memory.queue.end()) {
+            return Ok(last_index);
+        }
+        memory.roll();
+        self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), None);
         self.wake(memory);
         Ok(last_index)
     }
@@ -376,8 +383,7 @@ impl Log {
     ) -> u64 {
         let committed = LogIdOrVote::of(memory.committed);
         if memory.queue.is_full(body.len(), self.config.segment_bytes) {
-            let head = memory.head();
-            memory.queue.roll(head, committed);
+            memory.roll();
         }
         memory.queue.push(kind, subject, committed, body, done)
     }
@@ -405,11 +411,6 @@ impl LogMemory {
         if is_held { Some(self.index.log_id(index)) } else { None }
     }
 
-    /// Returns the newest unpurged entry whose body recovery found damaged.
-    pub(crate) fn last_damaged(&self) -> Option<LogId> {
-        self.last_damaged.filter(|damaged| damaged.index >= self.index.first())
-    }
-
     pub(crate) fn fingerprint(&self) -> u64 {
         self.durable_end.log_fingerprint
     }
@@ -419,10 +420,11 @@ impl LogMemory {
         EntryOnDisk { segment: self.segment_of(location.position), index, location }
     }
 
-    /// Returns the header of a segment that begins now.
-    fn head(&self) -> record::SegmentHeader {
+    /// Queues the header of a segment that begins now.
+    fn roll(&mut self) {
         let key = self.segments.last().expect("there is a segment to write to").key;
-        record::SegmentHeader { key, vote: self.vote, purged: self.index.purged(), next: self.index.next() }
+        let head = record::SegmentHeader { key, vote: self.vote, purged: self.index.purged(), next: self.index.next() };
+        self.queue.roll(head, self.index.last(), LogIdOrVote::of(self.committed));
     }
 
     fn segment_of(&self, position: u64) -> Arc<Segment> {
@@ -489,6 +491,23 @@ impl LogStats {
 
     pub fn segments_count(&self) -> usize {
         self.0.memory().segments.len()
+    }
+
+    /// Returns how many more segments the log has than it would need if each were half full. Segments that end early
+    /// take as much disk space as full ones.
+    pub fn surplus_segments_count(&self) -> usize {
+        let memory = self.0.memory();
+        let bytes = memory.queue.end() - memory.segments[0].start;
+        let needed_count = 2 * bytes / self.0.config.segment_bytes;
+        memory.segments.len().saturating_sub(needed_count as usize)
+    }
+
+    /// Returns the index up to which to purge in order to free the oldest `count` segments. Returns `None` if there is
+    /// nothing to purge.
+    pub fn last_in_oldest_segments(&self, count: usize) -> Option<u64> {
+        let memory = self.0.memory();
+        let last = memory.index.last_before(memory.segments.get(count)?.start)?;
+        if last >= memory.index.first() { Some(last) } else { None }
     }
 
     /// Returns how long the disk has made nothing durable although records wait. Unlike `sync_times`, this also shows a

@@ -29,7 +29,7 @@ use openraft::{
 use crate::{
     blocking::Blocking,
     error::{Fatal, StoreError},
-    log::{Log, LogScrub, LogSetup, LogStats},
+    log::{Log, LogScrub, LogSetup, LogStats, Skipped},
     type_config::{Entry, LogId, TypeConfig, Vote, encode_entry},
     vfs::Vfs,
 };
@@ -54,7 +54,7 @@ impl LogStore {
     /// Opens the log like [`Self::open`], even if it ends before its anchor or has no anchor. Blocks on a disk.
     ///
     /// Such a log is left without an anchor until [`Self::close`], so that no node starts with it if the caller is
-    /// interrupted. The caller must purge it at least up to the snapshot, because the lost end may have held a purge.
+    /// interrupted.
     pub async fn open_accepting_lost_end(
         setup: LogSetup,
         vfs: Arc<dyn Vfs>,
@@ -92,22 +92,17 @@ impl LogStore {
         self.0.update_anchor();
     }
 
-    /// Returns the index of the newest unpurged entry whose body was found damaged when the log was opened.
-    pub fn last_damaged_index(&self) -> Option<u64> {
-        self.0.memory().last_damaged().map(|damaged| damaged.index)
-    }
-
-    /// Durably purges the log through [`Self::last_damaged_index`]. Blocks on a disk.
+    /// Durably purges and removes the segments that were skipped when the log was opened. Blocks on a disk.
     ///
-    /// Call this before Raft starts, and only if the durable state includes that entry.
-    pub async fn purge_damaged_entries(&self) -> Result<(), StoreError> {
-        let last_damaged = self.0.memory().last_damaged();
-        let Some(damaged) = last_damaged else { return Ok(()) };
-        tracing::warn!(index = damaged.index, "purging a damaged log entry that the snapshot covers; check the disk");
-        self.0.purge(damaged).map_err(|error| StoreError::Fenced(error.to_string()))?;
-        self.synced().await?;
-        self.0.wait_for_lanes().await;
-        Ok(())
+    /// Call this before Raft starts, and only once a state has loaded that includes all purged entries.
+    pub async fn purge_skipped_segments(&self) -> Result<(), StoreError> {
+        let Skipped { paths, last_entry } = std::mem::take(&mut self.0.memory().skipped);
+        if let Some(last_entry) = last_entry {
+            self.0.purge(last_entry).map_err(|error| StoreError::Fenced(error.to_string()))?;
+            self.synced().await?;
+            self.0.wait_for_lanes().await;
+        }
+        if paths.is_empty() { Ok(()) } else { self.0.remove_skipped(paths).await }
     }
 
     /// Reads and verifies the durable, unpurged entries of `start..end`, bypassing the log's cache. Blocks on a disk.
@@ -137,7 +132,13 @@ impl LogStore {
         synced.map_err(|error| StoreError::Fenced(error.to_string()))
     }
 
-    /// Begins a new segment, and returns the index up to which to purge in order to free all earlier segments.
+    /// Fills a file for the next segment, unless one is ready. Returns false if that fails. Blocks on a disk.
+    pub async fn prepare_spare(&self) -> bool {
+        self.0.prepare_spare().await
+    }
+
+    /// Begins a new segment, unless the current one holds no entry. Returns the index up to which to purge in order to
+    /// free all earlier segments.
     pub fn start_new_segment(&self) -> io::Result<u64> {
         self.0.start_new_segment()
     }

@@ -29,6 +29,9 @@ const SLOT_OFFSETS: [u64; 2] = [0, 4096];
 /// With this payload, a segment holds three entries.
 const PAYLOAD_BYTES: usize = 900;
 
+/// A number of failing reads that no test reaches.
+const ALWAYS: u64 = u64::MAX;
+
 /// An open log with its disk and its lanes.
 struct TestLog {
     disk: CrashVfs,
@@ -148,24 +151,24 @@ async fn assert_refused(disk: &CrashVfs, snapshot_index: Option<u64>) -> String 
 }
 
 #[tokio::test]
-async fn a_closed_log_is_refused_if_any_segment_is_missing_or_has_lost_its_end() {
+async fn a_closed_log_is_refused_if_a_needed_segment_is_missing_or_has_lost_its_end() {
     let closed = closed_log().await;
     for path in segments(&closed) {
         let disk = closed.restart(Survival::Lost);
         disk.lose(&path);
-        assert_refused(&disk, Some(8)).await;
+        assert_refused(&disk, Some(1)).await;
 
         let last_used = closed.contents(&path).iter().rposition(|byte| *byte != 0).unwrap() as u64;
         for bytes in (0..last_used).step_by(32) {
             let disk = closed.restart(Survival::Lost);
             truncate(&disk, &path, bytes);
-            assert_refused(&disk, Some(8)).await;
+            assert_refused(&disk, Some(1)).await;
         }
     }
     for index in 0..9 {
         let disk = closed.restart(Survival::Lost);
         zero_from(&disk, index);
-        assert_refused(&disk, Some(8)).await;
+        assert_refused(&disk, Some(1)).await;
     }
 }
 
@@ -251,43 +254,128 @@ async fn reopening_a_closed_log_leaves_its_files_as_they_were() {
         let paths = segments(&disk).into_iter().chain([PathBuf::from(ANCHOR)]);
         paths.map(|path| (path.clone(), disk.contents(&path))).collect()
     };
-    damage_body(&disk, 8);
+    damage_body(&disk, 4);
     let before = files();
     TestLog::open(&disk, setup(Some(8))).await.unwrap().lanes.drain();
     assert_eq!(files(), before);
 }
 
+/// The ways in which a segment can be bad.
+const DAMAGES: [fn(&CrashVfs, &Path); 7] = [
+    |disk, path| disk.flip(path, 0),
+    |disk, path| disk.flip(path, 1000),
+    |disk, path| truncate(disk, path, 0),
+    |disk, path| truncate(disk, path, 2000),
+    |disk, path| disk.lose(path),
+    |disk, path| disk.fail_reads(path, 0, ALWAYS),
+    |disk, path| disk.fail_reads(path, 4095, ALWAYS),
+];
+
+/// Asserts that a start fails without writing to the disk, and names `path`.
+async fn assert_fails_naming(disk: &CrashVfs, snapshot_index: Option<u64>, path: &Path) {
+    let operations = disk.operations();
+    let error = TestLog::open(disk, setup(snapshot_index)).await.err().expect("the log is refused");
+    assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
+    assert_eq!(disk.operations(), operations, "a refused start changes nothing");
+}
+
 #[tokio::test]
-async fn a_damaged_body_is_tolerated_only_if_the_snapshot_covers_it() {
-    for index in 0..9u64 {
-        let disk = closed_log().await;
-        damage_body(&disk, index);
-        assert_refused(&disk, index.checked_sub(1)).await;
+async fn a_bad_older_segment_is_skipped_only_if_the_snapshot_covers_it() {
+    for damage in DAMAGES {
+        for (place, last_index) in [(0, 2), (1, 5)] {
+            let disk = closed_log().await;
+            let path = segments(&disk).remove(place);
+            damage(&disk, &path);
+            assert_fails_naming(&disk, Some(last_index - 1), &path).await;
 
-        let rules = RecoveryRules { snapshot_index: Some(index), ..RecoveryRules::default() };
-        let part = inspect_part(&disk, Path::new(DIR), 0, rules, 0..9, 9).unwrap();
-        assert_eq!((part.damaged[0].log_id.index, part.inspection.entries.len()), (index, 8));
+            let before = segments(&disk);
+            let mut subject = TestLog::open(&disk, setup(Some(last_index))).await.unwrap();
+            subject.lanes.drain();
+            assert_eq!(subject.log.log_id_at(last_index), Some(log_id(1, 1, last_index)));
+            assert_eq!(segments(&disk), before, "nothing is removed before the state has loaded");
 
-        let mut subject = TestLog::open(&disk, setup(Some(index))).await.unwrap();
-        assert_eq!(subject.log.last_damaged_index(), Some(index));
-        subject.lanes.finish(subject.log.purge_damaged_entries()).await.unwrap();
-        assert_eq!(subject.log.last_damaged_index(), None);
-        subject.append(9..10).await;
-
-        let mut restarted = TestLog::open(&disk.restart(Survival::Lost), setup(None)).await.unwrap();
-        assert_eq!(restarted.log.last_damaged_index(), None);
-        assert_eq!(restarted.entries().await, entries(index + 1..10));
+            subject.lanes.finish(subject.log.purge_skipped_segments()).await.unwrap();
+            assert!(segments(&disk).iter().all(|kept| *kept > path));
+            subject.append(9..10).await;
+            let mut restarted = TestLog::open(&disk.restart(Survival::Lost), setup(None)).await.unwrap();
+            assert_eq!(restarted.entries().await, entries(last_index + 1..10));
+        }
     }
 }
 
 #[tokio::test]
-async fn a_damaged_header_is_refused_even_if_the_snapshot_covers_it() {
-    for index in 0..9 {
+async fn the_newest_segment_is_never_skipped() {
+    for damage in DAMAGES {
         let disk = closed_log().await;
-        let (path, payload_offset) = find_payload(&disk, index);
-        disk.flip(&path, payload_offset - HEADER_BYTES as u64);
-        assert_refused(&disk, Some(8)).await;
+        let path = segments(&disk).remove(2);
+        damage(&disk, &path);
+        assert_fails_naming(&disk, Some(8), &path).await;
     }
+}
+
+#[tokio::test]
+async fn the_vote_and_a_truncation_survive_the_loss_of_their_segment() {
+    let mut subject = TestLog::with_entries(3).await;
+    let vote = Vote::new(2, 2);
+    subject.lanes.finish(subject.log.save_vote(&vote)).await.unwrap();
+    subject.log.start_new_segment().unwrap();
+    subject.log.truncate_after(Some(log_id(1, 1, 0))).await.unwrap();
+    let replacement = Entry::new_blank(log_id(2, 2, 1));
+    subject.log.append([replacement.clone()], IOFlushed::noop()).await.unwrap();
+    let disk = subject.close().await;
+    disk.lose(&segments(&disk)[0]);
+
+    let rules = RecoveryRules { snapshot_index: Some(0), ..RecoveryRules::default() };
+    let found = inspect_part(&disk, Path::new(DIR), 0, rules, 0..9, 9).unwrap().inspection;
+    assert_eq!((found.vote, found.purged), (Some(vote), Some(log_id(1, 1, 0))));
+    assert_eq!(found.entries, [replacement]);
+}
+
+#[tokio::test]
+async fn a_log_can_grow_before_its_skipped_segments_are_purged() {
+    let disk = closed_log().await;
+    damage_body(&disk, 1);
+    let mut subject = TestLog::open(&disk, setup(Some(2))).await.unwrap();
+    subject.append(9..14).await;
+    let mut restarted = TestLog::open(&subject.close().await, setup(Some(2))).await.unwrap();
+    assert_eq!(restarted.entries().await, entries(3..14));
+}
+
+#[tokio::test]
+async fn a_transient_read_error_skips_nothing() {
+    for offset in [0, 4095] {
+        let disk = closed_log().await;
+        disk.fail_reads(&segments(&disk)[1], offset, 1);
+        let mut subject = TestLog::open(&disk, setup(Some(8))).await.unwrap();
+        subject.lanes.finish(subject.log.purge_skipped_segments()).await.unwrap();
+        assert_eq!(subject.entries().await, entries(0..9));
+    }
+}
+
+#[tokio::test]
+async fn an_unreadable_slot_is_tolerated_only_if_the_other_is_valid() {
+    let anchor = Path::new(ANCHOR);
+    for (unreadable, other) in [(SLOT_OFFSETS[0], SLOT_OFFSETS[1]), (SLOT_OFFSETS[1], SLOT_OFFSETS[0])] {
+        let disk = closed_log().await;
+        disk.fail_reads(anchor, unreadable, ALWAYS);
+        let mut subject = TestLog::open(&disk, setup(None)).await.unwrap();
+        assert_eq!(subject.entries().await, entries(0..9));
+
+        let disk = closed_log().await;
+        disk.fail_reads(anchor, unreadable, ALWAYS);
+        disk.flip(anchor, other);
+        assert_fails_naming(&disk, None, anchor).await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_segment_begins_only_after_an_entry() {
+    let subject = TestLog::with_entries(1).await;
+    for _ in 0..3 {
+        assert_eq!(subject.log.start_new_segment().unwrap(), 0);
+        subject.lanes.drain();
+    }
+    assert_eq!(segments(&subject.disk).len(), 2);
 }
 
 #[tokio::test]
@@ -303,10 +391,10 @@ async fn a_power_failure_does_not_bring_back_a_damaged_segment_that_was_purged()
     assert_eq!(restarted.entries().await, entries(3..9));
 }
 
-/// Opens a log with a damaged body, purges that entry, appends into a new segment, and closes the log.
+/// Opens a log with a damaged body, purges its segment, appends into a new segment, and closes the log.
 async fn purge_append_and_close(disk: &CrashVfs) -> std::io::Result<()> {
     let TestLog { lanes, mut log, .. } = TestLog::open(disk, setup(Some(7))).await?;
-    lanes.finish(log.purge_damaged_entries()).await?;
+    lanes.finish(log.purge_skipped_segments()).await?;
     log.append(entries(9..11), IOFlushed::noop()).await?;
     lanes.finish(log.close()).await?;
     Ok(())
@@ -315,7 +403,7 @@ async fn purge_append_and_close(disk: &CrashVfs) -> std::io::Result<()> {
 #[tokio::test]
 async fn no_crash_while_opening_purging_or_closing_prevents_the_next_start() {
     let damaged = closed_log().await;
-    damage_body(&damaged, 7);
+    damage_body(&damaged, 4);
     for die_at in 0.. {
         let disk = damaged.restart(Survival::Lost);
         disk.die_at(die_at);
@@ -323,8 +411,8 @@ async fn no_crash_while_opening_purging_or_closing_prevents_the_next_start() {
         for survival in [Survival::Lost, Survival::Kept, Survival::TornLast(die_at), Survival::Some(die_at)] {
             let case = format!("operation {die_at}, {survival:?}");
             let mut subject = TestLog::open(&disk.restart(survival), setup(Some(7))).await.expect(&case);
-            subject.lanes.finish(subject.log.purge_damaged_entries()).await.expect(&case);
-            assert_eq!(subject.entries().await.first(), Some(&entry(8)), "{case}");
+            subject.lanes.finish(subject.log.purge_skipped_segments()).await.expect(&case);
+            assert_eq!(subject.entries().await.first(), Some(&entry(6)), "{case}");
         }
         if disk.operations() <= die_at {
             outcome.expect("the disk has not crashed");

@@ -73,7 +73,7 @@ impl Repair {
 
     /// Returns the index that a state must have applied, so that the log can supply all later entries.
     pub fn index_min(&self) -> u64 {
-        self.log.stats().purged_index().max(self.log.last_damaged_index()).unwrap_or(0)
+        self.log.stats().purged_index().unwrap_or(0)
     }
 
     /// Returns the number of completed repairs that began after a time, given in seconds since the Unix epoch.

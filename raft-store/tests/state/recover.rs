@@ -167,7 +167,7 @@ fn the_recovery_of_a_short_log_keeps_the_entries_after_the_snapshot() {
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     assert_eq!(runtime.block_on(recover(&dir, true)).unwrap(), log_id(1, 1, 3));
-    assert_eq!(Inspector::open(&dir).unwrap().log(0..u64::MAX, 1).unwrap().purged, Some(log_id(1, 1, 2)));
+    assert!(Inspector::open(&dir).unwrap().log(0..u64::MAX, 1).unwrap().held.contains(&3));
     leave_without_destructors();
 }
 

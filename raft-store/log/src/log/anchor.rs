@@ -29,7 +29,7 @@ use crate::{
     blocking::Lane,
     error::StoreError,
     type_config::Vote,
-    vfs::{OpenMode, PAGE_BYTES, Vfs, VfsFile, read_file, replace_file},
+    vfs::{OpenMode, PAGE_BYTES, Vfs, VfsFile, replace_file},
 };
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JBAN");
@@ -69,14 +69,33 @@ pub(super) fn anchor_path(log_dir: &Path) -> PathBuf {
 
 impl Anchor {
     /// Reads the newest valid slot. Returns `None` if the file is missing or has no valid slot. Blocks on a disk.
+    ///
+    /// A slot that can't be read is an error, unless the other slot is valid.
     pub(super) fn read(vfs: &dyn Vfs, log_dir: &Path) -> Result<Option<Self>, StoreError> {
         let path = anchor_path(log_dir);
         if !vfs.exists(&path) {
             return Ok(None);
         }
-        let bytes = read_file(vfs, &path).map_err(|error| StoreError::io("read", &path, error))?;
-        let valid_slots = bytes.chunks(PAGE_BYTES).filter_map(Self::parse);
-        Ok(valid_slots.max_by_key(|anchor| anchor.position))
+        let file = vfs.open(&path, OpenMode::Read).map_err(|error| StoreError::io("open", &path, error))?;
+
+        let mut valid_slots = Vec::new();
+        let mut read_error = None;
+        for slot in 0..SLOTS_COUNT {
+            let mut page = [0; PAGE_BYTES];
+            let mut read = || file.read_at(&mut page, (slot * PAGE_BYTES) as u64);
+            // A single failure may be transient.
+            match read().or_else(|_| read()) {
+                Ok(count) => valid_slots.extend(Self::parse(&page[..count])),
+                Err(error) => read_error = Some(StoreError::io("read", &path, error)),
+            }
+        }
+        if let Some(error) = read_error {
+            if valid_slots.is_empty() || !error.is_read_error() {
+                return Err(error);
+            }
+            tracing::warn!(%error, "ignoring an unreadable slot of the log's anchor; check the disk");
+        }
+        Ok(valid_slots.into_iter().max_by_key(|anchor| anchor.position))
     }
 
     fn parse(page: &[u8]) -> Option<Self> {

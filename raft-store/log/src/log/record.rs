@@ -93,7 +93,8 @@ impl fmt::Debug for ChecksumKey {
 /// The kind of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The first record of a segment: what recovery must know without the segments before it.
+    /// The first record of a segment: what recovery must know without the segments before it. The subject is the last
+    /// entry before the segment.
     SegmentHeader = 1,
     Entry = 2,
     Vote = 3,

@@ -17,14 +17,12 @@
 //! |----------------------------------------------------------------------------------------|---------------------------------------------|-----------------------|
 //! | no segment, in a directory that was never initialized                                  | first start                                 | create the log        |
 //! | no segment, in an initialized directory                                                | the log is lost                             | fail                  |
-//! | a gap in the segments' numbers                                                         | purged, but the removal was not durable     | remove the older ones |
-//! | the oldest segment begins behind the first entry that wasn't purged                    | a segment is lost                           | fail                  |
+//! | an older segment is missing, invalid or unreadable, and is covered                     | its records aren't needed                   | skip it and all older |
+//! | an older segment is missing, invalid or unreadable, and isn't covered                  | damage                                      | fail                  |
+//! | the newest segment is unreadable                                                       | the end of the log is unknown               | fail                  |
 //! | a segment or an anchor with another fingerprint than the identity's                    | copied from another node                    | fail                  |
 //! | a segment header of an unknown version                                                 | written by a later binary                   | fail                  |
 //! | the newest segment, or the first of a new log, has no valid header and nothing durable | crash while the segment was created         | remove it             |
-//! | any other segment without a valid header                                               | damage                                      | fail                  |
-//! | a durable entry with a damaged body, which is purged, truncated or in the snapshot     | damage to data that isn't needed            | skip the body         |
-//! | an invalid record, and a later segment exists                                          | damage: segments are synced before the next | fail                  |
 //! | an invalid record, and one behind it says that it was durable                          | damage                                      | fail                  |
 //! | the valid records end before the anchor                                                | the end of the log is lost                  | fail                  |
 //! | no valid anchor, in an initialized directory                                           | the end of the log is unknown               | fail                  |
@@ -32,11 +30,15 @@
 //! | a valid record that contradicts those before it                                        | damage                                      | fail                  |
 //! | a second read disagrees on what to remove or cut off                                   | the disk returns wrong data                 | fail                  |
 //!
+//! A segment is *covered* if every entry before the next segment is purged, truncated or in the node's snapshot. The
+//! next segment's header has all that remains to be known: the vote, and the log id of the last entry before it.
+//!
 //! Invariants
 //! * What was acknowledged is recovered, or recovery fails. The exception is damage to records that a crash left
 //!   beyond the anchor, if no later record survives (decision 0051).
-//! * No file is changed until the whole log is accepted.
-//! * Nothing is cut off unless two reads agree on it, and nothing is written back that was not verified as it was read.
+//! * No file is changed until the whole log is accepted. Skipped segments stay until the state has loaded.
+//! * Nothing is skipped or cut off unless two reads agree on it.
+//! * Nothing is written back that was not verified as it was read.
 //! * What was cut off never reappears: the records behind an invalid one are overwritten before anything new is written
 //!   there.
 //! * No bytes that a client chose, in current or earlier bodies, change what is recovered
@@ -54,7 +56,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    Log, LogMemory, LogSetup,
+    Log, LogMemory, LogSetup, Skipped,
     anchor::{Anchor, AnchorFile, anchor_path},
     cache::Cache,
     index::{EntryLocation, Index},
@@ -90,7 +92,7 @@ const LOST_END_ADVICE: &str = "Keep the directory for analysis, and replace this
 /// Recovers the log in `setup.dir`, or creates it at the first start, and returns it ready for writing. Blocks on a
 /// disk.
 ///
-/// Also removes or recycles the segments that were purged, and takes over the spare files.
+/// Also recycles the segments that were purged, and takes over the spare files.
 pub(super) fn open(
     setup: LogSetup,
     accepts_lost_end: bool,
@@ -104,6 +106,11 @@ pub(super) fn open(
     let directory = Directory { vfs: &*vfs, dir: &dir, group, rules };
     let listing = directory.list()?;
     let scan = directory.scan_and_confirm(&listing)?;
+    scan.warn_of_damage();
+    let oldest = scan.oldest_sequence().unwrap_or(0);
+    let older = listing.segments.iter().filter(|sequence| **sequence < oldest);
+    let paths = older.map(|sequence| segment::segment_path(&dir, *sequence)).collect();
+    let skipped = Skipped { paths, last_entry: scan.last_skipped };
 
     create_dir_durable(&*vfs, &dir).map_err(|error| StoreError::io("create the log's directory", &dir, error))?;
     let has_lost_end = scan.lost_end.is_some();
@@ -115,18 +122,18 @@ pub(super) fn open(
         Some(recovered) => recovered,
         None => directory.begin(new_key, config.segment_bytes)?,
     };
-    directory.remove(&listing, &recovered.segments)?;
 
     let last = recovered.segments.last().expect("there is a segment to write to");
     let queue = Queue::new(last, recovered.end);
     let writer = SegmentWriter::new(last.clone(), recovered.end);
     let (ready, spare_number) = directory.adopt_spares(&listing, config.spares_max)?;
-    let Replay { vote, committed, index, damaged, .. } = recovered.replay;
+    let Replay { vote, committed, index, .. } = recovered.replay;
     let durable_end =
         Anchor { segment: last.sequence, position: recovered.end, vote, log_fingerprint: last.key.fingerprint() };
     let anchor_file = if has_lost_end { None } else { Some(AnchorFile::create(&*vfs, &dir, durable_end)?) };
 
     let keep_from = index.first_position().unwrap_or(recovered.end);
+    let has_skipped_entries = skipped.last_entry.is_some();
     let memory = LogMemory {
         vote,
         committed,
@@ -136,7 +143,7 @@ pub(super) fn open(
         queue,
         durable_end,
         is_anchor_stale: false,
-        last_damaged: damaged.last().map(|entry| entry.log_id),
+        skipped,
         is_closed: false,
         lost_files: LostFiles::default(),
     };
@@ -154,7 +161,9 @@ pub(super) fn open(
         sync_times: SyncTimes::default(),
         dir,
     });
-    log.reclaim(keep_from);
+    if !has_skipped_entries {
+        log.reclaim(keep_from);
+    }
     Ok(log)
 }
 
@@ -170,12 +179,10 @@ pub struct Inspection {
 /// A part of a stopped node's log, and the damage that the rules have tolerated.
 #[derive(Debug)]
 pub struct InspectedPart {
-    /// The log's contents, with the wanted entries that are intact.
+    /// The log's contents, with the wanted entries. Skipped entries count as purged.
     pub inspection: Inspection,
     /// The indexes of all entries that the log holds.
     pub held: Range<u64>,
-    /// The wanted entries whose bodies are damaged.
-    pub damaged: Vec<DamagedEntry>,
     pub lost_end: Option<LostEnd>,
 }
 
@@ -184,24 +191,12 @@ pub struct InspectedPart {
 pub struct RecoveryRules {
     /// Whether a missing log or anchor is damage, rather than a first start.
     pub must_exist: bool,
-    /// The last index that the node's own snapshot covers. Entries up to it may have damaged bodies.
+    /// The last index that the node's own snapshot covers. Older segments that end by then may be damaged.
     pub snapshot_index: Option<u64>,
     /// Whether a [`LostEnd`] is reported instead of being an error.
     pub accepts_lost_end: bool,
     /// The fingerprint that the segments and the anchor must have, if it is known.
     pub log_fingerprint: Option<u64>,
-}
-
-/// An entry whose record has an intact header and a damaged body.
-#[derive(Debug, Clone)]
-pub struct DamagedEntry {
-    pub log_id: LogId,
-    pub body_bytes: u32,
-    /// The path of the record's segment.
-    pub path: PathBuf,
-    /// The record's offset in its segment.
-    pub offset: u64,
-    position: u64,
 }
 
 /// The reason why a log may be missing records that its node has acknowledged.
@@ -248,12 +243,12 @@ pub fn inspect_part(
     entries_max: usize,
 ) -> Result<InspectedPart, StoreError> {
     let directory = Directory { vfs, dir, group, rules };
-    let Scan { files, replay, lost_end, .. } = directory.scan(&directory.list()?, &mut Vec::new())?;
-    let Replay { vote, committed, index, damaged: all_damaged, .. } = replay;
+    let scan = directory.scan(&directory.list()?, &mut Vec::new())?;
+    scan.warn_of_damage();
+    let Scan { files, replay: Replay { vote, committed, index, .. }, lost_end, .. } = scan;
     let held = index.first()..index.next_or_first();
 
     let mut entries = Vec::new();
-    let mut damaged = Vec::new();
     let mut indexes = (held.start.max(wanted.start)..held.end.min(wanted.end)).take(entries_max).peekable();
     for (place, file) in files.iter().enumerate() {
         let end = files.get(place + 1).map_or(u64::MAX, SegmentFile::start);
@@ -263,10 +258,6 @@ pub fn inspect_part(
         }
         let image = directory.load(file, Vec::new())?;
         while let Some(at) = indexes.next_if(|at| index.location(*at).position < end) {
-            if let Some(entry) = all_damaged.iter().find(|entry| entry.log_id.index == at) {
-                damaged.push(entry.clone());
-                continue;
-            }
             let offset = index.location(at).position - file.start();
             let found = directory.parse(&image, offset).expect("the scan has just parsed it");
             let entry = type_config::decode_entry(Bytes::copy_from_slice(found.body()));
@@ -274,13 +265,13 @@ pub fn inspect_part(
         }
     }
     let inspection = Inspection { vote, committed, purged: index.purged(), entries };
-    Ok(InspectedPart { inspection, held, damaged, lost_end })
+    Ok(InspectedPart { inspection, held, lost_end })
 }
 
 /// Replaces an entry of a stopped node's log by another one with the same log id and length. Blocks on a disk.
 ///
 /// The change is durable when this returns. After a crash, the log has either the old entry or the new one.
-/// No position changes, so the anchor stays valid. Damaged entries must have been purged.
+/// No position changes, so the anchor stays valid. Skipped segments must have been purged.
 pub fn replace_entry(vfs: &dyn Vfs, dir: &Path, group: u32, entry: &Entry) -> Result<(), StoreError> {
     let rules = RecoveryRules { must_exist: true, ..RecoveryRules::default() };
     let directory = Directory { vfs, dir, group, rules };
@@ -314,8 +305,8 @@ struct Replay {
     index: Index,
     /// How far the stream was durable, as its records and the anchor say.
     durable: u64,
-    /// The entries with damaged bodies, oldest first. A finished scan lists only those that the log still holds.
-    damaged: Vec<DamagedEntry>,
+    /// The entry before those that were replayed, as the oldest segment's header or a truncation names it.
+    preceding_entry: Option<LogId>,
 }
 
 /// A log that is repaired or new, and whose segments are open for writing.
@@ -342,6 +333,28 @@ struct Scan {
     unconfirmed: Vec<u8>,
     /// The loss that the rules have accepted, if any.
     lost_end: Option<LostEnd>,
+    /// What is wrong with the segment before `files`, if that segment was skipped.
+    damage: Option<StoreError>,
+    /// The last entry of the skipped segments, unless a record has purged it.
+    last_skipped: Option<LogId>,
+}
+
+impl Scan {
+    fn oldest_sequence(&self) -> Option<u64> {
+        self.files.first().map(|file| file.sequence)
+    }
+
+    fn warn_of_damage(&self) {
+        let cause = match &self.damage {
+            None => return,
+            // The error's own text would advise replacing the node.
+            Some(StoreError::Damaged { path, offset, reason, .. }) => {
+                format!("{} at byte {offset}: {reason}", path.display())
+            }
+            Some(error) => error.to_string(),
+        };
+        tracing::warn!(%cause, "skipping a bad log segment that the snapshot covers; check the disk");
+    }
 }
 
 /// The files in the log's directory.
@@ -374,6 +387,10 @@ impl SegmentFile {
     /// Returns the position of the segment's first byte.
     fn start(&self) -> u64 {
         self.head.expect("a segment without a header is removed or refused before it is used")
+    }
+
+    fn invalid_header(&self) -> StoreError {
+        StoreError::damaged(&self.path, 0, "the segment's header is invalid")
     }
 }
 
@@ -417,11 +434,23 @@ impl Directory<'_> {
         Ok(listing)
     }
 
-    /// Scans the log. If something would be removed or cut off, confirms that by a second read, and fails if the two
-    /// reads disagree.
+    /// Scans the log. If something would be skipped, removed or cut off, confirms that by a second read, and fails if
+    /// the two reads disagree.
     fn scan_and_confirm(&self, listing: &Listing) -> Result<Scan, StoreError> {
         let mut buffer = Vec::new();
-        let scan = self.scan(listing, &mut buffer)?;
+        let disagreement = || {
+            let error = std::io::Error::other("the disk returned different data on a second read; nothing was changed");
+            StoreError::io("read the log", self.dir, error)
+        };
+        let mut scan = self.scan(listing, &mut buffer)?;
+        if scan.damage.is_some() {
+            let oldest = scan.oldest_sequence();
+            scan = self.scan(listing, &mut buffer)?;
+            if scan.damage.is_some() && scan.oldest_sequence() != oldest {
+                return Err(disagreement());
+            }
+        }
+
         // A reused segment always has old records behind its end. So most starts find a tail, and comparing that tail
         // saves a second scan.
         if scan.headless.is_none() && (!scan.torn || self.is_tail_unchanged(&scan, &buffer)?) {
@@ -429,11 +458,8 @@ impl Directory<'_> {
         }
 
         let again = self.scan(listing, &mut buffer)?;
-        if (again.end, again.headless.is_some()) == (scan.end, scan.headless.is_some()) {
-            return Ok(again);
-        }
-        let error = std::io::Error::other("the disk returned different data on a second read; nothing was changed");
-        Err(StoreError::io("read the log's tail", self.dir, error))
+        let outcome = |scan: &Scan| (scan.oldest_sequence(), scan.end, scan.headless.is_some());
+        if outcome(&again) == outcome(&scan) { Ok(again) } else { Err(disagreement()) }
     }
 
     /// Returns whether a second read finds the same bytes behind the end of the log. `newest` holds the newest segment
@@ -461,7 +487,7 @@ impl Directory<'_> {
     /// on disk, and leaves the newest segment's bytes in `buffer`.
     fn scan(&self, listing: &Listing, buffer: &mut Vec<u8>) -> Result<Scan, StoreError> {
         let anchor = Anchor::read(self.vfs, self.dir)?;
-        let mut files = self.newest_run(&listing.segments)?;
+        let (mut files, mut damage) = self.newest_run(&listing.segments)?;
         let headless = self.split_headless(&mut files)?;
         self.check_owner(anchor, &files)?;
         if files.is_empty() && self.rules.must_exist {
@@ -478,9 +504,26 @@ impl Directory<'_> {
         let mut stale = 0;
         let mut torn = false;
         let mut unconfirmed = Vec::new();
+        let mut skipped_count = 0;
         for (place, file) in files.iter().enumerate() {
-            let image = self.load(file, std::mem::take(buffer))?;
-            end = self.replay(&image, files.get(place + 1), place == 0, &mut replay)?;
+            let next = files.get(place + 1);
+            let replayed = self.load(file, std::mem::take(buffer)).and_then(|image| {
+                let end = self.replay(&image, next, place == skipped_count, &mut replay)?;
+                Ok((image, end))
+            });
+            let image;
+            (image, end) = match replayed {
+                Ok(replayed) => replayed,
+                // A segment with another key belongs to another log, so its header says nothing about this one.
+                Err(error) if is_bad_file(&error) && next.is_some_and(|next| next.key == file.key) => {
+                    // Start again at the next segment. `check_beginning` decides whether that is enough.
+                    replay = Replay { durable, ..Replay::default() };
+                    skipped_count = place + 1;
+                    damage = Some(error);
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
             let offset = end - file.start();
             stale = self.look_beyond(&image, offset).end.min(image.bytes.len() as u64).saturating_sub(offset);
             if place + 1 == files.len() {
@@ -494,16 +537,20 @@ impl Directory<'_> {
             }
             *buffer = image.bytes;
         }
+        files.drain(..skipped_count);
 
         if let Some(headless) = &headless {
             self.check_never_synced(headless, end)?;
         }
         let lost_end = self.check_end(anchor, files.last(), end)?;
-        if let Some(oldest) = files.first() {
-            self.check_beginning(oldest, &replay.index, lost_end)?;
+        let last_skipped = match files.first() {
+            Some(oldest) => self.check_beginning(oldest, &replay, &mut damage)?,
+            None => None,
+        };
+        if let Some(last_skipped) = last_skipped {
+            replay.index.purge(last_skipped);
         }
-        replay.check_damaged_entries(self.rules.snapshot_index)?;
-        Ok(Scan { files, headless, replay, end, stale, torn, unconfirmed, lost_end })
+        Ok(Scan { files, headless, replay, end, stale, torn, unconfirmed, lost_end, damage, last_skipped })
     }
 
     /// Fails if the anchor or a segment belongs to the log of another node or incarnation.
@@ -561,11 +608,27 @@ impl Directory<'_> {
         Ok(Some(Recovered { segments, replay, end }))
     }
 
-    /// Returns the consecutive segments that end with the newest. Segments before a gap were purged, but their removal
-    /// was not durable. If one of them is still needed, `check_beginning` fails.
-    fn newest_run(&self, sequences: &[u64]) -> Result<Vec<SegmentFile>, StoreError> {
+    /// Returns the consecutive segments that end with the newest, back to a gap or to an older segment whose header is
+    /// invalid or unreadable. In the latter case, also returns that segment's error.
+    fn newest_run(&self, sequences: &[u64]) -> Result<(Vec<SegmentFile>, Option<StoreError>), StoreError> {
         let run = sequences.chunk_by(|older, newer| older + 1 == *newer).next_back().unwrap_or_default();
-        run.iter().map(|sequence| self.file(*sequence)).collect()
+        let mut files = Vec::new();
+        let mut damage = None;
+        for sequence in run {
+            let is_newest = run.last() == Some(sequence);
+            let error = match self.file(*sequence) {
+                Ok(file) if is_newest || file.head.is_some() => {
+                    files.push(file);
+                    continue;
+                }
+                Ok(file) => file.invalid_header(),
+                Err(error) if !is_newest && is_bad_file(&error) => error,
+                Err(error) => return Err(error),
+            };
+            files.clear();
+            damage = Some(error);
+        }
+        Ok((files, damage))
     }
 
     /// Reads the header of the segment with this number. An invalid header is not an error here, but a valid header of
@@ -603,38 +666,25 @@ impl Directory<'_> {
     /// Takes the newest segment out of `files` and returns it, if it has no valid header. A crash then came between the
     /// segment's creation and the sync of its first write.
     ///
-    /// A missing header is damage if a newer segment exists, or if no older segment exists and this isn't the first
-    /// start.
+    /// A missing header is damage if no usable segment precedes it, unless this is the first start.
     fn split_headless(&self, files: &mut Vec<SegmentFile>) -> Result<Option<SegmentFile>, StoreError> {
-        let Some(place) = files.iter().position(|file| file.head.is_none()) else { return Ok(None) };
-        let (older, headless) = files.split_at_mut(place);
-        if let Some(before) = older.last() {
+        let Some(mut headless) = files.pop_if(|newest| newest.head.is_none()) else { return Ok(None) };
+        match files.last() {
             // The key in an invalid header can't be trusted, and all segments of a log have the same key.
-            headless[0].key = before.key;
+            Some(before) => headless.key = before.key,
+            None if headless.sequence == 1 && !self.rules.must_exist => {}
+            None => return Err(headless.invalid_header()),
         }
-        let may_begin = place > 0 || (headless[0].sequence == 1 && !self.rules.must_exist);
-        if headless.len() > 1 || !may_begin {
-            return Err(StoreError::damaged(&headless[0].path, 0, "the segment's header is invalid"));
-        }
-        Ok(files.pop())
+        Ok(Some(headless))
     }
 
     /// Fails if a record in a segment without a valid header says that the stream was durable beyond `end`.
     fn check_never_synced(&self, headless: &SegmentFile, end: u64) -> Result<(), StoreError> {
         let image = self.load(headless, Vec::new())?;
         if self.look_beyond(&image, 0).durable > end {
-            return Err(StoreError::damaged(&headless.path, 0, "the segment's header is invalid"));
+            return Err(headless.invalid_header());
         }
         Ok(())
-    }
-
-    /// Returns the header of the record at `offset`, if it is a valid header of an entry that ends within the file.
-    fn entry_header(&self, image: &Image<'_>, offset: u64) -> Option<Header> {
-        let file = image.file;
-        let bytes = image.bytes.get(offset as usize..)?;
-        let header = parse_header(bytes, file.key, file.sequence, file.start() + offset, self.group).ok()?;
-        let is_within_file = record_bytes(header.body_bytes as usize) <= bytes.len() as u64;
-        if header.kind == Kind::Entry && is_within_file { Some(header) } else { None }
     }
 
     fn parse<'a>(&self, image: &'a Image<'_>, offset: u64) -> Result<ParsedRecord<'a>, RecordError> {
@@ -647,8 +697,6 @@ impl Directory<'_> {
     ///
     /// A segment with a `next` one must be valid up to that segment's start. The newest segment ends at its first
     /// invalid record, unless a later record proves that the invalid one was durable.
-    ///
-    /// A durable entry with a damaged body is only noted here, because a later record may purge it.
     fn replay(
         &self,
         image: &Image<'_>,
@@ -673,15 +721,6 @@ impl Directory<'_> {
                 }
                 Err(bad) => bad,
             };
-            if let Some(header) = self.entry_header(image, offset)
-                && (next.is_some() || position < replay.durable || position < self.look_beyond(image, offset).durable)
-            {
-                if let Err(reason) = replay.apply_damaged_entry(&header, image.file) {
-                    return damaged(offset, reason);
-                }
-                offset = header.end() - image.file.start();
-                continue;
-            }
             return match next {
                 Some(next) => damaged(offset, format!("{bad}; segment {} proves that it was durable", next.sequence)),
                 None if self.look_beyond(image, offset).durable > position => {
@@ -723,20 +762,34 @@ impl Directory<'_> {
         beyond
     }
 
-    /// Fails if a segment before `first`, the oldest one, is missing and held entries that were not purged.
-    fn check_beginning(&self, first: &SegmentFile, index: &Index, lost_end: Option<LostEnd>) -> Result<(), StoreError> {
-        let mut purged_index = index.purged().map(|purged| purged.index);
-        if lost_end.is_some() {
-            // The record of the last purge may be among the lost ones.
-            purged_index = purged_index.max(self.rules.snapshot_index);
+    /// Fails if the segments before `oldest` held entries that are neither purged nor in the snapshot. Otherwise,
+    /// returns the last of their entries that isn't purged.
+    ///
+    /// `damage` says why the preceding segment is unusable. It is set here if that segment is missing.
+    fn check_beginning(
+        &self,
+        oldest: &SegmentFile,
+        replay: &Replay,
+        damage: &mut Option<StoreError>,
+    ) -> Result<Option<LogId>, StoreError> {
+        let first_unpurged = replay.index.purged().map_or(0, |purged| purged.index + 1);
+        if oldest.sequence == 1 || replay.index.first() <= first_unpurged {
+            return Ok(None);
         }
-        let needed = purged_index.map_or(0, |purged_index| purged_index + 1);
-        if first.sequence == 1 || index.first() <= needed {
-            return Ok(());
+
+        let last_index = replay.index.first() - 1;
+        let error = damage.take().unwrap_or_else(|| {
+            let reason = format!("the segment is missing, along with entries {first_unpurged} to {last_index}");
+            StoreError::damaged(segment::segment_path(self.dir, oldest.sequence - 1), 0, reason)
+        });
+        let is_covered = self.rules.snapshot_index.is_some_and(|snapshot_index| last_index <= snapshot_index);
+        match replay.preceding_entry {
+            Some(last) if is_covered && last.index == last_index => {
+                *damage = Some(error);
+                Ok(Some(last))
+            }
+            _ => Err(error),
         }
-        let missing = segment::segment_path(self.dir, first.sequence - 1);
-        let reason = format!("the segment is missing, along with entries {needed} to {}", index.first() - 1);
-        Err(StoreError::damaged(missing, 0, reason))
     }
 
     /// Overwrites what lies behind the end, and makes everything before it durable.
@@ -796,20 +849,6 @@ impl Directory<'_> {
         Ok(Recovered { segments: vec![Arc::new(segment)], replay: Replay::default(), end: header.end() })
     }
 
-    /// Removes segments that were purged before, but whose removal was not durable.
-    fn remove(&self, listing: &Listing, kept: &[Arc<Segment>]) -> Result<(), StoreError> {
-        let oldest = kept.first().map_or(0, |segment| segment.sequence);
-        let stale: Vec<_> = listing.segments.iter().filter(|sequence| **sequence < oldest).collect();
-        if stale.is_empty() {
-            return Ok(());
-        }
-        let remove = || {
-            stale.iter().try_for_each(|sequence| self.vfs.remove_file(&segment::segment_path(self.dir, **sequence)))?;
-            self.vfs.sync_dir(self.dir)
-        };
-        remove().map_err(|error| StoreError::io("remove purged log segments", self.dir, error))
-    }
-
     /// Removes the spares beyond `spares_max`. Returns the paths of the others, and the highest number that any spare
     /// had.
     fn adopt_spares(&self, listing: &Listing, spares_max: usize) -> Result<(Vec<PathBuf>, u64), StoreError> {
@@ -830,68 +869,50 @@ impl Replay {
         self.durable = self.durable.max(durable);
         self.committed = committed.log_id().or(self.committed);
         match kind {
-            Kind::SegmentHeader => return self.apply_segment_header(body, is_first),
+            Kind::SegmentHeader => return self.apply_segment_header(subject.log_id(), body, is_first),
             Kind::Entry => {
                 let id = subject.log_id().ok_or("an entry without a log id")?;
                 self.index.check_next(id)?;
                 self.index.append(id, EntryLocation { position, body_bytes });
             }
             Kind::Vote => self.vote = subject.vote(),
-            Kind::Truncate => self.index.truncate_after(subject.log_id().map(|id| id.index)),
+            Kind::Truncate => {
+                let last_kept = subject.log_id();
+                if last_kept.is_none_or(|id| id.index < self.index.first()) {
+                    self.preceding_entry = last_kept;
+                }
+                self.index.truncate_after(last_kept.map(|id| id.index));
+            }
             Kind::Purge => self.index.purge(subject.log_id().ok_or("a purge without a log id")?),
             Kind::Mark => {}
         }
         Ok(())
     }
 
-    /// Applies an entry of which only the header is intact, and notes the damage.
-    fn apply_damaged_entry(&mut self, header: &Header, file: &SegmentFile) -> Result<(), String> {
-        self.apply(header, &[], false)?;
-        self.damaged.push(DamagedEntry {
-            log_id: header.subject.log_id().expect("an entry without a log id isn't applied"),
-            body_bytes: header.body_bytes,
-            path: file.path.clone(),
-            offset: header.position - file.start(),
-            position: header.position,
-        });
-        Ok(())
-    }
-
-    /// Forgets the damaged entries that were purged or truncated. Fails unless the snapshot covers all the others.
-    fn check_damaged_entries(&mut self, snapshot_index: Option<u64>) -> Result<(), StoreError> {
-        let held = self.index.first()..self.index.next_or_first();
-        for entry in std::mem::take(&mut self.damaged) {
-            let index = entry.log_id.index;
-            let is_held = held.contains(&index) && self.index.location(index).position == entry.position;
-            let is_needed = is_held && snapshot_index.is_none_or(|snapshot_index| index > snapshot_index);
-            // If only the torn tail proves that the entry was durable, erasing that tail would let a later recovery
-            // mistake the entry for the end of the log.
-            let is_unconfirmed = entry.position >= self.durable;
-            if is_needed || is_unconfirmed {
-                let reason = format!("{}; it holds entry {index}, which was durable", RecordError::Body);
-                return Err(StoreError::damaged(entry.path, entry.offset, reason));
-            }
-            if is_held {
-                self.damaged.push(entry);
-            }
-        }
-        Ok(())
-    }
-
     /// Applies a segment's header. The oldest segment's header sets the initial state, and any other must agree with
     /// the records before it.
-    fn apply_segment_header(&mut self, body: &[u8], is_first: bool) -> Result<(), String> {
+    fn apply_segment_header(&mut self, last: Option<LogId>, body: &[u8], is_first: bool) -> Result<(), String> {
         let head = SegmentHeader::parse(body).expect("the version was checked when the segment was read");
         if is_first {
             self.vote = head.vote;
             self.index = Index::new(head.next, head.purged);
+            self.preceding_entry = last;
             return Ok(());
+        }
+        // Skipped entries count as purged before a record says so, and a segment may have begun in between.
+        if let Some(purged) = head.purged {
+            self.index.purge(purged);
         }
         let replayed = SegmentHeader { vote: self.vote, purged: self.index.purged(), next: self.index.next(), ..head };
         (head == replayed).then_some(()).ok_or_else(|| {
             format!("the segment's header is {head:?}, but replaying the preceding records yields {replayed:?}")
         })
     }
+}
+
+/// Returns whether an error is the fault of a file, and not of permissions, memory or the binary's version.
+fn is_bad_file(error: &StoreError) -> bool {
+    error.is_lost_data() || error.is_read_error()
 }
 
 /// Returns the position that a header at the beginning of `bytes` claims, unverified.

@@ -25,7 +25,7 @@ use std::{
 
 use super::{Log, record::ChecksumKey};
 use crate::{
-    blocking::Lane,
+    blocking::{Lane, run_blocking},
     error::StoreError,
     vfs::{OpenMode, Vfs, VfsFile},
 };
@@ -168,6 +168,25 @@ impl Log {
     pub(super) fn replenish(self: &Arc<Self>) {
         let log = self.clone();
         drop(self.blocking.run(Lane::Spare, Box::new(move || log.fill_spare())));
+    }
+
+    /// Creates a spare if there is none, and returns whether one is ready. Blocks on a disk.
+    pub(crate) async fn prepare_spare(self: &Arc<Self>) -> bool {
+        let log = self.clone();
+        run_blocking(&*self.blocking, Lane::Spare, move || log.fill_spare()).await;
+        !self.spares().ready.is_empty()
+    }
+
+    /// Durably removes the files of segments that recovery has skipped. Blocks on a disk.
+    pub(crate) async fn remove_skipped(self: &Arc<Self>, paths: Vec<PathBuf>) -> Result<(), StoreError> {
+        let log = self.clone();
+        let remove = move || {
+            for path in paths {
+                log.vfs.remove_file(&path).map_err(|error| StoreError::io("remove", &path, error))?;
+            }
+            log.vfs.sync_dir(&log.dir).map_err(|error| StoreError::io("sync", &log.dir, error))
+        };
+        run_blocking(&*self.blocking, Lane::Spare, remove).await
     }
 
     /// Recycles the purged segments that no reader holds. The others are kept for the next call.

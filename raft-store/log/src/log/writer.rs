@@ -157,6 +157,10 @@ impl Queue {
         self.end
     }
 
+    pub(super) fn segment_start(&self) -> u64 {
+        self.segment_start
+    }
+
     /// Allows the segments before `keep_from` to be reclaimed, once everything that is queued now is durable.
     pub(super) fn reclaim_to(&mut self, keep_from: u64) {
         self.keep_from = self.keep_from.max(keep_from);
@@ -170,12 +174,12 @@ impl Queue {
         has_records && used + record_bytes(body_bytes) > segment_bytes
     }
 
-    /// Begins the next segment, with `head` as its first record.
-    pub(super) fn roll(&mut self, head: SegmentHeader, committed: LogIdOrVote) {
+    /// Begins the next segment, with `head` as its first record. `last` is the log's last entry.
+    pub(super) fn roll(&mut self, head: SegmentHeader, last: Option<LogId>, committed: LogIdOrVote) {
         self.sequence += 1;
         self.segment_start = self.end;
         let body = Body { header: None, payload: head.encode() };
-        self.push(Kind::SegmentHeader, LogIdOrVote::NONE, committed, body, None);
+        self.push(Kind::SegmentHeader, LogIdOrVote::of(last), committed, body, None);
     }
 
     fn take(&mut self) -> Round {

@@ -54,6 +54,14 @@ struct Disk {
     syncs: u64,
     reads: u64,
     corrupt_read: Option<CorruptRead>,
+    bad_byte: Option<BadByte>,
+}
+
+/// A byte that fails the next reads that include it.
+struct BadByte {
+    file: usize,
+    offset: u64,
+    failures_left: u64,
 }
 
 /// A read that returns one wrong bit.
@@ -143,6 +151,13 @@ impl CrashVfs {
     /// The read with this number returns one wrong bit; the data itself is unchanged.
     pub fn lie_at(&self, read: u64, seed: u64) {
         self.disk().corrupt_read = Some(CorruptRead { read, seed });
+    }
+
+    /// The next `count` reads that include this byte fail.
+    pub fn fail_reads(&self, path: &Path, offset: u64, count: u64) {
+        let mut disk = self.disk();
+        let file = disk.names[path];
+        disk.bad_byte = Some(BadByte { file, offset, failures_left: count });
     }
 
     /// How many reads there have been.
@@ -411,6 +426,14 @@ impl Disk {
 impl VfsFile for Handle {
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut disk = self.disk.alive()?;
+        if let Some(bad) = &mut disk.bad_byte
+            && bad.file == self.file
+            && bad.failures_left > 0
+            && (offset..offset + bytes.len() as u64).contains(&bad.offset)
+        {
+            bad.failures_left -= 1;
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
         let file = &disk.files[self.file].bytes;
         let rest = file.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(bytes.len());
