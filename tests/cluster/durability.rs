@@ -20,8 +20,8 @@ use jangbu_tests::{
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_byte_in_the_log_is_named_and_the_node_is_replaced() {
     let (mut cluster, workload, harmed) = with_a_follower_killed().await;
+    remove_snapshots(&cluster, harmed);
     let segment = log_segments(&cluster, harmed).remove(0);
-    // The damage is in a header, because a node tolerates a damaged body that its snapshot covers.
     let offset = damage::first_log_record(&segment, damage::ENTRY_RECORD).expect("the segment has an entry");
     damage::flip(&segment, offset);
 
@@ -34,6 +34,7 @@ async fn a_flipped_byte_in_the_log_is_named_and_the_node_is_replaced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_byte_in_a_vote_is_named_and_the_node_never_votes_again() {
     let (mut cluster, workload, harmed) = with_a_follower_killed().await;
+    remove_snapshots(&cluster, harmed);
     let (segment, offset) = log_segments(&cluster, harmed)
         .into_iter()
         .find_map(|segment| damage::first_log_record(&segment, damage::VOTE_RECORD).map(|offset| (segment, offset)))
@@ -257,6 +258,11 @@ async fn with_a_follower_killed() -> (Cluster, Workload, u64) {
     workload.until_progress(3_000, "so that something lies on the disks").await;
     cluster.node_mut(harmed).kill();
     (cluster, workload, harmed)
+}
+
+/// Makes a stopped node need all its log, because it tolerates damage to a segment that a snapshot covers.
+fn remove_snapshots(cluster: &Cluster, id: u64) {
+    fs::remove_dir_all(cluster.node(id).data.join("group-0/snapshots")).expect("the directory exists");
 }
 
 fn flip_each_table(cluster: &Cluster, id: u64) {

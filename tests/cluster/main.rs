@@ -5,6 +5,7 @@
 //!     partitions             real partitions and hanging disks interrupt service only briefly, and no money is wrong
 //!     durability             faults of one node's disk stay with that node
 //!     lost_files             files that are deleted under running nodes are noticed, and no payment is lost
+//!     bad_blocks             a bad block in data that isn't needed prevents no start, even on all nodes
 //!     restored_disk          a node that runs on an earlier copy of its disk is stopped before it can lose a payment
 //!     two_clusters           a client with endpoints of two clusters uses only one of them
 //!     idempotency            a transfer id has at most one effect, however often and wherever it is sent
@@ -55,6 +56,7 @@
 
 mod access_control;
 mod backup;
+mod bad_blocks;
 mod balances;
 mod bank_statement;
 mod checker;

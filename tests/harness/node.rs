@@ -144,6 +144,20 @@ api = "{api}"
         self.process = Some(Process::start_in(environment, errors, &jangbud(), &arguments, &self.log));
     }
 
+    /// Starts the node under `strace`, which fails its reads of `file` with EIO. `when` selects the reads of each
+    /// thread in strace's syntax: `1+` means all, and `1..2` the first two.
+    pub fn start_with_failing_reads(&mut self, file: &Path, when: &str) {
+        assert!(self.process.is_none(), "node {} runs already", self.id);
+        let file = file.display().to_string();
+        let binary = jangbud().display().to_string();
+        let config = self.config.display().to_string();
+        let inject = format!("--inject=pread64:error=EIO:when={when}");
+        // With -D, the node is the child process, and gets the signals.
+        let tracing = ["-D", "-f", "-o", "/dev/null", "--trace=pread64", "-P", &file, &inject];
+        let arguments = [&tracing[..], &[binary.as_str(), "--config", config.as_str()]].concat();
+        self.process = Some(Process::start(Path::new("strace"), &arguments, &self.log));
+    }
+
     pub fn runs(&mut self) -> bool {
         self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }

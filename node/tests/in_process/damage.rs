@@ -2,6 +2,7 @@
 //!
 //! This file has the helpers that both groups of tests use.
 
+mod bad_block;
 mod every_file;
 mod repair;
 

@@ -16,22 +16,23 @@ use std::{
     os::unix::fs::MetadataExt as _,
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use jangbu_node::NodeConfig;
+use jangbu_node::{Environment, NodeConfig};
 use jangbu_proto::cluster::v1::StatusReply;
 use jangbu_raft_store::{
-    log::record::{HEADER_BYTES, Kind, record_bytes},
+    log::record::{Kind, record_bytes},
     manifest::{self, Manifest},
 };
 use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    file_name, files_under, never_scrub, paths_under, pay_batch, read_everything, scrub_often, take_snapshot,
-    until_applied,
+    bad_block::BadBlock, file_name, files_under, never_scrub, paths_under, pay_batch, read_everything, scrub_often,
+    take_snapshot, until_applied,
 };
 use crate::harness::{Cluster, POLL_INTERVAL, slow_elections};
 
@@ -85,6 +86,8 @@ enum Damage {
     Zero(Block),
     Overwrite(Block),
     FlipBit,
+    /// Each read of the block fails. This doesn't affect RocksDB, which has its own access to files.
+    Unreadable(Block),
 }
 
 /// A block of the used part of a file.
@@ -95,8 +98,24 @@ enum Block {
     Last,
 }
 
+impl Block {
+    fn range(self, used_bytes: usize) -> Range<usize> {
+        let offset = match self {
+            Self::First => 0,
+            Self::Middle => used_bytes / 2,
+            Self::Last => used_bytes - 1,
+        };
+        let start = offset / BLOCK_BYTES * BLOCK_BYTES;
+        start..used_bytes.min(start + BLOCK_BYTES)
+    }
+}
+
+fn used_bytes(file: &[u8]) -> usize {
+    log_records(file).last().map_or(file.len(), |record| record.bytes.end)
+}
+
 impl Damage {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 12] = [
         Self::Delete,
         Self::Empty,
         Self::Truncate,
@@ -107,32 +126,33 @@ impl Damage {
         Self::Overwrite(Block::Middle),
         Self::Overwrite(Block::Last),
         Self::FlipBit,
+        Self::Unreadable(Block::First),
+        Self::Unreadable(Block::Last),
     ];
 
     /// Returns the contents of a file after this damage, or `None` if the file is deleted.
     fn apply(self, intact: &[u8]) -> Option<Vec<u8>> {
-        let used_bytes = log_records(intact).last().map_or(intact.len(), |record| record.bytes.end);
-        let range_of = |block| {
-            let offset = match block {
-                Block::First => 0,
-                Block::Middle => used_bytes / 2,
-                Block::Last => used_bytes - 1,
-            };
-            let start = offset / BLOCK_BYTES * BLOCK_BYTES;
-            start..used_bytes.min(start + BLOCK_BYTES)
-        };
-
+        let used_bytes = used_bytes(intact);
         let mut bytes = intact.to_vec();
         match self {
             Self::Delete => return None,
             _ if intact.is_empty() => {}
             Self::Empty => bytes.clear(),
             Self::Truncate => bytes.truncate(used_bytes / 2),
-            Self::Zero(block) => bytes[range_of(block)].fill(0),
-            Self::Overwrite(block) => bytes[range_of(block)].fill(0xa5),
+            Self::Zero(block) => bytes[block.range(used_bytes)].fill(0),
+            Self::Overwrite(block) => bytes[block.range(used_bytes)].fill(0xa5),
             Self::FlipBit => bytes[used_bytes / 2] ^= 0x10,
+            Self::Unreadable(_) => {}
         }
         Some(bytes)
+    }
+
+    /// Returns the bytes of a file that can't be read after this damage.
+    fn unreadable_bytes(self, intact: &[u8]) -> Option<Range<usize>> {
+        match self {
+            Self::Unreadable(block) if !intact.is_empty() => Some(block.range(used_bytes(intact))),
+            _ => None,
+        }
     }
 }
 
@@ -142,6 +162,7 @@ struct Case {
     damage: Damage,
     /// The file's contents after the damage, or `None` if the file is deleted.
     contents: Option<Vec<u8>>,
+    unreadable_bytes: Option<Range<usize>>,
 }
 
 /// The stopped node's intact directory, and the two voters that still run.
@@ -215,12 +236,15 @@ impl Original {
             let damages: &[Damage] = if is_second_link { &[Damage::Delete] } else { &Damage::ALL };
 
             let intact = fs::read(&path).unwrap();
-            let mut seen = vec![Some(intact.clone())];
+            let mut seen = vec![(Some(intact.clone()), None)];
             for &damage in damages {
                 let contents = damage.apply(&intact);
-                if !seen.contains(&contents) {
-                    seen.push(contents.clone());
-                    cases.push(Case { file: file.to_owned(), damage, contents });
+                let is_read_by_rocksdb = file.starts_with("group-0/state-0");
+                let unreadable_bytes = if is_read_by_rocksdb { None } else { damage.unreadable_bytes(&intact) };
+                let result = (contents.clone(), unreadable_bytes.clone());
+                if !seen.contains(&result) {
+                    seen.push(result);
+                    cases.push(Case { file: file.to_owned(), damage, contents, unreadable_bytes });
                 }
             }
         }
@@ -249,18 +273,26 @@ impl Original {
         }
     }
 
-    /// A node tolerates damage to a log segment only in the bodies of entries that its snapshot covers.
+    /// A node tolerates damage to a log segment only if it is an older one that its snapshot covers.
     fn expected_for_segment(&self, case: &Case) -> &'static [Outcome] {
-        let intact = fs::read(self.directory().join(&case.file)).unwrap();
+        let path = self.directory().join(&case.file);
+        let intact = fs::read(&path).unwrap();
+        let records = log_records(&intact);
+
+        let log = files_under(&self.directory().join("group-0/log"));
+        let is_older = log.iter().any(|other| other.extension() == path.extension() && *other > path);
+        let is_needed =
+            |record: &LogRecord| record.kind == Kind::Entry as u8 && record.index > self.status.snapshot_index;
+        if is_older && !records.iter().any(is_needed) {
+            return &[Outcome::Starts];
+        }
+        if case.unreadable_bytes.is_some() {
+            return &[Outcome::Refuses];
+        }
+
         let damaged = case.contents.as_deref().unwrap_or_default();
         let is_changed = |range: Range<usize>| intact.get(range.clone()) != damaged.get(range);
-        let is_tolerated = |record: &LogRecord| {
-            let is_covered = record.kind == Kind::Entry as u8 && record.index <= self.status.snapshot_index;
-            is_covered && !is_changed(record.bytes.start..record.bytes.start + HEADER_BYTES)
-        };
-
-        let records = log_records(&intact);
-        let first_lost = records.iter().position(|record| is_changed(record.bytes.clone()) && !is_tolerated(record));
+        let first_lost = records.iter().position(|record| is_changed(record.bytes.clone()));
         match first_lost {
             None => &[Outcome::Starts],
             // Marks hold nothing that was acknowledged, and those at the log's end may lie behind the anchor.
@@ -292,11 +324,18 @@ impl Original {
     /// Starts the node from a damaged copy of its directory, and checks the guarantees that this file's head lists.
     /// Keeps the latest observation in `last_seen`, for the report of a failure.
     async fn run(&self, case: &Case, last_seen: &mut String) -> Outcome {
-        let mut copy = Cluster::fresh(0, |config| {
+        let adjust = |config: &mut NodeConfig| {
             small_files(config);
             scrub_often(config);
-        })
-        .await;
+        };
+        let vfs = Arc::new(BadBlock { file: case.file.clone(), bytes: case.unreadable_bytes.clone() });
+        let environment_of = move |_: u64| {
+            let mut environment = Environment::production();
+            environment.store.log_vfs = vfs.clone();
+            environment.store.state_vfs = vfs.clone();
+            environment
+        };
+        let mut copy = Cluster::fresh_in(0, adjust, Box::new(environment_of)).await;
         let directory = copy.data_dir(NODE);
         copy_with_hard_links(&self.directory(), &directory);
         match &case.contents {
@@ -311,6 +350,8 @@ impl Original {
 
         if let Err(error) = copy.try_start(NODE).await {
             *last_seen = error.to_string();
+            let names_file = last_seen.contains(case.file.to_str().unwrap());
+            assert!(names_file || case.unreadable_bytes.is_none(), "the read error doesn't name {:?}", case.file);
             assert!(copy.try_start(NODE).await.is_err(), "node {NODE} started at the second attempt");
             if case.file == Path::new("group-0/CURRENT") {
                 // The intact log is opened before this file is read, which may advance the anchor.

@@ -251,7 +251,6 @@ async fn all_nodes_start_although_each_has_a_damaged_log_entry_that_its_snapshot
     }
     bank.assert_nothing_is_lost(&[1, 2, 3]).await;
 
-    // The purged entries are still in their segments.
     bank.restart_all(without_scrubber).await;
     bank.assert_nothing_is_lost(&[1, 2, 3]).await;
 }
@@ -319,7 +318,9 @@ async fn a_copy_that_only_earlier_digests_confirm_reports_none_until_the_third_v
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_starts_again_after_the_scrubber_has_found_a_bad_block_in_its_newest_segment() {
     let mut bank = Bank::with_history(1, with_scrubber).await;
-    let segment = bank.cluster.data_dir(1).join("group-0/log/000000000001.segment");
+    bank.pay(1).await;
+    let log = files_under(&bank.cluster.data_dir(1).join("group-0/log"));
+    let segment = log.into_iter().rfind(|path| !file_name(path).starts_with("spare-")).unwrap();
     OpenOptions::new().write(true).open(&segment).unwrap().write_all_at(&[0; 4 << 10], 0).unwrap();
     until(async || segment.exists(), |exists| !exists).await;
 
