@@ -4,8 +4,8 @@
 //! |----------------------------------------|------------------------------|----------------------------------|
 //! | a table of the state                   | repairs its state            | repairs its state                |
 //! | a table that only the snapshot has     | takes a new snapshot         | succeeds                         |
-//! | an entry's body that a snapshot covers | purges the entry             | succeeds                         |
-//! | another part of an applied entry       | purges the entry's segment   | fails, or keeps the anchored log |
+//! | an older segment in a snapshot         | purges it, or reopens        | succeeds                         |
+//! | an applied entry in another segment    | purges the entry's segment   | fails, or keeps the anchored log |
 //! | any other part of a segment            | may exit when it needs it    | fails, or keeps the anchored log |
 //! | the anchor                             | continues                    | fails unless a slot is intact    |
 //! | `identity` or `CURRENT`                | continues                    | fails                            |
@@ -23,7 +23,7 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use jangbu_proto::cluster::v1::StatusReply;
-use jangbu_raft_store::{log::record::HEADER_BYTES, schema::Family};
+use jangbu_raft_store::schema::Family;
 
 use super::{
     Cluster, NodeState,
@@ -69,7 +69,7 @@ struct DamagedFile {
     inode: Option<usize>,
     /// The intact file, if the node was down when the file was damaged.
     intact: Option<SavedFile>,
-    /// Whether only the body of an entry is damaged, and the node's snapshot covers that entry.
+    /// Whether the file is an older segment, and the node's snapshot covers it.
     is_covered: bool,
     /// The index of an applied entry that is damaged, which the node must purge or copy back.
     applied_index: Option<u64>,
@@ -259,21 +259,15 @@ impl Cluster<'_> {
         }
         let mut records = node.disk.durable_records(&path);
         let held_entries = durable_log(node).ok().flatten().map(|log| log.entries).unwrap_or_default();
-        let anchor = node.disk.visible_anchor_slots().into_iter().min().unwrap_or(0);
+        let last_entry = records.iter().rev().find_map(|record| record.entry);
         let intact = (node.state == NodeState::Down).then(|| node.disk.save_file(&path));
         let bytes = node.disk.damage(&path, damage.damage);
         records.retain(|record| record.start < bytes.end && bytes.start < record.end);
 
         let status = self.last_status(node_index);
-        let is_covered = match &records[..] {
-            [record] if damage.damage == DamageKind::FlippedBit => {
-                let is_in_body = bytes.start >= record.start + HEADER_BYTES;
-                // A node without a snapshot reports the index 0.
-                let is_in_snapshot = record.entry.is_some_and(|log_id| log_id.index.max(1) <= status.snapshot_index);
-                is_in_body && is_in_snapshot && record.end_position <= anchor
-            }
-            _ => false,
-        };
+        // A node without a snapshot reports the index 0.
+        let is_in_snapshot = last_entry.is_some_and(|log_id| log_id.index.max(1) <= status.snapshot_index);
+        let is_covered = damage.file == DataFile::OlderSegment && is_in_snapshot;
 
         let inode = node.disk.inode(&path);
         let mut damaged_entries = records.iter().filter_map(|record| record.entry);
@@ -432,7 +426,7 @@ impl Cluster<'_> {
         }
         // Beyond the anchor, damage looks like a torn write (decision 0051). The node may have forgotten what it has
         // acknowledged, which no protocol survives, so it takes no further part.
-        if accepted.iter().any(|file| file.end_position > anchor) {
+        if accepted.iter().any(|file| !file.is_covered && file.end_position > anchor) {
             self.mark_lost(node_index);
             self.stop(node_index, Survival::All);
             self.nodes[node_index].must_stay_down = true;

@@ -59,8 +59,7 @@ impl Recovery {
         disk.stats().disturbances() > self.stats.disturbances()
     }
 
-    /// Returns whether recovery has erased damage as if it were a torn tail. Recovery may accept a damaged entry that a
-    /// snapshot covers, but it then keeps the later records.
+    /// Returns whether recovery has erased damage as if it were a torn tail.
     fn has_cut_damage(&self, disk: &SimDisk) -> bool {
         let is_erased = |now: LogTail| now.path == self.found.path && !now.is_damaged();
         self.found.is_damaged() && disk.visible_log_tail().is_none_or(is_erased)

@@ -174,6 +174,15 @@ impl Inner {
         Ok(())
     }
 
+    /// Returns a file's contents, with zeros in place of its unreadable blocks.
+    pub(super) fn readable_bytes(&self, file: usize) -> Vec<u8> {
+        let mut bytes = self.files[file].bytes.clone();
+        for bad in self.bad_ranges.iter().filter(|bad| bad.file == file && bad.is_unreadable) {
+            bytes.iter_mut().take(bad.bytes.end).skip(bad.bytes.start).for_each(|byte| *byte = 0);
+        }
+        bytes
+    }
+
     fn strikes(&mut self, fault: Option<ReadFault>, path: &Path) -> bool {
         fault.is_some_and(|fault| is_of_kind(path, fault.file) && self.rng.percent(fault.percent))
     }

@@ -92,7 +92,7 @@ impl SimDisk {
     pub fn visible_anchor_slots(&self) -> Vec<u64> {
         let inner = self.lock();
         let anchor = inner.names.iter().find(|(path, _)| path.ends_with("ANCHOR"));
-        anchor.map(|(_, file)| anchor_slots(&inner.files[*file].bytes)).unwrap_or_default()
+        anchor.map(|(_, file)| anchor_slots(&inner.readable_bytes(*file))).unwrap_or_default()
     }
 
     /// Returns the same as [`Self::visible_anchor_slots`], without what is unsynced.

@@ -113,8 +113,3 @@ pub(super) fn draw_damage(node: Target, rng: &mut Rng) -> Damage {
         }
     }
 }
-
-/// Returns whether a node is known to mishandle this damage. Each case has a scenario in `scenarios/known-faults/`.
-fn is_known_fault(Damage { file, damage, .. }: Damage) -> bool {
-    damage == DamageKind::UnreadableBlock && matches!(file, DataFile::Anchor | DataFile::SnapshotManifest)
-}
