@@ -438,7 +438,7 @@ fn read_entry(segment: &Segment, group: u32, index: u64, location: EntryLocation
     let offset = location.position - segment.start;
     let damaged = |reason: String| StoreError::damaged(&segment.path, offset, reason);
     let mut bytes = vec![0; location.bytes() as usize];
-    segment.file.read_at(&mut bytes, offset).map_err(|error| StoreError::io("read", &segment.path, error))?;
+    segment.read_at(&mut bytes, offset)?;
 
     let record = record::parse(&bytes, segment.key, segment.sequence, location.position, group)
         .map_err(|bad| damaged(bad.to_string()))?;

@@ -369,6 +369,24 @@ async fn an_unreadable_slot_is_tolerated_only_if_the_other_is_valid() {
 }
 
 #[tokio::test]
+async fn a_purged_segment_with_an_unreadable_block_is_not_reused() {
+    let disk = closed_log().await;
+    let mut with_spares = setup(None);
+    with_spares.config.spares_max = 4;
+    let TestLog { lanes, mut log, .. } = TestLog::open(&disk, with_spares).await.unwrap();
+    let (path, offset) = find_payload(&disk, 1);
+    disk.fail_reads(&path, offset, ALWAYS);
+    assert!(lanes.finish(log.scrub(0, 9, u64::MAX)).await.damage.is_some());
+
+    log.purge(log_id(1, 1, 2)).await.unwrap();
+    lanes.drain();
+    for file in segments(&disk) {
+        let mut bytes = [0; 4096];
+        disk.open(&file, OpenMode::Read).unwrap().read_at(&mut bytes, 0).expect("the bad file is gone");
+    }
+}
+
+#[tokio::test]
 async fn a_new_segment_begins_only_after_an_entry() {
     let subject = TestLog::with_entries(1).await;
     for _ in 0..3 {

@@ -20,7 +20,10 @@
 use std::{
     io::{self, IoSlice},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use super::{Log, record::ChecksumKey};
@@ -42,9 +45,18 @@ pub(crate) struct Segment {
     pub(super) key: ChecksumKey,
     pub(super) path: PathBuf,
     pub(super) file: Box<dyn VfsFile>,
+    /// Whether a read has failed. A bad block would prevent a start if the file became the newest segment again.
+    pub(super) has_failed_read: AtomicBool,
 }
 
 impl Segment {
+    pub(super) fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<usize, StoreError> {
+        self.file.read_at(bytes, offset).map_err(|error| {
+            self.has_failed_read.store(true, Ordering::Relaxed);
+            StoreError::io("read", &self.path, error)
+        })
+    }
+
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         self.file.sync_data().map_err(|error| StoreError::io("sync", &self.path, error))
     }
@@ -120,7 +132,7 @@ pub(super) fn create(
         Ok(file)
     };
     let file = make().map_err(|error| StoreError::io("create a log segment", &path, error))?;
-    Ok(Segment { sequence, start, key, path, file })
+    Ok(Segment { sequence, start, key, path, file, has_failed_read: AtomicBool::new(false) })
 }
 
 /// Renames any file that occupies a segment's path. The file isn't deleted, because its origin is unknown.
@@ -203,7 +215,7 @@ impl Log {
         }
     }
 
-    /// Renames a purged segment to a spare, or removes it if there are enough spares.
+    /// Renames a purged segment to a spare, or removes it if there are enough spares or it may have a bad block.
     ///
     /// The change is durable when this returns. The segment may have been purged because it is damaged, and would
     /// prevent the next start if a power failure brought it back.
@@ -211,7 +223,7 @@ impl Log {
         if matches!(segment.file.is_at(&segment.path), Ok(false)) {
             return Ok(());
         }
-        if self.spares().ready.len() >= self.config.spares_max {
+        if segment.has_failed_read.load(Ordering::Relaxed) || self.spares().ready.len() >= self.config.spares_max {
             self.vfs.remove_file(&segment.path)?;
         } else {
             let spare = self.spares().next_path(&self.dir);

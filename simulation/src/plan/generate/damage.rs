@@ -103,13 +103,8 @@ impl Plan {
 
 /// Draws damage to a file of `node`.
 pub(super) fn draw_damage(node: Target, rng: &mut Rng) -> Damage {
-    loop {
-        let file = *rng.pick(FILES);
-        let damage = *rng.pick(DAMAGE_KINDS);
-        let condition = *rng.pick(&[Condition::Running, Condition::Stopped, Condition::Crashed]);
-        let drawn = Damage { node, file, damage, condition };
-        if !is_known_fault(drawn) {
-            return drawn;
-        }
-    }
+    let file = *rng.pick(FILES);
+    let damage = *rng.pick(DAMAGE_KINDS);
+    let condition = *rng.pick(&[Condition::Running, Condition::Stopped, Condition::Crashed]);
+    Damage { node, file, damage, condition }
 }
