@@ -18,6 +18,7 @@ pub mod memory;
 pub mod rocks;
 
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -100,8 +101,18 @@ pub trait Engine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Stops rewriting old tables in the background. A compaction that reads a damaged block fails all later writes.
-    fn pause_compaction(&self) {}
+    /// Reads all rows of the tables with these file names, and verifies them. By default, it verifies all tables.
+    fn verify_tables(&self, _names: &BTreeSet<String>) -> Result<(), StoreError> {
+        for family in Family::ALL {
+            self.scan(family, &[], AFTER_ALL_KEYS, &mut |key, value| {
+                crate::codec::verify_checksum(family, key, value).map(|_| ())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Stops or resumes rewriting old tables. A compaction that reads a damaged block fails all later writes.
+    fn set_compaction_paused(&self, _is_paused: bool) {}
 
     fn is_compaction_paused(&self) -> bool {
         false
@@ -141,6 +152,11 @@ pub trait EngineFactory: Send + Sync + 'static {
 
     /// Opens an engine or a checkpoint without changing anything in it.
     fn open_read_only(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError>;
+
+    /// Opens a checkpoint like [`Self::open_read_only`], but ignores what other engines have cached of its tables.
+    fn open_uncached(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
+        self.open_read_only(dir)
+    }
 
     /// Forgets the engine in `dir`, which is no longer open. The caller removes the directory's files.
     fn forget(&self, dir: &Path);

@@ -19,6 +19,7 @@
 
 pub mod accounts;
 pub mod codec;
+mod damage;
 pub mod engine;
 pub mod export_reader;
 pub mod flush;
@@ -55,6 +56,7 @@ use engine::{EngineFactory, rocks::RocksEngines};
 use type_config::StoredMembership;
 use vfs::{StdVfs, Vfs};
 
+pub use damage::is_read_error;
 pub use engine::Scrubbed;
 pub use flushed_state::FilterUsage;
 pub use jangbu_control as control;
@@ -176,6 +178,9 @@ impl Store {
         let newest = self.state.snapshots.newest().and_then(|newest| newest.meta.last_log_id).map_or(0, |id| id.index);
         if newest < purged && purged <= applied {
             tracing::warn!(purged, newest, applied, "no snapshot covers the purged log: taking one");
+            if let Some(outdated) = self.state.snapshots.newest() {
+                outdated.snapshot.set_useless_for_repair();
+            }
             let built = self.state.get_snapshot_builder().await.build_snapshot().await;
             built.map_err(|error| StoreError::Fenced(error.to_string()))?;
         }

@@ -272,10 +272,15 @@ impl StateReader {
 
     fn record_damage_of(&self, state_number: u64, reason: &str) {
         let engine = self.shared.read().flushed.engine.clone();
-        if self.snapshots.publish_damage(state_number, reason) {
-            self.snapshots.shared().directory.write_damage(state_number, reason);
-            engine.pause_compaction();
-        }
+        self.snapshots.record_damage(state_number, &*engine, reason);
+    }
+
+    /// Clears the mark on the state if a read error has caused it. The caller must have checked [`Self::is_intact`].
+    /// Blocks on the disk.
+    pub async fn clear_read_error(&self) {
+        let snapshots = self.snapshots.clone();
+        let engine = self.shared.read().flushed.engine.clone();
+        run_blocking(&*self.blocking, Lane::Read, move || snapshots.clear_read_error(&*engine)).await;
     }
 
     /// The log index of the last flush: a restart applies the entries after it.

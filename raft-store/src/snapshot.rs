@@ -1,7 +1,7 @@
 //! Snapshots: builds, keeps and removes checkpoints of the state, which are sent to nodes that are too far behind.
 //!
 //! ```text
-//! build     flush -> checkpoint (hard links) -> read its header -> checksums of new files -> manifest -> rename
+//! build     flush -> checkpoint (hard links) -> read its header -> checksum and verify new files -> manifest -> rename
 //! receive   offer -> which files are missing? -> chunks, verified per file -> open and verify  (`snapshot/receive.rs`)
 //! install   links into a new state directory -> open, compare with the manifest -> CURRENT     (`snapshot/install.rs`)
 //! ```
@@ -10,6 +10,8 @@
 //! * The manifest's log id, membership and digest are read back from the checkpoint, not taken from memory.
 //! * A directory under `snapshots/` with a manifest is complete and durable; it was renamed there as the last step.
 //! * Building a snapshot costs as much as is new: files that the one before has keep their checksums.
+//! * A table's contents are verified when it gets its checksum. A failure marks the state as damaged, and no snapshot
+//!   of such a state is sent.
 //! * The newest is kept, and an older one only while it has a reader.
 //!
 //! Not here: when to build one (`node`), and sending it (`node/src/peers`).
@@ -19,9 +21,13 @@ pub mod receive;
 pub mod repair;
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, Weak},
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use bytes::Bytes;
@@ -36,7 +42,13 @@ use jangbu_raft_log::{
 use openraft::storage::RaftSnapshotBuilder;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{engine::Engine, flush::Flushing, group_directory::GroupDirectory, state_header::StateHeader};
+use crate::{
+    damage::{is_read_error, unreadable},
+    engine::Engine,
+    flush::Flushing,
+    group_directory::GroupDirectory,
+    state_header::StateHeader,
+};
 
 /// openraft's type for a snapshot with its place in the log.
 pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
@@ -55,6 +67,8 @@ struct Inner {
     dir: PathBuf,
     manifest: Manifest,
     manifest_bytes: Bytes,
+    /// Whether this snapshot is known to be damaged, or to end before the log begins.
+    is_useless_for_repair: AtomicBool,
     directory: GroupDirectory,
     blocking: Arc<dyn Blocking>,
 }
@@ -115,6 +129,10 @@ impl SnapshotData {
         read.await
     }
 
+    pub(crate) fn set_useless_for_repair(&self) {
+        self.0.is_useless_for_repair.store(true, Ordering::Relaxed);
+    }
+
     fn index(&self) -> u64 {
         self.0.manifest.last_index()
     }
@@ -135,6 +153,8 @@ pub(crate) struct Shared {
     pub(crate) identity: DataDirectory,
     pub(crate) group: u32,
     pub(crate) blocking: Arc<dyn Blocking>,
+    /// This lock is held while the mark on a damaged state changes, so that its file and its memory agree.
+    pub(crate) marking: Mutex<()>,
     kept: Mutex<Kept>,
 }
 
@@ -159,7 +179,7 @@ impl Snapshots {
         blocking: Arc<dyn Blocking>,
     ) -> Snapshots {
         let kept = Mutex::new(Kept { state, ..Kept::default() });
-        Snapshots { shared: Arc::new(Shared { directory, identity, group, blocking, kept }) }
+        Snapshots { shared: Arc::new(Shared { directory, identity, group, blocking, marking: Mutex::new(()), kept }) }
     }
 
     /// Keeps the loaded state and the newest snapshot that isn't ahead of it, and removes all other states and
@@ -194,14 +214,17 @@ impl Snapshots {
         let manifest_bytes = manifest.encode();
         let directory = self.shared.directory.clone();
         let blocking = self.shared.blocking.clone();
-        SnapshotData(Arc::new(Inner { dir, manifest, manifest_bytes, directory, blocking }))
+        let is_useless_for_repair = AtomicBool::new(false);
+        SnapshotData(Arc::new(Inner { dir, manifest, manifest_bytes, is_useless_for_repair, directory, blocking }))
     }
 
     /// Publishes damage to a state. Returns false if that state is no longer in use, or was known to be damaged.
+    /// Wrong data replaces an earlier read error, so that the mark can no longer be cleared.
     pub(crate) fn publish_damage(&self, state_number: u64, reason: &str) -> bool {
         let kept = self.kept();
         let damage = &self.shared.directory.damage;
-        let is_new = kept.state == state_number && damage.borrow().is_none();
+        let is_worse = damage.borrow().as_deref().is_none_or(|known| is_read_error(known) && !is_read_error(reason));
+        let is_new = kept.state == state_number && is_worse;
         if is_new {
             damage.send_replace(Some(reason.to_owned()));
         }
@@ -269,15 +292,48 @@ impl Snapshots {
         unread.iter().try_for_each(|path| self.shared.directory.remove(path))
     }
 
-    /// Builds a snapshot of what was flushed to an engine; `source` names its state. Blocks on the disk.
-    fn build(&self, engine: &dyn Engine, source: String) -> Result<Snapshot, StoreError> {
+    /// Builds a snapshot of what was flushed to the engine of a state. Blocks on the disk.
+    ///
+    /// If that finds damage, it returns the previous snapshot, which may be the only means to repair the state. Raft
+    /// would treat an error as fatal, but ignores a snapshot that isn't newer.
+    fn build(&self, engine: &dyn Engine, state_number: u64) -> Result<Snapshot, StoreError> {
+        let built = self.build_new(engine, state_number);
+        if let Err(StoreError::Corrupt(reason)) = &built
+            && let Some(previous) = self.newest_for_repair()
+        {
+            tracing::warn!(%reason, "failed to build a snapshot; keeping the previous one");
+            self.record_damage(state_number, engine, reason);
+            return Ok(previous);
+        }
+        built
+    }
+
+    /// Returns the newest snapshot, unless it is known that it can't repair the state.
+    fn newest_for_repair(&self) -> Option<Snapshot> {
+        self.newest().filter(|newest| !newest.snapshot.0.is_useless_for_repair.load(Ordering::Relaxed))
+    }
+
+    fn build_new(&self, engine: &dyn Engine, state_number: u64) -> Result<Snapshot, StoreError> {
         let directory = &self.shared.directory;
         let building = directory.snapshots().join(BUILDING);
         directory.remove(&building)?;
         engine.checkpoint(&building)?;
 
-        let header = StateHeader::read(&*directory.engines.open_read_only(&building)?)?;
-        let files = self.describe_files(&building, &source)?;
+        // A block that a query has cached would hide damage on the disk.
+        let checkpoint = directory.engines.open_uncached(&building)?;
+        let header = StateHeader::read(&*checkpoint)?;
+        let source = self.source(state_number);
+        let (files, new_names) = self.describe_files(&building, &source)?;
+        // The contents are verified after the checksums are computed, so that damage in between can't go unnoticed.
+        match checkpoint.verify_tables(&new_names).or_else(|_| checkpoint.verify_tables(&new_names)) {
+            // No better snapshot would be lost, and this one lets the node purge its log until it is repaired.
+            Err(StoreError::Corrupt(reason)) if self.newest_for_repair().is_none() => {
+                self.record_damage(state_number, engine, &reason);
+            }
+            verified => verified?,
+        }
+        drop(checkpoint);
+
         let cluster_id = self.shared.identity.identity().cluster_id;
         let manifest = Manifest {
             format: header.version,
@@ -306,11 +362,12 @@ impl Snapshots {
     }
 
     /// Returns the name, size and checksum of each file, and syncs the new files. A table that the newest snapshot of
-    /// the same `source` also has was synced then, and keeps its checksum.
-    fn describe_files(&self, dir: &Path, source: &str) -> Result<Vec<FileInfo>, StoreError> {
+    /// the same `source` also has was synced then, and keeps its checksum. Also returns the names of the new files.
+    fn describe_files(&self, dir: &Path, source: &str) -> Result<(Vec<FileInfo>, BTreeSet<String>), StoreError> {
         let directory = &self.shared.directory;
         let before = self.kept().newest.clone();
         let mut files = Vec::new();
+        let mut new_names = BTreeSet::new();
         for path in directory.io("listing", dir, directory.vfs.list(dir))? {
             let name = file_name(&path);
             let bytes = directory.io("reading", &path, directory.vfs.len(&path))?;
@@ -323,12 +380,13 @@ impl Snapshots {
                 None => {
                     let file = directory.io("reading", &path, directory.vfs.open(&path, OpenMode::Write))?;
                     directory.io("syncing", &path, file.sync_data())?;
-                    directory.io("reading", &path, checksum(&*file))?
+                    new_names.insert(name.clone());
+                    checksum(&*file).map_err(|error| unreadable(&path, error))?
                 }
             };
             files.push(FileInfo { name, bytes, xxh3_128 });
         }
-        Ok(files)
+        Ok((files, new_names))
     }
 
     /// Writes the manifest into a complete directory and renames the directory. Durable when it returns.
@@ -413,14 +471,19 @@ fn newest_stored(directory: &GroupDirectory, index_max: u64) -> Result<Option<(P
     Ok(None)
 }
 
-/// Returns whether `dir` has a readable file that matches `info`. A file that doesn't match is read a second time.
+/// Returns whether `dir` has a file that matches `info`. A file that doesn't match or can't be read is read a second
+/// time. A second read error is returned as [`StoreError::Corrupt`].
 pub(crate) fn is_intact(directory: &GroupDirectory, dir: &Path, info: &FileInfo) -> Result<bool, StoreError> {
     let path = dir.join(&info.name);
     let file = match directory.vfs.open(&path, OpenMode::Read) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         opened => directory.io("reading", &path, opened)?,
     };
-    Ok((0..2).any(|_| checksum(&*file).is_ok_and(|checksum| checksum == info.xxh3_128)))
+    let matches = || checksum(&*file).map(|checksum| checksum == info.xxh3_128);
+    if matches().unwrap_or(false) {
+        return Ok(true);
+    }
+    matches().map_err(|error| unreadable(&path, error))
 }
 
 /// Returns whether a snapshot ends at or before `index_max`, or might do so if its manifest could be read.
@@ -485,8 +548,8 @@ pub struct SnapshotBuilder {
     snapshots: Snapshots,
     /// The flush that the snapshot is taken after.
     flushing: Result<Flushing, Arc<StoreError>>,
-    /// The state that was flushed.
-    source: String,
+    /// The number of the state that was flushed.
+    state_number: u64,
     fatal: Fatal,
 }
 
@@ -496,8 +559,8 @@ impl SnapshotBuilder {
         flushing: Result<Flushing, Arc<StoreError>>,
         fatal: Fatal,
     ) -> SnapshotBuilder {
-        let source = snapshots.source(snapshots.state_number());
-        SnapshotBuilder { snapshots, flushing, source, fatal }
+        let state_number = snapshots.state_number();
+        SnapshotBuilder { snapshots, flushing, state_number, fatal }
     }
 }
 
@@ -508,9 +571,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let flushing = self.flushing.clone().map_err(io::Error::other)?;
         let flushed = flushing.await.map_err(io::Error::other)?;
         let snapshots = self.snapshots.clone();
-        let source = self.source.clone();
+        let state_number = self.state_number;
         let blocking = self.snapshots.shared.blocking.clone();
-        let built = run_blocking(&*blocking, Lane::Snapshot, move || snapshots.build(&*flushed.engine, source)).await;
+        let build = move || snapshots.build(&*flushed.engine, state_number);
+        let built = run_blocking(&*blocking, Lane::Snapshot, build).await;
         built.map_err(|error| io::Error::other(self.fatal.raise(error)))
     }
 }

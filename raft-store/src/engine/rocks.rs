@@ -7,6 +7,7 @@
 //! Not here: what is written (`flush.rs`), and when.
 
 use std::{
+    collections::BTreeSet,
     io::ErrorKind as IoErrorKind,
     path::{Path, PathBuf},
     sync::{
@@ -19,11 +20,14 @@ use bytes::Bytes;
 use jangbu_raft_log::error::StoreError;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRawIterator, ErrorKind,
-    FlushOptions, IngestExternalFileOptions, Options, ReadOptions, SstFileWriter, WriteOptions, checkpoint::Checkpoint,
+    FlushOptions, IngestExternalFileOptions, LiveFile, Options, ReadOptions, SstFileWriter, WriteOptions,
+    checkpoint::Checkpoint,
 };
 
-use super::{Change, DAMAGE_MARKER, Engine, EngineFactory, Row, RowRef, Rows, Staged, Usage, Visit, WriteBatch};
-use crate::schema::Family;
+use super::{
+    Change, DAMAGE_MARKER, Engine, EngineFactory, Row, RowRef, Rows, SCAN_AHEAD_BYTES, Staged, Usage, Visit, WriteBatch,
+};
+use crate::{codec::verify_checksum, damage::unreadable, schema::Family};
 
 /// The size of a memtable. It is far above what one flush writes (about 30 MiB per 256 k events), so that RocksDB never
 /// flushes by itself.
@@ -64,6 +68,9 @@ const BACKGROUND_JOBS: i32 = 2;
 
 /// RocksDB starts a write-back after this many bytes, so that dirty pages don't gather for one long stall.
 const BYTES_PER_SYNC: u64 = 1 << 20;
+
+/// The cache of an engine that doesn't use the shared one. It needs room only for the indexes of a few tables.
+const PRIVATE_CACHE_BYTES: usize = 8 << 20;
 
 #[derive(Clone)]
 pub struct RocksEngines {
@@ -117,6 +124,7 @@ impl RocksEngines {
             cache: self.cache.clone(),
             staged_count: AtomicU64::new(0),
             rows: Mutex::default(),
+            compacts: self.compacts,
             is_compaction_paused: AtomicBool::new(false),
         }
     }
@@ -153,6 +161,10 @@ impl EngineFactory for RocksEngines {
                 },
             )?;
         Ok(Arc::new(self.engine(db, dir)))
+    }
+
+    fn open_uncached(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
+        RocksEngines { cache: Cache::new_lru_cache(PRIVATE_CACHE_BYTES), ..*self }.open_read_only(dir)
     }
 
     fn forget(&self, _dir: &Path) {}
@@ -233,6 +245,8 @@ pub struct RocksEngine {
     /// The buffer of the batch that is being written. It is reused, so that a flush needn't get tens of megabytes of
     /// zeroed memory from the operating system.
     rows: Mutex<rocksdb::WriteBatch>,
+    /// Whether compaction runs while it isn't paused.
+    compacts: bool,
     is_compaction_paused: AtomicBool,
 }
 
@@ -262,6 +276,33 @@ impl RocksEngine {
         Ok(paths)
     }
 
+    /// Verifies the rows of one table, including those that a newer table has replaced or deleted. `live_numbers` has
+    /// the file numbers of all tables.
+    fn verify_table(&self, table: &LiveFile, live_numbers: Arc<BTreeSet<u64>>) -> Result<(), StoreError> {
+        let family = Family::ALL.into_iter().find(|family| family.name() == table.column_family_name);
+        let (Some(family), Some(first), Some(last)) = (family, &table.start_key, &table.end_key) else { return Ok(()) };
+        let number = file_number(table);
+
+        let mut options = ReadOptions::default();
+        options.set_readahead_size(SCAN_AHEAD_BYTES);
+        options.set_iterate_upper_bound([last.as_slice(), &[0]].concat());
+        options.fill_cache(false);
+        #[allow(deprecated, reason = "no other option keeps an iterator from skipping the blocks of deleted rows")]
+        options.set_ignore_range_deletions(true);
+        // An ingested table doesn't record its final file number, so only the key range selects it.
+        options.set_table_filter(move |properties| {
+            let recorded = properties.orig_file_number();
+            Some(recorded) == number || !live_numbers.contains(&recorded)
+        });
+        let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
+        iterator.seek(first);
+        let mut rows = RocksRows { engine: self, iterator, must_advance: false };
+        while let Some((key, value)) = rows.next()? {
+            verify_checksum(family, key, value)?;
+        }
+        Ok(())
+    }
+
     /// Returns a copy of the iterator's current row, or `None` if the iterator has run out of rows.
     fn row(&self, iterator: &DBRawIterator<'_>) -> Result<Option<Row>, StoreError> {
         match iterator.item() {
@@ -269,6 +310,15 @@ impl RocksEngine {
             None => iterator.status().map(|()| None).map_err(|error| self.read_failed(error)),
         }
     }
+}
+
+/// Returns the name of a table's file, which RocksDB reports with a leading slash.
+fn file_name(table: &LiveFile) -> &str {
+    table.name.trim_start_matches('/')
+}
+
+fn file_number(table: &LiveFile) -> Option<u64> {
+    file_name(table).strip_suffix(".sst")?.parse().ok()
 }
 
 struct RocksRows<'e> {
@@ -301,8 +351,11 @@ fn failed(doing: &'static str, dir: &Path, error: rocksdb::Error) -> StoreError 
 
 /// Converts the error of a read, for which `EIO` means an unreadable sector. RocksDB reports only the error's text.
 fn read_failed(doing: &'static str, dir: &Path, error: rocksdb::Error) -> StoreError {
+    if error.as_ref().contains("Input/output error") {
+        return unreadable(dir, error);
+    }
     // A table with a damaged footer can look like one of an unknown format.
-    if error.kind() == ErrorKind::NotSupported || error.as_ref().contains("Input/output error") {
+    if error.kind() == ErrorKind::NotSupported {
         return corrupt(doing, dir, &error);
     }
     failed(doing, dir, error)
@@ -433,11 +486,21 @@ impl Engine for RocksEngine {
         }
     }
 
-    fn pause_compaction(&self) {
-        self.is_compaction_paused.store(true, Ordering::Relaxed);
+    fn verify_tables(&self, names: &BTreeSet<String>) -> Result<(), StoreError> {
+        let tables = self.db.live_files().map_err(|error| self.failed("listing the tables of", error))?;
+        let live_numbers: Arc<BTreeSet<u64>> = Arc::new(tables.iter().filter_map(file_number).collect());
+        for table in tables.iter().filter(|table| names.contains(file_name(table))) {
+            self.verify_table(table, live_numbers.clone())?;
+        }
+        Ok(())
+    }
+
+    fn set_compaction_paused(&self, is_paused: bool) {
+        self.is_compaction_paused.store(is_paused, Ordering::Relaxed);
+        let options = [("disable_auto_compactions", if is_paused || !self.compacts { "true" } else { "false" })];
         for family in Family::ALL {
-            if let Err(error) = self.db.set_options_cf(self.family(family), &[("disable_auto_compactions", "true")]) {
-                tracing::warn!(%error, "failed to pause compaction");
+            if let Err(error) = self.db.set_options_cf(self.family(family), &options) {
+                tracing::warn!(%error, is_paused, "failed to pause or resume compaction");
             }
         }
     }

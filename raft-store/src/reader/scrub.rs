@@ -46,9 +46,15 @@ pub struct ScrubStep {
 
 enum Part {
     FileNames,
+    /// Every block of every table. This part is a single step, so its rate can't be limited.
+    AllTables,
     SnapshotFile(String),
     Family(Family),
-    Values { family: Family, from: Vec<u8>, last: Vec<u8> },
+    Values {
+        family: Family,
+        from: Vec<u8>,
+        last: Vec<u8>,
+    },
 }
 
 impl ScrubPass {
@@ -84,6 +90,21 @@ impl ScrubPass {
     }
 }
 
+impl StateReader {
+    /// Runs a pass at full speed, and returns whether the whole state is readable and intact. Blocks on the disk.
+    pub async fn is_intact(&self) -> bool {
+        let mut pass = ScrubPass::new(self);
+        pass.parts.insert(0, Part::AllTables);
+        loop {
+            match pass.step().await {
+                Ok(Some(_)) => {}
+                Ok(None) => return true,
+                Err(_) => return false,
+            }
+        }
+    }
+}
+
 impl ScrubStep {
     fn intact(bytes: u64, rest: Option<Part>) -> ScrubStep {
         ScrubStep { bytes, damaged_snapshot_file: None, rest }
@@ -101,6 +122,7 @@ fn verify(reader: &StateReader, part: &Part) -> Result<ScrubStep, StoreError> {
     let engine = reader.shared.read().flushed.engine.clone();
     match part {
         Part::FileNames => verify_file_names(reader, &*engine),
+        Part::AllTables => engine.scrub().map(|()| ScrubStep::intact(0, None)),
         Part::SnapshotFile(name) => verify_snapshot_file(reader, name),
         Part::Family(family) => match engine.at_or_before(*family, AFTER_ALL_KEYS)? {
             Some((last, _)) => verify_values(&*engine, *family, &[], &last),
@@ -165,8 +187,10 @@ fn verify_snapshot_file(reader: &StateReader, name: &str) -> Result<ScrubStep, S
     let state_dir = directory.state(reader.snapshots.state_number());
     let snapshot = reader.snapshots.newest().expect("a snapshot is replaced only by another").snapshot;
     let Some(file) = snapshot.description().file(name) else { return Ok(ScrubStep::intact(0, None)) };
-    if is_intact(directory, snapshot.dir(), file)? {
-        return Ok(ScrubStep::intact(file.bytes, None));
+    match is_intact(directory, snapshot.dir(), file) {
+        Ok(true) => return Ok(ScrubStep::intact(file.bytes, None)),
+        Ok(false) | Err(StoreError::Corrupt(_)) => {}
+        Err(error) => return Err(error),
     }
 
     let table = state_dir.join(name);

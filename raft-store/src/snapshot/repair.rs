@@ -41,7 +41,7 @@ use super::{
     is_intact, newest_stored, read_manifest,
     receive::{Incoming, ReceiveError},
 };
-use crate::{group_directory::GroupDirectory, state::DigestHistory};
+use crate::{damage::is_read_error, group_directory::GroupDirectory, state::DigestHistory};
 
 /// The files of a group's repairs. Clones share everything. The async methods block on the disk.
 #[derive(Clone)]
@@ -88,6 +88,21 @@ impl Repair {
         self.began_at_s().insert(state_in_use, now_s.into());
         let pairs = self.began_at_s().clone();
         self.write_or_warn(GroupDirectory::repairs, pairs).await;
+    }
+
+    /// Forgets an unfinished repair of the state in use, and removes its files.
+    pub async fn cancel(&self) -> Result<(), StoreError> {
+        let state_in_use = self.snapshots.state_number();
+        let had_begun = self.began_at_s().remove(&state_in_use).is_some();
+        if had_begun {
+            let pairs = self.began_at_s().clone();
+            self.write_or_warn(GroupDirectory::repairs, pairs).await;
+        }
+        let remove = |directory: &GroupDirectory| {
+            directory.remove(&directory.replacement())?;
+            directory.remove(&directory.repair())
+        };
+        self.with_directory(remove).await
     }
 
     /// Returns whether the state in use is a copy of a peer's that the other voters have yet to confirm.
@@ -144,12 +159,11 @@ impl Repair {
             let unusable = |reason: String| StoreError::Refused { path: directory.snapshots(), reason };
             let snapshot = own_snapshot(snapshots)?.filter(|snapshot| snapshot.index() >= index_min);
             let snapshot = snapshot.ok_or_else(|| unusable("no snapshot is contiguous with the log".into()))?;
-            for file in &snapshot.description().files {
-                if !is_intact(directory, snapshot.dir(), file)? {
-                    return Err(unusable(format!("{} doesn't match its checksum", file.name)));
-                }
+            let verified = verify(directory, &snapshot);
+            if matches!(&verified, Err(StoreError::Corrupt(reason)) if !is_read_error(reason)) {
+                snapshot.set_useless_for_repair();
             }
-            install::try_open(directory, snapshot.dir(), snapshot.description())?;
+            verified?;
 
             let copy = directory.repair().join("own");
             directory.remove(&copy)?;
@@ -266,6 +280,17 @@ fn own_snapshot(snapshots: &Snapshots) -> Result<Option<SnapshotData>, StoreErro
     }
     let stored = newest_stored(&snapshots.shared().directory, u64::MAX)?;
     Ok(stored.map(|(dir, manifest)| snapshots.data(dir, manifest)))
+}
+
+/// Verifies the checksums and the contents of this node's own snapshot.
+fn verify(directory: &GroupDirectory, snapshot: &SnapshotData) -> Result<(), StoreError> {
+    for file in &snapshot.description().files {
+        if !is_intact(directory, snapshot.dir(), file)? {
+            let path = snapshot.dir().join(&file.name);
+            return Err(StoreError::Corrupt(format!("{} doesn't match its checksum", path.display())));
+        }
+    }
+    install::try_open(directory, snapshot.dir(), snapshot.description())
 }
 
 fn log_failed(error: io::Error) -> StoreError {

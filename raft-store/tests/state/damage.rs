@@ -1,11 +1,14 @@
 //! Damage: a flipped bit anywhere in the state is found before it reaches a response.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use jangbu_ledger::{ChangeEventsFilter, TransferId};
 use jangbu_raft_store::{
     ScrubPass, StoreError,
-    engine::{DAMAGE_MARKER, WriteBatch},
+    engine::{DAMAGE_MARKER, WriteBatch, rocks::RocksEngines},
     manifest,
     schema::{Family, HASH_KEY},
 };
@@ -187,6 +190,67 @@ fn a_flipped_byte_in_a_table_is_found() {
     }
     assert!(!found_by_scrub(&mut replica), "nothing is found where nothing is wrong");
     assert!(flips > 30 && meaningless * 5 < flips, "{meaningless} of {flips} flips were not found");
+}
+
+#[test]
+fn a_snapshot_finds_damage_in_any_new_table_and_keeps_the_previous_snapshot() {
+    // Each round damages another one of the new tables. Those of the index runs are ingested, and the others flushed.
+    for table_index in 0.. {
+        let mut replica = filled(Kind::Rocks);
+        // A compaction could replace the damaged table.
+        replica.store = None;
+        replica.engines = Arc::new(RocksEngines::new(8 << 20).without_compaction());
+        replica.store = Some(replica.try_open().unwrap());
+        let previous = replica.snapshot().meta.last_log_id;
+        let state = replica.dir.path().join("group-0/state-0");
+        // This mark pauses the merges of runs, which could read the damaged table.
+        now(replica.store().reader.record_damage(READ_ERROR.into()));
+        let old_tables = files(&state, ".sst");
+        for entry in 0..6u128 {
+            let transfers: Vec<_> = (0..50).map(|n| transfer(10_000 + entry * 50 + n, 1, 2, 1)).collect();
+            replica.apply_body(transfers_body(SECOND * 3, &transfers));
+        }
+        let mut new_tables = files(&state, ".sst");
+        new_tables.retain(|table| !old_tables.contains(table));
+        let Some(table) = new_tables.get(table_index) else {
+            assert!(table_index > 2, "the transfers were flushed");
+            return;
+        };
+        // This read leaves intact blocks in the cache.
+        now(replica.store().reader.lookup_transfers((10_000..10_300).map(TransferId).collect())).unwrap();
+        // A table begins with its first block of rows.
+        let Ok(mut bytes) = std::fs::read(table) else { continue };
+        bytes[5] ^= 1;
+        std::fs::write(table, bytes).unwrap();
+
+        let built = replica.snapshot();
+        if table.exists() {
+            assert_eq!(built.meta.last_log_id, previous, "{}", table.display());
+            now(replica.store().reader.clear_read_error());
+            assert!(built.snapshot.is_of_damaged_state(), "wrong data has replaced the read error");
+        }
+        assert!(replica.store().fatal.cause().is_none());
+    }
+}
+
+const READ_ERROR: &str = "000012.sst is unreadable: Input/output error";
+
+#[test]
+fn only_the_mark_of_a_read_error_can_be_cleared() {
+    for kind in KINDS {
+        let mut replica = filled(kind);
+        let marker = replica.dir.path().join("group-0/state-0").join(DAMAGE_MARKER);
+        let reader = &replica.store().reader;
+        now(reader.record_damage(READ_ERROR.into()));
+        assert!(marker.exists() && now(reader.is_intact()));
+        now(reader.clear_read_error());
+        assert!(reader.damage().borrow().is_none() && !marker.exists());
+
+        now(reader.record_damage("000012.sst doesn't match its checksum".into()));
+        now(reader.record_damage(READ_ERROR.into()));
+        now(reader.clear_read_error());
+        assert!(reader.damage().borrow().is_some() && marker.exists());
+    }
 }
 
 fn answers_are_right(replica: &mut Replica) -> bool {

@@ -1,0 +1,54 @@
+//! The mark on a damaged state. It is published in memory, stored in the state's directory, and pauses compaction.
+//!
+//! The mark is a text that describes the damage. A mark that a read error has caused can be cleared, because the data
+//! may be intact. Any other mark stays until the state is replaced.
+//!
+//! Not here: finding damage (`reader/scrub.rs`), and repairing it (`snapshot/repair.rs`).
+
+use std::{fmt::Display, path::Path};
+
+use jangbu_raft_log::{error::StoreError, panics::poisoned};
+
+use crate::{
+    engine::{DAMAGE_MARKER, Engine},
+    snapshot::Snapshots,
+};
+
+/// The words that identify a read error in the description of damage.
+const UNREADABLE: &str = "is unreadable:";
+
+/// Returns the error for a file of the state or of a snapshot that the disk has failed to read.
+pub(crate) fn unreadable(path: &Path, error: impl Display) -> StoreError {
+    StoreError::Corrupt(format!("{} {UNREADABLE} {error}", path.display()))
+}
+
+/// Returns whether `damage` describes a failed read, as opposed to wrong or missing data.
+pub fn is_read_error(damage: &str) -> bool {
+    damage.contains(UNREADABLE)
+}
+
+impl Snapshots {
+    /// Marks a state as damaged, unless it is no longer in use or has such a mark already. Blocks on the disk.
+    pub(crate) fn record_damage(&self, state_number: u64, engine: &dyn Engine, reason: &str) {
+        let _marking = self.shared().marking.lock().unwrap_or_else(poisoned);
+        if self.publish_damage(state_number, reason) {
+            self.shared().directory.write_damage(state_number, reason);
+            engine.set_compaction_paused(true);
+        }
+    }
+
+    /// Clears the mark on the state in use if a read error has caused it. Blocks on the disk.
+    pub(crate) fn clear_read_error(&self, engine: &dyn Engine) {
+        let _marking = self.shared().marking.lock().unwrap_or_else(poisoned);
+        let directory = &self.shared().directory;
+        if !directory.damage.borrow().as_deref().is_some_and(is_read_error) {
+            return;
+        }
+        // If the file remains or returns after a crash, the next start only verifies the state again.
+        if let Err(error) = directory.vfs.remove_file(&directory.state(self.state_number()).join(DAMAGE_MARKER)) {
+            tracing::warn!(%error, "failed to remove the file that marks the state as damaged");
+        }
+        engine.set_compaction_paused(false);
+        directory.damage.send_replace(None);
+    }
+}
