@@ -606,6 +606,8 @@ pub struct StateOverrides {
     pub digest_interval: Option<u64>,
     /// How often the digests are saved to the disk. `None` keeps the default of `repair.rs`.
     pub save_digests_every: Option<Duration>,
+    /// The longest that a repair waits for a read error to pass, or for the other voters to form a quorum.
+    pub repair_wait_max: Option<Duration>,
 }
 
 /// Returns how many of a port's connections may be unauthenticated. It is at most half of them, so that unauthenticated

@@ -34,13 +34,16 @@ pub mod write;
 
 use std::{sync::Arc, time::Duration};
 
-use jangbu_raft_store::{Fatal, LogStats, LogStore, Raft, Repair, StateReader, Store};
+use jangbu_raft_store::{Fatal, LogStats, LogStore, Raft, Repair, StateReader, Store, StoreError};
 use openraft::{Config, SnapshotPolicy};
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 
 use crate::{
     config::Timings,
-    error::NodeError,
+    error::{CallError, NodeError},
     group::{
         administration::Administration,
         applied_index::AppliedIndex,
@@ -286,6 +289,18 @@ impl Group {
         background.spawn(step_down.run());
         background.spawn(campaigns.run());
         background.spawn(fast_failover::watch(self.raft.clone(), peers.clone(), config.avoid_leadership));
+    }
+
+    /// Takes a snapshot for a backup or a peer, and returns its index. Fails as soon as the state is known to be
+    /// damaged, which the snapshot itself may reveal. Blocks on the disk.
+    pub async fn take_snapshot(&self, deadline: Instant) -> Result<u64, CallError> {
+        let mut damage = self.state.damage();
+        let damage_found = async { damage.wait_for(Option::is_some).await.ok()?.clone() };
+        tokio::select! {
+            biased;
+            Some(reason) = damage_found => Err(StoreError::Corrupt(reason).into()),
+            taken = self.snapshots.take(deadline) => taken,
+        }
     }
 }
 

@@ -171,8 +171,16 @@ impl Health {
         warnings
     }
 
+    /// Returns whether this node counts towards a quorum: it votes, keeps up with a leader, and its disk responds.
+    pub fn is_healthy_voter(&self) -> bool {
+        let membership = self.group.raft.server_metrics().borrow_watched().membership_config.clone();
+        let is_voter = membership.voter_ids().any(|id| id == self.process.config.node_id);
+        let is_fresh = self.group.reader.staleness().is_some_and(|staleness| staleness <= STALENESS_MAX);
+        is_voter && is_fresh && self.disk_hangs_for().is_none()
+    }
+
     /// Returns how long the log has waited for a sync, if that is long enough for the disk to count as hung.
-    fn disk_hangs_for(&self) -> Option<Duration> {
+    pub fn disk_hangs_for(&self) -> Option<Duration> {
         let unsynced = self.group.log_stats.unsynced_for();
         let limit = self.process.peers.common.timings.disk_hang();
         if unsynced > limit { Some(unsynced) } else { None }
@@ -278,9 +286,7 @@ impl Health {
             snapshot_index: index(&raft.snapshot),
             purged_index: index(&raft.purged),
             voters: raft.membership_config.voter_ids().count() as u64,
-            is_healthy_voter: raft.membership_config.voter_ids().any(|id| id == raft.id)
-                && self.group.reader.staleness().is_some_and(|staleness| staleness <= STALENESS_MAX)
-                && self.disk_hangs_for().is_none(),
+            is_healthy_voter: self.is_healthy_voter(),
             staleness: self.group.reader.staleness(),
             log_time_ahead: self.process.clock_skew.log_time_ahead(),
             accounts: self.group.state.accounts_count(),

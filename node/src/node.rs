@@ -27,7 +27,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt, future::BoxFuture};
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
-    DataDirectory, Fatal, Keys, LogStats, Raft, Store, StoreConfig, StoreError, StoreLoader,
+    DataDirectory, Fatal, Keys, LogStats, Raft, Store, StoreConfig, StoreError, StoreLoader, is_read_error,
     type_config::StoredMembership,
 };
 use openraft::async_runtime::WatchReceiver;
@@ -109,6 +109,8 @@ struct Setup {
     monitoring: Option<MonitoringPort>,
     /// The running Raft instance and its log, for the watchdog's probe.
     raft: watch::Sender<Option<(Raft, LogStats)>>,
+    /// Until this time, a state that fails with a read error is loaded again instead of being repaired.
+    read_error_deadline: Instant,
 }
 
 /// Handles on a store that show whether any of its parts is still in use.
@@ -133,7 +135,9 @@ impl Node {
     pub fn start(config: NodeConfig, environment: Environment) -> BoxFuture<'static, Result<Self, NodeError>> {
         let start = async move {
             let monitoring = open_monitoring(&config, &environment).await?;
-            Self::load(Setup { config, environment, monitoring, raft: watch::Sender::new(None) }, None).await
+            let read_error_deadline = repair::read_error_deadline(&config);
+            let raft = watch::Sender::new(None);
+            Self::load(Setup { config, environment, monitoring, raft, read_error_deadline }, None).await
         };
         start.boxed()
     }
@@ -167,9 +171,10 @@ impl Node {
         let tls = TlsIdentity::open(&config)?.map(Arc::new);
         let mut peer_port = bind_peer_port(&config, &environment, tls.as_deref()).await?;
         // Peers can connect while the store loads, but their connections are closed at once.
+        let loading = load_store(&config, &environment, tls.as_deref(), blocking_damage, setup.read_error_deadline);
         let store = tokio::select! {
             biased;
-            store = load_store(&config, &environment, tls.as_deref(), blocking_damage) => store?,
+            store = loading => store?,
             never = close_connections(&mut peer_port) => match never {},
         };
         let open_store = OpenStore { directory: store.directory.clone(), fatal: store.fatal.clone() };
@@ -262,9 +267,14 @@ impl Node {
     /// Serves until `stop` or a fatal error, and reopens the node whenever a repair requires that.
     async fn serve_and_reopen(mut self, stop: CancellationToken) -> Result<(), NodeError> {
         loop {
+            let settled_at = repair::read_error_deadline(&self.setup.config);
             let ended = self.serve_until(&stop).await;
             if !matches!(ended, Err(NodeError::MustReopen)) {
                 return ended;
+            }
+            // A node that fails again soon after it has opened keeps its deadline, so that a lasting error is repaired.
+            if Instant::now() >= settled_at {
+                self.setup.read_error_deadline = repair::read_error_deadline(&self.setup.config);
             }
             match stop.run_until_cancelled(self.reopen()).await {
                 Some(reopened) => self = reopened?,
@@ -477,6 +487,7 @@ async fn load_store(
     environment: &Environment,
     tls: Option<&TlsIdentity>,
     blocking_damage: Option<String>,
+    read_error_deadline: Instant,
 ) -> Result<Store, NodeError> {
     let loader = StoreLoader::open(store_config(config, environment), environment.store.clone()).await?;
     let mut loaded = match blocking_damage {
@@ -484,6 +495,12 @@ async fn load_store(
         None => loader.load().await,
     };
     while let Err(StoreError::Corrupt(damage)) = loaded {
+        if is_read_error(&damage) && Instant::now() < read_error_deadline {
+            tracing::warn!(damage, "failed to read the state; will retry");
+            sleep(repair::RETRY_PAUSE).await;
+            loaded = loader.load().await;
+            continue;
+        }
         let (process, _notices) = process_without_ports(config, environment, tls, &loader.directory);
         repair::repair_before_start(&process, &loader.repair, damage).await?;
         loaded = loader.load().await;

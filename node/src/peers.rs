@@ -36,6 +36,7 @@ pub mod member_addresses;
 pub mod network;
 pub mod newcomers;
 pub mod read_replica;
+pub mod refusals;
 pub mod snapshot_receiver;
 pub mod snapshot_sender;
 

@@ -2,7 +2,10 @@
 //!
 //! Not here: what belongs to one group (`group.rs`), starting and stopping (`node.rs`).
 
-use std::sync::{Arc, atomic::AtomicU64};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicU64},
+};
 
 use jangbu_raft_store::panics::critical_task;
 use tokio::{
@@ -45,6 +48,8 @@ pub struct Process {
     pub snapshot_shortfall_bytes: Arc<AtomicU64>,
     /// While true, this node reports that it isn't ready and transfers its leadership away.
     pub draining: watch::Sender<bool>,
+    /// Whether this node may be about to exit or to reopen its store because of damage (`repair/departure.rs`).
+    pub is_leaving: AtomicBool,
     /// An error that is sent to this channel ends the process.
     pub end: mpsc::UnboundedSender<NodeError>,
     /// The tasks that don't serve clients. They are stopped last.
@@ -80,6 +85,7 @@ impl Process {
             clock_skew: Arc::new(ClockSkew::new(clock, metrics.clone(), limits.clock_skew_max())),
             snapshot_shortfall_bytes: Arc::default(),
             draining: watch::Sender::new(false),
+            is_leaving: AtomicBool::new(false),
             end,
             background: Tasks::default(),
             clients: Tasks::on(environment.client_runtime.clone()),

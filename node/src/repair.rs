@@ -3,31 +3,42 @@
 //! The repair only prepares a replacement, which the store installs when it is next loaded. It needs no running Raft,
 //! so it works in two situations:
 //!
-//! * The state is still usable. The node keeps voting and applying, and reopens itself when the replacement is ready.
+//! * The state is still usable. The node keeps voting and applying, and reopens itself when the replacement is ready
+//!   and the other voters can do without it (`repair/departure.rs`).
 //! * The state can't be loaded, or an entry needs a damaged value. The node repairs it before Raft starts.
 //!
 //! Invariants
 //! * A voter's snapshot is used only if a majority confirms that voter's digest (`repair/confirmation.rs`).
-//! * If no voter qualifies, nothing changes, and the repair is retried.
+//! * If no snapshot qualifies, nothing changes, and the repair is retried.
+//! * A state that a read error has marked is kept if it turns out to be intact. That doesn't count as a repair.
 //!
 //! Not here: finding damage (`group/scrubber.rs`), reopening the node (`node.rs`), the files and the log
 //! (`raft-store/src/snapshot/repair.rs`).
 
 mod confirmation;
+mod departure;
 mod fetch;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
-use jangbu_raft_store::{DigestHistory, ReceiveError, Repair, StoreError, type_config::StoredMembership};
+use jangbu_raft_store::{
+    DigestHistory, ReceiveError, Repair, StoreError, is_read_error, type_config::StoredMembership,
+};
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
 
 use self::{
     confirmation::Confirmation,
+    departure::Counted,
     fetch::{Fetch, FetchError},
 };
 use crate::{
+    config::NodeConfig,
     error::NodeError,
     group::{Group, digests, log_readers::LogReaders},
     peers::Purpose,
@@ -43,56 +54,124 @@ pub const RECENT_DAYS: u64 = 7;
 /// The pause after all voters have been tried in vain.
 pub const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
+/// How long a read error must last before a repair begins. Shared storage can fail for seconds without losing data.
+const READ_ERROR_WAIT: Duration = Duration::from_secs(30);
+
 /// How often the digests are saved, in case this node crashes and its state then can't be loaded.
 const SAVE_DIGESTS_EVERY: Duration = Duration::from_secs(60);
 
 /// Waits for damage to the state, prepares its replacement, and then asks the node to reopen.
 pub async fn repair_when_damaged(process: Arc<Process>, group: Arc<Group>) {
     wait_for_membership(&group).await;
-    let repairer = Repairer { process: &process, files: &group.repair, log_readers: &group.snapshots.log_readers };
-    let own_view = || View::of(&group);
     let mut damage = group.state.damage();
     while damage.wait_for(Option::is_some).await.is_ok() {
-        let Some(reason) = damage.borrow().clone() else { continue };
-        let repair = async {
-            if !repairer.repair_locally(&reason, &own_view()).await? {
-                while !repairer.repair_from_a_voter(own_view).await {
-                    sleep(RETRY_PAUSE).await;
-                }
-            }
-            Ok::<_, NodeError>(())
-        };
-        let repaired = tokio::select! {
+        let ending = tokio::select! {
             biased;
             // A snapshot from the leader has replaced the state.
-            _ = damage.wait_for(Option::is_none) => continue,
-            repaired = repair => repaired,
+            _ = damage.wait_for(Option::is_none) => Ok(()),
+            ending = repair_usable_state(&process, &group) => ending,
         };
-        // Without a receiver the process is exiting anyway.
-        let _ = process.end.send(repaired.err().unwrap_or(NodeError::MustReopen));
-        return;
+        if let Err(cause) = ending {
+            // Without a receiver the process is exiting anyway.
+            let _ = process.end.send(cause);
+            return;
+        }
+        process.is_leaving.store(false, Ordering::SeqCst);
+        cancel_repair(&group).await;
     }
+}
+
+/// Retries the repair until the node must reopen or exit, which it returns as an error. Returns `Ok` if the state turns
+/// out to be intact.
+async fn repair_usable_state(process: &Process, group: &Group) -> Result<(), NodeError> {
+    let log_readers = &group.snapshots.log_readers;
+    let repairer = Repairer { process, files: &group.repair, log_readers, is_state_usable: true };
+    let read_error_deadline = read_error_deadline(&process.config);
+    loop {
+        let Some(reason) = group.state.damage().borrow().clone() else { return Ok(()) };
+        if clear_passed_read_error(group).await {
+            return Ok(());
+        }
+        let may_pass = is_read_error(&reason) && Instant::now() < read_error_deadline;
+        if !may_pass && repairer.attempt(&reason, || View::of(group)).await? {
+            break;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+
+    let _retained = log_readers.begin(group.repair.index_min());
+    // The repair may have succeeded only because the read error has passed.
+    if clear_passed_read_error(group).await {
+        return Ok(());
+    }
+    departure::wait_for_turn_to_reopen(process, group).await;
+    Err(NodeError::MustReopen)
+}
+
+/// Clears the mark on the state if a read error has caused it, and the state is intact. Returns whether it did.
+async fn clear_passed_read_error(group: &Group) -> bool {
+    let has_read_error = group.state.damage().borrow().as_deref().is_some_and(is_read_error);
+    if !has_read_error || !group.state.is_intact().await {
+        return false;
+    }
+    tracing::warn!("a read error has passed, and the state is intact; check this node's disk");
+    cancel_repair(group).await;
+    group.state.clear_read_error().await;
+    group.state.damage().borrow().is_none()
+}
+
+async fn cancel_repair(group: &Group) {
+    if let Err(error) = group.repair.cancel().await {
+        tracing::warn!(%error, "failed to remove the files of a repair that is no longer needed");
+    }
+}
+
+/// Returns the time until which a read error that occurs now is expected to pass.
+pub fn read_error_deadline(config: &NodeConfig) -> Instant {
+    Instant::now() + shortened(config, READ_ERROR_WAIT)
+}
+
+/// Applies the limit that tests and simulations set on a wait.
+fn shortened(config: &NodeConfig, wait: Duration) -> Duration {
+    config.state_overrides.repair_wait_max.map_or(wait, |limit| limit.min(wait))
 }
 
 /// Tries to prepare the replacement of a state that can't be used. Fails if this node has no voter to ask.
 ///
 /// The caller loads the state again even if no voter has qualified, because the fault may have been a wrong read.
 pub async fn repair_before_start(process: &Process, files: &Repair, reason: String) -> Result<(), NodeError> {
-    let repairer = Repairer { process, files, log_readers: &LogReaders::default() };
+    let repairer = Repairer { process, files, log_readers: &LogReaders::default(), is_state_usable: false };
     let view = View { membership: Arc::new(files.membership().await?), digests: files.saved_digests().await };
-    let began = Instant::now();
-    if repairer.repair_locally(&reason, &view).await? {
-        return Ok(());
-    }
-    // Verifying a large snapshot takes hours, so most of the time is spent on the voters before that is repeated.
-    let deadline = Instant::now() + RETRY_PAUSE + 10 * began.elapsed();
-    if sources(process, &view).is_empty() {
-        return Err(StoreError::DamagedState(reason).into());
-    }
-    while !repairer.repair_from_a_voter(|| view.clone()).await && Instant::now() < deadline {
-        sleep(RETRY_PAUSE).await;
+    if !repairer.attempt(&reason, || view.clone()).await? {
+        report_outdated_membership(process, &view).await;
     }
     Ok(())
+}
+
+/// Tells the operator if too few of the voters that this node knows remain to confirm a snapshot. The node can't learn
+/// the new membership without a state. It keeps retrying, because its own files may become readable again.
+async fn report_outdated_membership(process: &Process, view: &View) {
+    const ADVICE: &str = "this node must be replaced by one with a new node_id and an empty data_dir (jangbu node \
+        replace)";
+    let known = sources(process, view);
+    let known_index = view.membership.log_id().map(|id| id.index);
+    let ask = |id| async move {
+        let node = view.membership.membership().get_node(&id)?;
+        digests::ask(&process.peers, id, node, false).await
+    };
+    let replies = join_all(known.iter().copied().map(ask)).await;
+    let newest = replies.into_iter().flatten().max_by_key(|reply| reply.membership.as_ref().map(|id| id.index));
+    let Some(newest) = newest else {
+        tracing::error!(?known, "none of the known voters responds. Start them; if they were removed, {ADVICE}");
+        return;
+    };
+
+    let is_newer = newest.membership.as_ref().map(|id| id.index) > known_index;
+    let remaining_count = known.iter().filter(|id| newest.voter_ids.contains(id)).count();
+    if is_newer && remaining_count < known.len() && remaining_count <= view.membership.voter_ids().count() / 2 {
+        let voters = newest.voter_ids;
+        tracing::error!(?known, ?voters, "the state is damaged, and its membership is outdated, so {ADVICE}");
+    }
 }
 
 /// Compares an unconfirmed copy with the other voters, until all of them accept it. Never returns.
@@ -162,24 +241,49 @@ struct Repairer<'a> {
     files: &'a Repair,
     /// A reader keeps the entries that follow the replacement from being purged.
     log_readers: &'a LogReaders,
+    /// Whether the node is running with its damaged state.
+    is_state_usable: bool,
 }
 
 impl Repairer<'_> {
-    /// Begins a repair, and returns whether this node's own snapshot has become the replacement.
-    async fn repair_locally(&self, reason: &str, view: &View) -> Result<bool, NodeError> {
+    /// Tries this node's own snapshot, and then the voters for a while. Returns whether a replacement is ready. Fails
+    /// if the node must exit.
+    async fn attempt(&self, reason: &str, own_view: impl Fn() -> View) -> Result<bool, NodeError> {
         let repairs_count = recent_repairs_count(self.process, self.files);
-        if repairs_count >= RECENT_REPAIRS_MAX && !self.is_needed_for_quorum(view).await {
+        if repairs_count >= RECENT_REPAIRS_MAX
+            && departure::try_to_leave(self.process, &own_view().membership, Counted::Undamaged).await
+        {
             return Err(NodeError::FailingDisk { reason: reason.to_owned(), repairs_count, days: RECENT_DAYS });
         }
         tracing::error!(reason, "the state is damaged; starting a repair");
         self.files.record_start(now_s(self.process)).await;
 
+        let began = Instant::now();
+        if self.repair_locally().await {
+            return Ok(true);
+        }
+        if !self.is_state_usable && sources(self.process, &own_view()).is_empty() {
+            return Err(StoreError::DamagedState(reason.to_owned()).into());
+        }
+        // Verifying a large snapshot takes hours, so most of the time is spent on the voters before that is repeated.
+        let deadline = Instant::now() + RETRY_PAUSE + 10 * began.elapsed();
+        while !self.repair_from_a_voter(&own_view).await {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        Ok(true)
+    }
+
+    /// Returns whether this node's own snapshot has become the replacement.
+    async fn repair_locally(&self) -> bool {
         let _retained = self.log_readers.begin(self.files.index_min());
         let used = self.files.use_own_snapshot().await;
         if let Err(error) = &used {
             tracing::info!(%error, "failed to repair the state from this node's own snapshot");
         }
-        Ok(used.is_ok())
+        used.is_ok()
     }
 
     /// Tries each voter in turn, and returns whether the snapshot of one has become the replacement.
@@ -213,12 +317,6 @@ impl Repairer<'_> {
             Confirmation::None => return Err(FetchError::Unconfirmed),
         }
         fetch.download(index).await
-    }
-
-    /// Returns whether there are other voters, but too few of them respond to form a quorum without this node.
-    async fn is_needed_for_quorum(&self, view: &View) -> bool {
-        let responding_count = ask_for_digests(self.process, view).await.len();
-        !sources(self.process, view).is_empty() && responding_count <= view.membership.voter_ids().count() / 2
     }
 }
 

@@ -131,6 +131,8 @@ impl BackupApi {
         let newest = newest.ok_or_else(|| {
             CallError::precondition(reason::NOT_INITIALIZED, "this node has no snapshot yet; take one first")
         })?;
+        // Building this very snapshot may have revealed damage in the meantime.
+        self.check_can_send_snapshot()?;
         let index = newest.meta.last_log_id.map_or(0, |id| id.index);
         let outgoing = self.process.peers.common.outgoing_snapshots.clone();
         let files = self.answer(check_caller, permit, move |replies| async move {
@@ -161,7 +163,7 @@ impl BackupApi {
         let newest = self.group.raft.metrics().borrow_watched().snapshot;
         match newest {
             Some(newest) if newest.index >= index_min => Ok(newest.index),
-            _ if self.group.applied.get() >= index_min => self.group.snapshots.take(deadline).await,
+            _ if self.group.applied.get() >= index_min => self.group.take_snapshot(deadline).await,
             _ => Err(CallError::unavailable(
                 reason::STALE,
                 format!("entry {index_min} hasn't been applied on this node yet"),

@@ -113,6 +113,7 @@ impl Operator for OperatorApi {
             highest_node_id: self.group.state.highest_node_id(),
             state_damage: self.group.state.damage().borrow().clone().unwrap_or_default(),
             recent_repairs_count: recent_repairs_count(&self.process, &self.group.repair) as u32,
+            is_disk_stalled: self.health.disk_hangs_for().is_some(),
             predecessor_cluster_ids: self.process.identity.predecessor_ids(),
             suspension: Some(suspension_for(&caller, self.group.state.read_suspension(Suspension::to_wire))),
         }))
@@ -333,7 +334,7 @@ impl Operator for OperatorApi {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let caller = actor(&authorization_for_change(&request, deadline).await?);
         let detail = format!("node {}", self.process.config.node_id);
-        let work = self.group.snapshots.take(deadline);
+        let work = self.group.take_snapshot(deadline);
         let taken = self.group.administration.audited_if_possible(&caller, "snapshot", detail, deadline, work).await;
         let log_index = taken.map_err(to_status)?;
         Ok(Response::new(v1::TakeSnapshotReply { log_index }))

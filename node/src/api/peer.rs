@@ -8,7 +8,11 @@
 //!
 //! Not here: the calling side (`peers`), who may become a member (`group/membership.rs`).
 
-use std::{future::ready, sync::Arc, task::Poll};
+use std::{
+    future::ready,
+    sync::{Arc, atomic::Ordering},
+    task::Poll,
+};
 
 use futures_util::{StreamExt, TryStreamExt as _, stream, stream::BoxStream};
 use jangbu_proto::{
@@ -43,6 +47,7 @@ use super::{
 use crate::{
     error::CallError,
     group::{Group, condition::reaches_quorum},
+    health::Health,
     peers::{
         append, convert,
         envelope::{self, PeerIdentity},
@@ -210,14 +215,14 @@ impl Peer for PeerApi {
         } else {
             self.group.state.digests().into_iter().map(to_wire).collect()
         };
-        let membership = *self.group.raft.server_metrics().borrow_watched().membership_config.log_id();
-        let membership = membership.as_ref().map(convert::log_id_to_wire);
+        let membership = self.group.raft.server_metrics().borrow_watched().membership_config.clone();
         let disk = self.group.disk_space.report();
         let clock_ns = self.process.clock_skew.read().time_ns;
         Ok(Response::new(DigestsReply {
             digests,
             clock_ns,
-            membership,
+            membership: membership.log_id().as_ref().map(convert::log_id_to_wire),
+            voter_ids: membership.voter_ids().collect(),
             is_disk_low: disk.is_low,
             pendings_max: disk.pendings_max,
             events_max: disk.events_max,
@@ -237,11 +242,15 @@ impl Peer for PeerApi {
                 return Err(to_status(CallError::unavailable(reason::NO_QUORUM, "no quorum responds to this node")));
             }
         }
+        let health = Health { process: self.process.clone(), group: self.group.clone() };
         Ok(Response::new(ConditionReply {
             fitness: self.group.condition.fitness().into(),
             applied_index: self.group.applied.get(),
             reaches_leader: self.process.peers.reaches_leader(from),
             is_restoring_snapshot: self.group.snapshot_reception.is_in_progress(),
+            is_healthy_voter: health.is_healthy_voter(),
+            is_damaged: self.group.state.damage().borrow().is_some(),
+            is_leaving: self.process.is_leaving.load(Ordering::SeqCst) || *self.process.draining.borrow(),
         }))
     }
 
@@ -271,9 +280,9 @@ impl Peer for PeerApi {
         let deadline = self.deadline(&request);
         let caller = peer_identity_of(&request);
         let request = request.into_inner();
-        self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
+        let from = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
         if request.was_refused {
-            self.process.peers.common.outgoing_snapshots.refused.notify_one();
+            self.process.peers.common.outgoing_snapshots.note_refusal(from);
         }
         let log_index = self.backup.prepare_snapshot(request.index_min, deadline).await.map_err(to_status)?;
         Ok(Response::new(PrepareSnapshotReply { log_index }))

@@ -8,6 +8,7 @@
 //! ```
 //!
 //! When a peer refuses this node's snapshot, a pass runs immediately and at full speed, because the peer is waiting.
+//! Each peer can cause only a few such passes (`peers/refusals.rs`).
 //!
 //! Not here: reading the state (`raft-store/src/reader/scrub.rs`).
 
@@ -21,7 +22,7 @@ use crate::{group::Group, process::Process};
 /// How many bytes of the log one step reads.
 const LOG_STEP_BYTES: u64 = 1 << 20;
 
-/// The shortest pause after a pass at full speed, so that a peer that refuses every snapshot can't keep the disk busy.
+/// The shortest pause after a pass at full speed, so that an unreadable snapshot can't keep the disk busy.
 const REFUSAL_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// How long the snapshot that covers a damaged entry may take. If it takes longer, the next pass purges the entry.
@@ -61,6 +62,7 @@ impl Scrubber {
 
     async fn check_after_refusal(&self) {
         tracing::warn!("this node's snapshot was refused or is unreadable: verifying all local data");
+        self.process.peers.common.outgoing_snapshots.refusals().note_check_began();
         let began = Instant::now();
         self.pass(u64::MAX).await;
         if !self.is_state_damaged() {
@@ -88,6 +90,7 @@ impl Scrubber {
         while let Some(step) = pass.step().await? {
             if let Some(file) = step.damaged_snapshot_file {
                 tracing::error!(file, "a snapshot file is damaged; taking a new snapshot");
+                self.process.peers.common.outgoing_snapshots.refusals().note_damage_found();
                 self.process.metrics.integrity.scrub_errors.inc();
                 self.trigger_snapshot().await;
             }
@@ -114,10 +117,10 @@ impl Scrubber {
     /// Frees the log's present segments. Purging one entry isn't enough, because a start reads its whole segment. After
     /// a failure, the next pass finds the damage again.
     async fn purge_all_segments(&self) {
-        let Group { log, applied, snapshots, raft, .. } = &*self.group;
+        let Group { log, applied, raft, .. } = &*self.group;
         let deadline = Instant::now() + SNAPSHOT_LIMIT;
         let Ok(last_index) = log.start_new_segment() else { return };
-        if applied.reached(last_index, deadline).await && snapshots.take(deadline).await.is_ok() {
+        if applied.reached(last_index, deadline).await && self.group.take_snapshot(deadline).await.is_ok() {
             sleep(PURGE_DELAY).await;
             let _ = raft.trigger().purge_log(last_index).await;
         }

@@ -48,6 +48,7 @@ use tonic::{Code, Streaming};
 use super::{
     Link, convert,
     errors::{ignored_response, network_error, rpc_error},
+    refusals::Refusals,
 };
 
 /// The size of one chunk: a few of them fit the stream's window.
@@ -85,6 +86,7 @@ pub struct OutgoingSnapshots {
     transfers: Mutex<Transfers>,
     /// This is notified when a snapshot can't be read, or a peer refuses it as damaged. It wakes the scrubber.
     pub refused: Notify,
+    refusals: Mutex<Refusals>,
     /// A transfer to a read replica holds this lock.
     read_replica_turn: tokio::sync::Mutex<()>,
     /// Each transfer to another member subscribes to this channel, which is therefore closed while there is none.
@@ -104,6 +106,17 @@ impl OutgoingSnapshots {
     pub fn begin(&self) -> OutgoingSnapshot<'_> {
         self.state().in_progress += 1;
         OutgoingSnapshot(self)
+    }
+
+    /// Wakes the scrubber, unless this peer has refused too many intact snapshots.
+    pub fn note_refusal(&self, peer: u64) {
+        if self.refusals().record(peer, Instant::now()) {
+            self.refused.notify_one();
+        }
+    }
+
+    pub fn refusals(&self) -> MutexGuard<'_, Refusals> {
+        self.refusals.lock().expect("no holder of this lock panics")
     }
 
     /// Waits until no other snapshot is being sent to a member. Other read replicas wait until the guard is dropped.
@@ -308,7 +321,7 @@ impl Transfer {
             self.link.note_unusable_snapshot(self.manifest.clone(), OFFER_AGAIN_AFTER);
         }
         if (is_unusable || is_damaged) && !self.link.is_read_replica {
-            self.link.common.outgoing_snapshots.refused.notify_one();
+            self.link.common.outgoing_snapshots.note_refusal(self.link.id);
         }
     }
 }

@@ -249,6 +249,7 @@ mode = "off"
         let mut config = NodeConfig::read(&toml, [], []).expect("the configuration is good");
         // Small segments let a new node start sooner, because it fills its first segment with zeros.
         config.storage.log_segment_bytes = Some(4 << 20);
+        config.state_overrides.repair_wait_max = Some(Duration::from_secs(1));
         (self.adjust)(&mut config);
         config
     }

@@ -65,13 +65,19 @@ impl Health {
         let voters_serving =
             statuses(nodes).filter(|status| status.serves() && voters.contains(&status.node_id)).count();
         let majority = voters.len() / 2 + 1;
+        let is_voter = |status: &&NodeStatus| voters.contains(&status.node_id);
         // Without a leader no voter serves, but each one that responds can help to elect a leader.
-        let can_vote = |id: &u64| voters.contains(id) && !with_lost_entries.contains(id);
-        let voters_responding = statuses(nodes).map(|status| status.node_id).filter(can_vote).count();
-        let voters_available = if leader_id.is_some() { voters_serving } else { voters_responding };
-        let mut quorum_margin = voters_available as i64 - majority as i64;
-        // A ready node proves that a quorum exists, even if this command can't reach all of its voters.
-        if statuses(nodes).any(|status| status.ready) {
+        let is_available = |status: &&NodeStatus| match leader_id {
+            Some(_) => status.serves(),
+            None => !with_lost_entries.contains(&status.node_id),
+        };
+        let available = statuses(nodes).filter(is_voter).filter(is_available);
+        let mut quorum_margin = available.filter(|status| !status.is_disk_stalled).count() as i64 - majority as i64;
+        // A ready node proves that a quorum responds, even if this command can't reach all of its voters. But a voter
+        // responds even while its disk is stalled.
+        let stalled_count = statuses(nodes).filter(is_voter).filter(|status| status.is_disk_stalled).count();
+        let may_have_quorum = stalled_count == 0 || voters.len() >= majority + stalled_count;
+        if may_have_quorum && statuses(nodes).any(|status| status.ready) {
             quorum_margin = quorum_margin.max(0);
         }
 
@@ -406,6 +412,15 @@ mod tests {
         status.voters = vec![2];
         let health = Health::of(&[later, earlier]);
         assert_eq!((health.leader_id, health.voters_serving), (Some(2), 1));
+    }
+
+    #[test]
+    fn a_voter_whose_disk_is_stalled_does_not_count_for_the_quorum() {
+        let mut nodes = [node(1, "Follower", 7), node(2, "Leader", 7), node(3, "Follower", 7)];
+        nodes[0].status.as_mut().unwrap().is_disk_stalled = true;
+        assert_eq!(Health::of(&nodes).quorum_margin, Some(0));
+        nodes[2].status.as_mut().unwrap().is_disk_stalled = true;
+        assert_eq!(Health::of(&nodes).quorum_margin, Some(-1));
     }
 
     #[test]

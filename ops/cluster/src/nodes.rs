@@ -325,6 +325,9 @@ pub struct NodeStatus {
     /// The damage that the node has found in its state and not yet repaired. It is empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub state_damage: String,
+    /// Whether the node's disk has stalled, so that it can't acknowledge entries. `warnings` reports that too.
+    #[serde(skip)]
+    pub is_disk_stalled: bool,
     pub warnings: Vec<String>,
     /// The time by which log time is ahead of the clocks, in milliseconds.
     pub log_time_ahead_ms: u64,
@@ -471,6 +474,7 @@ impl From<StatusReply> for NodeStatus {
             draining: reply.draining,
             payments_fail_because: reply.payments_fail_because,
             state_damage: reply.state_damage,
+            is_disk_stalled: reply.is_disk_stalled,
             warnings: reply.warnings,
             log_time_ahead_ms: reply.log_time_ahead_ms,
             metrics_port: reply.metrics_port,

@@ -221,7 +221,7 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// Flips a bit in one flushed value of a node's state. Snapshots that the node takes later contain that value too.
+    /// Flips a bit in one flushed value of a node's state. The node finds it at its next snapshot at the latest.
     fn corrupt_value(&mut self, node_index: usize) -> Result<(), &'static str> {
         const NO_VALUE: &str = "the node had flushed too little, or uses RocksDB";
         let node = &mut self.nodes[node_index];

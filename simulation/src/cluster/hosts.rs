@@ -53,6 +53,7 @@ const ROCKS_CACHE_BYTES: usize = 8 << 20;
 // These intervals are short enough for a run of seconds to have many of them.
 const DIGEST_INTERVAL: u64 = 64;
 const SAVE_DIGESTS_EVERY: Duration = Duration::from_secs(2);
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The exit reason of a node that has stopped without an error.
 pub(super) const CLEAN_EXIT: &str = "it stopped by itself";
@@ -359,6 +360,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             cached_pendings_max: tuning.cached_pendings_max,
             digest_interval: Some(DIGEST_INTERVAL),
             save_digests_every: Some(SAVE_DIGESTS_EVERY),
+            repair_wait_max: Some(REPAIR_WAIT_MAX),
         },
     }
 }

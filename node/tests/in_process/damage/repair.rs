@@ -71,6 +71,45 @@ async fn damage_is_repaired_while_another_voter_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_node_reopens_its_store_only_when_the_other_voters_form_a_quorum() {
+    let mut bank = Bank::with_history(3, |config| {
+        with_scrubber(config);
+        config.state_overrides.repair_wait_max = None;
+    })
+    .await;
+    bank.cluster.stop(3).await;
+    flip_bit_of_payment(&bank.state_dir(2), OLD_PAYMENTS[0]);
+
+    let replacement = bank.cluster.data_dir(2).join("group-0/replacement");
+    until(async || replacement.exists(), |exists| *exists).await;
+    for _ in 0..50 {
+        bank.pay(2).await;
+    }
+    let status = bank.cluster.status(2).await.expect("the node responds");
+    assert!(status.ready && status.recent_repairs_count == 0, "{status:?}");
+
+    bank.start(3).await;
+    bank.pay_until(1, 2, is_repaired).await;
+    bank.assert_nothing_is_lost(&[1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mark_that_a_passing_read_error_has_left_on_all_nodes_is_cleared_without_a_repair() {
+    let mut bank = Bank::with_history(3, without_scrubber).await;
+    for id in 1..=3 {
+        fs::write(bank.state_dir(id).join("DAMAGED"), "000012.sst is unreadable: Input/output error").unwrap();
+    }
+    bank.restart_all(without_scrubber).await;
+    for id in 1..=3 {
+        let is_intact = |status: &StatusReply| status.ready && status.state_damage.is_empty();
+        let status = bank.cluster.until(id, "it is intact", is_intact).await;
+        assert_eq!(status.recent_repairs_count, 0);
+        assert!(!bank.state_dir(id).join("DAMAGED").exists());
+    }
+    bank.assert_nothing_is_lost(&[1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn three_damaged_nodes_keep_paying_remember_the_damage_and_send_no_snapshot() {
     let mut bank = Bank::with_history(3, without_retention).await;
     for (id, payment) in (1..=3).zip(OLD_PAYMENTS) {
