@@ -6,6 +6,7 @@
 //!     durability             faults of one node's disk stay with that node
 //!     lost_files             files that are deleted under running nodes are noticed, and no payment is lost
 //!     bad_blocks             a bad block in data that isn't needed prevents no start, even on all nodes
+//!     failing_disks          read errors, wrong reads and stalls of a running node's disk cost no more than they must
 //!     restored_disk          a node that runs on an earlier copy of its disk is stopped before it can lose a payment
 //!     two_clusters           a client with endpoints of two clusters uses only one of them
 //!     idempotency            a transfer id has at most one effect, however often and wherever it is sent
@@ -67,6 +68,7 @@ mod conventions;
 mod drill;
 mod durability;
 mod export;
+mod failing_disks;
 mod failover;
 mod hostile_clients;
 mod http;
