@@ -34,7 +34,7 @@ use jangbu_proto::{
     },
     reason,
 };
-use jangbu_raft_store::{SnapshotData, StoreError, TypeConfig, Vote};
+use jangbu_raft_store::{SnapshotData, TypeConfig, Vote};
 use openraft::{
     errors::{RPCError, StreamingError, Unreachable},
     raft::SnapshotResponse,

@@ -1,6 +1,6 @@
 //! Fixtures of the log's format: old files open, and the same calls write the same bytes.
 //!
-//! `fixtures/log-v2` was written by version 2 of the format. As long as that is the version, the same
+//! `fixtures/log-v3` was written by version 3 of the format. As long as that is the version, the same
 //! calls must write the same bytes: an unintended change shows here.
 //!
 //! A new version gets a directory of its own, written by
@@ -27,7 +27,7 @@ const GROUP: u32 = 3;
 const DIR: &str = "/log";
 
 fn fixture() -> PathBuf {
-    PathBuf::from("tests/fixtures/log-v2")
+    PathBuf::from("tests/fixtures/log-v3")
 }
 
 fn command(term: u64, index: u64, bytes: usize) -> Entry {

@@ -101,4 +101,8 @@ impl VfsFile for BadFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
+
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        self.file.is_at(path)
+    }
 }

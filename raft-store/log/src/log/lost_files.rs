@@ -125,7 +125,8 @@ impl Log {
             }
             let file = copy_back(&*self.vfs, &self.dir, segment);
             let file = file.map_err(|error| StoreError::io("copy back", path, error))?;
-            let copy = Arc::new(Segment { path: path.clone(), file, has_failed_read: AtomicBool::new(false), ..**segment });
+            let copy =
+                Arc::new(Segment { path: path.clone(), file, has_failed_read: AtomicBool::new(false), ..**segment });
             self.redirect_writer(&copy);
             // Only the Log lane adds and removes segments, so the place is still valid.
             self.memory().segments[place] = copy;

@@ -38,7 +38,7 @@ pub const ALIGNMENT: u64 = 32;
 const MAGIC: u32 = u32::from_le_bytes(*b"JBLR");
 
 /// The format of the log's files. Each segment's header names it.
-const FORMAT_VERSION: u32 = 2;
+const FORMAT_VERSION: u32 = 3;
 
 /// The bytes of a header that hold its own checksum.
 pub const HEADER_CHECKSUM: Range<usize> = 8..16;
