@@ -4,7 +4,20 @@
 
 use std::time::Duration;
 
+use jangbu_raft_store::LogStats;
 use tokio::time::Instant;
+
+use crate::config::SLOW_SYNC;
+
+/// The most syncs that an entry waits for: the one in progress, two that begin a new segment, and its own.
+const SYNCS_PER_ENTRY_MAX: u32 = 4;
+
+/// Returns how long an entry may wait for a disk that is slow, but within the liveness guarantee.
+pub fn sync_allowance(log: &LogStats) -> Duration {
+    // The mean trails a disk that has just become slow, and some syncs take longer than the mean.
+    let sync_max = SLOW_SYNC.min(2 * log.recent_sync_time());
+    SYNCS_PER_ENTRY_MAX * sync_max
+}
 
 /// Remembers one value of the leading index, until the trailing index has reached it.
 pub struct Lag {
@@ -42,10 +55,10 @@ pub struct Deficit {
 const DEFICIT_MAX: Duration = Duration::from_secs(15);
 
 impl Deficit {
-    /// Takes the current indexes, and returns the deficit.
-    pub fn observe(&mut self, trailing: u64, leading: u64) -> Duration {
+    /// Takes the current indexes, and returns the deficit. A lag of up to `allowance` counts as keeping up.
+    pub fn observe(&mut self, trailing: u64, leading: u64, allowance: Duration) -> Duration {
         let elapsed = self.observed_at.replace(Instant::now()).map_or(Duration::ZERO, |at| at.elapsed());
-        let keeps_up = self.lag.observe(trailing, leading).is_zero();
+        let keeps_up = self.lag.observe(trailing, leading) <= allowance;
         self.total =
             if keeps_up { self.total.saturating_sub(elapsed / 2) } else { DEFICIT_MAX.min(self.total + elapsed) };
         self.total
@@ -75,10 +88,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn delays_add_up_if_they_take_half_of_the_time() {
-        for (catches_up_every_s, expected_s) in [(1, 0), (2, 5), (4, 12)] {
+        for (catches_up_every_s, allowance_s, expected_s) in [(1, 0, 0), (2, 0, 5), (4, 0, 12), (4, 4, 0)] {
             let mut deficit = Deficit::default();
             for second in 0..=20 {
-                deficit.observe(second - second % catches_up_every_s, second + 1);
+                deficit.observe(second - second % catches_up_every_s, second + 1, Duration::from_secs(allowance_s));
                 tokio::time::advance(Duration::from_secs(1)).await;
             }
             assert_eq!(deficit.total.as_secs(), expected_s);

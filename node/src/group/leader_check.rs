@@ -7,7 +7,8 @@
 //! * A majority of the voters can't forward requests to it, although the leader itself has no backlog.
 //!
 //! Invariants
-//! * A delay that all voters share is no reason to step down. Overload and large entries cause such delays.
+//! * A delay that all voters share is no reason to step down. Overload, large entries and equally slow disks cause
+//!   such delays.
 //!
 //! Not here: a leader that can't commit (`watchdog.rs`) or commits slowly (`slow_leader.rs`), the transfer of the
 //! leadership (`step_down.rs`).
@@ -27,7 +28,7 @@ use crate::{
     group::{
         applied_index::AppliedIndex,
         condition::{Condition, VoterFitness, ask_voters},
-        lag::Deficit,
+        lag::{Deficit, sync_allowance},
         leadership::Leadership,
     },
     peers::{Peers, link_health::FAILURES_MEMORY},
@@ -78,7 +79,9 @@ impl LeaderCheck {
             self.record(&reports);
 
             let furthest_index = reports.values().map(|report| report.applied_index).max().unwrap_or(0);
-            let is_behind = deficit.observe(self.synced_and_applied_index(), furthest_index) > timings.disk_hang();
+            let behind_for =
+                deficit.observe(self.synced_and_applied_index(), furthest_index, sync_allowance(&self.log));
+            let is_behind = behind_for > timings.disk_hang();
 
             // A backlog makes forwarded requests time out too, and the voters remember that for a while.
             if self.has_backlog() {

@@ -2,7 +2,8 @@
 //!
 //! A *probe* sends a large message to the other voters, which echo it together with their recent sync times. An echo
 //! needs neither Raft nor a disk, so a backlog of entries doesn't delay it. Round trips of small messages are no
-//! substitute. If all links are equally slow, only the leader's have a queue, and a link that drops its excess has none.
+//! substitute. If all links are equally slow, only the leader's links have a queue. And a link that drops its excess
+//! has no queue at all.
 //!
 //! Not here: when to probe, and what follows from the result (`slow_leader.rs`).
 

@@ -40,7 +40,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::{
     config::{SLOW_SYNC, Timings},
-    group::{condition::Condition, lag::Lag, membership::last_contact_age, read_index::Reader},
+    group::{
+        condition::Condition,
+        lag::{Lag, sync_allowance},
+        membership::last_contact_age,
+        read_index::Reader,
+    },
     peers::Peers,
 };
 
@@ -80,7 +85,7 @@ impl Watchdog {
             }
 
             let mut findings = self.condition.findings();
-            let seen = Observation::of(&metrics, &self.peers, &findings.restoring_voters);
+            let seen = Observation::of(&metrics, &self.peers, &self.log, &findings.restoring_voters);
             let is_silent = commits.observe(Instant::now(), seen);
             self.peers.common.is_silent.store(is_silent, Ordering::Relaxed);
 
@@ -182,6 +187,8 @@ struct Observation {
     awaits_snapshot: bool,
     /// The time that the largest message on its way to a voter may need on a slow link.
     transfer_time: Duration,
+    /// The time that an entry may wait for disks that are as slow as this node's.
+    sync_time: Duration,
     entries_wait: bool,
     leads: bool,
     /// Whether a quorum has answered this leader within the longest election timeout.
@@ -191,7 +198,7 @@ struct Observation {
 }
 
 impl Observation {
-    fn of(metrics: &RaftMetrics<TypeConfig>, peers: &Peers, restoring_voters: &[u64]) -> Self {
+    fn of(metrics: &RaftMetrics<TypeConfig>, peers: &Peers, log: &LogStats, restoring_voters: &[u64]) -> Self {
         let timings = &peers.common.timings;
         let committed = metrics.cluster_committed.as_ref().map(|id| id.index);
         let present_index = |id| if responds(metrics, timings, id) { matched_index(metrics, id) } else { 0 };
@@ -201,6 +208,7 @@ impl Observation {
             replicated_index: quorum_index(metrics, present_index),
             awaits_snapshot: !restoring_voters.is_empty() && Some(quorum_index(metrics, restored_index)) > committed,
             transfer_time: other_voters(metrics).map(|id| peers.transfer_time(id)).max().unwrap_or_default(),
+            sync_time: sync_allowance(log),
             entries_wait: metrics.last_log_index > committed,
             leads: metrics.state == ServerState::Leader,
             is_followed: metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < timings.election_max),
@@ -272,7 +280,7 @@ impl Commits {
             tracing::info!(leads = seen.leads, "this node has resumed its heartbeats");
         } else if !(seen.leads && is_stuck && seen.renews_leases) {
             self.since = now;
-        } else if now >= self.silence_due_at(seen.transfer_time) {
+        } else if now >= self.silence_due_at(seen.transfer_time + seen.sync_time) {
             // An earlier silence may have ended while a candidate was still syncing its vote.
             let is_repeated = self.stall_timeout > self.stall_timeout_min;
             let silence = if is_repeated { self.silence + 2 * SLOW_SYNC } else { self.silence };
@@ -304,9 +312,9 @@ impl Commits {
         }
     }
 
-    fn silence_due_at(&self, transfer_time: Duration) -> Instant {
+    fn silence_due_at(&self, allowance: Duration) -> Instant {
         let progress_at = self.catching_up_at.map_or(self.since, |at| at.max(self.since));
-        let postponed = progress_at - self.since + self.stall_timeout + transfer_time;
+        let postponed = progress_at - self.since + self.stall_timeout + allowance;
         self.since + postponed.min(self.catch_up_timeout)
     }
 
@@ -325,6 +333,7 @@ mod tests {
         replicated_index: 7,
         awaits_snapshot: false,
         transfer_time: Duration::ZERO,
+        sync_time: Duration::ZERO,
         entries_wait: true,
         leads: true,
         is_followed: true,

@@ -90,7 +90,7 @@ fn expected() -> Inspection {
 }
 
 #[tokio::test]
-async fn a_log_of_version_2_opens_with_its_contents() {
+async fn a_log_of_version_3_opens_with_its_contents() {
     assert_eq!(inspect(&StdVfs, &fixture(), GROUP).unwrap(), expected());
 }
 

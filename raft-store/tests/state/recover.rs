@@ -136,7 +136,7 @@ fn a_short_log_or_a_missing_anchor_is_recovered_only_on_request() {
         assert!(refusal.to_string().contains("--accept-short-log"), "{refusal}");
         assert_eq!(runtime.block_on(recover(dir, true)).unwrap(), log_id(1, 1, 2));
 
-        let recovered = Inspector::open(dir).unwrap().log(0..u64::MAX, 1).unwrap();
+        let recovered = Inspector::open(dir).unwrap().log(3..u64::MAX, 1).unwrap();
         assert_eq!(recovered.entries[0].log_id, log_id(6, 1, 3), "the new term follows the last vote");
     }
     leave_without_destructors();
