@@ -85,7 +85,9 @@ impl Prober {
         if small.echo > self.peers.common.timings.latency_target {
             return Some(small);
         }
-        self.measure(leader, LARGE_ECHO_BYTES).await.or(Some(small))
+        // If the large echo times out, only a burst allowance has made the small one fast.
+        let timed_out = Speed { echo_bytes: LARGE_ECHO_BYTES, echo: ECHO_TIME_MAX, ..small };
+        Some(self.measure(leader, LARGE_ECHO_BYTES).await.unwrap_or(timed_out))
     }
 
     /// Returns whether this leader and a quorum stay within `limits`. Blocks on the voters for at most `limits.echo`.
@@ -161,9 +163,19 @@ impl Prober {
 }
 
 async fn call_echo(link: Arc<Link>, padding: Bytes, limit: Duration) -> Option<Echo> {
-    let mut client = link.client().ok()?;
-    let request = EchoRequest { envelope: Some(link.envelope()), padding };
-    let Ok(Ok(reply)) = timeout(limit, client.echo(request)).await else {
+    let call_until_answered = async {
+        loop {
+            let request = EchoRequest { envelope: Some(link.envelope()), padding: padding.clone() };
+            if let Ok(mut client) = link.client()
+                && let Ok(reply) = client.echo(request).await
+            {
+                return reply;
+            }
+            // On a saturated link, opening a connection can take several attempts.
+            sleep(link.common.timings.heartbeat).await;
+        }
+    };
+    let Ok(reply) = timeout(limit, call_until_answered).await else {
         // The rest of the echo would keep occupying the slow link.
         link.drop_channel();
         return None;

@@ -1,8 +1,8 @@
 //! Replaces a leader that still commits, but far more slowly than another voter would.
 //!
-//! The cause may be the leader's links, its disk, its state machine, or a slow voter that its quorum depends on. While
-//! entries are slow, the leader asks one other voter, the *challenger*, to probe a quorum without the leader
-//! (`probe.rs`). The leader then probes its own quorum. If it keeps losing by a wide margin, it transfers the
+//! The cause may be the leader's links, its disk, its state machine, or a slow voter that its quorum depends on. A
+//! busy leader regularly probes its quorum (`probe.rs`). If that is slow, it asks one other voter, the *challenger*, to
+//! probe a quorum without the leader. If the leader keeps losing that comparison by a wide margin, it transfers the
 //! leadership to the challenger.
 //!
 //! Invariants
@@ -37,6 +37,10 @@ use crate::{
 /// How many times longer than the challenger the leader may take. On equal links, its load makes it a few times slower.
 const SLOWER_BY_MAX: u32 = 8;
 
+/// The growth of the log after which a leader probes its quorum even if its entries are fast. On a slow downlink,
+/// requests may queue at their senders, where the leader can't see them.
+const PROBE_EVERY_BYTES: u64 = 2 * SMALL_ECHO_BYTES as u64;
+
 /// The pause after a comparison is this many times as long as the comparison, which spares slow links.
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -69,7 +73,11 @@ impl SlowLeaderCheck {
         // The challengers take turns, because one of them may be as slow as this leader.
         let mut tried = BTreeSet::new();
         loop {
-            self.wait_for_slow_entry().await;
+            tokio::select! {
+                biased;
+                () = self.wait_for_slow_entry() => {}
+                () = self.wait_for_log_growth() => {}
+            }
             let began = Instant::now();
             if self.prober.stays_within(good_speed(self.timings())).await {
                 tried.clear();
@@ -98,6 +106,20 @@ impl SlowLeaderCheck {
         }
     }
 
+    async fn wait_for_log_growth(&self) {
+        let due_position = self.prober.log.position() + PROBE_EVERY_BYTES;
+        while self.prober.log.position() < due_position {
+            sleep(self.timings().election_max).await;
+        }
+    }
+
+    /// Returns whether the links or the entries are slow now. The mean times of an idle leader may be outdated.
+    async fn is_still_slow(&self) -> bool {
+        let good_links = Speed { sync: Duration::MAX, apply: Duration::MAX, ..good_speed(self.timings()) };
+        !self.prober.stays_within(good_links).await
+            || timeout(self.timings().takeover_max(), self.wait_for_slow_entry()).await.is_ok()
+    }
+
     /// Returns the fittest voter that hasn't been tried, and starts over when all have been.
     fn next_challenger(&self, tried: &mut BTreeSet<u64>) -> Option<u64> {
         let findings = self.condition.findings();
@@ -111,7 +133,7 @@ impl SlowLeaderCheck {
         Some(*id)
     }
 
-    /// Returns whether this leader loses every comparison for longer than a disk may pause, while entries stay slow.
+    /// Returns whether this leader loses every comparison for longer than a disk may pause, and stays slow meanwhile.
     /// Returns `None` if the challenger can't probe a quorum.
     async fn keeps_losing_to(&self, challenger: u64) -> Option<bool> {
         let timings = self.timings();
@@ -133,7 +155,7 @@ impl SlowLeaderCheck {
 
             // The echo must first drain from the link, or it would delay the entries itself.
             sleep(timings.election_max).await;
-            if timeout(timings.takeover_max(), self.wait_for_slow_entry()).await.is_err() {
+            if !self.is_still_slow().await {
                 return Some(false);
             }
         }
