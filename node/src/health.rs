@@ -138,6 +138,12 @@ impl Health {
                  files may be the only copy"
             ));
         }
+        if let Some(path) = self.group.log_stats.lost_segment() {
+            warnings.push(format!(
+                "{} was truncated or lost; don't restart the node until a snapshot has replaced its log",
+                path.display()
+            ));
+        }
         if let Some(path) = self.group.log_stats.file_copied_back_within(COPIED_BACK_WARNING_FOR) {
             warnings.push(format!(
                 "{} was deleted or replaced, and was copied back; exclude the data directory from clean-up jobs",
@@ -179,11 +185,13 @@ impl Health {
         is_voter && is_fresh && self.disk_hangs_for().is_none()
     }
 
-    /// Returns how long the log has waited for a sync, if that is long enough for the disk to count as hung.
+    /// Returns how long the log has waited for a sync, if that is long enough for the disk to count as hung. A log
+    /// whose files are missing counts as hung immediately.
     pub fn disk_hangs_for(&self) -> Option<Duration> {
         let unsynced = self.group.log_stats.unsynced_for();
         let limit = self.process.peers.common.timings.disk_hang();
-        if unsynced > limit { Some(unsynced) } else { None }
+        let has_lost_files = self.group.log_stats.lost_files().is_some();
+        if unsynced > limit || has_lost_files { Some(unsynced) } else { None }
     }
 
     /// Runs the quick checks and then a linearizable read. Blocks on a quorum, at most for [`PROOF_LIMIT`].

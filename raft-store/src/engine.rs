@@ -14,6 +14,7 @@
 //!
 //! Not here: what keys and values mean (`schema.rs`), checksums (`codec.rs`), and when to flush (`flush.rs`).
 
+mod deleted_files;
 pub mod memory;
 pub mod rocks;
 
@@ -96,7 +97,7 @@ pub trait Engine: Send + Sync + 'static {
     fn scrub(&self) -> Result<(), StoreError>;
 
     /// Fails with [`StoreError::Corrupt`] if a file that the next start needs is missing. Reads don't show that while
-    /// the file is open.
+    /// the file is open. A deleted table that is still open is copied back instead.
     fn check_files(&self) -> Result<(), StoreError> {
         Ok(())
     }

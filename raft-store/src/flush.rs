@@ -113,7 +113,9 @@ impl Flushes {
         self.finish().await?;
         // Waiting for later entries too would make a node with slow syncs fall further and further behind.
         let applied_index = self.shared.read().applied.map(|id| id.index);
-        if self.log.stats().last_durable_index() < applied_index {
+        let stats = self.log.stats();
+        // While the directory is missing, new tables might be written to another volume. The log waits for its return.
+        if stats.last_durable_index() < applied_index || stats.lost_files().is_some() {
             self.log.synced().await?;
         }
         let input = {

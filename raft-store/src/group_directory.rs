@@ -146,6 +146,15 @@ impl GroupDirectory {
         self.io("creating", dir, create_dir_durable(&*self.vfs, dir))
     }
 
+    /// Returns whether the group's directory is known to be missing.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.is_missing_directory(&self.dir)
+    }
+
+    pub(crate) fn is_missing_directory(&self, dir: &Path) -> bool {
+        self.vfs.list(dir).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+    }
+
     /// Returns whether a file is known to be missing. Any other error doesn't count, because it may be transient.
     pub(crate) fn is_missing(&self, path: &Path) -> bool {
         self.vfs.len(path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)

@@ -294,18 +294,39 @@ impl Snapshots {
 
     /// Builds a snapshot of what was flushed to the engine of a state. Blocks on the disk.
     ///
-    /// If that finds damage, it returns the previous snapshot, which may be the only means to repair the state. Raft
-    /// would treat an error as fatal, but ignores a snapshot that isn't newer.
+    /// If files are damaged or missing, it returns the previous snapshot, which may be the only means to repair the
+    /// state. Raft ignores a snapshot that isn't newer. It would treat an error as fatal, and the node would then close
+    /// files that may be the only copy.
     fn build(&self, engine: &dyn Engine, state_number: u64) -> Result<Snapshot, StoreError> {
-        let built = self.build_new(engine, state_number);
-        if let Err(StoreError::Corrupt(reason)) = &built
-            && let Some(previous) = self.newest_for_repair()
-        {
-            tracing::warn!(%reason, "failed to build a snapshot; keeping the previous one");
-            self.record_damage(state_number, engine, reason);
-            return Ok(previous);
+        let mut built = self.build_new(engine, state_number);
+        if built.as_ref().is_err_and(StoreError::is_lost_data) {
+            // Only the new snapshot's own files may have been deleted.
+            built = self.build_new(engine, state_number);
         }
-        built
+        let error = match built {
+            Err(error) if error.is_lost_data() => error,
+            other => return other,
+        };
+
+        tracing::warn!(%error, "failed to build a snapshot; keeping the previous one");
+        // The files may be intact on an unmounted volume.
+        if let StoreError::Corrupt(reason) = &error
+            && !self.is_directory_lost()
+        {
+            self.record_damage(state_number, engine, reason);
+        }
+        Ok(self.newest().unwrap_or_else(|| self.empty()))
+    }
+
+    /// Returns a snapshot that includes no entry, and has no files.
+    fn empty(&self) -> Snapshot {
+        let snapshot = self.data(self.shared.directory.snapshots().join(BUILDING), Manifest::default());
+        Snapshot { meta: SnapshotMeta::default(), snapshot }
+    }
+
+    /// Returns whether the data directory or the group's directory was deleted, moved or unmounted. Blocks on the disk.
+    pub(crate) fn is_directory_lost(&self) -> bool {
+        self.shared.identity.is_lost() || self.shared.directory.is_lost()
     }
 
     /// Returns the newest snapshot, unless it is known that it can't repair the state.
@@ -316,7 +337,14 @@ impl Snapshots {
     fn build_new(&self, engine: &dyn Engine, state_number: u64) -> Result<Snapshot, StoreError> {
         let directory = &self.shared.directory;
         let building = directory.snapshots().join(BUILDING);
+        if self.is_directory_lost() {
+            return Err(StoreError::io("finding", directory.snapshots(), io::ErrorKind::NotFound.into()));
+        }
+        if directory.is_missing_directory(&directory.snapshots()) {
+            directory.create(&directory.snapshots())?;
+        }
         directory.remove(&building)?;
+        engine.check_files()?;
         engine.checkpoint(&building)?;
 
         // A block that a query has cached would hide damage on the disk.

@@ -27,7 +27,7 @@ async fn a_passing_read_error_on_all_nodes_leaves_no_lasting_effect() {
         let mut faults = Vec::new();
         for id in cluster.ids() {
             let node = cluster.node(id);
-            faults.push(inject(node, "pread64", "error=EIO", &damage::files_ending(&node.data, ".sst")));
+            faults.push(inject(node, "pread64", "error=EIO", &damage::files_ending(&node.data, ".sst")).await);
         }
         for id in cluster.ids() {
             let status = until_status(&cluster, id, "has found the error", is_damaged).await;
@@ -49,6 +49,29 @@ async fn a_passing_read_error_on_all_nodes_leaves_no_lasting_effect() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow; runs in the suite `disks`"]
+async fn a_passing_read_error_in_a_flush_or_a_snapshot_stops_no_node() {
+    for is_in_flush in [true, false] {
+        let (mut cluster, history) = with_history(1).await;
+        let workload = Workload::continue_at(&cluster, &[1], Payments::default(), history);
+        workload.until_progress(200, "so that there is something to flush").await;
+        let state = cluster.node(1).data.join("group-0/state-0");
+        let mut files = if is_in_flush { possible_tables(&state) } else { damage::files_ending(&state, "") };
+        // Only the new tables of a flush, or only RocksDB's manifest, which a snapshot copies.
+        files.retain(|file| if is_in_flush { !file.exists() } else { file.to_string_lossy().contains("MANIFEST") });
+
+        let fault = inject(cluster.node(1), "read,pread64", "error=EIO", &files).await;
+        assert!(cluster.client(1).operator().take_snapshot(TakeSnapshotRequest {}).await.is_err());
+        fault.signal(Signal::Terminate);
+        fault.ended("it received SIGTERM").await;
+
+        until_status(&cluster, 1, "is intact again", |status| status.ready && !is_damaged(status)).await;
+        workload.until_progress(200, "after the read error").await;
+        check_history(&mut cluster, &workload.stop().await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
 async fn a_damaged_node_neither_exits_nor_reopens_while_another_voters_disk_is_stalled() {
     let (mut cluster, history) = with_history(3).await;
     for repairs_count in 1..=2 {
@@ -59,7 +82,7 @@ async fn a_damaged_node_neither_exits_nor_reopens_while_another_voters_disk_is_s
     cluster.move_leader(1).await;
 
     let workload = Workload::continue_at(&cluster, &[1, 2], Payments::default(), history);
-    let stall = inject(cluster.node(3), "fsync,fdatasync", "delay_enter=600s", &[]);
+    let stall = inject(cluster.node(3), "fsync,fdatasync", "delay_enter=600s", &[]).await;
     until("node 3 reports its stalled disk", async || {
         let status = cluster.client(3).status().await.ok()?;
         status.warnings.iter().any(|warning| warning.contains("has stalled")).then_some(())
@@ -84,7 +107,16 @@ async fn a_damaged_node_neither_exits_nor_reopens_while_another_voters_disk_is_s
 async fn a_node_whose_reads_are_wrong_does_not_keep_the_others_scrubbing() {
     let (mut cluster, _) = with_history(3).await;
     cluster.move_leader(1).await;
-    let _fault = inject(cluster.node(3), "pread64", "poke_exit=@arg2=a5a5", &[]);
+    cluster.until_serving().await;
+    take_snapshots(&cluster).await;
+    // strace needs the path of each table that node 3 may download. Each request for a snapshot adds a few entries.
+    let StatusReply { snapshot_index, term, .. } = cluster.status(1).await;
+    let data = &cluster.node(3).data;
+    let mut tables = damage::files_ending(data, ".sst");
+    for index in snapshot_index..snapshot_index + 10 {
+        tables.extend(possible_tables(&data.join(format!("group-0/repair/snap-{index:020}-{term}"))));
+    }
+    let _fault = inject(cluster.node(3), "pread64", "poke_exit=@arg2=a5a5", &tables).await;
 
     // Node 3 asks both voters in turn, and refuses each download.
     until_logged(cluster.node(3), "failed to repair the state from a peer", 16).await;
@@ -113,12 +145,9 @@ async fn a_table_that_is_corrupted_before_its_first_snapshot_is_not_backed_up() 
     .await;
     flip_largest(new_tables);
 
-    // The first attempt reveals the damage, and the node then repairs itself from its previous snapshot.
+    // The first snapshot reveals the damage, and the node then repairs itself from its previous snapshot.
     let location = backup_location(&cluster);
-    until("a backup succeeds", async || {
-        run_command(&cluster, &["backup", "run", &location]).status.success().then_some(())
-    })
-    .await;
+    exits(SUCCESS, &cluster, &["backup", "run", &location]);
     exits_standalone(SUCCESS, &["backup", "test-restore", &location]);
     until_repaired(&cluster, 1, 1).await;
     check_history(&mut cluster, &history).await;
@@ -134,6 +163,7 @@ async fn a_damaged_node_with_an_outdated_membership_says_that_it_must_be_replace
     cluster.new_node(4).start();
     cluster.add_member(4).await;
     cluster.remove_member(2).await;
+    cluster.node_ended(2, "it was removed").await;
 
     for table in tables_in_use(&outdated) {
         fs::write(table, "").expect("the table is writable");
@@ -166,7 +196,7 @@ async fn with_history(nodes_count: u64) -> (Cluster, History) {
     (cluster, history)
 }
 
-async fn take_snapshots(cluster: &Cluster) {
+pub(crate) async fn take_snapshots(cluster: &Cluster) {
     for id in cluster.ids() {
         until_ok(format!("node {id} takes a snapshot"), async || {
             cluster.client(id).operator().take_snapshot(TakeSnapshotRequest {}).await
@@ -176,7 +206,7 @@ async fn take_snapshots(cluster: &Cluster) {
 }
 
 /// Injects a fault into a node's system calls on these files, or on all files, until the returned process ends.
-fn inject(node: &Node, calls: &str, fault: &str, files: &[PathBuf]) -> Process {
+pub(crate) async fn inject(node: &Node, calls: &str, fault: &str, files: &[PathBuf]) -> Process {
     let pid = node.pid().to_string();
     let trace = format!("trace={calls}");
     let inject = format!("inject={calls}:{fault}");
@@ -184,7 +214,14 @@ fn inject(node: &Node, calls: &str, fault: &str, files: &[PathBuf]) -> Process {
     for file in files {
         arguments.extend(["-P", file.to_str().expect("the path is UTF-8")]);
     }
-    Process::start(Path::new("strace"), &arguments, &node.config.with_extension("strace"))
+    let strace = Process::start(Path::new("strace"), &arguments, &node.config.with_extension("strace"));
+    until("strace has attached", async || strace.output().contains("attached").then_some(())).await;
+    strace
+}
+
+/// Returns the paths that the first tables in a directory have, or will have.
+fn possible_tables(dir: &Path) -> Vec<PathBuf> {
+    (0..100).map(|number| dir.join(format!("{number:06}.sst"))).collect()
 }
 
 fn tables_in_use(node: &Node) -> Vec<PathBuf> {
@@ -200,7 +237,7 @@ fn flip_largest(tables: Vec<PathBuf>) {
     damage::flip(&table, file_bytes(&table) / 2);
 }
 
-fn file_bytes(file: &Path) -> u64 {
+pub(crate) fn file_bytes(file: &Path) -> u64 {
     fs::metadata(file).map_or(0, |metadata| metadata.len())
 }
 

@@ -1,13 +1,14 @@
 //! Files that disappear under running nodes, as when a clean-up job runs on every machine or a volume is unmounted.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{fs, path::PathBuf, process::Command, time::Duration};
 
 use jangbu_proto::cluster::v1::TakeSnapshotRequest;
-use jangbu_tests::{Cluster, History, Settings, Sizes, Workload, check_history, damage, payment, until, until_ok};
+use jangbu_tests::{Cluster, History, Payments, Settings, Sizes, Workload, check_history, damage, payment, until};
 
 use crate::{
     command::{UNHEALTHY, exits},
     durability::heavy,
+    failing_disks::{file_bytes, inject, take_snapshots},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -94,34 +95,104 @@ async fn payments_resume_when_the_unmounted_volumes_of_all_nodes_return() {
         fs::rename(data, data.with_extension("unmounted")).expect("the directory exists");
         fs::create_dir(data).expect("the parent is writable");
     }
+    for id in cluster.ids() {
+        // This needs a flush, which must not leave the state marked as damaged.
+        let _ = cluster.client(id).operator().take_snapshot(TakeSnapshotRequest {}).await;
+    }
     assert_nothing_is_acknowledged(&cluster, &workload.history).await;
 
     for data in &mount_points {
         fs::rename(data.with_extension("unmounted"), data).expect("the mount point is still empty");
     }
     workload.until_progress(200, "after the volumes have returned").await;
+    take_snapshots(&cluster).await;
     assert_restart_loses_nothing(cluster, workload.stop().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow; runs in the suite `disks`"]
-async fn tables_that_are_deleted_on_all_nodes_are_repaired_from_the_snapshots() {
+async fn an_older_copy_under_a_mount_point_is_not_mistaken_for_the_volume() {
     let (mut cluster, workload) = start_without_purges().await;
     let history = workload.stop().await;
-    cluster.until_serving().await;
-    for id in cluster.ids() {
-        let take = async || cluster.client(id).operator().take_snapshot(TakeSnapshotRequest {}).await;
-        until_ok("a snapshot is taken", take).await;
+    cluster.kill_all();
+    let mount_points = Vec::from_iter(cluster.ids().into_iter().map(|id| cluster.node(id).data.clone()));
+    for data in &mount_points {
+        let copied = Command::new("cp").arg("-a").arg(data).arg(data.with_extension("older")).status();
+        assert!(copied.expect("cp is installed").success());
     }
-    assert!(!delete_on_all_nodes(&cluster, "group-0/state-0", ".sst").is_empty());
+    cluster.start_all();
+    cluster.until_serving().await;
+
+    for data in &mount_points {
+        fs::rename(data, data.with_extension("unmounted")).expect("the directory exists");
+        fs::rename(data.with_extension("older"), data).expect("the copy exists");
+    }
+    assert_nothing_is_acknowledged(&cluster, &history).await;
+
+    cluster.kill_all();
+    cluster.node_mut(1).start();
+    cluster.node_ended(1, "its directory is an outdated copy").await.assert_gave_up_saying(&["ANCHOR"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn tables_and_snapshots_that_are_deleted_on_all_nodes_are_restored_without_a_repair() {
+    let (cluster, workload) = start_without_purges().await;
+    let history = workload.stop().await;
+    take_snapshots(&cluster).await;
+    assert!(!delete_on_all_nodes(&cluster, "group-0", ".sst").is_empty());
+    take_snapshots(&cluster).await;
+
     for id in cluster.ids() {
-        until(format!("node {id} has repaired its state"), async || {
-            let status = cluster.client(id).status().await.ok()?;
-            (status.recent_repairs_count > 0 && status.state_damage.is_empty()).then_some(())
+        // The node may be taking another snapshot.
+        let _ = fs::remove_dir_all(cluster.node(id).data.join("group-0/snapshots"));
+    }
+    let workload = Workload::continue_at(&cluster, &cluster.ids(), Payments::default(), history);
+    workload.until_progress(200, "after the deletion").await;
+    take_snapshots(&cluster).await;
+    for id in cluster.ids() {
+        let status = cluster.status(id).await;
+        assert_eq!((status.recent_repairs_count, status.state_damage.as_str()), (0, ""));
+    }
+    assert_restart_loses_nothing(cluster, workload.stop().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn segments_and_identities_that_are_truncated_on_all_nodes_are_replaced() {
+    let (mut cluster, workload) = start_without_purges().await;
+    let history = workload.stop().await;
+    // A follower that is behind would need the truncated entries.
+    cluster.until_serving().await;
+    let mut truncated = Vec::from_iter(cluster.ids().into_iter().flat_map(|id| segments(&cluster, id)));
+    truncated.extend(cluster.ids().into_iter().map(|id| cluster.node(id).data.join("identity")));
+    truncated.iter().for_each(|file| fs::write(file, "").expect("the file is writable"));
+
+    let is_replaced = |file: &PathBuf| !file.exists() || (file.ends_with("identity") && file_bytes(file) > 0);
+    until("the truncated files are replaced", async || truncated.iter().all(is_replaced).then_some(())).await;
+    assert_restart_loses_nothing(cluster, history).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn deleted_segments_that_are_unreadable_on_all_nodes_are_purged() {
+    let (cluster, workload) = start_without_purges().await;
+    let mut faults = Vec::new();
+    for id in cluster.ids() {
+        let oldest = segments(&cluster, id).remove(0);
+        let deleted = PathBuf::from(format!("{} (deleted)", oldest.display()));
+        faults.push(inject(cluster.node(id), "pread64", "error=EIO", &[oldest.clone(), deleted]).await);
+        fs::remove_file(oldest).expect("the segment exists");
+    }
+    for id in cluster.ids() {
+        until(format!("node {id} has purged its log"), async || {
+            (cluster.status(id).await.purged_index > 0).then_some(())
         })
         .await;
     }
-    assert_restart_loses_nothing(cluster, history).await;
+    workload.until_progress(200, "after the purge").await;
+    drop(faults);
+    assert_restart_loses_nothing(cluster, workload.stop().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -200,6 +271,7 @@ async fn assert_nothing_is_acknowledged(cluster: &Cluster, history: &History) {
             warnings.iter().any(|warning| warning.contains("its files are missing")).then_some(())
         })
         .await;
+        assert!(cluster.status(id).await.is_disk_stalled, "other voters must not count on node {id}");
     }
     for id in cluster.ids() {
         let payments = [payment(1)];

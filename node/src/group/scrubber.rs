@@ -5,6 +5,7 @@
 //! the state              a repair (`repair.rs`)
 //! only the snapshot      a new snapshot
 //! an applied log entry   a new segment and a new snapshot, and a purge of all earlier segments
+//! a lost log segment     the same, without waiting for a pass
 //! ```
 //!
 //! When a peer refuses this node's snapshot, a pass runs immediately and at full speed, because the peer is waiting.
@@ -31,6 +32,11 @@ const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
 /// How long followers and backups get to read the newest entries before a damaged log is purged.
 const PURGE_DELAY: Duration = Duration::from_secs(1);
 
+const LOST_SEGMENT_CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// The time that a purge gets to complete before another one begins. Each attempt begins a new segment.
+const LOST_SEGMENT_RETRY_PAUSE: Duration = Duration::from_secs(10);
+
 pub struct Scrubber {
     pub process: Arc<Process>,
     pub group: Arc<Group>,
@@ -44,8 +50,26 @@ struct Progress {
 }
 
 impl Scrubber {
-    /// Runs one pass after another. Never returns.
+    /// Verifies this node's data, and remedies what it finds. Never returns.
     pub async fn run(self) {
+        tokio::join!(self.run_passes(), self.purge_lost_segments());
+    }
+
+    async fn purge_lost_segments(&self) {
+        loop {
+            sleep(LOST_SEGMENT_CHECK_EVERY).await;
+            let Some(path) = self.group.log_stats.lost_segment() else { continue };
+            // The snapshot of a damaged state would fail.
+            if !self.is_state_damaged() {
+                tracing::error!(path = %path.display(), "a log segment is lost; replacing the log with a snapshot");
+                self.process.metrics.integrity.scrub_errors.inc();
+                self.purge_all_segments().await;
+                sleep(LOST_SEGMENT_RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    async fn run_passes(&self) {
         let storage = &self.process.config.storage;
         loop {
             let regular_pass = async {

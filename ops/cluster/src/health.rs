@@ -75,9 +75,8 @@ impl Health {
         let mut quorum_margin = available.filter(|status| !status.is_disk_stalled).count() as i64 - majority as i64;
         // A ready node proves that a quorum responds, even if this command can't reach all of its voters. But a voter
         // responds even while its disk is stalled.
-        let stalled_count = statuses(nodes).filter(is_voter).filter(|status| status.is_disk_stalled).count();
-        let may_have_quorum = stalled_count == 0 || voters.len() >= majority + stalled_count;
-        if may_have_quorum && statuses(nodes).any(|status| status.ready) {
+        let has_stalled_voter = statuses(nodes).filter(is_voter).any(|status| status.is_disk_stalled);
+        if !has_stalled_voter && statuses(nodes).any(|status| status.ready) {
             quorum_margin = quorum_margin.max(0);
         }
 
@@ -419,6 +418,7 @@ mod tests {
         let mut nodes = [node(1, "Follower", 7), node(2, "Leader", 7), node(3, "Follower", 7)];
         nodes[0].status.as_mut().unwrap().is_disk_stalled = true;
         assert_eq!(Health::of(&nodes).quorum_margin, Some(0));
+        assert_eq!(Health::of(&nodes[..2]).quorum_margin, Some(-1));
         nodes[2].status.as_mut().unwrap().is_disk_stalled = true;
         assert_eq!(Health::of(&nodes).quorum_margin, Some(-1));
     }

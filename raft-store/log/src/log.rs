@@ -286,16 +286,21 @@ impl Log {
         Ok(())
     }
 
-    /// Begins a new segment, unless the current one holds no entry. Returns the index of the last entry.
+    /// Begins a new segment, unless the current one is intact and holds no entry. Returns the index of the last entry.
     pub(crate) fn start_new_segment(self: &Arc<Self>) -> io::Result<u64> {
         let mut memory = self.open_memory()?;
         let last_index = memory.index.last().map_or(0, |id| id.index);
         let last_in_older_segments = memory.index.last_before(memory.queue.segment_start());
-        if last_in_older_segments == memory.index.last_before(memory.queue.end()) {
+        let is_lost = memory.segments.last().is_some_and(|segment| segment.is_lost());
+        if !is_lost && last_in_older_segments == memory.index.last_before(memory.queue.end()) {
             return Ok(last_index);
         }
         memory.roll();
-        self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), None);
+        let position = self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), None);
+        // If all entries are purged already, no further purge would free the lost segment.
+        if is_lost && memory.index.first_position().is_none() {
+            memory.queue.reclaim_to(position);
+        }
         self.wake(memory);
         Ok(last_index)
     }

@@ -22,7 +22,7 @@ pub const FILE_NAME: &str = "jangbu.manifest";
 const FILES_MAX: usize = 1 << 20;
 
 /// The description of one snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
     /// The cluster version (`jangbu_control`), which determines the format of the manifest and of its snapshot.

@@ -112,6 +112,21 @@ async fn a_deleted_moved_or_replaced_file_is_copied_back() {
 }
 
 #[tokio::test]
+async fn a_replaced_directory_that_returns_after_more_entries_is_refused() {
+    let parent = tempdir().unwrap();
+    let mut subject = TestLog::create(&parent, 1).await;
+    let original = parent.path().join("original");
+    fs::rename(subject.path("group-0"), &original).unwrap();
+    fs::create_dir_all(subject.path(LOG)).unwrap();
+    subject.check_files().await;
+    subject.append(7..9).await;
+
+    fs::remove_dir_all(subject.path("group-0")).unwrap();
+    fs::rename(&original, subject.path("group-0")).unwrap();
+    assert!(TestLog::open(&subject.data_dir, 0).await.is_err());
+}
+
+#[tokio::test]
 async fn closing_the_log_copies_a_deleted_file_back() {
     let parent = tempdir().unwrap();
     let subject = TestLog::create(&parent, 1).await;
@@ -145,21 +160,52 @@ async fn nothing_is_acknowledged_while_a_directory_or_the_identity_is_away() {
 }
 
 #[tokio::test]
-async fn a_recreated_directory_is_filled_only_if_it_has_an_exact_copy_of_the_identity() {
+async fn a_deleted_identity_returns_only_as_an_exact_copy_in_the_same_directory() {
+    for is_same_directory in [true, false] {
+        let parent = tempdir().unwrap();
+        let subject = TestLog::create(&parent, 1).await;
+        let other = TestLog::create(&parent, 2).await;
+        let identity = fs::read(subject.path("identity")).unwrap();
+        fs::remove_file(subject.path("identity")).unwrap();
+        if !is_same_directory {
+            fs::remove_dir_all(&subject.data_dir).unwrap();
+            fs::create_dir_all(subject.path(LOG)).unwrap();
+        }
+
+        fs::copy(other.path("identity"), subject.path("identity")).unwrap();
+        subject.check_files().await;
+        assert!(subject.log.stats().lost_files().is_some());
+
+        fs::write(subject.path("identity"), identity).unwrap();
+        subject.check_files().await;
+        assert_eq!(subject.log.stats().lost_files().is_none(), is_same_directory);
+    }
+}
+
+#[tokio::test]
+async fn a_truncated_anchor_is_rewritten() {
     let parent = tempdir().unwrap();
     let subject = TestLog::create(&parent, 1).await;
-    let other = TestLog::create(&parent, 2).await;
-    let identity = fs::read(subject.path("identity")).unwrap();
-    fs::remove_dir_all(&subject.data_dir).unwrap();
-    fs::create_dir_all(subject.path(LOG)).unwrap();
-
-    fs::copy(other.path("identity"), subject.path("identity")).unwrap();
-    subject.check_files().await;
-    assert!(StdVfs.list(&subject.path(LOG)).unwrap().is_empty());
-
-    fs::write(subject.path("identity"), identity).unwrap();
+    fs::write(subject.path(ANCHOR), "").unwrap();
     subject.check_files().await;
     subject.assert_restarts_with(0..7).await;
+}
+
+#[tokio::test]
+async fn a_truncated_segment_without_entries_is_replaced() {
+    let parent = tempdir().unwrap();
+    let mut subject = TestLog::create(&parent, 1).await;
+    subject.log.start_new_segment().unwrap();
+    subject.log.purge(log_id(1, 1, 6)).await.unwrap();
+    subject.lanes.drain();
+    fs::write(subject.path("group-0/log/000000000004.segment"), "").unwrap();
+    subject.check_files().await;
+    assert!(subject.log.stats().lost_segment().is_some());
+
+    subject.log.start_new_segment().unwrap();
+    subject.lanes.drain();
+    assert!(subject.log.stats().lost_segment().is_none());
+    subject.assert_restarts_with(7..7).await;
 }
 
 #[tokio::test]

@@ -25,9 +25,10 @@ use rocksdb::{
 };
 
 use super::{
-    Change, DAMAGE_MARKER, Engine, EngineFactory, Row, RowRef, Rows, SCAN_AHEAD_BYTES, Staged, Usage, Visit, WriteBatch,
+    Change, DAMAGE_MARKER, Engine, EngineFactory, Row, RowRef, Rows, SCAN_AHEAD_BYTES, Staged, Usage, Visit,
+    WriteBatch, deleted_files,
 };
-use crate::{codec::verify_checksum, damage::unreadable, schema::Family};
+use crate::{codec::verify_checksum, damage::unreadable, schema::Family, snapshot::is_immutable};
 
 /// The size of a memtable. It is far above what one flush writes (about 30 MiB per 256 k events), so that RocksDB never
 /// flushes by itself.
@@ -125,6 +126,7 @@ impl RocksEngines {
             staged_count: AtomicU64::new(0),
             rows: Mutex::default(),
             compacts: self.compacts,
+            copying_back: Mutex::new(()),
             is_compaction_paused: AtomicBool::new(false),
         }
     }
@@ -248,6 +250,8 @@ pub struct RocksEngine {
     /// Whether compaction runs while it isn't paused.
     compacts: bool,
     is_compaction_paused: AtomicBool,
+    /// Held while deleted tables are copied back, which the scrubber and a snapshot may attempt simultaneously.
+    copying_back: Mutex<()>,
 }
 
 impl RocksEngine {
@@ -342,8 +346,29 @@ impl Rows for RocksRows<'_> {
     }
 }
 
+/// Returns whether a missing file is a table, and was copied back. Its snapshots may have been deleted along with it.
+fn copy_back_table(path: &Path) -> bool {
+    if !is_immutable(&path.to_string_lossy()) {
+        return false;
+    }
+    let copied = deleted_files::copy_back(path);
+    match &copied {
+        Ok(()) => tracing::error!(path = %path.display(), "a table of the state was deleted, and was copied back"),
+        Err(error) => tracing::error!(path = %path.display(), %error, "failed to copy a deleted table back"),
+    }
+    copied.is_ok()
+}
+
 fn failed(doing: &'static str, dir: &Path, error: rocksdb::Error) -> StoreError {
-    if error.kind() == ErrorKind::Corruption || error.as_ref().contains("No such file or directory") {
+    // Flushes, compactions and checkpoints read too, and their directory may be away for a moment. Neither changes any
+    // data, so the state may turn out to be intact. RocksDB reports the call and its error only as text.
+    let says = |text: &str| error.as_ref().contains(text);
+    let is_read_error = says("Input/output error") && (says("While pread") || says("While reading file"));
+    let is_directory_away = says("No such file or directory") && says("While open a file for appending");
+    if is_read_error || is_directory_away {
+        return unreadable(dir, error);
+    }
+    if error.kind() == ErrorKind::Corruption || says("No such file or directory") {
         return corrupt(doing, dir, &error);
     }
     StoreError::Engine { doing, path: dir.to_owned(), reason: error.into_string() }
@@ -476,11 +501,13 @@ impl Engine for RocksEngine {
     }
 
     fn check_files(&self) -> Result<(), StoreError> {
+        let _copying = self.copying_back.lock().expect("no holder of this lock panics");
         let mut missing = self.needed_files()?;
         missing.retain(|path| matches!(path.try_exists(), Ok(false)));
         // A compaction may have deleted tables since they were listed.
         let still_needed = self.needed_files()?;
-        match missing.iter().find(|path| still_needed.contains(path)) {
+        missing.retain(|path| still_needed.contains(path) && !copy_back_table(path));
+        match missing.first() {
             Some(path) => Err(StoreError::Corrupt(format!("{} is missing", path.display()))),
             None => Ok(()),
         }

@@ -20,6 +20,7 @@ use super::StateReader;
 use crate::{
     codec::verify_checksum,
     engine::{AFTER_ALL_KEYS, Engine},
+    group_directory::GroupDirectory,
     schema::Family,
     snapshot::{Snapshots, is_immutable, is_intact},
 };
@@ -113,7 +114,7 @@ impl ScrubStep {
 
 fn verify(reader: &StateReader, part: &Part) -> Result<ScrubStep, StoreError> {
     let snapshots = reader.snapshots.shared();
-    if snapshots.identity.is_lost() {
+    if reader.snapshots.is_directory_lost() {
         // The files may be intact on an unmounted volume, so their absence must not start a repair.
         let path = snapshots.directory.state(reader.snapshots.state_number());
         return Err(StoreError::Refused { path, reason: "the data directory is missing".into() });
@@ -136,10 +137,10 @@ fn verify(reader: &StateReader, part: &Part) -> Result<ScrubStep, StoreError> {
 fn verify_file_names(reader: &StateReader, engine: &dyn Engine) -> Result<ScrubStep, StoreError> {
     engine.check_files()?;
     let directory = &reader.snapshots.shared().directory;
-    if directory.is_missing(&directory.pointer()) {
+    if is_pointer_lost(directory) {
         // Installations write the pointer too, on the same lane.
         let snapshots = reader.snapshots.clone();
-        drop(reader.blocking.run(Lane::Snapshot, Box::new(move || rewrite_missing_pointer(&snapshots))));
+        drop(reader.blocking.run(Lane::Snapshot, Box::new(move || rewrite_lost_pointer(&snapshots))));
     }
 
     let mut step = ScrubStep::intact(0, None);
@@ -151,16 +152,20 @@ fn verify_file_names(reader: &StateReader, engine: &dyn Engine) -> Result<ScrubS
     Ok(step)
 }
 
+fn is_pointer_lost(directory: &GroupDirectory) -> bool {
+    directory.is_missing(&directory.pointer()) || matches!(directory.current(), Err(StoreError::Damaged { .. }))
+}
+
 /// Writes the pointer to the state in use again, because a node can't start without it. The next pass retries.
-fn rewrite_missing_pointer(snapshots: &Snapshots) {
+fn rewrite_lost_pointer(snapshots: &Snapshots) {
     let directory = &snapshots.shared().directory;
     let pointer = directory.pointer();
-    if !directory.is_missing(&pointer) {
+    if !is_pointer_lost(directory) {
         return;
     }
     match directory.switch(snapshots.state_number()) {
-        Ok(()) => tracing::error!(path = %pointer.display(), "the pointer to the state was deleted, and was rewritten"),
-        Err(error) => tracing::error!(%error, "failed to rewrite the missing pointer to the state"),
+        Ok(()) => tracing::error!(path = %pointer.display(), "the pointer to the state was lost, and was rewritten"),
+        Err(error) => tracing::error!(%error, "failed to rewrite the lost pointer to the state"),
     }
 }
 

@@ -321,13 +321,12 @@ fn scrub(replica: &mut Replica) -> Result<Vec<String>, StoreError> {
 
 #[test]
 fn scrubbing_notices_a_deleted_file_that_the_engine_has_open() {
-    for part_of_name in [".sst", "MANIFEST-", "CURRENT"] {
+    for part_of_name in ["MANIFEST-", "CURRENT"] {
         let mut replica = filled(Kind::Rocks);
         assert!(scrub(&mut replica).unwrap().is_empty());
         for file in std::fs::read_dir(replica.dir.path().join("group-0/state-0")).unwrap().map(Result::unwrap) {
             if file.file_name().to_string_lossy().contains(part_of_name) {
-                // A compaction may have deleted the file already.
-                let _ = std::fs::remove_file(file.path());
+                std::fs::remove_file(file.path()).unwrap();
             }
         }
         assert!(matches!(scrub(&mut replica), Err(StoreError::Corrupt(_))), "{part_of_name}");
@@ -336,7 +335,7 @@ fn scrubbing_notices_a_deleted_file_that_the_engine_has_open() {
 }
 
 #[test]
-fn scrubbing_reports_a_deleted_snapshot_manifest_and_rewrites_a_deleted_pointer() {
+fn scrubbing_reports_a_deleted_snapshot_manifest_and_rewrites_a_lost_pointer() {
     let mut replica = filled(Kind::Rocks);
     let snapshot = replica.snapshot().snapshot;
     std::fs::remove_file(snapshot.dir().join(manifest::FILE_NAME)).unwrap();
@@ -345,5 +344,9 @@ fn scrubbing_reports_a_deleted_snapshot_manifest_and_rewrites_a_deleted_pointer(
     std::fs::remove_file(&pointer).unwrap();
 
     assert_eq!(scrub(&mut replica).unwrap(), [manifest::FILE_NAME]);
+    assert_eq!(std::fs::read(&pointer).unwrap(), contents);
+
+    std::fs::write(&pointer, "").unwrap();
+    scrub(&mut replica).unwrap();
     assert_eq!(std::fs::read(&pointer).unwrap(), contents);
 }

@@ -183,3 +183,14 @@ fn rows_are_iterated_within_their_bounds_and_an_end_stays_an_end() {
         assert_eq!(engine.rows(Family::Rows, b"e", b"f", 0).next().unwrap(), None);
     });
 }
+
+#[test]
+fn a_flush_that_misses_its_directory_fails_like_a_read_error_that_may_pass() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = dir.path().join("state");
+    let engine = engines(Kind::Rocks).create(&state).unwrap();
+    put(&*engine, Family::Rows, b"a", b"1");
+    std::fs::rename(&state, dir.path().join("away")).unwrap();
+    let error = engine.flush().unwrap_err().to_string();
+    assert!(jangbu_raft_store::is_read_error(&error), "{error}");
+}

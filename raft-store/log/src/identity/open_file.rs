@@ -41,21 +41,36 @@ impl OpenIdentity {
         self.dir.join("identity")
     }
 
-    /// Returns whether the path still leads to this identity, or to an exact copy of it.
+    /// Returns whether the path still leads to the open file.
     pub(crate) fn is_in_place(&self) -> io::Result<bool> {
-        let mut guard = self.held();
-        let Some(held) = guard.as_mut() else { return Ok(true) };
-        if held.file.is_at(&self.path())? {
-            return Ok(true);
+        self.held().as_ref().map_or(Ok(true), |held| held.file.is_at(&self.path()))
+    }
+
+    /// Holds the file that is at the path now, if that is an exact copy of the identity. The caller must know that the
+    /// rest of the directory isn't a copy too, because it would be outdated.
+    pub(crate) fn adopt_copy(&self) {
+        if let Some(held) = self.held().as_mut()
+            && let Ok(copy) = self.open_copy(&held.contents)
+        {
+            held.file = copy;
         }
-        let Ok(copy) = self.open_copy(&held.contents) else { return Ok(false) };
-        held.file = copy;
-        Ok(true)
     }
 
     /// Returns whether the identity is known to be gone. An error doesn't count, because it may be transient.
     pub(crate) fn is_lost(&self) -> bool {
         matches!(self.is_in_place(), Ok(false))
+    }
+
+    /// Writes the contents again if the file is in place, but was truncated. Returns whether it did.
+    pub(crate) fn rewrite_if_truncated(&self) -> io::Result<bool> {
+        let mut guard = self.held();
+        let Some(held) = guard.as_mut() else { return Ok(false) };
+        if held.file.len()? >= held.contents.len() as u64 || !held.file.is_at(&self.path())? {
+            return Ok(false);
+        }
+        replace_file(&*self.vfs, &self.path(), &held.contents)?;
+        held.file = self.vfs.open(&self.path(), OpenMode::Read)?;
+        Ok(true)
     }
 
     /// Atomically and durably replaces the file's contents. Fails if the file is gone.

@@ -148,6 +148,12 @@ impl AnchorFile {
         vfs.sync_dir(dir).map_err(|error| StoreError::io("sync", dir, error))
     }
 
+    /// Durably invalidates both slots.
+    fn erase(&self) -> Result<(), StoreError> {
+        let erased = self.file.write_all_at(&[0; SLOTS_COUNT * PAGE_BYTES], 0).and_then(|()| self.file.sync_data());
+        erased.map_err(|error| StoreError::io("erase the replaced", &self.path, error))
+    }
+
     /// Overwrites the older slot, and syncs it.
     fn write(&mut self, anchor: Anchor) -> Result<(), StoreError> {
         let offset = (self.next_slot * PAGE_BYTES) as u64;
@@ -193,16 +199,24 @@ impl Log {
         }
     }
 
-    /// Returns whether the anchor's path leads to the open file, or the log has no anchor. Blocks on a disk.
+    /// Returns whether the anchor's path leads to the open file at its full length, or the log has no anchor. Blocks on
+    /// a disk.
     pub(super) fn is_anchor_in_place(&self) -> io::Result<bool> {
-        self.anchor_file().as_ref().map_or(Ok(true), |anchor| anchor.file.is_at(&anchor.path))
+        let guard = self.anchor_file();
+        let Some(AnchorFile { file, path, .. }) = guard.as_ref() else { return Ok(true) };
+        Ok(file.is_at(path)? && file.len()? >= (SLOTS_COUNT * PAGE_BYTES) as u64)
     }
 
     /// Writes the log's durable end to a new file at the anchor's path. Blocks on a disk.
     pub(super) fn recreate_anchor(&self) -> Result<(), StoreError> {
         let mut guard = self.anchor_file();
         let anchor = self.memory().durable_end;
-        *guard = Some(AnchorFile::create(&*self.vfs, &self.dir, anchor)?);
+        let created = AnchorFile::create(&*self.vfs, &self.dir, anchor)?;
+        // The old file may return to its path along with old segments, and would then vouch for an outdated log.
+        if let Some(old) = guard.as_ref() {
+            old.erase()?;
+        }
+        *guard = Some(created);
         Ok(())
     }
 

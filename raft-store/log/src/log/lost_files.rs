@@ -9,6 +9,9 @@
 //! | the log's directory or the identity | pause the writer until it returns                     |
 //! | a spare or a purged segment         | none (`segment.rs`)                                   |
 //!
+//! A truncated segment can't be copied back, and neither can an older segment that is unreadable. The log reports such
+//! a segment as lost and continues, so that the node can take a snapshot and purge it.
+//!
 //! A paused writer acknowledges nothing. To the rest of the node, it looks like a stalled disk.
 //!
 //! Invariants
@@ -22,7 +25,7 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -30,7 +33,7 @@ use tokio::time::Instant;
 
 use super::{
     Log, LogStats,
-    anchor::anchor_path,
+    anchor::{Anchor, anchor_path},
     segment::{Segment, set_aside},
 };
 use crate::{
@@ -57,6 +60,13 @@ impl LogStats {
         self.0.memory().lost_files.unresolved.clone()
     }
 
+    /// Returns the path of a segment that can't be copied back, if there is one. A start needs it to be purged.
+    pub fn lost_segment(&self) -> Option<PathBuf> {
+        let memory = self.0.memory();
+        let lost = memory.segments.iter().find(|segment| segment.is_lost())?;
+        Some(lost.path.clone())
+    }
+
     /// Returns the last lost file that was copied back, unless that was longer than `period` ago.
     pub fn file_copied_back_within(&self, period: Duration) -> Option<PathBuf> {
         let (path, copied_at) = self.0.memory().lost_files.last_copy.clone()?;
@@ -69,7 +79,11 @@ impl Log {
     pub(crate) async fn check_files(self: &Arc<Self>) {
         // Payments don't wait for the Spare lane, and no segment is recycled while the check runs there.
         let log = self.clone();
-        if !run_blocking(&*self.blocking, Lane::Spare, move || log.has_lost_files()).await {
+        let check = move || {
+            log.check_lengths();
+            log.has_lost_files()
+        };
+        if !run_blocking(&*self.blocking, Lane::Spare, check).await {
             return;
         }
         let log = self.clone();
@@ -80,14 +94,37 @@ impl Log {
         run_blocking(&*self.blocking, Lane::Log, resolve).await;
     }
 
+    /// Rewrites a truncated identity, and marks truncated segments as lost. The next check retries after an error.
+    fn check_lengths(&self) {
+        if let Some(identity) = &self.identity
+            && matches!(identity.rewrite_if_truncated(), Ok(true))
+        {
+            self.report_copy(&identity.path());
+        }
+        let segments = self.memory().segments.clone();
+        for segment in segments {
+            if segment.file.len().is_ok_and(|bytes| bytes < segment.opened_bytes) {
+                segment.is_lost.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Returns the segments that must be at their paths, each with its place in the log. The newest one always must.
+    fn required_segments(&self) -> Vec<(usize, Arc<Segment>)> {
+        let segments = self.memory().segments.clone();
+        let newest_place = segments.len() - 1;
+        let is_required = |place: usize, segment: &Segment| place == newest_place || !segment.is_lost();
+        segments.into_iter().enumerate().filter(|(place, segment)| is_required(*place, segment)).collect()
+    }
+
     /// Returns whether a file is lost, or the writer is paused. Errors are ignored, because they may be transient.
     fn has_lost_files(&self) -> bool {
         let is_paused = self.memory().lost_files.unresolved.is_some();
-        let segments = self.memory().segments.clone();
+        let segments = self.required_segments();
         is_paused
             || self.identity.as_ref().is_some_and(|identity| identity.is_lost())
             || matches!(self.is_anchor_in_place(), Ok(false))
-            || segments.iter().any(|segment| matches!(segment.file.is_at(&segment.path), Ok(false)))
+            || segments.iter().any(|(_, segment)| matches!(segment.file.is_at(&segment.path), Ok(false)))
     }
 
     /// Fails with a "not found" error unless the log's directory exists within this node's data directory. Call this
@@ -106,6 +143,14 @@ impl Log {
     /// Succeeds only if every path is known to lead to its open file afterwards.
     fn copy_back_lost_files(&self) -> Result<(), StoreError> {
         if let Some(identity) = &self.identity {
+            if identity.is_lost() {
+                // The anchor proves that this is still the same directory, and not an older copy of it.
+                match self.is_anchor_in_place() {
+                    Ok(true) => identity.adopt_copy(),
+                    Ok(false) => self.disable_outdated_copy()?,
+                    Err(_) => {}
+                }
+            }
             // An error must not count as the identity's return.
             identity.is_in_place().map_err(|error| StoreError::io("check", identity.path(), error))?;
         }
@@ -117,16 +162,23 @@ impl Log {
             self.report_copy(&anchor);
         }
 
-        let segments = self.memory().segments.clone();
-        for (place, segment) in segments.iter().enumerate() {
+        let newest_place = self.memory().segments.len() - 1;
+        for (place, segment) in self.required_segments() {
             let path = &segment.path;
             if segment.file.is_at(path).map_err(|error| StoreError::io("check", path, error))? {
                 continue;
             }
-            let file = copy_back(&*self.vfs, &self.dir, segment);
-            let file = file.map_err(|error| StoreError::io("copy back", path, error))?;
-            let copy =
-                Arc::new(Segment { path: path.clone(), file, has_failed_read: AtomicBool::new(false), ..**segment });
+            let copied = copy_back(&*self.vfs, &self.dir, &segment);
+            let file = match copied.map_err(|error| StoreError::io("copy back", path, error)) {
+                Err(error) if place < newest_place && error.is_read_error() => {
+                    tracing::error!(%error, "a deleted segment of the log can't be copied back");
+                    segment.is_lost.store(true, Ordering::Relaxed);
+                    continue;
+                }
+                copied => copied?,
+            };
+            let copy = Arc::new(Segment::new(segment.sequence, segment.start, segment.key, path.clone(), file)?);
+            copy.is_lost.store(segment.is_lost(), Ordering::Relaxed);
             self.redirect_writer(&copy);
             // Only the Log lane adds and removes segments, so the place is still valid.
             self.memory().segments[place] = copy;
@@ -135,8 +187,21 @@ impl Log {
         Ok(())
     }
 
+    /// Prevents a start from a copy of this log that has taken the place of the data directory.
+    fn disable_outdated_copy(&self) -> Result<(), StoreError> {
+        let fingerprint = self.memory().fingerprint();
+        if Anchor::read(&*self.vfs, &self.dir)?.is_none_or(|anchor| anchor.log_fingerprint != fingerprint) {
+            return Ok(());
+        }
+        let path = anchor_path(&self.dir);
+        tracing::error!(path = %path.display(), "an outdated copy has replaced the data directory; renaming its anchor");
+        let dir = path.parent().expect("the path ends with a file name");
+        let renamed = set_aside(&*self.vfs, &path).and_then(|()| self.vfs.sync_dir(dir));
+        renamed.map_err(|error| StoreError::io("rename", &path, error))
+    }
+
     fn report_copy(&self, path: &Path) {
-        tracing::error!(path = %path.display(), "a file of the log was deleted or replaced, and was copied back");
+        tracing::error!(path = %path.display(), "a file of this node was deleted or replaced, and was copied back");
         self.memory().lost_files.last_copy = Some((path.to_owned(), Instant::now()));
     }
 }

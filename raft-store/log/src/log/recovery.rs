@@ -50,7 +50,7 @@ use std::{
     fmt,
     ops::Range,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, Mutex},
 };
 
 use bytes::Bytes;
@@ -819,7 +819,7 @@ impl Directory<'_> {
         let start = segment.start();
         let SegmentFile { sequence, path, key, .. } = segment;
         let file = self.vfs.open(&path, OpenMode::Write).map_err(|error| StoreError::io("open", &path, error))?;
-        Ok(Arc::new(Segment { sequence, start, key, path, file, has_failed_read: AtomicBool::new(false) }))
+        Ok(Arc::new(Segment::new(sequence, start, key, path, file)?))
     }
 
     /// Creates the first segment of a new log: fills it with zeros, and writes its header. The segment is durable when

@@ -47,9 +47,29 @@ pub(crate) struct Segment {
     pub(super) file: Box<dyn VfsFile>,
     /// Whether a read has failed. A bad block would prevent a start if the file became the newest segment again.
     pub(super) has_failed_read: AtomicBool,
+    /// The file's length when it was opened. The log never shortens a segment.
+    pub(super) opened_bytes: u64,
+    /// Whether the file was truncated, or was deleted and couldn't be copied back (`lost_files.rs`).
+    pub(super) is_lost: AtomicBool,
 }
 
 impl Segment {
+    pub(super) fn new(
+        sequence: u64,
+        start: u64,
+        key: ChecksumKey,
+        path: PathBuf,
+        file: Box<dyn VfsFile>,
+    ) -> Result<Self, StoreError> {
+        let opened_bytes = file.len().map_err(|error| StoreError::io("open", &path, error))?;
+        let (has_failed_read, is_lost) = (AtomicBool::new(false), AtomicBool::new(false));
+        Ok(Self { sequence, start, key, path, file, has_failed_read, opened_bytes, is_lost })
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.is_lost.load(Ordering::Relaxed)
+    }
+
     pub(super) fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<usize, StoreError> {
         self.file.read_at(bytes, offset).map_err(|error| {
             self.has_failed_read.store(true, Ordering::Relaxed);
@@ -132,7 +152,7 @@ pub(super) fn create(
         Ok(file)
     };
     let file = make().map_err(|error| StoreError::io("create a log segment", &path, error))?;
-    Ok(Segment { sequence, start, key, path, file, has_failed_read: AtomicBool::new(false) })
+    Segment::new(sequence, start, key, path, file)
 }
 
 /// Renames any file that occupies a segment's path. The file isn't deleted, because its origin is unknown.
@@ -223,7 +243,8 @@ impl Log {
         if matches!(segment.file.is_at(&segment.path), Ok(false)) {
             return Ok(());
         }
-        if segment.has_failed_read.load(Ordering::Relaxed) || self.spares().ready.len() >= self.config.spares_max {
+        let is_suspect = segment.has_failed_read.load(Ordering::Relaxed) || segment.is_lost();
+        if is_suspect || self.spares().ready.len() >= self.config.spares_max {
             self.vfs.remove_file(&segment.path)?;
         } else {
             let spare = self.spares().next_path(&self.dir);

@@ -72,15 +72,19 @@ impl SnapshotSource {
     /// Makes the node take a snapshot of everything applied so far, and waits for it.
     pub async fn snapshot(&self) -> Result<(), Failure> {
         let wanted = self.operator.status().await?.applied_index;
-        match self.operator.take_snapshot().await {
-            Ok(_) => return Ok(()),
-            // The call timed out; the node continues.
-            Err(failure) if failure.kind == Kind::Unavailable => {}
-            Err(failure) => return Err(failure),
-        }
         let taken = async {
-            while !self.operator.status().await.is_ok_and(|status| status.snapshot_index >= wanted) {
-                sleep(POLL_INTERVAL).await;
+            // A call that times out leaves the node working. But the node forgets the request if it has to repair its
+            // state or restarts, so the request is repeated at growing intervals.
+            let mut wait = POLL_INTERVAL;
+            loop {
+                match self.operator.take_snapshot().await {
+                    Err(failure) if failure.kind == Kind::Unavailable => {}
+                    result => return result.map(drop),
+                }
+                if timeout(wait, self.wait_for_snapshot(wanted)).await.is_ok() {
+                    return Ok(());
+                }
+                wait *= 2;
             }
         };
         timeout(SNAPSHOT_TIMEOUT, taken).await.map_err(|_| {
@@ -89,7 +93,13 @@ impl SnapshotSource {
                 format!("{}: no snapshot was created within 10 minutes", self.operator.address),
             )
             .advise("check the node's log and disk utilization")
-        })
+        })?
+    }
+
+    async fn wait_for_snapshot(&self, index_min: u64) {
+        while !self.operator.status().await.is_ok_and(|status| status.snapshot_index >= index_min) {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 }
 
