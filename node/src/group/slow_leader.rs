@@ -78,6 +78,10 @@ impl SlowLeaderCheck {
                 () = self.wait_for_slow_entry() => {}
                 () = self.wait_for_log_growth() => {}
             }
+            // Payments wait for a voter that is catching up, and an echo would take bandwidth from that voter.
+            if self.condition.findings().is_restoring_quorum {
+                continue;
+            }
             let began = Instant::now();
             if self.prober.stays_within(good_speed(self.timings())).await {
                 tried.clear();

@@ -128,7 +128,13 @@ impl Case {
         let endpoints: &[u64] = if self.replaces_leader { &[2] } else { &[leader] };
         let clients = Clients::start(&cluster.nodes, endpoints, self.load);
         if self.replaces_leader {
-            while clients.recovered_after().is_none() && clients.began.elapsed() < PAUSE_MAX + 2 * DEADLINE {
+            // A lossy link can serve the load for a few seconds, so the run doesn't end before an election.
+            let has_time_left = || clients.began.elapsed() < PAUSE_MAX + 3 * DEADLINE;
+            while cluster.nodes.status(2).await.term == first_term && has_time_left() {
+                sleep(DEADLINE / 10).await;
+            }
+            sleep(DEADLINE).await;
+            while clients.recovered_after().is_none() && has_time_left() {
                 sleep(DEADLINE / 10).await;
             }
         } else {
@@ -222,13 +228,15 @@ impl Clients {
         Clients { began, seconds, task }
     }
 
-    /// Returns the beginning of the first steady period, if one is complete.
+    /// Returns the time since which every second was served, if that has lasted for [`STEADY_S`].
     fn recovered_after(&self) -> Option<Duration> {
         let seconds = self.seconds.lock().expect("the lock is not poisoned");
         let is_served = |second: u64| {
             seconds.get(&second).is_some_and(|it| 100 * it.served_count >= SERVED_PERCENT_MIN * it.due_count)
         };
-        let last_first = self.began.elapsed().as_secs().checked_sub(STEADY_S)?;
-        (0..=last_first).find(|first| (*first..first + STEADY_S).all(is_served)).map(Duration::from_secs)
+        // The requests of later seconds may still be served.
+        let judged_count = self.began.elapsed().checked_sub(DEADLINE)?.as_secs();
+        let served_count = (0..judged_count).rev().take_while(|second| is_served(*second)).count() as u64;
+        (served_count >= STEADY_S).then(|| Duration::from_secs(judged_count - served_count))
     }
 }
