@@ -8,7 +8,7 @@ set -euo pipefail
 . "$(dirname "$(realpath "$0")")/../prepare.sh"
 
 # The commit of the newest release. Until a release exists, it is a commit from shortly before 0.1.0.
-BASELINE=dd8eb7946052db1b8fd30ea8b282b330c07df068
+BASELINE=8693b6d1a9b7b412fffb0334bb06968479f91b06
 baseline_tree=$CARGO_TARGET_DIR/upgrade-baseline/$BASELINE
 
 # Builds the baseline's binaries in $baseline_tree/target/release.
