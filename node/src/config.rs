@@ -330,10 +330,8 @@ pub struct Limits {
     pub overload_control: bool,
     /// Bytes of records and text waiting or in flight at once. A request counts as at least 12 KiB. 8 MiB to 16 GiB.
     pub requests_bytes_max: usize,
-    /// The bytes that one tenant may have waiting or in flight before its writes are refused. A tenant is a caller of
-    /// only some ledgers, and is counted by its first ledger. 64 KiB to 16 GiB.
-    pub tenant_bytes_max: usize,
-    /// The disk lookups of ids and timestamps that one tenant's writes may cause per second. 1 to 10,000,000.
+    /// The disk lookups of ids and timestamps that one tenant's writes may cause per second. A tenant is a caller of
+    /// only some ledgers, and is counted by its first ledger. 1 to 10,000,000.
     pub tenant_lookups_per_second: u32,
     /// Milliseconds that a new transfer may wait in the queue while a leader is known; then it is refused. 1 to 60,000.
     pub queue_wait_ms_max: u64,
@@ -385,9 +383,6 @@ impl Default for Limits {
             deadline_ms_max: 60_000,
             overload_control: true,
             requests_bytes_max: 256 << 20,
-            // This allows two full requests of transfers without text, so other ledgers wait behind little of a
-            // tenant's work.
-            tenant_bytes_max: 2_000_000,
             // A lookup takes some 20 µs, so a tenant that writes through three nodes gets an eighth of the replicas'
             // time.
             tenant_lookups_per_second: 2_000,
@@ -688,7 +683,6 @@ impl NodeConfig {
         within("limits.deadline_ms_max", limits.deadline_ms_max, 1, 3_600_000)?;
         within("limits.deadline_ms_default", limits.deadline_ms_default, 1, limits.deadline_ms_max)?;
         within("limits.requests_bytes_max", limits.requests_bytes_max as u64, REQUESTS_BYTES_MIN as u64, 16 << 30)?;
-        within("limits.tenant_bytes_max", limits.tenant_bytes_max as u64, 64 << 10, 16 << 30)?;
         within("limits.tenant_lookups_per_second", limits.tenant_lookups_per_second.into(), 1, 10_000_000)?;
         within("limits.queue_wait_ms_max", limits.queue_wait_ms_max, 1, 60_000)?;
         within("limits.linger_us_max", limits.linger_us_max, 0, 100_000)?;

@@ -9,7 +9,7 @@ use jangbu_proto::{
     Malformed,
     cluster::v1::StopNotice,
     cluster_id::ClusterId,
-    phrases::{DAMAGED_STATE, OVERLOADED, RETRY_IN},
+    phrases::{DAMAGED_STATE, OVERLOADED, RETRY_IN, TENANT_LOOKUPS},
     reason,
 };
 use jangbu_raft_store::{StoreError, identity::superseded_message};
@@ -25,7 +25,7 @@ pub enum CallError {
     Overloaded { what: &'static str, retry_after: Duration },
     /// The tenant has exceeded its rate of disk lookups. Unlike other overload, this depends on the request's ids, so
     /// other requests of the same caller may pass.
-    #[error("{OVERLOADED}too many lookups of stored ids for this ledger{RETRY_IN}{retry_after:?}")]
+    #[error("{OVERLOADED}{TENANT_LOOKUPS}{RETRY_IN}{retry_after:?}")]
     TenantLookups { retry_after: Duration },
     /// The cluster can't answer now. Nothing was done; retry, here or at another node.
     #[error("{message}")]

@@ -125,7 +125,7 @@ impl Group {
         let leadership = leadership::watch(&raft, metrics.clone(), environment.term.clone(), background);
         let applied = AppliedIndex::watch(&raft, background);
         let proposer = Arc::new(Proposer::new(raft.clone(), process.clock_skew.clone()));
-        let batcher = Batcher::start(process, leadership.clone(), proposer.clone());
+        let batcher = Batcher::start(process, leadership.clone(), proposer.clone(), log_stats.clone());
         let reader = Reader::start(process, raft.clone(), log_stats.clone(), applied.clone(), leadership.clone());
         let disk_space = Arc::new(DiskSpace::new(process, state.clone()));
         let backup_lag = Arc::new(BackupLag::new(log.clone(), state.clone(), applied.clone()));

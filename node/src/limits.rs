@@ -5,7 +5,7 @@
 //! ```text
 //! a write: admit_write
 //!   1 concurrency.rs       Can the node answer one more call within its latency target?
-//!   2 write_capacity.rs    Has the write queue room, for this priority and this tenant?
+//!   2 write_capacity.rs    Has the write queue room for this priority?
 //!   3 write_capacity.rs    May the tenant cause the lookups on disk that the request needs?
 //!   4 group/quotas.rs      Which events fit into the quotas and the disk space?
 //!

@@ -27,5 +27,8 @@ pub const DISK_FULL_WARNING: &str = "its disk is almost full";
 /// Precedes the cause in the error of an overloaded node.
 pub const OVERLOADED: &str = "overloaded: ";
 
+/// The cause in the error of a node that refuses a tenant for its lookups on disk.
+pub const TENANT_LOOKUPS: &str = "too many lookups of stored ids for this ledger";
+
 /// Precedes the delay in the error of an overloaded node.
 pub const RETRY_IN: &str = "; retry in ";

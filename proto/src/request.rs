@@ -17,6 +17,10 @@ use crate::{
 /// [`PackedRequest::weigh_hold`] adds the further legs of a large hold.
 const HOLD_ENDING_WEIGHT: usize = 4;
 
+/// What a hold weighs beside its legs. If a hold were much lighter than its capture, an overloaded node would admit
+/// holds faster than it could capture them.
+const HOLD_WEIGHT: usize = HOLD_ENDING_WEIGHT;
+
 /// A request whose lengths and texts were checked, with the summary of its events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackedRequest {
@@ -280,7 +284,8 @@ fn summarize_steps(steps: &[Step], packed: Packed) -> PackedRequest {
 fn weight_of(step: &Step) -> usize {
     let legs_weight = match step.action {
         Action::Capture { .. } | Action::Void => step.declared_legs_count() + HOLD_ENDING_WEIGHT,
-        Action::Pay { .. } | Action::Hold { .. } | Action::Refund { .. } => step.legs_count_max(),
+        Action::Hold { .. } => step.legs_count_max() + HOLD_WEIGHT,
+        Action::Pay { .. } | Action::Refund { .. } => step.legs_count_max(),
     };
     legs_weight + step.conditions.len()
 }
@@ -312,7 +317,7 @@ mod tests {
         ];
         let request = PackedRequest::of_steps(&steps).unwrap();
         assert_eq!((request.events_count, request.records_count_max), (4, 1 + 2 + 4 + 64));
-        assert_eq!(request.weight, 1 + 2 + 4 + 4);
+        assert_eq!(request.weight, 1 + (2 + 4) + (4 + 4) + 4);
         assert_eq!((request.counted_count, request.pendings_count), (2, 2 + 4));
         assert_eq!(request.roles.to_string(), "writer");
         assert_eq!(request.ledgers.first_outside(|ledger| ledger == 700), Some((2, 710)));

@@ -15,7 +15,7 @@
 //! from its connection *pauses*. After the pause, all that the client has sent is read and answered at once.
 //!
 //! Under overload the client may open more streams than hyper would serve, because calls that wait for a stream grow
-//! stale where the server can't see them. A client that retries without waiting gets its refusals late (`tarpit`).
+//! stale where the server can't see them.
 //!
 //! The client and hyper compress headers with a shared table, which a dropped frame must not change (`hpack`). So while
 //! calls are refused, the table is *withheld*: the client is asked not to use it (SETTINGS_HEADER_TABLE_SIZE). Until
@@ -33,7 +33,6 @@
 
 mod frame;
 mod hpack;
-mod tarpit;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -60,9 +59,10 @@ use self::frame::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEAD_BYTES, HEADERS, Head, PRIORITY, PRIORITY_BYTES, Position,
     RST_STREAM, SETTINGS, WINDOW_UPDATE,
 };
-pub use self::tarpit::RETRY_AFTER_MIN;
-use self::tarpit::Tarpit;
 use crate::{ConnectionInfo, Incoming, Io, Listener, connection::PREFACE_BYTES};
+
+/// The shortest time that a refusal may ask a client to wait.
+pub const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 
 /// The most bytes of one read. A call whose headers are longer is left to hyper.
 const INBOX_BYTES: usize = 16 * 1024;
@@ -105,9 +105,6 @@ const TABLE_BYTES: u32 = 4_096;
 pub trait EarlyRefusal: Send + Sync + 'static {
     /// Returns the paths of the calls that may be refused (`/package.Service/Method`).
     fn paths(&self) -> &'static [&'static str];
-
-    /// Returns whether only a retry sends the same message twice to the path with this index.
-    fn has_unique_messages(&self, path: usize) -> bool;
 
     /// Returns whether calls are refused at the moment. It is called at each read of each connection.
     ///
@@ -326,7 +323,6 @@ struct Filter {
     unfinished: VecDeque<Unfinished>,
     /// The streams of the calls that hyper has got through the filter and hasn't answered.
     passed: BTreeSet<u32>,
-    tarpit: Tarpit,
     /// The bytes of dropped data that have yet to be given back to the connection's flow-control window.
     dropped_bytes: u32,
     /// Whether the client was asked not to use the table for headers.
@@ -403,8 +399,7 @@ impl Filter {
         // After its end, a request may still be cancelled. hyper ignores that on streams older than the latest that it
         // knows; on newer ones it would close the connection.
         let is_unknown_to_hyper = session.latest < head.stream && head.stream <= self.latest;
-        let was_delayed = head.kind == RST_STREAM && self.tarpit.cancel(head.stream);
-        if unfinished.is_err() && !is_unknown_to_hyper && !was_delayed {
+        if unfinished.is_err() && !is_unknown_to_hyper {
             return false;
         }
 
@@ -426,8 +421,7 @@ impl Filter {
     /// of the current frame.
     fn is_over(&self, frame_left: usize, session: &Session) -> bool {
         let is_table_back = !self.is_table_withheld && !self.is_acknowledgement_due;
-        let is_empty =
-            self.inbox.is_empty() && self.outbox.is_empty() && self.unfinished.is_empty() && self.tarpit.is_empty();
+        let is_empty = self.inbox.is_empty() && self.outbox.is_empty() && self.unfinished.is_empty();
         is_table_back && is_empty && self.latest <= session.latest && !(self.is_dropping && frame_left > 0)
     }
 }
@@ -524,10 +518,6 @@ impl RefusingIo {
         if let Some(pause) = &mut filter.pause {
             ready!(pause.as_mut().poll(cx));
             filter.pause = None;
-            if !filter.tarpit.is_empty() {
-                // Refusals may have become due.
-                cx.waker().wake_by_ref();
-            }
         }
 
         let mut read_bytes = 0;
@@ -670,18 +660,11 @@ impl RefusingIo {
             Verdict::Refuse(response) => response,
         };
 
-        // The call is refused. If the client has returned too early, reading pauses, and the refusal may be delayed.
+        // The call is refused. If the client has returned too early, reading pauses.
         let now = Instant::now();
         let is_early = filter.retry_at.insert(path, now + response.retry_after).is_some_and(|at| now < at);
         filter.is_pause_due |= is_early && !filter.is_late && !filter.has_backlog();
-        if let Some(message) = message
-            && self.refusal.has_unique_messages(path)
-        {
-            filter.tarpit.observe(message);
-        }
-        if !filter.tarpit.delay(head.stream, &response) {
-            response.write(&mut filter.outbox, head.stream);
-        }
+        response.write(&mut filter.outbox, head.stream);
         filter.drop_call(head);
         Some(true)
     }
@@ -695,16 +678,8 @@ impl RefusingIo {
         }
     }
 
-    /// Moves the delayed refusals that are due to the outbox. Then writes and flushes the outbox, unless hyper is in
-    /// the middle of a frame or of a block of headers.
+    /// Writes and flushes the outbox, unless hyper is in the middle of a frame or of a block of headers.
     fn poll_empty_outbox(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // Delayed refusals aren't sent during a pause, because their calls' cancellations may be waiting to be read.
-        while self.filter.pause.is_none()
-            && self.may_answer()
-            && let Poll::Ready(due) = self.filter.tarpit.poll_due(cx)
-        {
-            due.for_each(|delayed| delayed.response.write(&mut self.filter.outbox, delayed.stream));
-        }
         let outbox = &mut self.filter.outbox;
         if outbox.is_empty() || self.session.is_in_headers || !self.outbound.is_between_frames() {
             return Poll::Ready(Ok(()));

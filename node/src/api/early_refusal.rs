@@ -22,7 +22,7 @@ use crate::{
     limits::{
         admission::QUERY_ITEMS,
         concurrency::{ConcurrencyLimit, Demand, Refused},
-        tenant::{Scope, Tenant},
+        tenant::Scope,
     },
     metrics, operations,
 };
@@ -78,10 +78,6 @@ impl EarlyRefusal for LedgerRefusal {
         &PATHS
     }
 
-    fn has_unique_messages(&self, path: usize) -> bool {
-        is_write(path)
-    }
-
     fn is_active(&self) -> bool {
         self.limit.is_refusing()
     }
@@ -94,6 +90,8 @@ impl EarlyRefusal for LedgerRefusal {
         let is_in_vain = call.is_late || call.is_connection_full;
         let reserved = match demand_of(call) {
             Some(demand) if is_in_vain && !demand.is_post_or_void() => Err(self.limit.refuse(demand.class_name())),
+            // A batch may wait for capacity, which only the service can do.
+            Some(demand) if demand.is_batch() => return Verdict::Pass,
             Some(demand) => self.limit.reserve(demand),
             // HTTP/2 would soon refuse this call at a much higher cost, and would close the connection if many such
             // calls were cancelled.
@@ -153,12 +151,7 @@ fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
 }
 
 fn write_demand(client: &ConnectionInfo, request: &PackedRequest) -> Demand {
-    let demand = Demand::write(request);
-    // The message's ledger isn't authorized yet, and may be another tenant's.
-    match Scope::from_key(client.tenant()) {
-        Scope::AllLedgers => demand,
-        Scope::Tenant(Tenant(tenant)) => demand.of_ledger(tenant),
-    }
+    Demand::write(request, Scope::from_key(client.tenant()))
 }
 
 fn read_demand(client: &ConnectionInfo, options: Option<v1::ReadOptions>, items_count: usize) -> Option<Demand> {

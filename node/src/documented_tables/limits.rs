@@ -60,7 +60,6 @@ pub(super) fn work() -> String {
 
 pub(super) fn tenant_share() -> String {
     let limits = Limits::default();
-    let writes = format!("{} (`tenant_bytes_max`)", size(limits.tenant_bytes_max));
     let running = format!("{} of the node's {READ_THREADS} read threads", tenant_reads::QUERIES_MAX);
     let slots = count(tenant_reads::slots_per_tenant(limits.reads_max));
     let reads = format!("{slots} of the node's {} (`reads_max`)", count(limits.reads_max));
@@ -68,7 +67,6 @@ pub(super) fn tenant_share() -> String {
     table(
         TITLES,
         &[
-            ["writes in progress", &writes, "retry later"],
             ["running reads that may access the disk", &running, "the read waits, up to its deadline"],
             ["running or waiting reads that may access the disk", &reads, "retry later"],
             ["disk lookups per second for writes", &lookups, "retry later"],

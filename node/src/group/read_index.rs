@@ -113,7 +113,6 @@ struct Confirmed {
 }
 
 struct Waiter {
-    for_peer: bool,
     deadline: Instant,
     answer: oneshot::Sender<Confirmed>,
 }
@@ -243,12 +242,12 @@ impl Reader {
         {
             return Ok(id);
         }
-        Ok(self.round(true, deadline).await?.read_log_id)
+        Ok(self.round(deadline).await?.read_log_id)
     }
 
     /// Waits until everything committed before this call is applied here. Blocks on a quorum.
     async fn catch_up(&self, deadline: Instant) -> Result<(), CallError> {
-        let confirmed = self.round(false, deadline).await?;
+        let confirmed = self.round(deadline).await?;
         if !self.applied.reached(confirmed.read_log_id.index, deadline).await {
             return Err(CallError::unavailable(reason::STALE, "this replica hasn't caught up yet; use another node"));
         }
@@ -259,9 +258,9 @@ impl Reader {
         Ok(())
     }
 
-    async fn round(&self, for_peer: bool, deadline: Instant) -> Result<Confirmed, CallError> {
+    async fn round(&self, deadline: Instant) -> Result<Confirmed, CallError> {
         let (answer, confirmed) = oneshot::channel();
-        self.rounds.send(Waiter { for_peer, deadline, answer }).map_err(|_| crate::error::shutting_down())?;
+        self.rounds.send(Waiter { deadline, answer }).map_err(|_| crate::error::shutting_down())?;
         match timeout_at(deadline, confirmed).await {
             Ok(Ok(confirmed)) => Ok(confirmed),
             _ => Err(self.unconfirmed()),
@@ -334,8 +333,8 @@ fn check_staleness(staleness: Option<Duration>, max: Duration) -> Result<(), Cal
     }
 }
 
-/// Gathers waiting reads, and starts one round for all of them when it is due. Rounds are spaced by the pace that
-/// admission sets, and by at least [`GATHER`] while another is in flight. At most [`ROUNDS_MAX`] run at once.
+/// Gathers waiting reads, and starts one round for all of them when it is due. Rounds are spaced by [`GATHER`]
+/// while another is in flight. At most [`ROUNDS_MAX`] run at once.
 async fn run_rounds(
     client: Arc<ReadIndexClient>,
     mut waiters: mpsc::UnboundedReceiver<Waiter>,
@@ -347,7 +346,6 @@ async fn run_rounds(
     let mut waiting: Vec<Waiter> = Vec::new();
     let mut started_at = Instant::now();
     let mut due: Option<Instant> = None;
-    let mut for_peer = false;
     loop {
         tokio::select! {
             biased;
@@ -358,24 +356,20 @@ async fn run_rounds(
                 }
             }
             Some(waiter) = waiters.recv() => {
-                for waiter in iter::once(waiter).chain(iter::from_fn(|| waiters.try_recv().ok())) {
-                    for_peer |= waiter.for_peer;
-                    waiting.push(waiter);
-                }
+                waiting.push(waiter);
+                waiting.extend(iter::from_fn(|| waiters.try_recv().ok()));
             }
             () = sleep_until(due.unwrap_or(started_at)), if due.is_some() => {}
         }
 
         let gather = if in_flight > 0 { GATHER } else { Duration::ZERO };
-        let pace = concurrency.pace(for_peer, in_flight).max(gather);
         let may_start = in_flight < ROUNDS_MAX && !waiting.is_empty();
-        due = if may_start { Some(started_at + pace) } else { None };
+        due = if may_start { Some(started_at + gather) } else { None };
 
         let now = Instant::now();
         if due.is_some_and(|due| due <= now) {
             started_at = now;
             due = None;
-            for_peer = false;
             in_flight += 1;
             let client = client.clone();
             let waiters = std::mem::take(&mut waiting);

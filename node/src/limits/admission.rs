@@ -7,7 +7,6 @@ use jangbu_proto::{
     Malformed,
     batch::Operation,
     convert::Consistency,
-    identity::{Role, Roles},
     reason,
     request::{PackedRequest, Priority},
 };
@@ -15,7 +14,7 @@ use jangbu_raft_store::{Read, StateReader, StoreError};
 use tokio::time::timeout_at;
 
 use super::{
-    concurrency::{ConcurrencyLimit, Demand, WorkSlot},
+    concurrency::{ConcurrencyLimit, Demand, WorkSlot, is_single_control},
     per_identity::{IdentityLimit, OpenCall},
     tenant::{Scope, Tenant},
     tenant_reads::{ReadQueue, TenantReads},
@@ -129,13 +128,13 @@ impl Admission {
         if !self.state.read_suspension(|suspension| suspension.allows_write(call.caller.name())) {
             return Err(writes_suspended(call.caller.name()));
         }
-        let work_slot = self.start_work(call, Demand::write(request)).await?;
-
-        // Without this exemption, a writer could use up its tenant's limits and keep out the freeze that stops it.
-        let scope = if is_single_control(request) { Scope::AllLedgers } else { call.caller.scope() };
         let bytes = queued_bytes(request);
-        let queue_slot = self.write_capacity.admit(request.priority, scope, bytes)?;
+        let demand = Demand::write(request, call.caller.scope());
+        let work_slot = self.start_work(call, demand, request.priority, bytes).await?;
+        let queue_slot = self.write_capacity.admit(request.priority, bytes)?;
 
+        // Without this exemption, a writer could use up its tenant's lookups and keep out the freeze that stops it.
+        let scope = if is_single_control(request) { Scope::AllLedgers } else { call.caller.scope() };
         if let Scope::Tenant(tenant) = scope {
             // Any step may turn out to repeat a key, but the legs of a single step are always free.
             if steps.len() > 1 {
@@ -158,7 +157,9 @@ impl Admission {
         query: impl Future<Output = Result<Read<T>, StoreError>>,
     ) -> Result<(ReadAt, T), CallError> {
         let scope = call.caller.scope();
-        let work_slot = self.start_work(call, Demand::read(consistency, scope, cost.items_count)).await?;
+        let demand = Demand::read(consistency, scope, cost.items_count);
+        // A waiting read has the lowest claim to memory.
+        let work_slot = self.start_work(call, demand, Priority::Import, cost.items_count * size_of::<u128>()).await?;
         if consistency != Consistency::Linearizable {
             work_slot.take_turn().await;
         }
@@ -193,7 +194,7 @@ impl Admission {
 
     /// Returns an error if the write queue would refuse even an empty request of the highest priority.
     pub fn check_write_capacity(&self) -> Result<(), CallError> {
-        self.write_capacity.admit(Priority::PostOrVoid, Scope::AllLedgers, 0)?;
+        self.write_capacity.admit(Priority::PostOrVoid, 0)?;
         Ok(())
     }
 
@@ -202,12 +203,22 @@ impl Admission {
         self.long_polls.acquire(call.caller.identity_key())
     }
 
-    async fn start_work(&self, call: &CallContext, demand: Demand) -> Result<WorkSlot, CallError> {
-        if call.waits_for_capacity {
-            Ok(self.concurrency.start_or_wait(demand, call.deadline).await?)
-        } else {
-            Ok(self.concurrency.start(demand)?)
+    /// Takes a call through the concurrency limit. While the call waits, it counts as a write of `priority` and `bytes`.
+    async fn start_work(
+        &self,
+        call: &CallContext,
+        demand: Demand,
+        priority: Priority,
+        bytes: usize,
+    ) -> Result<WorkSlot, CallError> {
+        if !call.waits_for_capacity && !demand.is_batch() {
+            return Ok(self.concurrency.start(demand)?);
         }
+        let reserve_memory = || self.write_capacity.admit_waiting(priority, bytes);
+        let slot = self.concurrency.start_or_wait(demand, call.deadline, reserve_memory).await?;
+        // The credential may have expired or been revoked during the wait.
+        call.caller.check_credential()?;
+        Ok(slot)
     }
 
     /// Charges a tenant for the stored ids and timestamps that its request names, which each replica must look up on
@@ -279,11 +290,6 @@ fn read_queue(scope: Scope, cost: ReadCost) -> ReadQueue {
         Scope::AllLedgers if cost.items_count < QUERY_ITEMS => ReadQueue::Bypass,
         Scope::AllLedgers => ReadQueue::AllLedgers,
     }
-}
-
-/// Returns whether a request is one event that needs another role than the writer's, such as a freeze.
-fn is_single_control(request: &PackedRequest) -> bool {
-    request.events_count == 1 && !request.roles.has_any_of(Roles::of([Role::Writer]))
 }
 
 fn read_timed_out() -> CallError {

@@ -10,9 +10,10 @@
 //! ```
 //!
 //! Hundreds of calls are read at once, long before the first of them starts. Without reservations all of them would
-//! pass, and be refused at the higher price. The same measurements pace entries and read rounds
-//! ([`ConcurrencyLimit::pace`]), connections whose calls are refused ([`ConcurrencyLimit::pause`]), and new ones
-//! ([`ConcurrencyLimit::admit_connection`]).
+//! pass, and be refused at the higher price. The same measurements slow down connections whose calls are refused
+//! ([`ConcurrencyLimit::pause`]), and new connections ([`ConcurrencyLimit::admit_connection`]).
+//!
+//! A batch or an HTTP/1.1 call that finds no capacity waits briefly (`waiting`). Other calls are refused immediately.
 //!
 //! Terms
 //! * A call is *admitted* once it has a reservation or has started. It has *started* once it has reached the service.
@@ -22,6 +23,7 @@
 //! * Some work of each class is always admitted, however many calls arrive (`shares`).
 //! * The limit doesn't fall while no write ends (no leader, a disk that hangs). The backlog afterwards may lower it for
 //!   a moment.
+//! * The time that a write takes without load, because of distance or slow disks, doesn't lower the limit.
 //!
 //! Not here: what a call's frames show (`api/early_refusal.rs`), the limit on the memory of queued writes
 //! (`limits/write_capacity.rs`). Why it is done so: docs/internals/decisions/0021-overload.md.
@@ -29,6 +31,7 @@
 mod handshake_bucket;
 mod handshakes;
 mod shares;
+mod waiting;
 
 use std::{
     collections::VecDeque,
@@ -46,12 +49,16 @@ use jangbu_transport::RETRY_AFTER_MIN;
 use tokio::{
     sync::oneshot,
     task::yield_now,
-    time::{Instant, Timeout, timeout_at},
+    time::{Instant, timeout},
 };
 
-pub use self::shares::Demand;
-use self::{handshakes::Handshakes, shares::Shares};
-use crate::{environment::Entropy, error::CallError, metrics::Metrics};
+pub use self::shares::{Demand, is_single_control};
+use self::{
+    handshakes::Handshakes,
+    shares::Shares,
+    waiting::{Position, Waiter, Waiting},
+};
+use crate::{config::SLOW_SYNC, environment::Entropy, error::CallError, metrics::Metrics};
 
 /// How often the limit is adjusted.
 const TICK: Duration = Duration::from_millis(100);
@@ -76,23 +83,23 @@ const HEADROOM: f64 = 1.5;
 /// target.
 const BURST: f64 = 2.0;
 
+/// The lowest limit, which is the work of 80 single payments. Less work forms no queue, and would leave the node idle
+/// while it waits for disks and peers.
+const LIMIT_MIN: f64 = 800.0;
+
+/// The limit that a node assumes until its first overload, which is the work of two full requests. Without a bound, one
+/// tenant's first burst could fill the write queue.
+const OVERLOAD_LIMIT_INITIAL: f64 = 16_400.0;
+
+/// The latency target grows by this many times the base latency. A write waits for the sync or the round trip that is
+/// in progress, and then for its own.
+const BASE_LATENCIES_PER_WRITE: u32 = 2;
+
 /// How long early refusal stays on after a call was refused. Switching it on and off isn't free.
 const REFUSES_FOR: Duration = Duration::from_secs(5);
 
-/// Entries and read rounds are paced once the mean latency, less the base latency, is this close to the target.
-const PACED_WITHIN: Duration = Duration::from_millis(136);
-/// The base latency counts up to the target divided by this number. During a long overload even the fastest entry is
-/// slow, and that must not end the pacing.
-const BASE_LATENCY_DIVISOR: u32 = 4;
-/// Nothing is paced while fewer calls than this are in progress.
-const PACED_CALLS: f64 = 8.0;
-/// The pace is this fraction of the latency above the point where pacing begins. It is less than 1, so that the delay
-/// that pacing adds doesn't sustain the pacing.
-const PACE_PART: f64 = 0.7;
-const PACE_MAX: Duration = Duration::from_millis(80);
-
-/// The longest that a paced entry or read round waits for the response to the previous one.
-const PACE_UNANSWERED: Duration = Duration::from_millis(110);
+/// Late calls show an overload only if at least this many are in progress.
+const LATE_CALLS_MIN: f64 = 8.0;
 
 /// How many times connections are read only to refuse calls, for each call that is answered.
 const REFUSING_READS: f64 = 0.3;
@@ -115,8 +122,12 @@ const QUORUM_AGE_MAX: Duration = Duration::from_millis(400);
 /// The quorum counts as lost after this time without a response. Even a node that is far behind gets one sooner.
 const QUORUM_LOST: Duration = Duration::from_secs(2);
 
-/// The longest that a call waits for capacity.
-const WAIT_MAX: Duration = Duration::from_millis(700);
+/// The longest that a batch waits for capacity. A waiting batch holds back its client's next batch at no cost, whereas a
+/// refused batch must be received again. After 2 s, the Rust library would suspect that the node has failed.
+const BATCH_WAIT_MAX: Duration = Duration::from_millis(1_500);
+
+/// The longest that another call waits for capacity. Most of its callers give up after a second, without saying so.
+const SINGLE_CALL_WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// Tasks that wait so long for a thread show that threads are short.
 const TURN_LATE: Duration = Duration::from_millis(10);
@@ -136,6 +147,7 @@ pub struct ConcurrencyLimit {
 }
 
 struct State {
+    /// The target for the mean latency, without the allowance for the base latency.
     target: Duration,
     /// How long a write takes without load (`group/write/entry_latency.rs`).
     base_latency: Duration,
@@ -143,12 +155,11 @@ struct State {
     started: Shares,
     /// The calls that have started or have a reservation.
     admitted: Shares,
-    /// Calls that wait for capacity, the oldest first.
-    waiting: VecDeque<Waiter>,
+    waiting: Waiting,
     /// The work that may be in progress, in the units of [`Demand`].
     limit: f64,
-    /// The limit at the last overload, if there was one.
-    overload_limit: Option<f64>,
+    /// The limit at the last overload.
+    overload_limit: f64,
     /// When the state was last locked. The holder of the lock uses it as the current time.
     changed_at: Instant,
     tick_began: Instant,
@@ -157,7 +168,6 @@ struct State {
     late_ticks_count: u32,
     refused_at: Option<Instant>,
     retry_after: Duration,
-    pace: Duration,
     /// The end of the latest pause.
     paused_until: Instant,
     /// When a quorum last answered an entry or a read round.
@@ -173,10 +183,19 @@ pub enum ClientPort {
     Http,
 }
 
-/// A call that waits for capacity.
-struct Waiter {
-    demand: Demand,
-    sender: oneshot::Sender<WorkSlot>,
+/// A call's place in the queue of its class. Dropping it removes the call from the queue.
+struct QueuedCall<'a> {
+    limit: &'a ConcurrencyLimit,
+    class_index: usize,
+    position: Position,
+}
+
+impl Drop for QueuedCall<'_> {
+    fn drop(&mut self) {
+        if let Some(mut state) = self.limit.lock() {
+            state.waiting.remove(self.class_index, self.position);
+        }
+    }
 }
 
 /// How far an admitted call has come.
@@ -236,34 +255,48 @@ impl ConcurrencyLimit {
         self.admit(demand, Stage::Started)
     }
 
-    /// Starts a call, after a short wait for capacity if necessary, in order of arrival. This suits callers with a
-    /// connection for each call: a refusal would cost half as much as a response, and only free the connection for the
-    /// next call.
-    pub async fn start_or_wait(self: &Arc<Self>, demand: Demand, deadline: Instant) -> Result<WorkSlot, Refused> {
-        let Some(demand) = demand.waiting() else { return self.start(demand) };
-        if let Some(turn) = self.enqueue_if_full(demand, deadline)
-            && let Ok(Ok(slot)) = turn.await
+    /// Starts a call, after a short wait for capacity if necessary.
+    ///
+    /// `reserve_memory` is called only if the call must wait. The call holds the reservation while it waits, and is
+    /// refused immediately if there is none.
+    pub async fn start_or_wait<R>(
+        self: &Arc<Self>,
+        demand: Demand,
+        deadline: Instant,
+        reserve_memory: impl FnOnce() -> Option<R>,
+    ) -> Result<WorkSlot, Refused> {
+        let demand = demand.waiting();
+        if !self.has_capacity(demand)
+            && let Some(_memory) = reserve_memory()
+            && let Some(slot) = self.wait(demand, deadline).await
         {
             return Ok(slot);
         }
-        // Either there was capacity at once, or the wait has timed out and this is the last attempt.
+        // Either there is capacity, or this is the last attempt.
         self.start(demand)
     }
 
-    /// Queues a call for which there is no capacity, and returns the future of its slot.
-    fn enqueue_if_full(&self, demand: Demand, deadline: Instant) -> Option<Timeout<oneshot::Receiver<WorkSlot>>> {
-        let mut state = self.lock()?;
-        if state.started.has_capacity(demand, state.limit) {
-            return None;
-        }
-        let (sender, receiver) = oneshot::channel();
-        state.drop_cancelled_waiters();
-        state.waiting.push_back(Waiter { demand, sender });
+    fn has_capacity(&self, demand: Demand) -> bool {
+        self.lock().is_none_or(|state| state.started.has_capacity(demand, state.limit))
+    }
 
-        // A quarter of the call's time is left for the work.
-        let now = state.changed_at;
-        let wait = WAIT_MAX.min((deadline - now) * 3 / 4);
-        Some(timeout_at(now + wait, receiver))
+    /// Queues a call, and returns its slot. Returns `None` if the wait times out, or is no longer necessary.
+    async fn wait(&self, demand: Demand, deadline: Instant) -> Option<WorkSlot> {
+        let (sender, receiver) = oneshot::channel();
+        let position = {
+            let mut state = self.lock()?;
+            // Only the end of a call starts waiters, and the last call may have ended just now.
+            if state.started.has_capacity(demand, state.limit) {
+                return None;
+            }
+            state.waiting.push(Waiter { demand, sender })
+        };
+        let _queued = QueuedCall { limit: self, class_index: demand.class_index(), position };
+
+        // Half of the call's time is left for the work.
+        let wait_max = if demand.is_batch() { BATCH_WAIT_MAX } else { SINGLE_CALL_WAIT_MAX };
+        let wait = wait_max.min((deadline - Instant::now()) / 2);
+        timeout(wait, receiver).await.ok()?.ok()
     }
 
     /// Keeps the place of a call that is about to start. Reservations count against each other, and never against a
@@ -302,24 +335,10 @@ impl ConcurrencyLimit {
         self.is_refusing.load(Ordering::Relaxed)
     }
 
-    /// Returns the least time between two entries, or two read rounds, which is zero while responses are fast. Raft's
-    /// threads have priority, so without pacing they would leave little time to the clients' threads. `for_peer` says
-    /// that another node asks, which has paced its request already.
-    pub fn pace(&self, for_peer: bool, in_flight: usize) -> Duration {
-        let Some(state) = self.lock() else { return Duration::ZERO };
-        if state.pace.is_zero() {
-            return Duration::ZERO;
-        }
-        if in_flight > 0 {
-            return PACE_UNANSWERED;
-        }
-        if for_peer { Duration::ZERO } else { state.pace }
-    }
-
-    /// Sets how long a write takes without load. That part of the calls' latency causes no pacing.
+    /// Sets how long a write takes without load, which raises the latency target. It counts up to [`SLOW_SYNC`].
     pub fn set_base_latency(&self, latency: Duration) {
         if let Some(mut state) = self.lock() {
-            state.base_latency = latency.min(state.target / BASE_LATENCY_DIVISOR);
+            state.base_latency = latency.min(SLOW_SYNC);
         }
     }
 
@@ -351,13 +370,11 @@ impl ConcurrencyLimit {
 
     /// Whether a new connection gets its handshake now.
     ///
-    /// The node's calls show an overload if it has a quorum, and either is far behind or has HTTP calls that wait for
-    /// capacity. `handshakes.rs` decides from that, and from how long tasks wait for a thread.
+    /// The node's calls show an overload if it has a quorum, and either is far behind or has single HTTP calls that wait
+    /// for capacity. `handshakes.rs` decides from that, and from how long tasks wait for a thread.
     pub fn admit_connection(&self, port: ClientPort, from: Option<IpAddr>) -> bool {
         let Some(mut state) = self.lock() else { return true };
-        state.drop_cancelled_waiters();
-        let are_calls_waiting = !state.waiting.is_empty();
-        let is_overloaded = state.has_quorum() && (are_calls_waiting || state.is_far_behind());
+        let is_overloaded = state.has_quorum() && (state.waiting.has_single_calls() || state.is_far_behind());
         state.handshakes[port as usize].admit(from, is_overloaded)
     }
 
@@ -392,9 +409,9 @@ impl State {
             base_latency: Duration::ZERO,
             started: Shares::default(),
             admitted: Shares::default(),
-            waiting: VecDeque::new(),
-            limit: f64::INFINITY,
-            overload_limit: None,
+            waiting: Waiting::default(),
+            limit: OVERLOAD_LIMIT_INITIAL * BURST,
+            overload_limit: OVERLOAD_LIMIT_INITIAL,
             changed_at: now,
             tick_began: now,
             tick: Tick::default(),
@@ -402,7 +419,6 @@ impl State {
             late_ticks_count: 0,
             refused_at: None,
             retry_after: RETRY_AFTER_MIN,
-            pace: Duration::ZERO,
             paused_until: now,
             quorum_at: now,
             handshakes: [Handshakes::new(), Handshakes::new()],
@@ -433,63 +449,42 @@ impl State {
         true
     }
 
-    /// Sets the pace and the limit from the recent ticks. The limit rises while the mean latency is within the target,
+    /// Sets the limit from the recent ticks. The limit rises while the mean latency is within the target,
     /// and falls once the latency has clearly exceeded the target.
     fn adjust(&mut self) {
         let recent: Tick = self.recent.iter().sum();
-        self.pace = Duration::ZERO;
         if recent.work_done == 0 {
             return;
         }
 
         // The mean latency follows from Little's law.
         let latency = recent.work_seconds / recent.work_done as f64;
-        let target = self.target.as_secs_f64();
-        tracing::trace!(latency, limit = self.limit, ?recent, "adjusted the concurrency limit");
-        let calls_in_progress = recent.calls_done as f64 / recent.seconds * latency;
-        if calls_in_progress >= PACED_CALLS {
-            let paced_from = self.target.saturating_sub(PACED_WITHIN) + self.base_latency;
-            let beyond = Duration::from_secs_f64(latency).saturating_sub(paced_from);
-            self.pace = beyond.mul_f64(PACE_PART).min(PACE_MAX);
-        }
+        let target = (self.target + self.base_latency * BASE_LATENCIES_PER_WRITE).as_secs_f64();
+        tracing::trace!(latency, target, limit = self.limit, ?recent, "adjusted the concurrency limit");
 
         // This much work in progress would take exactly the target time, at the recent throughput.
         let at_target = recent.work_done as f64 / recent.seconds * target;
         let corrected = self.limit * (1.0 + GAIN * (target / latency - 1.0)).min(GROWTH_MAX);
         if latency <= target {
             self.late_ticks_count = 0;
-            let burst_max = match self.overload_limit {
-                Some(limit) => limit * BURST,
-                None => f64::INFINITY,
-            };
-            self.limit = corrected.min(burst_max.max(at_target * BURST)).max(at_target);
+            let burst_max = self.overload_limit.max(at_target) * BURST;
+            self.limit = corrected.min(burst_max).max(at_target).max(LIMIT_MIN);
             return;
         }
         self.late_ticks_count += 1;
         if self.late_ticks_count >= LATE_TICKS_MIN || latency > 2.0 * target || self.is_refusing() {
-            self.limit = corrected.clamp(at_target / HEADROOM, at_target * HEADROOM);
+            self.limit = corrected.clamp(at_target / HEADROOM, at_target * HEADROOM).max(LIMIT_MIN);
             // The remembered limit falls by at most 1 % in a tick.
-            let decayed = self.overload_limit.unwrap_or(0.0) * 0.99;
-            self.overload_limit = Some(self.limit.max(decayed));
+            self.overload_limit = self.limit.max(self.overload_limit * 0.99);
         }
     }
 
-    fn drop_cancelled_waiters(&mut self) {
-        while self.waiting.front().is_some_and(|waiter| waiter.sender.is_closed()) {
-            self.waiting.pop_front();
-        }
-    }
-
-    /// Starts the call that has waited longest, if there is capacity for it.
-    fn start_waiting(&mut self) -> Option<Waiter> {
-        self.drop_cancelled_waiters();
-        let demand = self.waiting.front()?.demand;
-        if !self.started.has_capacity(demand, self.limit) {
-            return None;
-        }
-        self.admitted.add(demand);
-        self.started.add(demand);
-        self.waiting.pop_front()
+    /// Starts the next waiting call for which there is capacity, now that a call with the demand `ended` has ended.
+    fn start_waiting(&mut self, ended: Demand) -> Option<Waiter> {
+        let waiter = self.waiting.pop_startable(ended.owner, |demand| self.started.has_capacity(demand, self.limit))?;
+        self.admitted.add(waiter.demand);
+        self.started.add(waiter.demand);
+        Some(waiter)
     }
 
     fn refuse(&mut self) -> Refused {
@@ -504,7 +499,9 @@ impl State {
     /// Whether many calls are late, or more than a fifth is refused.
     fn is_far_behind(&self) -> bool {
         let recent: Tick = self.recent.iter().sum();
-        let are_many_late = self.late_ticks_count >= LATE_TICKS_MIN && !self.pace.is_zero();
+        let work_per_call = recent.work_done as f64 / recent.calls_done as f64;
+        let calls_in_progress = recent.work_seconds / recent.seconds / work_per_call;
+        let are_many_late = self.late_ticks_count >= LATE_TICKS_MIN && calls_in_progress >= LATE_CALLS_MIN;
         are_many_late || (self.is_refusing() && recent.refused_count > recent.calls_done / 4)
     }
 
@@ -556,7 +553,7 @@ impl Drop for WorkSlot {
         }
 
         let mut started = Vec::new();
-        while let Some(waiter) = state.start_waiting() {
+        while let Some(waiter) = state.start_waiting(self.demand) {
             started.push(waiter);
         }
         // If a waiter has just been cancelled, its slot is dropped below, which takes the lock again.

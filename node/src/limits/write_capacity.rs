@@ -5,8 +5,11 @@
 //! Posts and voids go before new payments, and those before imports: imports may
 //! use half of the capacity, new payments nine tenths, and the rest is reserved for what releases held money.
 //!
-//! Tenants have much smaller bounds of their own, on bytes and on lookups on disk: a full request of stored ids takes
-//! every replica a third of a second, and a stream of those would keep all other ledgers out.
+//! Calls that wait for the concurrency limit count too. They may use half of their priority's share, so that they can't
+//! keep out the calls that needn't wait.
+//!
+//! Each tenant also has a bound on its lookups on disk: a full request of stored ids takes every replica a third of a
+//! second, and a stream of those would keep all other ledgers out.
 //!
 //! Invariants
 //! * A refusal means that nothing was done: `RESOURCE_EXHAUSTED`, with a delay before the retry.
@@ -29,7 +32,7 @@ use jangbu_raft_store::panics::poisoned;
 use jangbu_transport::RateLimiter;
 use tokio::{sync::Notify, time::Instant};
 
-use super::tenant::{Scope, Tenant};
+use super::tenant::Tenant;
 use crate::{
     config::Limits,
     environment::Entropy,
@@ -47,7 +50,7 @@ fn share_tenths(priority: Priority) -> usize {
 }
 
 /// The least that a request counts as in the node's queue, for the memory of its call. The default capacity then holds
-/// about 20,000 requests. A tenant's bound limits work and not memory, so it counts a request as it is.
+/// about 20,000 requests.
 const REQUEST_BYTES_MIN: usize = 12 << 10;
 
 /// A tenant may use its allowance of lookups for this much time in one burst, and one request beyond that.
@@ -67,7 +70,6 @@ pub fn queued_bytes(request: &PackedRequest) -> usize {
 /// The capacity for writes.
 pub struct WriteCapacity {
     bytes_max: usize,
-    tenant_bytes_max: usize,
     /// The time in which a tenant earns one lookup on disk.
     lookup_interval: Duration,
     entropy: Arc<dyn Entropy>,
@@ -80,8 +82,6 @@ pub struct WriteCapacity {
 struct Usage {
     requests: usize,
     bytes: usize,
-    /// The queued bytes of each tenant that has requests in progress.
-    tenant_bytes: BTreeMap<Tenant, usize>,
     /// The limiter of each tenant's lookups on disk. There is at most one entry for each ledger that was granted.
     lookups: BTreeMap<Tenant, RateLimiter>,
     /// The limiter of the legs that each tenant's repeated steps read. It is separate from `lookups`, because its debt
@@ -97,11 +97,8 @@ pub struct QueueSlot {
     /// Whether another node has admitted the requests.
     pub is_forwarded: bool,
     capacity: Arc<WriteCapacity>,
-    scope: Scope,
     requests: usize,
     bytes: usize,
-    /// What the request counts as against its tenant, if its scope is a tenant.
-    tenant_bytes: usize,
 }
 
 impl Drop for QueueSlot {
@@ -109,12 +106,6 @@ impl Drop for QueueSlot {
         let mut usage = self.capacity.usage();
         usage.requests -= self.requests;
         usage.bytes -= self.bytes;
-        if let Scope::Tenant(tenant) = self.scope {
-            match usage.tenant_bytes.get_mut(&tenant) {
-                Some(bytes) if *bytes > self.tenant_bytes => *bytes -= self.tenant_bytes,
-                _ => drop(usage.tenant_bytes.remove(&tenant)),
-            }
-        }
         self.capacity.metrics.queue(usage.requests, usage.bytes);
         if usage.requests == 0 {
             self.capacity.emptied.notify_waiters();
@@ -126,7 +117,6 @@ impl WriteCapacity {
     pub fn new(limits: &Limits, entropy: Arc<dyn Entropy>, metrics: Arc<Metrics>) -> Self {
         Self {
             bytes_max: limits.requests_bytes_max,
-            tenant_bytes_max: limits.tenant_bytes_max,
             lookup_interval: Duration::from_secs(1) / limits.tenant_lookups_per_second,
             entropy,
             metrics,
@@ -136,38 +126,30 @@ impl WriteCapacity {
     }
 
     /// Reserves a place in the queue for a request of this size, or refuses the request.
-    pub fn admit(self: &Arc<Self>, priority: Priority, scope: Scope, bytes: usize) -> Result<QueueSlot, CallError> {
+    pub fn admit(self: &Arc<Self>, priority: Priority, bytes: usize) -> Result<QueueSlot, CallError> {
         let mut usage = self.usage();
         if usage.closed {
             return Err(shutting_down());
         }
-        let node_bytes = bytes.max(REQUEST_BYTES_MIN);
-        if let Some(what) = self.exceeded_bound(&usage, priority, scope, node_bytes) {
-            return Err(self.refuse(priority, what, Duration::ZERO));
+        let bytes = bytes.max(REQUEST_BYTES_MIN);
+        if usage.bytes + bytes > self.share_bytes(priority) {
+            return Err(self.refuse(priority, "too many bytes in the queue", Duration::ZERO));
         }
-
-        let mut slot = self.grant(&mut usage, priority, 1, node_bytes);
-        if let Scope::Tenant(tenant) = scope {
-            *usage.tenant_bytes.entry(tenant).or_default() += bytes;
-            slot.scope = scope;
-            slot.tenant_bytes = bytes;
-        }
-        Ok(slot)
+        Ok(self.grant(&mut usage, priority, 1, bytes))
     }
 
-    /// Returns the name of the first bound that leaves no room for a request, if there is one.
-    fn exceeded_bound(&self, usage: &Usage, priority: Priority, scope: Scope, bytes: usize) -> Option<&'static str> {
-        let share = |whole: usize| whole / 10 * share_tenths(priority);
-        if usage.bytes + bytes > share(self.bytes_max) {
-            return Some("too many bytes in the queue");
+    /// Reserves the memory of a call while it waits for the concurrency limit. Returns `None` if it must not wait.
+    pub fn admit_waiting(self: &Arc<Self>, priority: Priority, bytes: usize) -> Option<QueueSlot> {
+        let mut usage = self.usage();
+        let bytes = bytes.max(REQUEST_BYTES_MIN);
+        if usage.closed || usage.bytes + bytes > self.share_bytes(priority) / 2 {
+            return None;
         }
-        if let Scope::Tenant(tenant) = scope
-            && let Some(tenant_bytes) = usage.tenant_bytes.get(&tenant)
-            && *tenant_bytes >= share(self.tenant_bytes_max)
-        {
-            return Some("too many bytes in the queue for this ledger");
-        }
-        None
+        Some(self.grant(&mut usage, priority, 1, bytes))
+    }
+
+    fn share_bytes(&self, priority: Priority) -> usize {
+        self.bytes_max / 10 * share_tenths(priority)
     }
 
     /// Charges a tenant for the lookups on disk that its request needs, or refuses it. A request that needs none always
@@ -235,15 +217,7 @@ impl WriteCapacity {
         usage.requests += requests;
         usage.bytes += bytes;
         self.metrics.queue(usage.requests, usage.bytes);
-        QueueSlot {
-            priority,
-            is_forwarded: false,
-            capacity: self.clone(),
-            scope: Scope::AllLedgers,
-            requests,
-            bytes,
-            tenant_bytes: 0,
-        }
+        QueueSlot { priority, is_forwarded: false, capacity: self.clone(), requests, bytes }
     }
 
     /// Counts a refusal, and returns its error. `what` names the exceeded bound, and `waited` is the queue's delay.
@@ -281,61 +255,37 @@ impl WriteCapacity {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::{Action, STEPS_MAX, Selection, Step};
     use jangbu_proto::batch::{EVENTS_MAX, REQUEST_BYTES_MAX};
 
     use super::*;
     use crate::{Environment, config::REQUESTS_BYTES_MIN};
 
-    #[test]
-    fn large_requests_of_one_tenant_leave_capacity_to_the_others() {
-        let entropy = Environment::production().entropy;
-        let capacity = Arc::new(WriteCapacity::new(&Limits::default(), entropy, Metrics::new(1)));
-        let full = |tenant| capacity.admit(Priority::PostOrVoid, tenant, EVENTS_MAX * RECORD_BYTES).ok();
-        let admitted: Vec<QueueSlot> = (0..300).map_while(|_| full(Scope::Tenant(Tenant(700)))).collect();
-        assert_eq!(admitted.len(), 2);
-        assert!(capacity.admit(Priority::Start, Scope::Tenant(Tenant(710)), RECORD_BYTES).is_ok());
-        assert_eq!(
-            (0..10).map_while(|_| full(Scope::AllLedgers)).collect::<Vec<_>>().len(),
-            10,
-            "callers of all ledgers"
-        );
-        drop(admitted);
-        assert!(capacity.usage().tenant_bytes.is_empty());
+    fn capacity(limits: &Limits) -> Arc<WriteCapacity> {
+        Arc::new(WriteCapacity::new(limits, Environment::production().entropy, Metrics::new(1)))
     }
 
     #[test]
-    fn a_settlement_job_leaves_capacity_to_the_payments_of_its_tenant() {
-        let entropy = Environment::production().entropy;
-        let capacity = Arc::new(WriteCapacity::new(&Limits::default(), entropy, Metrics::new(1)));
-        let tenant = Scope::Tenant(Tenant(700));
-        let capture = Step::new(700, "ride-17".parse().unwrap(), Action::Capture { items: Selection::All });
-        let captures = PackedRequest::of_steps(&vec![capture; STEPS_MAX]).unwrap();
-
-        let admit = |_| capacity.admit(captures.priority, tenant, queued_bytes(&captures)).expect("it is admitted");
-        let _of_eight_workers: Vec<QueueSlot> = (0..8).map(admit).collect();
-        assert!(capacity.admit(Priority::Start, tenant, RECORD_BYTES).is_ok());
+    fn small_requests_are_bounded_in_number() {
+        let capacity = capacity(&Limits::default());
+        let admitted: Vec<QueueSlot> =
+            (0..30_000).map_while(|_| capacity.admit(Priority::Start, RECORD_BYTES).ok()).collect();
+        assert_eq!(admitted.len(), 19_660);
     }
 
     #[test]
-    fn small_requests_are_bounded_in_number_but_count_little_against_their_tenant() {
-        let entropy = Environment::production().entropy;
-        let capacity = Arc::new(WriteCapacity::new(&Limits::default(), entropy, Metrics::new(1)));
-        for (scope, expected) in [(Scope::AllLedgers, 19_660), (Scope::Tenant(Tenant(700)), 14_063)] {
-            let admit = |_| capacity.admit(Priority::Start, scope, RECORD_BYTES).ok();
-            let admitted: Vec<QueueSlot> = (0..30_000).map_while(admit).collect();
-            assert_eq!(admitted.len(), expected);
-        }
+    fn waiting_calls_count_towards_the_capacity_but_leave_room_for_other_calls() {
+        let capacity = capacity(&Limits::default());
+        let waiting: Vec<QueueSlot> =
+            (0..300).map_while(|_| capacity.admit_waiting(Priority::PostOrVoid, 1 << 20)).collect();
+        let admitted: Vec<QueueSlot> = (0..300).map_while(|_| capacity.admit(Priority::Start, 1 << 20).ok()).collect();
+        assert_eq!((waiting.len(), admitted.len()), (127, 103));
     }
 
     #[test]
     fn the_smallest_limits_admit_the_largest_request_of_each_priority() {
-        let limits = Limits { requests_bytes_max: REQUESTS_BYTES_MIN, tenant_bytes_max: 64 << 10, ..Limits::default() };
-        let capacity = Arc::new(WriteCapacity::new(&limits, Environment::production().entropy, Metrics::new(1)));
+        let capacity = capacity(&Limits { requests_bytes_max: REQUESTS_BYTES_MIN, ..Limits::default() });
         for priority in Priority::ALL {
-            assert!(
-                capacity.admit(priority, Scope::Tenant(Tenant(700)), BatchBuilder::bytes_of(REQUEST_BYTES_MAX)).is_ok()
-            );
+            assert!(capacity.admit(priority, BatchBuilder::bytes_of(REQUEST_BYTES_MAX)).is_ok());
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Action, Amount, ChangeEventsFilter,
     CreateAccountStatus, CreateTransferStatus, Name, QueryFilter, Step, StepStatus, TransactionLookup, Transfer,
@@ -21,7 +21,7 @@ use jangbu_node::{
     traces::TraceContext,
 };
 use jangbu_proto::{
-    batch::{Operation, Packed, RECORD_BYTES},
+    batch::{EVENTS_MAX, Operation, Packed, RECORD_BYTES},
     cluster::v1::{Role, Token},
     convert::{Consistency, CreateStatus, results_of},
     entry::NodeInfo,
@@ -219,10 +219,13 @@ impl Tokens for OneToken {
 
 /// Returns a call by a client that has this role in only this ledger.
 fn tenant_call(process: &Process, role: Role, ledger: u32) -> CallContext {
+    call_of_ledgers(process, role, vec![ledger])
+}
+
+fn call_of_ledgers(process: &Process, role: Role, ledgers: Vec<u32>) -> CallContext {
     let bearer = BearerToken::new("shop", Default::default()).expect("the id is valid");
     let secret_hash = bearer.hash().to_vec().into();
-    let tokens =
-        Arc::new(OneToken(Token { secret_hash, role: role.into(), ledgers: vec![ledger], ..Token::default() }));
+    let tokens = Arc::new(OneToken(Token { secret_hash, role: role.into(), ledgers, ..Token::default() }));
     let credentials =
         Credentials { cluster: "test".into(), clock: process.environment.clock.clone(), tokens, oidc: None };
     let authorizer = ClientAuthorizer::new(Some(credentials), 0);
@@ -313,18 +316,43 @@ async fn a_tenant_that_repeats_large_steps_gets_its_results_and_later_batches_ar
     process.background.stop.cancel();
 }
 
-// With one thread, the first request is still queued when the second arrives.
+// With one thread, all requests of the first tenant arrive before the other tenant's payment.
+#[tokio::test]
+async fn a_tenant_with_256_ledgers_and_full_requests_does_not_starve_another() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (process, service) = service_in(&directory).await;
+    open_accounts(&service).await;
+    let ledgers = Vec::from_iter(1_000..1_256);
+    let large = call_of_ledgers(&process, Role::Writer, ledgers.clone());
+    let small = tenant_call(&process, Role::Writer, 1);
+
+    let full_request = |ledger: &u32| {
+        let transfer = Transfer { ledger: *ledger, ..Transfer::default() };
+        let packed = Packed::of_transfers(&vec![transfer; EVENTS_MAX]);
+        service.create(&large, PackedRequest::new(Operation::CreateTransfers, packed).unwrap())
+    };
+    let flood = join_all(ledgers.iter().map(full_request));
+    let payment = [step("a", "pay", legs_of_one(1))];
+    let (flood, paid) = tokio::join!(biased; flood, service.create_steps(&small, &payment));
+
+    let paid = paid.expect("the payment is admitted");
+    let earlier_count = flood.iter().flatten().filter(|created| created.log_index < paid.log_index).count();
+    assert!(earlier_count <= 8, "the payment waited for {earlier_count} full requests");
+    process.background.stop.cancel();
+}
+
+// With one thread, the first requests are still queued when the last arrives.
 #[tokio::test]
 async fn a_void_weighs_the_legs_of_its_hold_before_and_after_a_flush() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (process, group) = group_in(&directory, |config| config.limits.tenant_bytes_max = 64 << 10).await;
+    let (process, group) = group_in(&directory, |config| config.limits.requests_bytes_max = 8 << 20).await;
     let service = LedgerService::new(&process, &group);
     let tenant = tenant_call(&process, Role::Writer, 1);
     open_accounts(&service).await;
 
-    for (name, legs_count, fills_allowance) in [("small", 1, false), ("large", 64, true), ("flushed", 64, true)] {
+    for (name, legs_count, fills_queue) in [("small", 1, false), ("large", 64, true), ("flushed", 64, true)] {
         let steps = |kind: &str, body: serde_json::Value| {
-            Vec::from_iter((0..10).map(|index| step(&format!("{name}-{index}"), kind, body.clone())))
+            Vec::from_iter((0..127).map(|index| step(&format!("{name}-{index}"), kind, body.clone())))
         };
         service.create_steps(&tenant, &steps("hold", legs_of_one(legs_count))).await.unwrap();
         if name == "flushed" {
@@ -333,10 +361,9 @@ async fn a_void_weighs_the_legs_of_its_hold_before_and_after_a_flush() {
             open_accounts(&service).await;
         }
         let voids = steps("void", json!({}));
-        let (first, second) =
-            tokio::join!(biased; service.create_steps(&tenant, &voids), service.create_steps(&tenant, &voids));
-        first.unwrap();
-        assert_eq!(matches!(second, Err(CallError::Overloaded { .. })), fills_allowance, "{name}");
+        let replies = join_all((0..10).map(|_| service.create_steps(&tenant, &voids))).await;
+        let is_any_refused = replies.iter().any(|reply| matches!(reply, Err(CallError::Overloaded { .. })));
+        assert_eq!(is_any_refused, fills_queue, "{name}");
     }
     process.background.stop.cancel();
 }

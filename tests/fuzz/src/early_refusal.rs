@@ -132,10 +132,6 @@ impl EarlyRefusal for Overload {
         &PATHS[..1]
     }
 
-    fn has_unique_messages(&self, _: usize) -> bool {
-        true
-    }
-
     fn is_active(&self) -> bool {
         self.is_active.load(Relaxed)
     }

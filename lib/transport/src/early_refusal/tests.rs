@@ -53,7 +53,6 @@ struct Gate {
     late: AtomicUsize,
     /// Calls of a full connection without their messages.
     unseen: AtomicUsize,
-    has_unique_messages: AtomicBool,
     /// Each reservation is a clone.
     reservations: Arc<()>,
 }
@@ -73,7 +72,6 @@ impl Gate {
             pause_ms: 0.into(),
             late: 0.into(),
             unseen: 0.into(),
-            has_unique_messages: false.into(),
             reservations: Arc::default(),
         })
     }
@@ -82,10 +80,6 @@ impl Gate {
 impl EarlyRefusal for Gate {
     fn paths(&self) -> &'static [&'static str] {
         &["/cluster.v1.Peer/Digests", PATH]
-    }
-
-    fn has_unique_messages(&self, _: usize) -> bool {
-        self.has_unique_messages.load(Relaxed)
     }
 
     fn is_active(&self) -> bool {
@@ -295,27 +289,6 @@ async fn calls_that_were_cancelled_during_a_pause_are_neither_decided_nor_served
     assert_eq!(gate.late.load(Relaxed), 1);
     gate.is_on.store(false, Relaxed);
     assert!(!is_refused(7, &call(&channel, 7, 100).await));
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_a_client_that_retries_too_early_gets_its_refusals_late() {
-    let gate = Gate::new(true, usize::MAX);
-    let channel = refusing(Http2Settings::default(), &gate).await;
-    gate.has_unique_messages.store(true, Relaxed);
-    // Messages of the same size are the same.
-    let refused_after_ms = async |bytes| {
-        let began = tokio::time::Instant::now();
-        assert!(is_refused(1, &call(&channel, 1, bytes).await));
-        began.elapsed().as_millis()
-    };
-    assert_eq!([refused_after_ms(1).await, refused_after_ms(2).await], [0, 0]);
-    sleep(RETRY_AFTER_MIN).await;
-    assert_eq!([refused_after_ms(1).await, refused_after_ms(1).await], [0, 1_100]);
-    assert!(timeout(Duration::from_millis(500), refused_after_ms(3)).await.is_err(), "one is cancelled");
-    let times = futures_util::future::join_all((100..600).map(refused_after_ms)).await;
-    assert!(times.iter().all(|ms| (1_000..=1_100).contains(ms)), "none has waited for a stream: {times:?}");
-    sleep(Duration::from_secs(5)).await;
-    assert_eq!(refused_after_ms(1).await, 0);
 }
 
 #[test]

@@ -13,8 +13,7 @@
 //! **Batching.** If no entry is in flight, the queued submissions are sent at once, or after a short wait for the
 //! callers of the previous entry (`linger.rs`). If an entry is in flight, submissions gather until that entry is
 //! answered, the next entry is full, or the oldest submission has waited for half of the latency that load adds to an
-//! entry (`entry_latency.rs`). A submission from a distant node has gathered there, and doesn't gather again. The
-//! concurrency limit may space entries further apart.
+//! entry (`entry_latency.rs`). A submission from a distant node has gathered there, and doesn't gather again.
 //!
 //! **Retries.** Some failures prove that an entry is in no log, such as a refused connection or a refusal by a deposed
 //! leader. The entry's submissions then return to the front of their queues, and are retried until their deadlines. An
@@ -58,6 +57,7 @@ use jangbu_proto::{
     reason,
     request::{PackedRequest, Priority},
 };
+use jangbu_raft_store::LogStats;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::yield_now,
@@ -125,7 +125,12 @@ pub struct Batcher {
 
 impl Batcher {
     /// Starts the batcher's task. Needs a runtime.
-    pub fn start(process: &Process, leadership: watch::Receiver<Leadership>, proposer: Arc<Proposer>) -> Self {
+    pub fn start(
+        process: &Process,
+        leadership: watch::Receiver<Leadership>,
+        proposer: Arc<Proposer>,
+        log: LogStats,
+    ) -> Self {
         let Process { config, write_capacity, metrics, background, .. } = process;
         // Unbounded, because admission bounds what can be in it.
         let (inbox, submissions) = mpsc::unbounded_channel();
@@ -147,6 +152,7 @@ impl Batcher {
             may_hold_forwarded: false,
             linger_max: config.limits.linger_max(),
             entry_latency: EntryLatency::default(),
+            log,
             linger: Linger::default(),
             in_flight_max: config.limits.entries_in_flight_max,
             write_capacity: write_capacity.clone(),
@@ -418,6 +424,7 @@ struct BatchLoop {
     /// The longest time that an entry is delayed so that more requests can join it.
     linger_max: Duration,
     entry_latency: EntryLatency,
+    log: LogStats,
     linger: Linger,
     in_flight_max: usize,
     write_capacity: Arc<WriteCapacity>,
@@ -495,7 +502,8 @@ impl BatchLoop {
             let now = Instant::now();
             if is_answered {
                 self.entry_latency.record(finished.took, now);
-                self.concurrency.set_base_latency(self.entry_latency.base());
+                // The fastest entry takes up to a minute to show that the disks have become slow.
+                self.concurrency.set_base_latency(self.entry_latency.base().max(self.log.recent_sync_time()));
                 self.concurrency.note_quorum();
                 self.silence = if self.in_flight > 0 { Some(Silence { since: now, last_attempt: now }) } else { None };
             }
@@ -563,19 +571,16 @@ impl BatchLoop {
 
     /// Returns when the next entry should be sent if it doesn't fill up before.
     fn next_entry_due(&mut self, oldest_arrival: Instant, now: Instant) -> Instant {
-        let gathered_at = if self.in_flight == 0 {
-            self.linger.wait_until(self.waiting.requests, now).unwrap_or(now)
-        } else {
-            let has_come_far = self.has_forwarded && !self.entry_latency.base().is_zero();
-            let gathering = if has_come_far { Duration::ZERO } else { self.entry_latency.beyond_base() / 2 };
-            // Entries that follow each other more closely would reach `in_flight_max`, and the next entry would then
-            // wait for most of a round trip.
-            let spacing = self.entry_latency.mean() / self.in_flight_max as u32;
-            let due = (oldest_arrival + gathering).max(self.launched_at + spacing);
-            due.min(oldest_arrival + self.linger_max)
-        };
-        let paced_at = self.launched_at + self.concurrency.pace(self.has_forwarded, self.in_flight);
-        gathered_at.max(paced_at)
+        if self.in_flight == 0 {
+            return self.linger.wait_until(self.waiting.requests, now).unwrap_or(now);
+        }
+        let has_come_far = self.has_forwarded && !self.entry_latency.base().is_zero();
+        let gathering = if has_come_far { Duration::ZERO } else { self.entry_latency.beyond_base() / 2 };
+        // Entries that follow each other more closely would reach `in_flight_max`, and the next entry would then wait
+        // for most of a round trip.
+        let spacing = self.entry_latency.mean() / self.in_flight_max as u32;
+        let due = (oldest_arrival + gathering).max(self.launched_at + spacing);
+        due.min(oldest_arrival + self.linger_max)
     }
 
     /// Removes the submissions whose callers gave up, at most once in `SWEEP_EVERY`. Returns the time of the next

@@ -2,16 +2,17 @@
 //! adds.
 //!
 //! The *base latency* is that of the fastest recent entry. Between data centres it is mostly round trips, which fewer
-//! and larger entries wouldn't shorten. So requests gather, and entries are paced, only by the latency beyond the base.
+//! and larger entries wouldn't shorten. So requests gather only by the latency beyond the base, and the base doesn't
+//! count as overload.
 //!
-//! Not here: gathering (`batcher.rs`), pacing (`limits/concurrency.rs`).
+//! Not here: gathering (`batcher.rs`), the latency target (`limits/concurrency.rs`).
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 /// The base latency comes from the current window and the previous one. So it follows within a minute when the
-/// nearest follower is lost, while a short rush doesn't raise it.
+/// nearest follower is lost, while a short spike doesn't raise it.
 const WINDOW: Duration = Duration::from_secs(30);
 
 /// The least base latency. A faster entry spends its time on CPUs and disks, which larger entries do relieve.

@@ -3,13 +3,14 @@
 //! Invariants
 //! * A class may use its share whatever the others do, and beyond it what they leave: reads and payments never stop
 //!   each other.
-//! * A ledger may likewise use its part of a class: a rush on one ledger doesn't starve another. Calls that wait for
+//! * A ledger may likewise use its part of a class: a spike on one ledger doesn't starve another. Calls that wait for
 //!   capacity count as another ledger's, or they would get every place that becomes free.
 
 use std::collections::BTreeMap;
 
 use jangbu_proto::{
     convert::Consistency,
+    identity::{Role, Roles},
     request::{PackedRequest, Priority},
 };
 
@@ -18,19 +19,18 @@ use crate::{
     metrics,
 };
 
-/// The number of calls that may always be in progress, whatever their size. Fewer calls form no queue, and would leave
-/// the node idle while they wait for disks and peers.
-const CALLS_MIN: f64 = 80.0;
-
 /// Ledgers with less than their part may take a class up to this multiple of the limit. The bound is needed because
-/// callers can make up ledgers. It applies only once a class has [`CALLS_MIN`] ledgers: a single ledger can exceed it,
-/// by posts and voids or by slow reads, and would then keep all others out.
+/// callers can make up ledgers.
 const OVERDRAFT: f64 = 1.5;
 
-/// The work of the largest call that may wait for capacity, which is a request of 16 transfers.
-const WAITING_WORK_MAX: u64 = 25;
+/// The number of ledgers in a class from which [`OVERDRAFT`] applies. A single ledger can exceed the overdraft, by
+/// posts and voids or by slow reads, and would then keep all others out.
+const OVERDRAFT_LEDGERS_MIN: usize = 80;
 
-/// Calls that are limited separately.
+/// The most work of a call that isn't a batch. It is that of 16 transfers, which suffices for a linked chain.
+const SINGLE_CALL_WORK_MAX: u64 = 25;
+
+/// Calls that are limited separately. Waiting calls start in the order of their classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Class {
     PostOrVoid,
@@ -41,13 +41,13 @@ enum Class {
     StaleRead,
 }
 
-const CLASSES_COUNT: usize = 5;
+pub(super) const CLASSES_COUNT: usize = 5;
 
 /// Whose part of a class's share a call uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Owner {
+pub(super) enum Owner {
     Ledger(u32),
-    /// The reads by callers of all ledgers together count like one more ledger.
+    /// The reads by callers of all ledgers, or single control transfers, together count like one more ledger.
     AllLedgers,
 }
 
@@ -62,25 +62,31 @@ struct ShareKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Demand {
     class: Class,
-    owner: Owner,
+    pub(super) owner: Owner,
     waits: bool,
     /// An estimate of the call's cost, where a single payment is 10.
     pub(super) work: u64,
-    /// Whether the call is a write of one event. A single step takes little memory, however many legs it may book.
+    /// Whether the call is a write of one event. A single step isn't a batch, however many legs it may book.
     is_single_event: bool,
 }
 
 impl Demand {
-    /// Returns the demand of a write, which counts against the ledger of its first event.
-    pub fn write(request: &PackedRequest) -> Self {
+    /// Returns the demand of a write. It counts against the caller's tenant, or else the ledger of its first event.
+    pub fn write(request: &PackedRequest, scope: Scope) -> Self {
         let class = match request.priority {
             Priority::PostOrVoid => Class::PostOrVoid,
             Priority::Start => Class::Start,
             Priority::Import => Class::Import,
         };
+        let owner = match scope {
+            // Otherwise a writer could use up its ledger's share, and keep out the freeze that stops it.
+            _ if is_single_control(request) => Owner::AllLedgers,
+            Scope::Tenant(Tenant(ledger)) => Owner::Ledger(ledger),
+            Scope::AllLedgers => Owner::Ledger(request.ledgers.first()),
+        };
         Self {
             class,
-            owner: Owner::Ledger(request.ledgers.first()),
+            owner,
             waits: false,
             work: 9 + u64::from(request.weight),
             is_single_event: request.events_count == 1,
@@ -97,19 +103,18 @@ impl Demand {
         Self { class, owner, waits: false, work: 7 + items_count as u64 / 2, is_single_event: false }
     }
 
-    /// Returns this demand, counted against another ledger.
-    pub fn of_ledger(self, ledger: u32) -> Self {
-        Self { owner: Owner::Ledger(ledger), ..self }
+    /// Returns this demand, marked as that of a call that may wait for capacity.
+    pub(super) fn waiting(self) -> Self {
+        Self { waits: true, ..self }
     }
 
-    /// Returns this demand marked as waiting for capacity, or `None` if the call may not wait. An import would hold up
-    /// other calls, and a large call would use memory that no limit covers.
-    pub(super) fn waiting(self) -> Option<Self> {
-        let is_large = self.work > WAITING_WORK_MAX && !self.is_single_event;
-        if is_large || self.class == Class::Import {
-            return None;
-        }
-        Some(Self { waits: true, ..self })
+    /// Returns whether the call has many events or ids. Refusing such a call wastes the work of receiving it.
+    pub fn is_batch(&self) -> bool {
+        self.work > SINGLE_CALL_WORK_MAX && !self.is_single_event
+    }
+
+    pub(super) fn class_index(&self) -> usize {
+        self.class as usize
     }
 
     fn share_key(&self) -> ShareKey {
@@ -135,37 +140,32 @@ impl Demand {
     }
 }
 
-/// The calls in progress.
+/// Returns whether a request is one event that needs another role than the writer's, such as a freeze.
+pub fn is_single_control(request: &PackedRequest) -> bool {
+    request.events_count == 1 && !request.roles.has_any_of(Roles::of([Role::Writer]))
+}
+
+/// The work in progress.
 #[derive(Default)]
 pub(super) struct Shares {
-    total: Usage,
-    by_class: [Usage; CLASSES_COUNT],
-    /// The usage of each ledger that has calls in progress, for each class.
-    by_ledger: [BTreeMap<ShareKey, Usage>; CLASSES_COUNT],
-}
-
-#[derive(Clone, Copy, Default)]
-struct Usage {
-    calls_count: u64,
-    work: u64,
-}
-
-impl Usage {
-    /// Returns the fraction of the limit that this usage takes. It is below 1 with fewer than [`CALLS_MIN`] calls.
-    fn part_of(self, limit: f64) -> f64 {
-        (self.work as f64 / limit).min(self.calls_count as f64 / CALLS_MIN)
-    }
+    total: u64,
+    by_class: [u64; CLASSES_COUNT],
+    /// The work of each ledger that has calls in progress, for each class.
+    by_ledger: [BTreeMap<ShareKey, u64>; CLASSES_COUNT],
 }
 
 impl Shares {
     /// Returns whether a call may be admitted, because the node, the call's class or its ledger is below its share.
     pub(super) fn has_capacity(&self, demand: Demand, limit: f64) -> bool {
-        if self.total.part_of(limit) < 1.0 {
+        let part_of_limit = |work: u64| work as f64 / limit;
+        if part_of_limit(self.total) < 1.0 {
             return true;
         }
-        let used = |class: Class| self.by_class[class as usize].part_of(limit);
+        let used = |class: Class| part_of_limit(self.by_class[class as usize]);
         let share = match demand.class {
-            // Posts and voids release money, and there are no more of them than holds that were admitted.
+            // Batches can wait for capacity. In the write queue, they would delay the posts of all other ledgers.
+            Class::PostOrVoid if demand.is_batch() => 2.0,
+            // Posts and voids release money, so they are refused last.
             Class::PostOrVoid => 4.0,
             Class::Start => 0.7,
             Class::Import => 0.05,
@@ -181,31 +181,29 @@ impl Shares {
 
         // The class has used up its share. Only a ledger that has less than an equal part of it may still pass.
         let ledgers = &self.by_ledger[demand.class as usize];
-        let may_overdraw = class_used < OVERDRAFT || (ledgers.len() as f64) < CALLS_MIN;
+        let may_overdraw = class_used < OVERDRAFT || ledgers.len() < OVERDRAFT_LEDGERS_MIN;
         let equal_part = share / ledgers.len().max(2) as f64;
-        let ledger_usage = ledgers.get(&demand.share_key());
-        may_overdraw && ledger_usage.is_none_or(|usage| usage.part_of(limit) < equal_part)
+        let ledger_work = ledgers.get(&demand.share_key()).copied().unwrap_or(0);
+        may_overdraw && part_of_limit(ledger_work) < equal_part
     }
 
     pub(super) fn add(&mut self, demand: Demand) {
-        for usage in self.usages(demand) {
-            usage.calls_count += 1;
-            usage.work += demand.work;
+        for work in self.counters(demand) {
+            *work += demand.work;
         }
     }
 
     pub(super) fn remove(&mut self, demand: Demand) {
-        for usage in self.usages(demand) {
-            usage.calls_count -= 1;
-            usage.work -= demand.work;
+        for work in self.counters(demand) {
+            *work -= demand.work;
         }
         let ledgers = &mut self.by_ledger[demand.class as usize];
-        if ledgers[&demand.share_key()].calls_count == 0 {
+        if ledgers[&demand.share_key()] == 0 {
             ledgers.remove(&demand.share_key());
         }
     }
 
-    fn usages(&mut self, demand: Demand) -> [&mut Usage; 3] {
+    fn counters(&mut self, demand: Demand) -> [&mut u64; 3] {
         let class = demand.class;
         [
             &mut self.total,
@@ -215,10 +213,10 @@ impl Shares {
     }
 
     pub(super) fn work(&self) -> u64 {
-        self.total.work
+        self.total
     }
 
     pub(super) fn has_writes(&self) -> bool {
-        self.by_class[..=Class::Import as usize].iter().any(|usage| usage.calls_count > 0)
+        self.by_class[..=Class::Import as usize].iter().any(|work| *work > 0)
     }
 }

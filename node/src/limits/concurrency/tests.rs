@@ -1,5 +1,6 @@
 //! Tests the concurrency limit against a simulated CPU with a FIFO queue.
 
+use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_ledger::{Transfer, TransferFlags};
 use jangbu_proto::convert::{self, Consistency};
 use tokio::time::advance;
@@ -29,8 +30,35 @@ fn learned_limit() -> Arc<ConcurrencyLimit> {
 }
 
 fn transfer(ledger: u32, flags: TransferFlags) -> Demand {
-    let request = convert::transfers_to_wire(&[Transfer { ledger, flags, ..Transfer::default() }]);
-    Demand::write(&convert::pack_transfers(&request).expect("it is well formed"))
+    transfers(1, ledger, flags)
+}
+
+fn transfers(count: usize, ledger: u32, flags: TransferFlags) -> Demand {
+    let request = convert::transfers_to_wire(&vec![Transfer { ledger, flags, ..Transfer::default() }; count]);
+    Demand::write(&convert::pack_transfers(&request).expect("it is well formed"), Scope::AllLedgers)
+}
+
+/// Returns a batch with the work of ten payments.
+fn batch(ledger: u32, flags: TransferFlags) -> Demand {
+    transfers(91, ledger, flags)
+}
+
+/// Starts calls that may wait until one is refused, and returns their slots.
+fn fill(limit: &Arc<ConcurrencyLimit>, demand: Demand) -> Vec<WorkSlot> {
+    std::iter::from_fn(|| limit.start(demand.waiting()).ok()).collect()
+}
+
+type WaitingCall<'a> = BoxFuture<'a, Result<WorkSlot, Refused>>;
+
+/// Makes a call that must wait for capacity.
+fn queue(limit: &Arc<ConcurrencyLimit>, demand: Demand) -> WaitingCall<'_> {
+    let mut call = limit.start_or_wait(demand, Instant::now() + Duration::from_secs(5), || Some(())).boxed();
+    assert!(started(&mut call).is_none());
+    call
+}
+
+fn started(call: &mut WaitingCall<'_>) -> Option<WorkSlot> {
+    call.now_or_never().map(|result| result.expect("it isn't refused"))
 }
 
 fn payment(ledger: u32) -> Demand {
@@ -174,7 +202,7 @@ async fn a_burst_is_not_an_overload() {
 #[tokio::test(start_paused = true)]
 async fn a_stall_of_writes_does_not_lower_the_limit() {
     let limit = limit();
-    let _calls: Vec<_> = (0..500).map(|_| limit.start(payment(1)).expect("no limit yet")).collect();
+    let _calls: Vec<_> = (0..500).map(|_| limit.start(payment(1)).expect("the initial limit is high")).collect();
     for _ in 0..50 {
         advance(TICK).await;
         drop(limit.start(lookup(Consistency::Local)).expect("reads go on"));
@@ -207,11 +235,17 @@ async fn a_flood_of_voids_leaves_a_share_to_other_ledgers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn batches_of_voids_wait_instead_of_filling_the_write_queue() {
+    let limit = learned_limit();
+    assert_eq!(fill(&limit, batch(1, TransferFlags::VOID_PENDING_TRANSFER)).len(), 20);
+}
+
+#[tokio::test(start_paused = true)]
 async fn reads_admitted_before_the_limit_fell_leave_a_share_to_other_ledgers() {
     let limit = limit();
     let read = |ledger| Demand::read(Consistency::Linearizable, Scope::from_key(ledger), 1);
-    let _burst: Vec<_> = (0..900).map(|_| limit.start(read(1)).expect("no limit yet")).collect();
-    limit.lock().expect("it is on").limit = 1.0;
+    let _burst: Vec<_> = (0..900).map(|_| limit.start(read(1)).expect("the initial limit is high")).collect();
+    limit.lock().expect("it is on").limit = LIMIT_MIN;
     assert!(limit.start(read(1)).is_err() && limit.start(read(2)).is_ok());
 }
 
@@ -223,25 +257,32 @@ async fn reads_waiting_for_a_leader_do_not_block_stale_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn entries_are_paced_only_while_many_calls_are_slow() {
-    let mut cpu = Cpu::new(payment(2));
-    for (load, is_paced) in [(0.2, false), (3.0, true), (0.2, false)] {
-        cpu.offer([load, 0.0], 20).await;
-        assert_eq!(cpu.limit.pace(false, 0) > Duration::ZERO, is_paced, "{load} x");
+async fn batches_count_by_their_work() {
+    let limit = learned_limit();
+    assert_eq!(fill(&limit, batch(1, TransferFlags::NONE)).len(), 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_disks_and_distance_do_not_lower_the_limit() {
+    for (base_ms, is_at_minimum) in [(0, true), (200, false)] {
+        let limit = limit();
+        limit.set_base_latency(Duration::from_millis(base_ms));
+        let mut admitted_count = 0;
+        for _ in 0..100 {
+            let calls: Vec<_> = (0..100).flat_map(|_| limit.start(batch(1, TransferFlags::NONE))).collect();
+            admitted_count = calls.len();
+            advance(Duration::from_millis(400)).await;
+        }
+        assert_eq!(admitted_count, if is_at_minimum { 8 } else { 100 }, "{base_ms} ms without load");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_latency_of_the_network_causes_no_pacing() {
-    for (latency_ms, base_ms, is_paced) in [(80, 0, true), (80, 50, false), (190, 190, true)] {
-        let limit = limit();
-        limit.set_base_latency(Duration::from_millis(base_ms));
-        for _ in 0..20 {
-            let _calls: Vec<_> = (0..20).flat_map(|_| limit.start(payment(1))).collect();
-            advance(Duration::from_millis(latency_ms)).await;
-        }
-        assert_eq!(limit.pace(false, 0) > Duration::ZERO, is_paced, "{latency_ms} ms, {base_ms} without load");
-    }
+async fn a_flood_of_voids_does_not_keep_out_the_freeze_that_stops_it() {
+    let limit = learned_limit();
+    let void = transfer(1, TransferFlags::VOID_PENDING_TRANSFER);
+    let _flood: Vec<_> = std::iter::from_fn(|| limit.start(void).ok()).collect();
+    assert!(limit.start(transfer(1, TransferFlags::FREEZING)).is_ok());
 }
 
 #[tokio::test(start_paused = true)]
@@ -259,21 +300,57 @@ async fn pauses_and_retry_delays_grow_with_the_refusal_rate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_that_may_wait_start_in_order_or_are_refused_in_time() {
+async fn the_newest_waiting_payments_and_the_oldest_waiting_posts_start_first() {
+    for (flags, first) in [(TransferFlags::NONE, 2), (TransferFlags::POST_PENDING_TRANSFER, 0)] {
+        let limit = learned_limit();
+        let mut in_progress = fill(&limit, batch(1, flags));
+        let mut calls = [(); 3].map(|()| queue(&limit, batch(1, flags)));
+        in_progress.pop();
+        let slots = calls.each_mut().map(started);
+        assert_eq!(slots.each_ref().map(Option::is_some), [0, 1, 2].map(|index| index == first));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ledger_within_its_share_does_not_wait_behind_the_newer_calls_of_another() {
     let limit = learned_limit();
-    let began = Instant::now();
-    let like_them = payment(1).waiting().expect("it is small");
-    let mut started: Vec<_> = std::iter::from_fn(|| limit.start(like_them).ok()).collect();
-    let wait = |ms| limit.start_or_wait(payment(1), began + Duration::from_millis(ms));
-    let free_capacity = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        started.pop();
-        assert!(limit.start(like_them).is_err(), "a newer call doesn't take the place");
-        assert!(limit.start(payment(1)).is_ok(), "calls that don't wait have a share");
-    };
-    let (hurried, first, second, ()) = tokio::join!(biased; wait(40), wait(5_000), wait(100), free_capacity);
-    assert_eq!([hurried.is_ok(), first.is_ok(), second.is_ok()], [false, true, false]);
-    assert_eq!(began.elapsed().as_millis(), 75);
+    let [large, small] = [1, 2].map(|ledger| batch(ledger, TransferFlags::NONE));
+    let _of_large = fill(&limit, large);
+    let mut of_small = fill(&limit, small);
+    let mut older = queue(&limit, small);
+    let mut newer = queue(&limit, large);
+    of_small.pop();
+    assert!(started(&mut newer).is_none() && started(&mut older).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_waits_briefly_and_only_if_it_has_memory() {
+    let limit = learned_limit();
+    let _in_progress = fill(&limit, payment(1));
+    let batch = batch(1, TransferFlags::NONE);
+    for (demand, deadline_ms, memory, waited_ms) in [
+        (payment(1), 5_000, Some(()), 700),
+        (batch, 5_000, Some(()), 1_500),
+        (batch, 1_000, Some(()), 500),
+        (batch, 5_000, None, 0),
+    ] {
+        let began = Instant::now();
+        let deadline = began + Duration::from_millis(deadline_ms);
+        assert!(limit.start_or_wait(demand, deadline, || memory).await.is_err());
+        assert_eq!(began.elapsed().as_millis(), waited_ms);
+    }
+    assert!(limit.start(payment(1)).is_ok(), "calls that don't wait have a share");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_call_leaves_its_queue() {
+    let limit = learned_limit();
+    let _in_progress = fill(&limit, payment(1));
+    let is_any_waiting = || limit.lock().expect("it is on").waiting.has_single_calls();
+    let call = queue(&limit, payment(1));
+    assert!(is_any_waiting());
+    drop(call);
+    assert!(!is_any_waiting());
 }
 
 #[tokio::test(start_paused = true)]
@@ -312,13 +389,11 @@ fn admitted_count(limit: &ConcurrencyLimit, port: ClientPort) -> usize {
 #[tokio::test(start_paused = true)]
 async fn new_connections_are_limited_while_calls_wait_for_capacity_but_not_without_a_quorum() {
     let limit = learned_limit();
-    // Calls that may wait have a share of their own.
-    let http_payment = payment(1).waiting().expect("it is small");
-    let _in_progress: Vec<WorkSlot> = std::iter::from_fn(|| limit.start(http_payment).ok()).collect();
-    assert_eq!(admitted_count(&limit, ClientPort::Http), 1_000);
+    let _in_progress = fill(&limit, payment(1));
+    let _batch = queue(&limit, batch(1, TransferFlags::NONE));
+    assert_eq!(admitted_count(&limit, ClientPort::Http), 1_000, "a waiting batch needs no further connection");
 
-    let mut waiting = Box::pin(limit.start_or_wait(payment(1), Instant::now() + Duration::from_secs(5)));
-    assert!(futures_util::FutureExt::now_or_never(&mut waiting).is_none());
+    let _single_call = queue(&limit, payment(1));
     assert_eq!(admitted_count(&limit, ClientPort::Http), 16);
     assert_eq!(admitted_count(&limit, ClientPort::Grpc), 16, "each port has a bucket of its own");
 
