@@ -51,8 +51,8 @@ use step_queues::StepQueues;
 pub struct ClientConfig {
     /// The time limit for a call, including all its attempts. The default is 5 seconds.
     ///
-    /// A batched call that can't be sent within half of this time fails with [`ClientError::Overloaded`]. Under
-    /// overload, it may time out after a quarter of this time.
+    /// A batched write that is still unsent after half of this time fails with [`ClientError::Overloaded`]. Captures,
+    /// voids, posts and reads wait for all of it.
     pub deadline: Duration,
     /// The maximum number of attempts per call. The default is 4.
     ///
@@ -85,6 +85,9 @@ pub struct ClientConfig {
     /// Whether concurrent small calls are batched into shared requests. Enabled by default. Disable it only for
     /// experiments: each call is then sent immediately, no matter how many calls are waiting.
     pub batching: bool,
+    /// The maximum number of batches in flight for each kind of call, from 1 to 1,000. The default is 2. Raise it for a
+    /// bulk job on a distant cluster.
+    pub batches_max: u32,
     /// The HTTP/2 settings for connections, or `None` for the defaults.
     ///
     /// By default, an unresponsive connection is replaced after 3 seconds if there is one endpoint, and after 20
@@ -114,6 +117,7 @@ impl Default for ClientConfig {
             read_endpoints: Vec::new(),
             read_token: None,
             batching: true,
+            batches_max: 2,
             http2: None,
             on_attempt: None,
             transport: Arc::new(TcpTransport),
@@ -137,9 +141,8 @@ impl Default for ClientConfig {
 /// usual to reply (0.1 to 2 seconds), the client also sends the request to another node, with the same ids, and uses
 /// the first reply.
 ///
-/// Concurrent calls that pay a transaction, create a few transfers or look up a few accounts are batched while a
-/// request is in flight. Each call still gets its own results and errors. An application should therefore create one
-/// client and clone it for each task.
+/// Concurrent calls that pay a transaction, create a few transfers or look up a few accounts are batched. Each call
+/// still gets its own results and errors. An application should therefore create one client and clone it for each task.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -204,12 +207,16 @@ impl Client {
     /// Creates a client for the nodes at `endpoints`, which are the addresses of their client ports as `host:port`. The
     /// first endpoint is preferred. Connections are opened lazily.
     ///
-    /// Fails with [`ClientError::InvalidRequest`] if the list is empty, if an endpoint isn't a valid address, or if
-    /// [`ClientConfig::read_token`] is required but missing.
+    /// Fails with [`ClientError::InvalidRequest`] if the list is empty, if an endpoint isn't a valid address, if a
+    /// setting is out of range, or if [`ClientConfig::read_token`] is required but missing.
     pub fn connect(
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
     ) -> Result<Self, ClientError> {
+        let batches_max = config.batches_max;
+        if !(1..=1_000).contains(&batches_max) {
+            return Err(ClientError::InvalidRequest(Malformed::new("batches_max", "must be between 1 and 1,000")));
+        }
         let addresses = endpoints.into_iter().map(Into::into);
         let cluster = ClusterPin::new(config.cluster_id);
         let read_endpoints = ReadEndpoints::new(&config, &cluster).map_err(ClientError::InvalidRequest)?;
@@ -218,13 +225,13 @@ impl Client {
         let shared = Shared {
             retrier: Retrier::new(endpoints, config.entropy.clone()),
             read_endpoints,
-            posts_and_voids: Batcher::new(Kind::PostOrVoid),
-            other_transfers: Batcher::new(Kind::Write),
-            steps: StepQueues::new(),
-            lookups: Batcher::new(Kind::Read),
-            stale_lookups: Batcher::new(Kind::StaleRead),
-            histories: Batcher::new(Kind::Read),
-            stale_histories: Batcher::new(Kind::StaleRead),
+            posts_and_voids: Batcher::new(Kind::PostOrVoid, batches_max),
+            other_transfers: Batcher::new(Kind::Write, batches_max),
+            steps: StepQueues::new(batches_max),
+            lookups: Batcher::new(Kind::Read, batches_max),
+            stale_lookups: Batcher::new(Kind::StaleRead, batches_max),
+            histories: Batcher::new(Kind::Read, batches_max),
+            stale_histories: Batcher::new(Kind::StaleRead, batches_max),
             ids: IdGenerator::new(config.clock, config.entropy),
             attempts_max: config.attempts_max,
             batching: config.batching,
@@ -774,11 +781,15 @@ fn check_admitted<S: CreateStatus>(
     if reply.in_doubt || timer.is_in_doubt() {
         return Err(ClientError::OutcomeUnknown { ids: ids(), message: error.to_string() });
     }
+    if is_all_at_limit(results) { Err(error) } else { Ok(reply.value) }
+}
+
+/// Returns whether a limit has kept all events out, directly or through their chains.
+fn is_all_at_limit<S: CreateStatus>(results: &[CreateResult<S>]) -> bool {
+    let is_at_limit = |result: &CreateResult<S>| reason::of_not_admitted(result.status.code()).is_some();
     // The code is the same for accounts and transfers.
-    let linked_event_failed = CreateTransferStatus::LinkedEventFailed.code();
-    let is_refused =
-        |result: &CreateResult<S>| limit_of(result).is_some() || result.status.code() == linked_event_failed;
-    if results.iter().all(is_refused) { Err(error) } else { Ok(reply.value) }
+    let is_linked = |result: &CreateResult<S>| result.status.code() == CreateTransferStatus::LinkedEventFailed.code();
+    results.iter().any(is_at_limit) && results.iter().all(|result| is_at_limit(result) || is_linked(result))
 }
 
 #[cfg(test)]

@@ -17,9 +17,10 @@ pub enum ClientError {
     #[error("invalid request: {0}")]
     InvalidRequest(Malformed),
 
-    /// The cluster is overloaded, and the request had no effect. Retry after `retry_after`.
+    /// The cluster is overloaded, and the request had no effect. Retry after `retry_after`. `is_local` is true if the
+    /// client's own queue refused the call, and false if a node did.
     #[error("overloaded: {message}; retry in {retry_after:?}")]
-    Overloaded { retry_after: Duration, message: String },
+    Overloaded { retry_after: Duration, message: String, is_local: bool },
 
     /// No node was able to respond in time, and the request had no effect. Retry with the same ids or new ones.
     /// `reason` is one of the constants in [`crate::reason`]. If no node replied, it is

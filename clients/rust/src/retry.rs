@@ -565,7 +565,7 @@ pub(crate) fn is_credential_refused(status: &Status) -> bool {
 
 /// The error of a call that this client doesn't send, to spare the node.
 pub(crate) fn overloaded(message: &str) -> ClientError {
-    ClientError::Overloaded { retry_after: PAUSE_MAX, message: message.to_owned() }
+    ClientError::Overloaded { retry_after: PAUSE_MAX, message: message.to_owned(), is_local: true }
 }
 
 /// A failed attempt, classified by what the client can conclude and do.
@@ -621,7 +621,7 @@ fn classify(status: &Status) -> FailedAttempt {
             // The error says by itself that the node is overloaded, and for how long.
             let cause =
                 message.trim_start_matches(phrases::OVERLOADED).split(phrases::RETRY_IN).next().unwrap_or_default();
-            let error = ClientError::Overloaded { retry_after, message: cause.to_owned() };
+            let error = ClientError::Overloaded { retry_after, message: cause.to_owned(), is_local: false };
             FailedAttempt::nothing_done(Next::After(retry_after), error)
         }
         (_, reason::WRONG_CLUSTER) if details.cluster_id.is_some() => FailedAttempt::nothing_done(

@@ -1,29 +1,26 @@
-//! Batches concurrent small calls: while a request is in flight, further calls gather for the next one.
+//! Batches concurrent small calls: while a request is in flight, further calls gather for the next request.
 //!
 //! ```text
-//! call ─► queue ─► (a free slot) ─► the newest calls, as one request ─► to each its own results
-//!           └─► (up to half of its time) ─► refused
+//! call ─► queue ─► (a free slot) ─► as many calls as fit, in one request ─► to each its own results
+//!           └─► (a new write, after half of its time) ─► refused
 //! ```
 //!
-//! If no request is in flight, a call is sent at once, together with any calls that were made at the same moment. With
-//! more callers or slower responses, requests become larger instead of more numerous. A node executes seven times as
-//! many transfers in batches as one by one.
+//! If no request is in flight, a call is sent immediately, together with any calls that were made at the same moment.
+//! With more callers or slower responses, requests become larger instead of more numerous. A node executes seven times
+//! as many transfers in batches as one by one. A *slot* is the right to have a request in flight. The further slots
+//! serve the calls that don't fit into one request, and those that have waited long for a response.
 //!
-//! If that isn't enough, a batch is limited to the size that can be answered in time. The newest calls then go first,
-//! because the oldest calls would be too late. If a node refuses a very small batch for overload, the next calls are
-//! held back for as long as the node has asked. Posts and voids are never held back in this way.
+//! The rule for a backlog is the same in all libraries. It is in clients/README.md, under "Overload".
 //!
 //! A *guest* is an urgent call that waits in the queue of other calls, to save a request. A guest that would be delayed
 //! there is evicted unsent, and its caller moves it to its own queue (`step_queues`).
 //!
 //! Invariants
-//! * A call has the results and errors that it would have had alone. A batch that a node refuses because of one call is
-//!   sent again call by call. There are two exceptions:
-//!   * If a node can't look up a repeated chain, the outcome of the whole batch is unknown.
-//!   * A batch counts as a whole against a quota and against its tenant's limit of lookups. So a call may be refused
-//!     although it would just have fitted alone.
+//! * A call has the results and errors that it would have had alone. If a refusal may have been caused by another call
+//!   of its batch, the call is sent again alone. The exception is a repeated chain of transfers: if a node can't look it
+//!   up, the outcome of the whole batch is unknown.
 //! * A call is answered by its deadline. A batch ends at the earliest deadline of its calls, so each call of a batch
-//!   has between half and twice as much time left as the newest call.
+//!   has between half and twice as much time left as the first call that was taken for it.
 //! * A call that ends while it is queued is never sent. A call that ends later doesn't affect the rest of its batch.
 //! * Separate sender tasks hold the slots, so a caller that isn't polled delays no other caller.
 //!
@@ -33,7 +30,7 @@ use std::{
     collections::VecDeque,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -41,30 +38,31 @@ use std::{
 use jangbu_ledger::{
     Account, AccountId, CreateTransferStatus, LEGS_MAX, STEPS_MAX, Step, StepResult, Transfer, TransferFlags,
 };
-use jangbu_proto::{batch::EVENTS_MAX, reason};
+use jangbu_proto::{batch::EVENTS_MAX, phrases, reason};
 use tokio::{
     sync::{Semaphore, oneshot},
     task::yield_now,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::step_queues::Class;
+use super::{
+    is_all_at_limit,
+    step_queues::{Class, LATE},
+};
 use crate::{
     AppliedAt, Client, ClientError, Created, Read,
     attempts::Kind,
     retry::{Reply, overloaded},
 };
 
-/// The maximum number of requests in flight, when the queued calls don't fit into one request. Such requests hold one
-/// slot each. A request that takes the whole queue at once holds all slots, so that later calls gather.
-const SLOTS: u32 = 4;
+/// A new batch waits for the requests in flight for at most its first call's time limit divided by this number.
+/// Otherwise, callers that wait for their results would divide into groups with a request each, which costs a quarter of
+/// the throughput.
+const IDLE_WAIT_DIVISOR: u32 = 10;
 
-/// A response is late if it takes this much longer than the fastest response. Only one request is then in flight at a
-/// time, because with thousands of clients, each further request per client lengthens the node's queue.
-pub(super) const LATE: Duration = Duration::from_millis(100);
-
-/// The most of a response time that counts as distance. A client that starts amid an overload sees no fast response.
-const DISTANCE_US_MAX: u64 = 150_000;
+/// The number of batches of a backlog, of which the last takes the oldest calls. Otherwise, workers that call again
+/// after each result would overtake the other workers indefinitely.
+const OLDEST_FIRST_INTERVAL: usize = 8;
 
 /// The most transfers or ids of a call that is batched. A request costs a node as much as some six transfers, so larger
 /// calls would save little.
@@ -73,25 +71,12 @@ const CALL_ITEMS_MAX: usize = 16;
 /// The most calls of a batch of transfers or ids, so that it fits into one request.
 const CALLS_MAX: usize = EVENTS_MAX / CALL_ITEMS_MAX;
 
-/// The lowest limit on the calls of a batch. With fewer calls, a request costs more than its transfers.
-const CALLS_MIN: usize = 32;
-
-/// The number of calls up to which refusing a batch costs a node about as much as executing it.
-const CALLS_FEW: usize = 4;
-
-/// A batch should be answered within its calls' time limit divided by this number. If each client sends only as much as
-/// is answered within that target, the load of all clients together is answered within the target too.
-const LATENCY_TARGET_DIVISOR: u32 = 5;
+/// A guest's wait, and the backoff after a refusal, last at most a call's time limit divided by this number.
+const SHORT_WAIT_DIVISOR: u32 = 5;
 
 /// How often a sender task yields without a new call before it sends a batch. The number is small, as the callers may
 /// never call again.
 const YIELDS_MAX: usize = 8;
-
-/// A call with at most this time limit doesn't wait for urgent calls, because a mere burst of them could outlast it.
-const SHORT_DEADLINE: Duration = Duration::from_secs(1);
-
-/// How often a sender task checks whether a backlog of urgent calls has ended. It is short compared with [`LATE`].
-const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 type Outcome<R> = Result<R, ClientError>;
 
@@ -100,6 +85,13 @@ pub(super) struct Delivery<R> {
     pub(super) outcome: Outcome<R>,
     /// Whether the call was evicted, or was in a [mixed](Kind::Mixed) request. A refusal is then not final.
     pub(super) may_resend: bool,
+}
+
+/// What a sender task tells a caller.
+enum Notice<R> {
+    Ended(Delivery<R>),
+    /// The call has had no effect, and might not have been refused in a request of its own.
+    SendAlone,
 }
 
 /// Whether a call belongs to the queue in which it waits.
@@ -136,6 +128,11 @@ pub(crate) trait Item: Clone + Send + Sync + 'static {
 
     /// Splits the reply to the last `items` off the reply to a batch.
     fn split_off(reply: &mut Self::Reply, items: &[Self]) -> Self::Reply;
+
+    /// Returns whether a quota or low disk space has kept a call out of the log, so that it has had no effect.
+    fn is_at_limit(_: &Self::Reply) -> bool {
+        false
+    }
 }
 
 impl Item for Transfer {
@@ -166,6 +163,10 @@ impl Item for Transfer {
         reply.at.timestamp = reply.at.timestamp.saturating_sub(transfers.len() as u64);
         let value = Created { at, results: reply.results.split_off(reply.results.len() - transfers.len()) };
         Reply { value, in_doubt: *in_doubt }
+    }
+
+    fn is_at_limit(reply: &Self::Reply) -> bool {
+        !reply.in_doubt && is_all_at_limit(&reply.value.results)
     }
 }
 
@@ -202,6 +203,11 @@ impl Item for Step {
         at.timestamp = at.timestamp.saturating_sub((admitted.count() * LEGS_MAX) as u64);
         Reply { value, in_doubt: reply.in_doubt }
     }
+
+    fn is_at_limit(reply: &Self::Reply) -> bool {
+        let (_, results) = &reply.value;
+        !reply.in_doubt && results.iter().all(|result| reason::of_not_admitted(result.status.code()).is_some())
+    }
 }
 
 impl Item for AccountId {
@@ -232,20 +238,11 @@ impl Item for AccountId {
     }
 }
 
-/// The queue for the calls of one kind, and the state that decides the size and the pace of its batches.
+/// The queue for the calls of one kind.
 pub(crate) struct Batcher<T: Item> {
     kind: Kind,
-    /// The batchers whose backlog this batcher waits for.
-    more_urgent: Vec<Arc<Batcher<T>>>,
     slots: Semaphore,
-    /// The time of the fastest successful request, which is mostly the distance between the data centres.
-    fastest_us: AtomicU64,
-    /// Whether the last response was late ([`LATE`]), or was a refusal for overload.
-    is_late: AtomicBool,
-    /// Whether the last batch was refused for overload, or was late and had left calls in the queue.
-    has_excess: AtomicBool,
-    /// The most calls of the next batch.
-    calls_max: AtomicUsize,
+    slots_count: u32,
     queue: Mutex<Queue<T>>,
 }
 
@@ -258,6 +255,8 @@ struct Queue<T: Item> {
     may_have_guests: bool,
     /// The number of callers of the last batch that may be about to call again.
     returning_count: usize,
+    /// The number of consecutive batches that left calls in the queue.
+    backlog_batches_count: usize,
 }
 
 struct Call<T: Item> {
@@ -269,9 +268,7 @@ struct Call<T: Item> {
     deadline: Instant,
     /// Whether the call was claimed: by a sender task to send it, or by the caller to give up. The first claim wins.
     is_claimed: Arc<AtomicBool>,
-    /// Whether the call was in a batch that was refused, and may have been the cause.
-    must_go_alone: bool,
-    reply: oneshot::Sender<Delivery<T::Reply>>,
+    reply: oneshot::Sender<Notice<T::Reply>>,
 }
 
 /// The calls that were taken from the queue for one request.
@@ -281,7 +278,7 @@ struct Batch<T: Item> {
 }
 
 impl<T: Item> Call<T> {
-    /// Returns whether both calls read in the same way and have similar deadlines, and neither must be sent alone.
+    /// Returns whether both calls read in the same way and have similar deadlines.
     fn can_share_request_with(&self, other: &Self) -> bool {
         let now = Instant::now();
         let time_left = self.deadline - now;
@@ -289,34 +286,25 @@ impl<T: Item> Call<T> {
         let is_similar = time_left <= 2 * other_time_left && other_time_left <= 2 * time_left;
         let reads_alike = self.client.consistency == other.client.consistency
             && self.client.uses_read_endpoints == other.client.uses_read_endpoints;
-        is_similar && reads_alike && !self.must_go_alone && !other.must_go_alone
+        is_similar && reads_alike
     }
 
-    /// Ends a call that has had no effect, with [`ClientError::Overloaded`].
-    fn refuse(self, message: &str) {
-        let _ = self.reply.send(Delivery { outcome: Err(overloaded(message)), may_resend: self.role == Role::Guest });
+    fn notify(self, notice: Notice<T::Reply>) {
+        // Sending fails only if the caller has dropped its future.
+        let _ = self.reply.send(notice);
     }
 }
 
 impl<T: Item> Batcher<T> {
-    pub(crate) fn new(kind: Kind) -> Arc<Self> {
-        Self::giving_way_to(kind, Vec::new())
-    }
-
-    /// Returns a batcher that sends nothing while one of the `more_urgent` batchers has a backlog.
-    pub(super) fn giving_way_to(kind: Kind, more_urgent: Vec<Arc<Self>>) -> Arc<Self> {
-        let queue = Queue { calls: VecDeque::new(), has_sender: false, may_have_guests: false, returning_count: 0 };
-        let slots = Semaphore::new(SLOTS as usize);
-        Arc::new(Self {
-            kind,
-            more_urgent,
-            slots,
-            fastest_us: AtomicU64::new(DISTANCE_US_MAX),
-            is_late: AtomicBool::new(false),
-            has_excess: AtomicBool::new(false),
-            calls_max: AtomicUsize::new(T::CALLS_MAX),
-            queue: Mutex::new(queue),
-        })
+    pub(crate) fn new(kind: Kind, slots_count: u32) -> Arc<Self> {
+        let queue = Queue {
+            calls: VecDeque::new(),
+            has_sender: false,
+            may_have_guests: false,
+            returning_count: 0,
+            backlog_batches_count: 0,
+        };
+        Arc::new(Self { kind, slots: Semaphore::new(slots_count as usize), slots_count, queue: Mutex::new(queue) })
     }
 
     /// Queues a call for a batch, and waits for its outcome. A call that can't be batched is sent directly.
@@ -338,7 +326,7 @@ impl<T: Item> Batcher<T> {
 
     /// Queues a call that the batcher [accepts](Self::accepts), and waits for it to end.
     pub(super) async fn call_as(self: &Arc<Self>, role: Role, client: &Client, items: &[T]) -> Delivery<T::Reply> {
-        let (reply, mut delivery) = oneshot::channel();
+        let (reply, mut notice) = oneshot::channel();
         let is_claimed = Arc::new(AtomicBool::new(false));
         let called_at = Instant::now();
         let deadline = called_at + client.deadline;
@@ -349,33 +337,34 @@ impl<T: Item> Batcher<T> {
             client: client.clone(),
             deadline,
             is_claimed: is_claimed.clone(),
-            must_go_alone: false,
             reply,
         });
 
-        // A call that is sent after half of its time would hardly be answered in time. If there are more calls than can
-        // be sent, the newest calls fill the batches, so this call gives up sooner.
-        let is_hurried = self.has_excess.load(Ordering::Relaxed) && self.kind != Kind::PostOrVoid;
         let queue_wait_max = match role {
-            Role::Guest => LATE.min(client.deadline / LATENCY_TARGET_DIVISOR),
-            Role::Member if is_hurried => client.deadline / 4,
-            Role::Member => client.deadline / 2,
+            Role::Guest => LATE.min(client.deadline / SHORT_WAIT_DIVISOR),
+            // A write that is sent after half of its time would often end with an unknown outcome.
+            Role::Member if self.kind == Kind::Write => client.deadline / 2,
+            Role::Member => client.deadline,
         };
-        let send_by = called_at + queue_wait_max;
-        let ended = |_| Delivery { outcome: Err(unknown(items, "the runtime has shut down")), may_resend: false };
-        // The claim is checked again at the deadline, because the calls of a refused batch return to the queue.
-        for limit in [send_by, deadline] {
-            if let Ok(delivery) = timeout_at(limit, &mut delivery).await {
-                return delivery.unwrap_or_else(ended);
-            }
-            let was_sent = is_claimed.swap(true, Ordering::Relaxed);
-            if !was_sent {
-                let outcome = Err(overloaded("earlier requests are still in flight or were refused"));
+        let notice = match timeout_at(called_at + queue_wait_max, &mut notice).await {
+            Ok(notice) => notice,
+            // The call is in flight, and its batch ends by the call's deadline.
+            Err(_) if is_claimed.swap(true, Ordering::Relaxed) => notice.await,
+            Err(_) => {
+                let outcome = Err(overloaded("the call waited too long in the client's queue"));
                 return Delivery { outcome, may_resend: role == Role::Guest };
             }
-        }
-        // The call is in flight, and its batch ends by the call's deadline.
-        delivery.await.unwrap_or_else(ended)
+        };
+
+        let outcome = match notice {
+            Ok(Notice::Ended(delivery)) => return delivery,
+            Ok(Notice::SendAlone) if Instant::now() < deadline => {
+                Box::pin(async { T::send(&client.until(deadline), self.kind, items).await }).await
+            }
+            Ok(Notice::SendAlone) => Err(overloaded("the call's batch was refused, and there is no time to retry")),
+            Err(_) => Err(unknown(items, "the runtime has shut down")),
+        };
+        Delivery { outcome, may_resend: false }
     }
 
     /// Removes all guests from the queue, and tells their callers that they weren't sent.
@@ -388,7 +377,10 @@ impl<T: Item> Batcher<T> {
         for call in std::mem::take(&mut queue.calls) {
             match call.role {
                 Role::Member => queue.calls.push_back(call),
-                Role::Guest => call.refuse("the call's queue is congested"),
+                Role::Guest => {
+                    let outcome = Err(overloaded("the call's queue is congested"));
+                    call.notify(Notice::Ended(Delivery { outcome, may_resend: true }));
+                }
             }
         }
     }
@@ -407,43 +399,29 @@ impl<T: Item> Batcher<T> {
         }
         if !queue.has_sender {
             queue.has_sender = true;
-            self.spawn_sender(call.client.clone(), SLOTS);
+            self.spawn_sender(call.client.deadline / IDLE_WAIT_DIVISOR);
         }
         queue.returning_count = queue.returning_count.saturating_sub(1);
         queue.may_have_guests |= call.role == Role::Guest;
         queue.calls.push_back(call);
     }
 
-    fn spawn_sender(self: &Arc<Self>, client: Client, slots_count: u32) {
-        tokio::spawn(self.clone().send_next(client, slots_count));
+    fn spawn_sender(self: &Arc<Self>, idle_wait_max: Duration) {
+        tokio::spawn(self.clone().send_next(idle_wait_max));
     }
 
-    /// Waits for `slots_count` slots, sends the newest calls as one request, and gives each call its outcome.
-    ///
-    /// The response time decides the size of the next batch. After a refusal for overload, the task backs off.
-    async fn send_next(self: Arc<Self>, client: Client, slots_count: u32) {
-        let slots = async { self.slots.acquire_many(slots_count).await.expect("the semaphore is never closed") };
-        let mut slots = match self.kind {
-            // Posts and voids release money, so they are sent without a slot rather than too late.
-            Kind::PostOrVoid => timeout(client.deadline / LATENCY_TARGET_DIVISOR, slots).await.ok(),
-            _ => Some(slots.await),
-        };
-
-        self.let_callers_return().await;
-        while self.must_give_way() {
-            self.evict_guests();
-            sleep(BACKLOG_POLL_INTERVAL).await;
+    /// Waits up to `idle_wait_max` for the requests in flight to end, and then for a slot. Sends the next batch, and
+    /// gives each call its outcome.
+    async fn send_next(self: Arc<Self>, idle_wait_max: Duration) {
+        if !idle_wait_max.is_zero() {
+            drop(timeout(idle_wait_max, self.slots.acquire_many(self.slots_count)).await);
         }
+        let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
+        self.let_callers_return().await;
         let Batch { mut calls, has_left_calls_behind } = self.take();
         if has_left_calls_behind {
             self.evict_guests();
-            // This task keeps one slot, and releases the others. If responses are late, the next task needs all slots,
-            // so it waits for this request. Posts and voids don't wait, because they must catch up with their holds.
-            let must_wait = self.is_late.load(Ordering::Relaxed) && self.kind != Kind::PostOrVoid;
-            if let Some(mut acquired) = slots.take() {
-                slots = acquired.split(1);
-            }
-            self.spawn_sender(client, if must_wait { SLOTS } else { 1 });
+            self.spawn_sender(Duration::ZERO);
         }
 
         let Some(deadline) = calls.iter().map(|call| call.deadline).min() else { return };
@@ -457,109 +435,43 @@ impl<T: Item> Batcher<T> {
         for call in &calls[1..] {
             sender.headers.keep_common(&call.client.headers);
         }
-        let sent_at = Instant::now();
         let outcome = T::send(&sender, kind, &items).await;
-        let took = sent_at.elapsed();
 
-        let latency_target = calls[0].client.deadline / LATENCY_TARGET_DIVISOR;
-        // Batches of posts and voids shrink only at a higher latency, so other transfers give way to them. They do need
-        // a limit, because posting or voiding an old pending transfer reads the disk.
-        let latency_max = if self.kind == Kind::PostOrVoid { latency_target * 3 } else { latency_target };
-        self.resize_next_batch(calls.len(), took, latency_max);
-
-        let mut pause = None;
-        let mut held_until = None;
+        let mut backoff = None;
         if let Err(ClientError::Overloaded { retry_after, .. }) = &outcome {
-            pause = Some(calls[0].client.retrier().random_up_to(latency_target.min(*retry_after)));
-            if calls.len() <= CALLS_FEW && self.kind != Kind::PostOrVoid {
-                held_until = Some(Instant::now() + *retry_after);
-            }
+            let backoff_max = (calls[0].client.deadline / SHORT_WAIT_DIVISOR).min(*retry_after);
+            backoff = Some(sender.retrier().random_up_to(backoff_max));
         }
-        if outcome.is_ok() {
-            self.fastest_us.fetch_min(took.as_micros() as u64, Ordering::Relaxed);
-        }
-        let was_late = took > self.late_after();
-        let is_overloaded = pause.is_some();
-        self.is_late.store(was_late || is_overloaded, Ordering::Relaxed);
-        self.has_excess.store((was_late && has_left_calls_behind) || is_overloaded, Ordering::Relaxed);
-
         self.deliver(calls, items, kind, outcome);
 
-        // The slots stay taken during the backoff, so that the calls which arrive meanwhile gather for the next batch.
-        if let Some(pause) = pause {
-            sleep(pause).await;
+        // The slot stays taken during the backoff, because the next batch would meet the same overload.
+        if let Some(backoff) = backoff {
+            sleep(backoff).await;
         }
-        if let Some(until) = held_until {
-            self.hold_back(until).await;
-        }
-        drop(slots);
     }
 
-    /// Gives each call its part of the outcome of a request, from the last call to the first. If one of several calls
-    /// may have caused a refusal, each call is queued again instead, to be sent alone.
-    fn deliver(
-        self: &Arc<Self>,
-        mut calls: Vec<Call<T>>,
-        mut items: Vec<T>,
-        kind: Kind,
-        mut outcome: Outcome<T::Reply>,
-    ) {
-        let is_refused = outcome.as_ref().is_err_and(may_be_caused_by_one_call);
+    /// Gives each call its part of the outcome of a request, from the last call to the first.
+    fn deliver(&self, mut calls: Vec<Call<T>>, mut items: Vec<T>, kind: Kind, mut outcome: Outcome<T::Reply>) {
         let has_shared_request = calls.len() > 1;
         self.lock().returning_count = calls.len();
         while let Some(mut call) = calls.pop() {
             let first_item = items.len() - call.items_count;
             call.items.extend(items.drain(first_item..));
-            if is_refused && has_shared_request {
-                // A guest is queued again by its caller, in its own queue.
-                if call.role == Role::Guest || call.deadline <= Instant::now() {
-                    call.refuse("the call's batch was refused, and there is no time to retry");
-                    continue;
-                }
-                call.is_claimed.store(false, Ordering::Relaxed);
-                self.enqueue(Call { must_go_alone: true, ..call });
-                continue;
-            }
-
             let call_outcome = match &mut outcome {
                 Ok(reply) => Ok(T::split_off(reply, &call.items)),
                 Err(ClientError::OutcomeUnknown { message, .. }) => Err(unknown(&call.items, message)),
                 Err(error) => Err(error.clone()),
             };
-            // Sending fails only if the caller has dropped its future.
-            let _ = call.reply.send(Delivery { outcome: call_outcome, may_resend: kind == Kind::Mixed });
-        }
-    }
-
-    /// Returns the time after which a response is late.
-    fn late_after(&self) -> Duration {
-        Duration::from_micros(self.fastest_us.load(Ordering::Relaxed)) + LATE
-    }
-
-    /// Returns whether the next batch must wait for more urgent calls. A node can prefer only the captures that it has
-    /// received, so it would keep admitting holds while their captures expire in the client.
-    fn must_give_way(&self) -> bool {
-        let has_short_deadline = |call: &Call<T>| call.client.deadline <= SHORT_DEADLINE && !call.reply.is_closed();
-        self.more_urgent.iter().any(|batcher| batcher.has_backlog())
-            && !self.lock().calls.iter().any(has_short_deadline)
-    }
-
-    /// Returns whether enough calls for a batch are queued, and either the last response or the oldest call is late.
-    fn has_backlog(&self) -> bool {
-        let queue = self.lock();
-        if queue.calls.len() < CALLS_MIN {
-            return false;
-        }
-        let oldest = &queue.calls[0];
-        let called_at = oldest.deadline - oldest.client.deadline;
-        self.is_late.load(Ordering::Relaxed) || called_at.elapsed() > self.late_after()
-    }
-
-    /// Waits until the delay that a node has asked for is over, or until enough calls have gathered for a batch.
-    /// Thousands of clients with few calls each gain nothing from batches: they can only send less.
-    async fn hold_back(&self, until: Instant) {
-        while Instant::now() < until && self.lock().calls.len() <= CALLS_FEW {
-            sleep(LATE.min(until - Instant::now())).await;
+            let may_differ_alone = match &call_outcome {
+                // Other calls of the batch may have taken room that they didn't use.
+                Ok(reply) => T::is_at_limit(reply),
+                Err(error) => may_be_caused_by_one_call(error),
+            };
+            if has_shared_request && may_differ_alone {
+                call.notify(Notice::SendAlone);
+            } else {
+                call.notify(Notice::Ended(Delivery { outcome: call_outcome, may_resend: kind == Kind::Mixed }));
+            }
         }
     }
 
@@ -569,7 +481,7 @@ impl<T: Item> Batcher<T> {
         let is_complete = |queue: &Queue<T>| queue.returning_count == 0 || queue.calls.len() >= T::CALLS_MAX;
         let mut idle_yields_count = 0;
         while idle_yields_count < YIELDS_MAX {
-            if is_complete(&self.lock()) || self.is_late.load(Ordering::Relaxed) {
+            if is_complete(&self.lock()) {
                 return;
             }
             let queued_count = self.lock().calls.len();
@@ -580,32 +492,25 @@ impl<T: Item> Batcher<T> {
         }
     }
 
-    /// Limits the next batch to the calls that can be answered within `limit`. By Little's law, that number is the last
-    /// batch's `calls_count`, times `limit`, divided by the time that the last batch `took`.
-    fn resize_next_batch(&self, calls_count: usize, took: Duration, limit: Duration) {
-        let in_time = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
-        // A batch that was in time never lowers the maximum: it may just have been small.
-        let calls_max = if took > limit { in_time } else { in_time.max(self.calls_max.load(Ordering::Relaxed)) };
-        self.calls_max.store(calls_max.clamp(CALLS_MIN, T::CALLS_MAX), Ordering::Relaxed);
-    }
-
-    /// Takes the newest calls that can be sent together, in their order of arrival, and drops abandoned calls. If calls
-    /// are left in the queue, the caller of this function must start another sender task.
+    /// Takes the calls of the next request, in their order of arrival, and drops abandoned calls. If calls are left in
+    /// the queue, the caller of this function must start another sender task.
     fn take(&self) -> Batch<T> {
         let mut queue = self.lock();
+        let is_turn_of_oldest = (queue.backlog_batches_count + 1).is_multiple_of(OLDEST_FIRST_INTERVAL);
+        let takes_newest = self.kind != Kind::PostOrVoid && !is_turn_of_oldest;
+
         let mut batch: Vec<Call<T>> = Vec::new();
         let mut items_count = 0;
-        let mut others = VecDeque::new();
-        let calls_max = self.calls_max.load(Ordering::Relaxed);
-        while batch.len() < calls_max
-            && let Some(call) = queue.calls.pop_back()
+        let mut skipped = Vec::new();
+        while batch.len() < T::CALLS_MAX
+            && let Some(call) = if takes_newest { queue.calls.pop_back() } else { queue.calls.pop_front() }
         {
-            if batch.first().is_some_and(|newest| !newest.can_share_request_with(&call)) {
-                others.push_front(call);
+            if batch.first().is_some_and(|first| !first.can_share_request_with(&call)) {
+                skipped.push(call);
                 continue;
             }
             if items_count + call.items_count > T::ITEMS_MAX {
-                queue.calls.push_back(call);
+                skipped.push(call);
                 break;
             }
             // Once the call is claimed here, its caller can no longer report that nothing was done.
@@ -616,10 +521,20 @@ impl<T: Item> Batcher<T> {
             }
         }
 
-        queue.calls.append(&mut others);
-        queue.has_sender = !queue.calls.is_empty();
-        batch.reverse();
-        Batch { calls: batch, has_left_calls_behind: !queue.calls.is_empty() }
+        for call in skipped.into_iter().rev() {
+            if takes_newest {
+                queue.calls.push_back(call);
+            } else {
+                queue.calls.push_front(call);
+            }
+        }
+        if takes_newest {
+            batch.reverse();
+        }
+        let has_left_calls_behind = !queue.calls.is_empty();
+        queue.has_sender = has_left_calls_behind;
+        queue.backlog_batches_count = if has_left_calls_behind { queue.backlog_batches_count + 1 } else { 0 };
+        Batch { calls: batch, has_left_calls_behind }
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {
@@ -630,7 +545,13 @@ impl<T: Item> Batcher<T> {
 /// Returns whether a single call may have caused the error of its batch. That isn't so for a quota or low disk space,
 /// where a node refuses a whole request only if it refuses each event.
 fn may_be_caused_by_one_call(error: &ClientError) -> bool {
-    matches!(error, ClientError::NotAllowed { .. } | ClientError::InvalidRequest(_)) && !error.is_at_limit()
+    match error {
+        ClientError::NotAllowed { .. } => !error.is_at_limit(),
+        ClientError::InvalidRequest(_) => true,
+        // One call with a repeated id can exceed this limit for its whole batch.
+        ClientError::Overloaded { message, .. } => message == phrases::TENANT_LOOKUPS,
+        _ => false,
+    }
 }
 
 fn unknown<T: Item>(items: &[T], message: &str) -> ClientError {

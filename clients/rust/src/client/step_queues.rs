@@ -26,10 +26,13 @@ use jangbu_ledger::{Step, StepKind};
 use tokio::time::Instant;
 
 use super::{
-    batching::{Batcher, LATE, Role},
+    batching::{Batcher, Role},
     steps::{AppliedSteps, check_admitted, only_ends_a_hold},
 };
 use crate::{Client, ClientError, RetryTimer, attempts::Kind};
+
+/// The longest that a guest waits, and the response time beyond which the queues separate.
+pub(super) const LATE: Duration = Duration::from_millis(100);
 
 /// The shortest time for which the queues separate. An overload renews it, and a single stall costs little throughput.
 const SEPARATION_MIN: Duration = Duration::from_millis(500);
@@ -74,14 +77,12 @@ pub(super) struct StepQueues {
 }
 
 impl StepQueues {
-    pub(super) fn new() -> Self {
-        let ends_hold = Batcher::<Step>::new(Kind::PostOrVoid);
-        let ends_hold_with_new_work = Batcher::<Step>::new(Kind::PostOrVoid);
+    pub(super) fn new(batches_max: u32) -> Self {
         Self {
-            shared: Batcher::giving_way_to(Kind::Write, vec![ends_hold.clone(), ends_hold_with_new_work.clone()]),
-            ends_hold,
-            ends_hold_with_new_work,
-            refunds: Batcher::new(Kind::Write),
+            shared: Batcher::new(Kind::Write, batches_max),
+            ends_hold: Batcher::new(Kind::PostOrVoid, batches_max),
+            ends_hold_with_new_work: Batcher::new(Kind::PostOrVoid, batches_max),
+            refunds: Batcher::new(Kind::Write, batches_max),
             separate_until: Mutex::new(None),
         }
     }

@@ -494,7 +494,11 @@ async fn a_lasting_overload_is_reported_with_its_delay() {
     cluster.nodes[0].script(std::iter::repeat_n(Act::Fail(overloaded), 10));
     let started = Instant::now();
     let error = cluster.client().create_transfers(&[payment(1, 1)]).await.unwrap_err();
-    let expected = ClientError::Overloaded { retry_after: Duration::from_secs(4), message: "the queue is full".into() };
+    let expected = ClientError::Overloaded {
+        retry_after: Duration::from_secs(4),
+        message: "the queue is full".into(),
+        is_local: false,
+    };
     assert_eq!(error, expected);
     assert!(started.elapsed() <= Duration::from_secs(5));
 }
@@ -524,22 +528,6 @@ async fn an_overloaded_node_gets_few_requests() {
     assert!(join_all(calls).await.iter().all(|error| matches!(error, ClientError::Overloaded { .. })));
     let received_count = cluster.nodes[0].received().len();
     assert!(received_count < 60, "{received_count} requests for 2,000 calls");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_client_with_few_calls_sends_only_posts_during_the_retry_delay() {
-    let cluster = Cluster::start(1).await;
-    let client = cluster.client().with_deadline(Duration::from_secs(1));
-    cluster.nodes[0].script([Act::Fail(reason::overloaded("busy", Duration::from_secs(3)))]);
-    for id in 1..=10 {
-        let outcome = client.create_transfers(&[payment(id, 1)]).await;
-        assert!(matches!(outcome, Err(ClientError::Overloaded { .. })), "{outcome:?}");
-    }
-    let post = Transfer { flags: TransferFlags::POST_PENDING_TRANSFER, ..payment(11, 1) };
-    client.create_transfers(&[post]).await.unwrap();
-    assert_eq!(received_counts(&cluster), [2]);
-    sleep(Duration::from_secs(1)).await;
-    pay(&client, 12..=12).await;
 }
 
 /// The main invariant of this crate, over many histories: what is reported as done was done once, and what is reported

@@ -1,7 +1,5 @@
 //! Concurrent calls of one client against in-memory nodes.
 
-use std::time::Duration;
-
 use futures_util::{future::join_all, poll};
 use jangbu_ledger::{Amount, Text, TransferId};
 use jangbu_proto::{convert::Consistency, reason};
@@ -13,13 +11,29 @@ use crate::fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, LEDGER_NOT_GRANTED, LEDGER_
 /// How long responses take.
 const ANSWER: Duration = Duration::from_millis(50);
 
-/// Takes every slot for 50 ms, with payment 1.
-async fn take_slots(cluster: &Cluster, client: &Client) {
+/// Keeps a request in flight for 50 ms, with payment 1.
+async fn occupy(cluster: &Cluster, client: &Client) {
     cluster.nodes[0].script([Act::Slow(ANSWER)]);
     let client = client.clone();
     tokio::spawn(async move { client.create_transfers(&[payment(1, 1)]).await });
     sleep(Duration::from_millis(1)).await;
     assert_eq!(cluster.nodes[0].received().len(), 1);
+}
+
+fn batch_sizes(cluster: &Cluster) -> Vec<usize> {
+    cluster.nodes[0].received().iter().map(|request| request.transfers().len()).collect()
+}
+
+fn post(id: u128) -> Transfer {
+    Transfer { flags: TransferFlags::POST_PENDING_TRANSFER, ..payment(id, 1) }
+}
+
+/// Makes five batches of calls at once, on a node that takes 1.5 s for each request. The deadline is 5 s.
+async fn backlog(cluster: &Cluster, transfer: fn(u128) -> Transfer) -> Vec<Outcome<Created<CreateTransferStatus>>> {
+    cluster.nodes[0].script(std::iter::repeat_n(Act::Slow(Duration::from_millis(1_500)), 5));
+    let client = &cluster.client();
+    let ids = 1..=5 * CALLS_MAX as u128;
+    join_all(ids.map(|id| async move { client.create_transfers(&[transfer(id)]).await })).await
 }
 
 fn status(created: Outcome<Created<CreateTransferStatus>>) -> CreateTransferStatus {
@@ -63,7 +77,7 @@ async fn batches_grow_with_latency() {
 async fn each_call_gets_its_own_results() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
-    take_slots(&cluster, &client).await;
+    occupy(&cluster, &client).await;
     let transfers =
         |call: u128| -> Vec<Transfer> { (0..=call % 3).map(|place| payment(100 + call * 3 + place, 1)).collect() };
     let calls: Vec<Vec<Transfer>> = (0..20).map(transfers).collect();
@@ -123,24 +137,17 @@ async fn no_call_is_refused_because_of_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_is_queued_again_after_a_refusal_keeps_its_deadline() {
+async fn a_call_that_is_sent_again_after_a_refusal_keeps_its_deadline() {
     let cluster = Cluster::start(1).await;
     let refusal = reason::malformed(&jangbu_proto::Malformed::new("transfers[0].code", "is odd"));
-    let patient = cluster.client();
-    patient.create_transfers(&[payment(4, 1)]).await.expect("it shows that the cluster is near");
-    cluster.nodes[0].script([Act::FailLate(5 * ANSWER, refusal), Act::Slow(LATE + ANSWER), Act::Hang]);
+    cluster.nodes[0].script([Act::FailLate(5 * ANSWER, refusal), Act::Slow(ANSWER), Act::Hang]);
     let deadline = 9 * ANSWER;
-    let client = patient.with_deadline(deadline);
-    // Made while the first call is sent again, it gets the slots before the second.
-    tokio::spawn(async move {
-        sleep(5 * ANSWER + ANSWER / 2).await;
-        patient.create_transfers(&[payment(3, 1)]).await
-    });
+    let client = cluster.client().with_deadline(deadline);
     let calls = [[payment(1, 1)], [payment(2, 1)]];
     let started = Instant::now();
     let outcomes = join_all(calls.iter().map(|transfers| client.create_transfers(transfers))).await;
     assert!(started.elapsed() < deadline + ANSWER, "{:?}", started.elapsed());
-    assert!(matches!(outcomes[..], [Ok(_), Err(ClientError::Overloaded { .. })]), "{outcomes:?}");
+    assert_eq!(outcomes.iter().flatten().count(), 1, "{outcomes:?}");
 }
 
 /// The outcomes of a payment and of a transfer beyond its quota, which share a batch.
@@ -151,7 +158,7 @@ async fn beside_a_full_ledger(cluster: &Cluster) -> [Outcome<Created<CreateTrans
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_beyond_its_quota_is_refused_alone_and_no_call_is_resent() {
+async fn a_call_beyond_its_quota_is_refused_alone_and_no_other_call_is_resent() {
     let cluster = Cluster::start(1).await;
     let [paid, refused] = beside_a_full_ledger(&cluster).await;
     assert_eq!(status(paid), CreateTransferStatus::Created);
@@ -160,7 +167,7 @@ async fn a_call_beyond_its_quota_is_refused_alone_and_no_call_is_resent() {
     for outcome in beside_a_full_ledger(&cluster).await {
         assert!(matches!(&outcome, Err(ClientError::NotAllowed { reason, .. }) if reason == reason::LOW_DISK_SPACE));
     }
-    assert_eq!(cluster.nodes[0].received().len(), 2);
+    assert_eq!(batch_sizes(&cluster), [2, 1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,7 +207,7 @@ async fn an_unknown_outcome_names_the_ids_of_its_call() {
 async fn a_cancelled_call_is_dropped_from_its_batch() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
-    take_slots(&cluster, &client).await;
+    occupy(&cluster, &client).await;
     let dropped = [payment(100, 1)];
     let impatient = [payment(101, 1)];
     let patient = [payment(102, 1)];
@@ -232,33 +239,39 @@ async fn a_caller_that_is_not_polled_delays_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batch_size_is_bounded_by_the_latency_target() {
+async fn a_backlog_is_sent_newest_first_and_refused_after_half_of_the_deadline() {
     let cluster = Cluster::start(1).await;
-    let client = &cluster.client().with_deadline(Duration::from_secs(4));
-    cluster.nodes[0].script(std::iter::repeat_n(Act::Slow(Duration::from_secs(2)), 2));
-    let pay = async |ids: std::ops::Range<u128>| {
-        let calls = ids.map(|id| async move { client.create_transfers(&[payment(id, 1)]).await });
-        assert!(join_all(calls).await.into_iter().all(|created| status(created) == CreateTransferStatus::Created));
-    };
-    pay(1..1_001).await;
-    pay(1_001..2_001).await;
-    let sizes: Vec<_> = cluster.nodes[0].received().iter().map(|request| request.transfers().len()).collect();
-    assert_eq!(sizes[..2], [CALLS_MAX, 1_000 - CALLS_MAX]);
-    assert!(sizes[2] <= CALLS_MAX / 2, "they took twice as long as they may: {sizes:?}");
-    assert_eq!(sizes.iter().sum::<usize>(), 2_000);
+    let outcomes = backlog(&cluster, |id| payment(id, 1)).await;
+    let (oldest, newer) = outcomes.split_at(CALLS_MAX);
+    assert!(oldest.iter().all(|outcome| matches!(outcome, Err(ClientError::Overloaded { is_local: true, .. }))));
+    assert!(newer.iter().all(Result::is_ok));
+    assert_eq!(batch_sizes(&cluster), [CALLS_MAX; 4]);
+    assert!(cluster.nodes[0].received().iter().all(|request| request.transfers().is_sorted_by_key(|it| it.id.0)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn batches_of_posts_shrink_when_latency_is_high() {
+async fn posts_are_sent_oldest_first_and_wait_for_their_whole_deadline() {
     let cluster = Cluster::start(1).await;
-    let client = &cluster.client().with_deadline(Duration::from_secs(4));
-    cluster.nodes[0].script([Act::Slow(Duration::from_secs(3))]);
-    let post = |id| Transfer { flags: TransferFlags::POST_PENDING_TRANSFER, ..payment(id, 1) };
-    for ids in [1..101, 101..201] {
-        join_all(ids.map(|id| async move { client.create_transfers(&[post(id)]).await.unwrap() })).await;
-    }
-    let sizes: Vec<_> = cluster.nodes[0].received().iter().map(|request| request.transfers().len()).collect();
-    assert!(sizes[0] == 100 && sizes[1] <= 80, "{sizes:?}");
+    assert!(backlog(&cluster, post).await.iter().all(Result::is_ok));
+    let first_ids = cluster.nodes[0].received().into_iter().map(|request| request.transfers()[0].id.0);
+    assert!(first_ids.is_sorted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_that_wait_for_their_results_do_not_starve_each_other() {
+    let cluster = Cluster::start(1).await;
+    cluster.nodes[0].script(std::iter::repeat_n(Act::Slow(ANSWER), 1_000));
+    let client = cluster.client().with_deadline(Duration::from_secs(2));
+    let stop_at = Instant::now() + Duration::from_millis(1_200);
+    let workers = (0..4 * CALLS_MAX).map(|_| {
+        let client = client.clone();
+        tokio::spawn(async move {
+            while Instant::now() < stop_at {
+                client.create_transfers(&[payment(client.next_id(), 1)]).await.unwrap();
+            }
+        })
+    });
+    join_all(workers).await.into_iter().for_each(Result::unwrap);
 }
 
 #[tokio::test(start_paused = true)]
@@ -266,11 +279,11 @@ async fn a_post_is_not_refused_because_the_one_before_is_late() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     cluster.nodes[0].script([Act::Slow(Duration::from_secs(4))]);
-    let post = async |id, after| {
-        sleep(after).await;
-        client.create_transfers(&[Transfer { flags: TransferFlags::POST_PENDING_TRANSFER, ..payment(id, 1) }]).await
+    let post_after = async |id, delay| {
+        sleep(delay).await;
+        client.create_transfers(&[post(id)]).await
     };
-    tokio::try_join!(post(1, Duration::ZERO), post(2, ANSWER)).unwrap();
+    tokio::try_join!(post_after(1, Duration::ZERO), post_after(2, ANSWER)).unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -345,7 +358,7 @@ async fn linearizable_lookups_do_not_block_stale_ones() {
     let client = cluster.client();
     cluster.nodes[0].set_silent(true);
     let local = client.with_consistency(Consistency::Local);
-    for client in std::iter::repeat_n(client, 2 * SLOTS as usize).chain([local]) {
+    for client in std::iter::repeat_n(client, 8).chain([local]) {
         tokio::spawn(async move { client.lookup_accounts(&[AccountId(1)]).await });
         sleep(Duration::from_millis(1)).await;
     }

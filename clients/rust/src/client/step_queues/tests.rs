@@ -3,6 +3,7 @@
 use std::iter::repeat_n;
 
 use futures_util::future::join_all;
+use jangbu_proto::phrases;
 use tokio::{task::JoinHandle, time::sleep};
 use tonic::Code;
 
@@ -213,23 +214,20 @@ async fn captures_and_their_groups_do_not_expire_behind_a_slow_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_work_waits_for_a_backlog_of_captures_unless_its_deadline_is_short() {
-    for capture_of in [capture, capture_with_sources] {
-        let (cluster, client) = with_holds().await;
-        client.shared.steps.separate_for(SLOW);
-        cluster.nodes[0].script([Act::Slow(SLOW)]);
-        let slow = start(&client, [capture_of(1)]);
-        sleep(MOMENT).await;
-        let backlog: Vec<_> = (2..=100).map(|ride| start(&client, [capture_of(ride)])).collect();
-        sleep(SLOW / 2).await;
+async fn a_step_that_meets_a_limit_in_a_batch_is_sent_again_alone() {
+    let (cluster, client) = with_holds().await;
+    let at_quota = Step { ledger: LEDGER_AT_ITS_QUOTA, ..hold(102) };
+    join_all([pay(101), at_quota].map(|step| start(&client, [step]))).await;
+    assert_eq!(requests(&cluster), ["PH", "H"]);
+}
 
-        let held = start(&client, [hold(101)]);
-        sleep(MOMENT).await;
-        booked([start(&client.with_deadline(LATE), [pay(102)])]).await;
-        sleep(LATE).await;
-        assert_eq!(requests(&cluster), ["C", "P"]);
-        booked(backlog.into_iter().chain([slow, held])).await;
-    }
+#[tokio::test(start_paused = true)]
+async fn the_lookup_limit_of_a_batch_refuses_no_step_that_would_pass_alone() {
+    let (cluster, client) = with_holds().await;
+    let message = format!("{}{}{}60s", phrases::OVERLOADED, phrases::TENANT_LOOKUPS, phrases::RETRY_IN);
+    cluster.nodes[0].script([Act::Fail(reason::overloaded(message, Duration::from_secs(60)))]);
+    booked([pay(101), pay(102)].map(|step| start(&client, [step]))).await;
+    assert_eq!(requests(&cluster), ["PP", "P", "P"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -237,7 +235,6 @@ async fn a_sudden_spike_sheds_holds_but_no_capture() {
     let (cluster, client) = with_holds().await;
     cluster.nodes[0].script([overload()]);
     cluster.nodes[0].script(repeat_n(Act::Slow(SLOW), 1_000));
-    // Batches take the newest calls, so these captures are behind all holds of the spike.
     let earlier: Vec<_> = (1..=100).map(|ride| start(&client, [capture(ride)])).collect();
     let rides = (101..=3_000).map(|ride| {
         let client = client.clone();
