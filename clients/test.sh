@@ -170,7 +170,7 @@ scripts_typescript() {
     planted typescript dist/cjs/queue.js 's/offset += batchingOf(call).events.length/offset = 0/' 30
     planted typescript dist/cjs/client.js 's/ && !isChainOpen//' 31
     planted typescript dist/cjs/queue.js 's/call.flight = undefined;/& call.inDoubt = false;/' 32
-    planted typescript dist/cjs/overload.js 's/ROUNDS_BEFORE_SHEDDING = .*/ROUNDS_BEFORE_SHEDDING = 1;/' 98
+    planted typescript dist/cjs/queue.js 's#timeoutMs / 2#timeoutMs / 8#' 98
     planted typescript dist/cjs/transactions.js 's/return key.step === "capture" ||/return/' 96
 }
 

@@ -81,6 +81,10 @@ func do[T any](ctx context.Context, q *queue, op operation) (T, error) {
 	}
 	q.add(c)
 
+	if op.class() == newWrites {
+		refusal := time.AfterFunc(c.timeout/2, func() { q.refuseIfUnsent(c) })
+		defer refusal.Stop()
+	}
 	timer := time.NewTimer(time.Until(c.deadline))
 	defer timer.Stop()
 	select {

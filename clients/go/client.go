@@ -83,7 +83,8 @@ type Config struct {
 	Read Consistency
 	// Timeout limits each call and each page of a list, including queueing time. The default is 10 s.
 	Timeout time.Duration
-	// AttemptTimeout limits each attempt of a call. The default is 2 s.
+	// AttemptTimeout limits each attempt of a call. The default is 2 s. The first attempt is also limited to a third
+	// of the call's timeout.
 	AttemptTimeout time.Duration
 
 	// DisableBatching sends each call in a separate request.

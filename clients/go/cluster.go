@@ -35,9 +35,8 @@ const (
 )
 
 type cluster struct {
-	voters         []*node
-	replicas       []*node
-	attemptTimeout time.Duration
+	voters   []*node
+	replicas []*node
 
 	mu          sync.Mutex
 	id          string // set once: by the application, or by the first voter that reports an id
@@ -64,7 +63,7 @@ func newCluster(config *Config) (*cluster, error) {
 		return nil, err
 	}
 	id := cmp.Or(config.ClusterID, unknownCluster)
-	return &cluster{voters: voters, replicas: replicas, attemptTimeout: config.AttemptTimeout, id: id}, nil
+	return &cluster{voters: voters, replicas: replicas, id: id}, nil
 }
 
 func (c *cluster) close() {
@@ -86,7 +85,7 @@ func (c *cluster) send(ctx context.Context, f *flight) outcome {
 	inDoubt := false
 	for triesCount := 1; ; triesCount++ {
 		tries[voter]++
-		result := c.attempt(ctx, voter, f)
+		result := c.attempt(ctx, voter, f, f.attemptTimeout(attempts == 0))
 		c.noteOutcome(voter, result)
 		inDoubt = inDoubt || result.inDoubt
 		result.inDoubt = inDoubt
@@ -127,8 +126,8 @@ func backoff(retriesAfterFirstRound int) time.Duration {
 }
 
 // attempt sends the request to one voter, and again if the response leads to the cluster's id or a new credential.
-func (c *cluster) attempt(ctx context.Context, voter *node, f *flight) outcome {
-	ctx, cancel := context.WithTimeout(ctx, min(c.attemptTimeout+f.wait, time.Until(f.deadline)))
+func (c *cluster) attempt(ctx context.Context, voter *node, f *flight, timeout time.Duration) outcome {
+	ctx, cancel := context.WithTimeout(ctx, min(timeout, time.Until(f.deadline)))
 	defer cancel()
 	c.noteAttempt(voter)
 	for {

@@ -29,7 +29,7 @@ func TestANamesLastAddressIsReachedIfTheOthersAreSilentOrRefuse(t *testing.T) {
 	f := newFixture(t)
 	port := f.server.Listener.Addr().(*net.TCPAddr).Port
 	f.silence("127.0.0.2", port)
-	f.client.cluster.attemptTimeout = 2 * time.Second
+	f.client.queue.config.AttemptTimeout = 2 * time.Second
 	voter := f.client.cluster.voters[0]
 	voter.address = fmt.Sprintf("seoul.test:%d", port)
 	voter.names.lookupHost = func(context.Context, string) ([]string, error) {

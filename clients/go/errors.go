@@ -59,6 +59,8 @@ type Error struct {
 	NextAttempt uint16
 	// RetryAfter is how long to wait, for ErrOverloaded.
 	RetryAfter time.Duration
+	// IsLocal is true for an ErrOverloaded from the client's own queue, and false for one from a node.
+	IsLocal bool
 	// IDs are the accounts or transfers whose outcome is unknown, for ErrOutcomeUnknown.
 	IDs []ID
 	// TransactionID is the transaction whose outcome is unknown, for ErrOutcomeUnknown from a single step.

@@ -75,10 +75,9 @@ func (f *flight) run(ctx context.Context) {
 	if q.isClosed && result.mayRetry {
 		result.err = unavailable("the client is closed")
 	}
-	if time.Since(f.startedAt) > f.lane.overload.lateAfter {
+	if f.isLate() {
 		q.notePressureLocked(f.lane)
 	}
-	f.lane.noteOutcome(f, result)
 	offset := 0
 	for _, c := range f.calls {
 		if !c.hasEnded {
@@ -173,9 +172,18 @@ func (f *flight) noteWrongCluster(message string) {
 	}
 }
 
+// attemptTimeout returns the time limit of an attempt. The first attempt gets at most a third of the call's timeout,
+// so that a hung node leaves time for a retry. A long poll is exempt.
+func (f *flight) attemptTimeout(isFirst bool) time.Duration {
+	if isFirst && f.wait == 0 {
+		return min(f.queue.config.AttemptTimeout, f.timeout/3)
+	}
+	return f.queue.config.AttemptTimeout + f.wait
+}
+
 // fairWait returns how long an attempt must have waited before silence counts as the node's fault.
 func (f *flight) fairWait() time.Duration {
-	return f.wait + min(f.queue.config.AttemptTimeout, f.timeout)/2
+	return f.wait + min(f.queue.config.AttemptTimeout, f.timeout/3)/2
 }
 
 // pause waits before a retry, without a slot. It returns when the flight has a slot again, or the context has ended.

@@ -10,6 +10,9 @@ import (
 	"time"
 )
 
+// lateAfterMin is longer than a write takes across a continent.
+const lateAfterMin = 500 * time.Millisecond
+
 // rank is the position of a lane's calls in a mixed request.
 type rank int
 
@@ -45,7 +48,7 @@ func (q *queue) lanesOfRequestLocked(ready *lane) []*lane {
 	}
 	slices.SortFunc(lanes, func(a, b *lane) int { return int(a.kind.rank - b.kind.rank) })
 	leastUrgent := lanes[len(lanes)-1]
-	if !q.hasRoomLocked(leastUrgent) || q.wouldOvertakeLocked(leastUrgent) || !fitInBatch(lanes, leastUrgent.eventsMax()) {
+	if !q.hasRoomLocked(leastUrgent) || q.wouldOvertakeLocked(leastUrgent) || !fitInBatch(lanes, leastUrgent.kind.eventsMax) {
 		return unmixed
 	}
 	return lanes
@@ -73,6 +76,11 @@ func fitInBatch(lanes []*lane, eventsMax int) bool {
 	return true
 }
 
+// isLate reports whether the flight has taken long enough to put the client under pressure.
+func (f *flight) isLate() bool {
+	return time.Since(f.startedAt) > max(lateAfterMin, f.queue.config.AttemptTimeout/4)
+}
+
 // ownCallsLocked returns the flight's calls without those of more urgent lanes.
 func (f *flight) ownCallsLocked() []*call {
 	return slices.DeleteFunc(slices.Clone(f.calls), func(c *call) bool { return c.lane != f.lane })
@@ -84,7 +92,7 @@ func (f *flight) noteFailure(isOverloaded, inDoubt bool) {
 	q := f.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !isOverloaded && time.Since(f.startedAt) <= f.lane.overload.lateAfter {
+	if !isOverloaded && !f.isLate() {
 		return
 	}
 	q.notePressureLocked(f.lane)

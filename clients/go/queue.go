@@ -3,12 +3,13 @@
 //	call ─► waits in its lane ─► a flight, alone or as a batch ─► cluster.send ─► the call's own result
 //
 // A lane is the queue of one kind of calls. A slot is the right to have a request in flight: there are ConnectionsMax
-// slots, and a long poll needs none. A call is sent at once if the bounds allow it.
+// slots, and a long poll needs none. A call is sent immediately if the bounds allow it. The rule for a backlog is in
+// clients/README.md, under "Overload".
 //
 // Invariants
 //   - A call's result is what it would have been alone, and its events stay together in one request.
 //   - A call that ends before its request has had a connection is never sent.
-//   - Only a new write that was never sent ends early, and only under sustained overload (overload.go).
+//   - Only a new write that was never sent ends early, after half of its timeout.
 //   - A write in doubt never ends with an error that says that nothing was done.
 //
 // A method whose name ends in Locked needs the queue's mutex.
@@ -18,6 +19,7 @@ package jangbu
 import (
 	"container/list"
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
@@ -29,8 +31,9 @@ const (
 	batchEventsMax = 1000
 	// queueRetryAfter is about as long as a few full batches take.
 	queueRetryAfter = 100 * time.Millisecond
-	// gatherFor is enough for the callers of one batch to make their next calls, and far below a late response.
-	gatherFor = 5 * time.Millisecond
+	// oldestFirstInterval is the number of batches of a backlog, of which the last takes the oldest calls. Otherwise,
+	// workers that call again after each result would overtake the other workers indefinitely.
+	oldestFirstInterval = 8
 )
 
 // batchKind describes the calls that can share a request.
@@ -46,7 +49,7 @@ type class int
 const (
 	// urgentWrites get free slots first, and have room in a full queue.
 	urgentWrites class = iota
-	// newWrites are sent in small batches, and end early, under sustained overload.
+	// newWrites are refused if they are still unsent after half of their timeout.
 	newWrites
 	// otherCalls wait for their turn: reads, and new writes that were sent before and so may be in doubt.
 	otherCalls
@@ -54,13 +57,12 @@ const (
 
 type lane struct {
 	class      class
-	overload   overloadDetector // never detects an overload unless the class is newWrites
-	kind       *batchKind       // nil if each call is sent alone
-	waiting    list.List        // the calls, oldest first
+	kind       *batchKind // nil if each call is sent alone
+	waiting    list.List  // the calls, oldest first
 	flights    set[*flight]
 	flightsMax int
-	// isGathering tells whether the lane starts no request now, because more calls are expected.
-	isGathering bool
+	// backlogBatchesCount is the number of consecutive batches that left calls in the lane.
+	backlogBatchesCount int
 }
 
 func (l *lane) push(c *call) {
@@ -71,40 +73,23 @@ func (l *lane) push(c *call) {
 
 func (l *lane) oldest() *call { return l.waiting.Front().Value.(*call) }
 
-// eventsMax returns the most events of the lane's next batch. The lane must have a kind.
-func (l *lane) eventsMax() int { return l.overload.batchSize(l.kind.eventsMax) }
+func (l *lane) newest() *call { return l.waiting.Back().Value.(*call) }
 
-// noteArrival counts a new call, even if the queue has no room for it.
-func (l *lane) noteArrival(c *call) {
-	if l.waiting.Len() == 0 && len(l.flights) == 0 {
-		l.overload.reset(c.calledAt)
+// takesNewest reports whether the lane's next request takes the newest calls instead of the oldest.
+func (l *lane) takesNewest() bool {
+	if l.kind == nil || l.class == urgentWrites {
+		return false
 	}
-	l.overload.noteArrival()
+	return (l.backlogBatchesCount+1)%oldestFirstInterval != 0
 }
 
-// noteOutcome counts the end of a flight. A flight that has run out of attempts or time has served no call.
-func (l *lane) noteOutcome(f *flight, result outcome) {
-	if l.class != newWrites {
-		return
+// precedes reports whether the lane gets a free slot before the other lane. The lane with fewer requests in flight
+// goes first, so that the backlog of one lane can't keep another lane's calls waiting until they are refused.
+func (l *lane) precedes(other *lane) bool {
+	if len(l.flights) != len(other.flights) {
+		return len(l.flights) < len(other.flights)
 	}
-	own := f.ownCallsLocked()
-	if len(own) == 0 {
-		return
-	}
-	servedCount := len(own)
-	if result.mayRetry {
-		servedCount = 0
-	}
-	l.overload.noteEnd(time.Now(), own[0].calledAt, f.startedAt, servedCount)
-}
-
-// shed ends the calls that have waited too long in an overloaded lane.
-func (l *lane) shed() {
-	for l.waiting.Len() > 0 && l.overload.sheds(l.oldest()) {
-		c := l.oldest()
-		l.waiting.Remove(c.place)
-		c.end(queueOverloaded("the call wasn't sent: calls are arriving faster than the cluster can serve them"))
-	}
+	return l.oldest().number < other.oldest().number
 }
 
 type set[T comparable] map[T]bool
@@ -143,7 +128,6 @@ func (q *queue) add(c *call) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	lane := q.laneLocked(c.class(), c.batchKind)
-	lane.noteArrival(c)
 	switch {
 	case q.isClosed:
 		c.end(outcome{err: unavailable("the client is closed")})
@@ -157,25 +141,19 @@ func (q *queue) add(c *call) {
 		q.callsCount++
 		c.number = q.callsCount
 		lane.push(c)
-		q.gatherLocked(lane)
 		q.dispatchLocked()
 	}
 }
 
-// gatherLocked briefly delays the first call in a lane of steps while the client is under pressure. A batch of holds
-// wakes all its callers, whose first captures would otherwise be sent alone, and make the others wait for a response.
-func (q *queue) gatherLocked(l *lane) {
-	isFirst := l.waiting.Len() == 1 && q.hasRoomLocked(l)
-	if !isFirst || !l.isMixable() || !q.isUnderPressureLocked() {
+// refuseIfUnsent ends a new write that is still waiting for its first request.
+func (q *queue) refuseIfUnsent(c *call) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if c.hasEnded || c.flight != nil || c.lane.class != newWrites {
 		return
 	}
-	l.isGathering = true
-	time.AfterFunc(gatherFor, func() {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		l.isGathering = false
-		q.dispatchLocked()
-	})
+	c.lane.waiting.Remove(c.place)
+	c.end(queueOverloaded("the call spent half of its timeout in the client's queue"))
 }
 
 // abandon ends a call whose caller no longer waits. The last call of a flight ends as soon as the flight has stopped.
@@ -219,7 +197,7 @@ func (q *queue) dropLocked(c *call) {
 }
 
 func queueOverloaded(detail string) outcome {
-	return outcome{err: &Error{Kind: ErrOverloaded, RetryAfter: queueRetryAfter, detail: detail}}
+	return outcome{err: &Error{Kind: ErrOverloaded, RetryAfter: queueRetryAfter, IsLocal: true, detail: detail}}
 }
 
 // laneLocked returns the lane for the calls of this class and kind, and adds the lane if they are the first.
@@ -251,7 +229,6 @@ func (q *queue) resendLocked(c *call) {
 
 func (q *queue) addLaneLocked(class class, kind *batchKind, flightsMax int) *lane {
 	added := &lane{class: class, kind: kind, flights: set[*flight]{}, flightsMax: flightsMax}
-	added.overload = newOverloadDetector(q.config.AttemptTimeout)
 	q.lanes = append(q.lanes, added)
 	return added
 }
@@ -276,24 +253,17 @@ func (q *queue) isFullLocked(target *lane) bool {
 func (q *queue) hasFreeSlotLocked() bool { return len(q.slots) < q.config.ConnectionsMax }
 
 func (q *queue) hasRoomLocked(l *lane) bool {
-	flightsMax := l.flightsMax
-	if l.kind != nil && l.overload.hasShrunk() {
-		flightsMax = 1
-	}
-	return q.hasFreeSlotLocked() && len(l.flights) < flightsMax && !l.isGathering
+	return q.hasFreeSlotLocked() && len(l.flights) < l.flightsMax
 }
 
 // dispatchLocked gives out the free slots, first to urgent writes.
 func (q *queue) dispatchLocked() {
-	for _, lane := range q.lanes {
-		lane.shed()
-	}
 	q.dispatchAmongLocked(q.goesFirstLocked)
 	q.dispatchAmongLocked(func(*lane) bool { return true })
 }
 
 // goesFirstLocked reports whether a lane has priority. Urgent writes have it until they hold three quarters of the
-// slots. The other slots go to the oldest call, so that a job with many posts can't starve other calls.
+// slots. All lanes compete for the other slots, so that a job with many posts can't starve other calls.
 func (q *queue) goesFirstLocked(l *lane) bool {
 	if l.class != urgentWrites {
 		return false
@@ -307,7 +277,7 @@ func (q *queue) goesFirstLocked(l *lane) bool {
 	return urgentCount < max(1, q.config.ConnectionsMax*3/4)
 }
 
-// dispatchAmongLocked gives free slots to some lanes: first to the retries that are due, then to the oldest call.
+// dispatchAmongLocked gives free slots to some lanes: first to the retries that are due, then to waiting calls.
 func (q *queue) dispatchAmongLocked(isEligible func(*lane) bool) {
 	q.resumeLocked(isEligible)
 	for lane := q.nextLaneLocked(isEligible); lane != nil; lane = q.nextLaneLocked(isEligible) {
@@ -349,29 +319,42 @@ func (q *queue) nextLaneLocked(isEligible func(*lane) bool) *lane {
 	var next *lane
 	for _, lane := range q.lanes {
 		isReady := lane.waiting.Len() > 0 && q.hasRoomLocked(lane) && isEligible(lane)
-		if isReady && (next == nil || lane.oldest().number < next.oldest().number) {
+		if isReady && (next == nil || lane.precedes(next)) {
 			next = lane
 		}
 	}
 	return next
 }
 
-// takeLocked removes and returns the calls of a lane's next request.
+// takeLocked removes and returns the calls of a lane's next request, in their order of arrival.
 func (q *queue) takeLocked(l *lane) []*call {
+	takesNewest := l.takesNewest()
 	var calls []*call
 	eventsCount := 0
 	for l.waiting.Len() > 0 {
 		c := l.oldest()
+		if takesNewest {
+			c = l.newest()
+		}
 		if c.expiry() != nil { // The caller's goroutine may not have noticed yet.
 			q.dropLocked(c)
 			continue
 		}
 		eventsCount += c.eventsCount()
-		if len(calls) > 0 && (l.kind == nil || eventsCount > l.eventsMax()) {
+		if len(calls) > 0 && (l.kind == nil || eventsCount > l.kind.eventsMax) {
 			break
 		}
 		l.waiting.Remove(c.place)
 		calls = append(calls, c)
+	}
+	if takesNewest {
+		slices.Reverse(calls)
+	}
+
+	if l.waiting.Len() > 0 {
+		l.backlogBatchesCount++
+	} else {
+		l.backlogBatchesCount = 0
 	}
 	return calls
 }

@@ -161,6 +161,8 @@ async def report(client, call):
             report["ids"] = [str(id) for id in pickle.loads(pickle.dumps(error)).ids]
         if isinstance(error, jangbu.Overloaded):
             report["retry_after_ms"] = round(error.retry_after * 1000)
+            if error.is_local:
+                report["is_local"] = True
         if "says" in call:
             report["message"] = str(error)
         return report

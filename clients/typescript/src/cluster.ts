@@ -207,7 +207,9 @@ export class Cluster {
     let attempts = 0;
     let inDoubt = false;
     while (true) {
-      const limitMs = Math.min(this.#attemptTimeoutMs + waitMs, endsAt - performance.now());
+      let limitMs = Math.min(this.#attemptTimeoutMs + waitMs, endsAt - performance.now());
+      // A hung node must leave time for a retry.
+      if (attempts === 0 && !waitMs) limitMs = Math.min(limitMs, timeoutMs / 3);
       tries.set(node, (tries.get(node) ?? 0) + 1);
       const outcome = await this.#attempt(node, sending, limitMs);
       if (!(outcome instanceof Failed)) return { ...outcome, inDoubt };
@@ -336,7 +338,7 @@ export class Cluster {
         : `no response: ${cause.message || cause.code}`;
       const error = new Unavailable(`${node.url.host}: ${why}`, { cause });
       // An attempt that was cancelled early, or had little time left after the queue, says nothing about the node.
-      const fairMs = waitMs + Math.min(this.#attemptTimeoutMs, timeoutMs) / 2;
+      const fairMs = waitMs + Math.min(this.#attemptTimeoutMs, timeoutMs / 3) / 2;
       const atFault = !abort.signal.aborted || performance.now() - startedAt >= fairMs;
       if (atFault && !cause.notSent) {
         // What has ended one connection, such as a NAT's failover, has probably ended the idle ones too.

@@ -210,13 +210,16 @@ export class HistoryChanged extends JangbuError {
 export class Overloaded extends JangbuError {
   override name = "Overloaded";
   readonly retryAfterMs: number;
+  /** Whether the client's own queue refused the call, rather than a node. */
+  readonly isLocal: boolean;
   /** The reason only, without the statement that the call had no effect. */
   readonly detail: string;
 
-  constructor(retryAfterMs: number, message: string) {
+  constructor(retryAfterMs: number, message: string, { isLocal = false } = {}) {
     super(`overloaded: ${message}; this call had no effect: retry in ${retryAfterMs} ms`);
     this.detail = message;
     this.retryAfterMs = retryAfterMs;
+    this.isLocal = isLocal;
   }
 }
 

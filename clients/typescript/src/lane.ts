@@ -1,18 +1,20 @@
 // A lane is the queue of the calls of one class and one kind, with their flights.
 //
-// Not here: which lane gets a free slot (queue.ts), and what counts as an overload (overload.ts).
+// Not here: which lane gets a free slot (queue.ts).
 
-import { Overloaded } from "./errors.ts";
-import { OverloadDetector } from "./overload.ts";
 import type { Payload } from "./payload.ts";
 import type { RunInContext } from "./platform.ts";
-import type { BatchKind, Batching, Outcome, Request } from "./request.ts";
+import type { BatchKind, Batching, Request } from "./request.ts";
+
+// The number of batches of a backlog, of which the last takes the oldest calls. Otherwise, workers that call again
+// after each result would overtake the other workers indefinitely.
+const OLDEST_FIRST_INTERVAL = 8;
 
 /** The class decides how a lane's calls are treated when there are more calls than can be sent. */
 export const CallClass = Object.freeze({
   /** These calls get free slots first, and have room in a full queue. */
   URGENT_WRITES: "urgent writes",
-  /** These calls are sent in small batches, and end early, under sustained overload. */
+  /** These calls are refused if they are still unsent after half of their timeout. */
   NEW_WRITES: "new writes",
   /** These calls wait for their turn: reads, and new writes that were sent before and so may be in doubt. */
   OTHER_CALLS: "other calls",
@@ -23,35 +25,33 @@ export class Lane {
   readonly callClass: CallClass;
   /** The kind of the lane's batches. A lane without a kind sends each call alone. */
   readonly batchKind: BatchKind | undefined;
-  /** The calls that wait, the oldest first. */
-  waiting = new Set<Call>();
+  /** The most flights that the lane may have. */
+  readonly flightsMax: number;
   /** The flights that count towards `flightsMax`. */
   readonly inFlight = new Set<Flight>();
   /** The paused flights whose pause is over, and which wait for a slot. */
   readonly due = new Set<Flight>();
-  /** The detector never detects an overload unless the class is `NEW_WRITES`. */
-  readonly overload: OverloadDetector;
-  /** Whether the lane starts no request now, because more calls are expected. */
+  /** Whether the lane starts no request until the next microtask, because more calls are expected. */
   isGathering = false;
-  readonly #flightsMax: number;
-  // The oldest call is cached, because a set finds its first element only by skipping the deleted elements.
-  #oldestCall: Call | undefined;
+  // The calls that wait, the oldest first.
+  #waiting: Call[] = [];
+  // The number of consecutive batches that left calls in the lane.
+  #backlogBatchCount = 0;
 
-  constructor(callClass: CallClass, batchKind: BatchKind | undefined, flightsMax: number, attemptTimeoutMs: number) {
+  constructor(callClass: CallClass, batchKind: BatchKind | undefined, flightsMax: number) {
     this.callClass = callClass;
     this.batchKind = batchKind;
-    this.#flightsMax = flightsMax;
-    this.overload = new OverloadDetector(attemptTimeoutMs);
+    this.flightsMax = flightsMax;
   }
 
-  /** The most flights that the lane may have now. Small batches go one at a time. */
-  get flightsMax(): number {
-    return this.batchKind && this.overload.hasShrunk ? 1 : this.#flightsMax;
+  /** The calls that wait, the oldest first. */
+  get waiting(): readonly Call[] {
+    return this.#waiting;
   }
 
-  /** The most events of the lane's next batch. */
+  /** The most events of a batch. */
   get eventsMax(): number {
-    return this.overload.batchSize(this.batchKind?.eventsMax ?? 1);
+    return this.batchKind?.eventsMax ?? 1;
   }
 
   /** The position of the lane's calls in a mixed request, or 0 if they never join one. */
@@ -69,8 +69,7 @@ export class Lane {
 
   /** The call that has waited longest. The lane must have a waiting call. */
   get oldestCall(): Call {
-    if (!this.#oldestCall || !this.waiting.has(this.#oldestCall)) [this.#oldestCall] = this.waiting;
-    return this.#oldestCall;
+    return this.#waiting[0];
   }
 
   /** The flight that has been due longest. The lane must have a due flight. */
@@ -79,27 +78,54 @@ export class Lane {
     return flight;
   }
 
+  /**
+   * Returns whether the lane gets a free slot before the other lane. The lane with fewer requests in flight goes first,
+   * so that the backlog of one lane can't keep another lane's calls waiting until they are refused.
+   */
+  precedes(other: Lane): boolean {
+    if (this.inFlight.size !== other.inFlight.size) return this.inFlight.size < other.inFlight.size;
+    return this.oldestCall.number < other.oldestCall.number;
+  }
+
+  /** Adds a new call. */
+  add(call: Call): void {
+    this.#waiting.push(call);
+  }
+
   /** Adds calls that may be older than the waiting calls, and keeps the order of arrival. */
   merge(calls: Iterable<Call>): void {
-    this.waiting = new Set([...calls, ...this.waiting].sort((a, b) => a.number - b.number));
-    this.#oldestCall = undefined;
+    this.#waiting = [...calls, ...this.#waiting].sort((a, b) => a.number - b.number);
   }
 
-  /** Counts a new call, even if the queue has no room for it. */
-  noteArrival(calledAt: number): void {
-    if (this.waiting.size === 0 && this.inFlight.size === 0) this.overload.reset(calledAt);
-    this.overload.noteArrival();
+  /** Removes a call, if it is waiting. */
+  remove(call: Call): void {
+    const index = this.#waiting.indexOf(call);
+    if (index >= 0) this.#waiting.splice(index, 1);
   }
 
-  /** Counts the end of a flight. A flight that has run out of attempts or time has served no call. */
-  noteOutcome(flight: Flight, calls: Call[], { error, status }: Outcome): void {
-    if (this.callClass !== CallClass.NEW_WRITES) return;
-    const own = calls.filter((call) => call.lane === this);
-    if (own.length === 0) return;
-    const isFinal = !error || status !== undefined;
-    const isServed = isFinal && !(error instanceof Overloaded);
-    this.overload.noteEnd(performance.now(), own[0].calledAt, flight.startedAt, isServed ? own.length : 0);
+  /** Removes and returns the calls of the lane's next request, in their order of arrival. */
+  take(): Call[] {
+    if (!this.batchKind) return this.#waiting.splice(0, 1);
+
+    const takesNewest = !this.isUrgent && (this.#backlogBatchCount + 1) % OLDEST_FIRST_INTERVAL !== 0;
+    const waitingCount = this.#waiting.length;
+    let callCount = 0;
+    let eventCount = 0;
+    while (callCount < waitingCount) {
+      const call = this.#waiting[takesNewest ? waitingCount - 1 - callCount : callCount];
+      eventCount += batchingOf(call).events.length;
+      if (callCount > 0 && eventCount > this.eventsMax) break;
+      callCount += 1;
+    }
+    this.#backlogBatchCount = callCount < waitingCount ? this.#backlogBatchCount + 1 : 0;
+    return this.#waiting.splice(takesNewest ? waitingCount - callCount : 0, callCount);
   }
+}
+
+/** Returns the `batching` that every call in a lane of batches has. */
+export function batchingOf({ batching }: Call): Batching {
+  if (!batching) throw new TypeError("a call that must be sent alone is in a batch");
+  return batching;
 }
 
 /** A queued call. `NewCall` describes the first three properties. Times are on the clock of `performance.now`. */
@@ -112,7 +138,8 @@ export interface Call {
   readonly calledAt: number;
   readonly timeoutMs: number;
   readonly endsAt: number;
-  readonly timer: ReturnType<typeof setTimeout>;
+  /** The timer first expires at half of the timeout, and then at `endsAt`. */
+  timer: ReturnType<typeof setTimeout>;
   readonly signal: AbortSignal | undefined;
   /** Runs a function in the context of the call's caller. */
   readonly runInContext: RunInContext;

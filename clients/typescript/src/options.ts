@@ -153,7 +153,7 @@ export interface Settings {
   readTokenFile?: string;
   /** The time limit for a call, including queueing time and retries. Defaults to 10,000. */
   timeoutMs?: number;
-  /** The time limit for each attempt. Defaults to 2,000. */
+  /** The time limit for each attempt. Defaults to 2,000. The first attempt gets at most a third of `timeoutMs`. */
   attemptTimeoutMs?: number;
   /**
    * The consistency level for reads: `linearizable` (the default), `local`, or a maximum staleness, such as `500ms`.

@@ -6,7 +6,7 @@
 // is the right to have a request in flight: there are `connectionsMax` slots, and a long poll needs none.
 //
 // A call is sent at once if the bounds allow it. A request that pauses before a retry gives up its slot, and takes the
-// next free one afterwards.
+// next free one afterwards. The rule for a backlog is in clients/README.md, under "Overload".
 //
 // A mixed request has the waiting steps of several lanes, and counts towards the limit of the least urgent lane. The
 // lanes themselves stay separate, so captures keep their own slots and are never shed. clients/README.md has the rules.
@@ -14,7 +14,7 @@
 // Invariants
 // * A call's result is what it would have been alone, and its events stay together in one request.
 // * A call ends by its own deadline or signal. If it ends before its request has had a connection, it is not sent.
-// * Only a new write that was never sent ends early, and only under sustained overload (overload.ts).
+// * Only a new write that was never sent ends early, after half of its timeout.
 // * A write in doubt never ends with an error that says that nothing was done.
 // * A request with one call runs in the context of that call's caller. A batch runs in no caller's context.
 
@@ -22,10 +22,10 @@ import { captureContext, runOutsideCallers } from "#platform";
 
 import type { Cluster } from "./cluster.ts";
 import { NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.ts";
-import { type Call, CallClass, type Flight, Lane } from "./lane.ts";
+import { batchingOf, type Call, CallClass, type Flight, Lane } from "./lane.ts";
 import type { Settings } from "./options.ts";
 import { Payload } from "./payload.ts";
-import { type BatchKind, type Batching, type NewCall, type Outcome, type Request, SEND_ALONE } from "./request.ts";
+import { type BatchKind, type NewCall, type Outcome, type Request, SEND_ALONE } from "./request.ts";
 import { AT_LIMIT, Reason } from "./schema.ts";
 import { stringifiable } from "./stringify.ts";
 import type { Created } from "./types.ts";
@@ -36,8 +36,8 @@ export const BATCHED_EVENTS_MAX = 16;
 export const BATCH_EVENTS_MAX = 1_000;
 // The delay that the client's own `Overloaded` advises: about as long as a few full batches take.
 const RETRY_AFTER_MS = 100;
-// This time is enough for the callers of one batch to make their next calls, and far below a late response.
-const GATHER_MS = 5;
+// A request is never late before this time, which is longer than a write takes across a continent.
+const LATE_AFTER_MS_MIN = 500;
 // The HTTP statuses of a batch that may be the fault of one call. Only one kind of 429 is final (cluster.ts).
 const ONE_CALLS_FAULT = [400, 403, 409, 413, 422, 429];
 
@@ -72,7 +72,7 @@ export class Queue {
     this.#settings = settings;
     // Resent calls are many and the oldest, so they would take all slots.
     const resentMax = Math.max(1, Math.floor(settings.connectionsMax / 2));
-    this.#resent = new Lane(CallClass.OTHER_CALLS, undefined, resentMax, settings.attemptTimeoutMs);
+    this.#resent = new Lane(CallClass.OTHER_CALLS, undefined, resentMax);
     this.#lanes.push(this.#resent);
   }
 
@@ -85,23 +85,19 @@ export class Queue {
       if (this.#isClosed) throw new Unavailable("the client is closed");
       const calledAt = performance.now();
       const lane = this.#laneOf(classOf(newCall), this.#settings.batching ? batching?.kind : undefined);
-      lane.noteArrival(calledAt);
       const isLongPoll = waitMs > 0;
-      if (!isLongPoll && this.#isFull(lane)) {
-        throw new Overloaded(RETRY_AFTER_MS, "the client's queue is full (queueMax)");
-      }
+      if (!isLongPoll && this.#isFull(lane)) throw queueOverloaded("the client's queue is full (queueMax)");
 
       this.#callCount += 1;
-      const limitMs = timeoutMs + waitMs;
       const call: Call = {
         request, ids, batching, calledAt, timeoutMs, signal, resolve, reject, lane,
         number: this.#callCount,
-        endsAt: calledAt + limitMs,
+        endsAt: calledAt + timeoutMs + waitMs,
         runInContext: captureContext(),
         inDoubt: false,
         wrongCluster: undefined,
         flight: undefined,
-        timer: setTimeout(() => this.#leave(call), limitMs),
+        timer: setTimeout(() => this.#refuseIfUnsent(call), timeoutMs / 2),
       };
       if (signal) this.#callsOf(signal).add(call);
       this.#calls.add(call);
@@ -110,7 +106,7 @@ export class Queue {
         // A long poll has a connection of its own.
         void this.#send([call], lane, { takesSlot: false });
       } else {
-        lane.waiting.add(call);
+        lane.add(call);
         this.#gather(lane);
         this.#dispatch();
       }
@@ -122,19 +118,24 @@ export class Queue {
     for (const call of this.#calls) this.#leave(call);
   }
 
+  /** Ends a new write that is still waiting for its first request. Any other call may wait until its deadline. */
+  #refuseIfUnsent(call: Call): void {
+    if (!call.flight && call.lane.callClass === CallClass.NEW_WRITES) {
+      this.#end(call, { error: queueOverloaded("the call spent half of its timeout in the client's queue") });
+    } else {
+      call.timer = setTimeout(() => this.#leave(call), call.endsAt - performance.now());
+    }
+  }
+
   /**
-   * Delays the first call in a lane of steps by a microtask, or under pressure by `GATHER_MS`. A batch of holds wakes
-   * all its callers, whose first captures would otherwise be sent alone, and make the others wait for a response.
+   * Delays the first call in a lane of steps by a microtask. A batch of holds wakes all its callers, whose first
+   * captures would otherwise be sent alone, and make the others wait for a response.
    */
   #gather(lane: Lane): void {
-    const isFirst = lane.waiting.size === 1 && this.#hasRoom(lane);
+    const isFirst = lane.waiting.length === 1 && this.#hasRoom(lane);
     if (!isFirst || !lane.isMixable) return;
     lane.isGathering = true;
-    if (this.#isUnderPressure()) {
-      setTimeout(this.#endGathering, GATHER_MS);
-    } else {
-      void Promise.resolve().then(this.#endGathering);
-    }
+    void Promise.resolve().then(this.#endGathering);
   }
 
   // All lanes stop gathering together, so that their calls can share a mixed request.
@@ -164,8 +165,8 @@ export class Queue {
       known.callClass === callClass && known.batchKind === batchKind && known !== this.#resent;
     let lane = this.#lanes.find(fits);
     if (!lane) {
-      const { batchesMax, connectionsMax, attemptTimeoutMs } = this.#settings;
-      lane = new Lane(callClass, batchKind, batchKind ? batchesMax : connectionsMax, attemptTimeoutMs);
+      const { batchesMax, connectionsMax } = this.#settings;
+      lane = new Lane(callClass, batchKind, batchKind ? batchesMax : connectionsMax);
       this.#lanes.push(lane);
     }
     return lane;
@@ -177,7 +178,7 @@ export class Queue {
     let count = this.#paused.size;
     if (!this.#hasRoom(lane)) {
       count += 1;
-      for (const { waiting } of this.#lanes) count += waiting.size;
+      for (const { waiting } of this.#lanes) count += waiting.length;
     }
     // Urgent writes have as much room again, so that a queue full of new holds keeps no capture out.
     const { queueMax } = this.#settings;
@@ -193,20 +194,10 @@ export class Queue {
     return this.#hasFreeSlot() && lane.inFlight.size < lane.flightsMax && !lane.isGathering;
   }
 
-  /** Sheds the calls of overloaded lanes. Then gives out the free slots, first to urgent writes. */
+  /** Gives out the free slots, first to urgent writes. */
   #dispatch(): void {
-    const now = performance.now();
-    for (const lane of this.#lanes) this.#shed(lane, now);
     this.#dispatchAmong((lane) => this.#goesFirst(lane));
     this.#dispatchAmong(() => true);
-  }
-
-  /** Ends the calls that have waited too long in an overloaded lane. */
-  #shed(lane: Lane, now: number): void {
-    while (lane.waiting.size > 0 && lane.overload.sheds(now, lane.oldestCall)) {
-      const message = "the call wasn't sent: calls are arriving faster than the cluster can serve them";
-      this.#end(lane.oldestCall, { error: new Overloaded(RETRY_AFTER_MS, message) });
-    }
   }
 
   /**
@@ -219,7 +210,7 @@ export class Queue {
     return urgentCount < Math.max(1, Math.floor((this.#settings.connectionsMax * 3) / 4));
   }
 
-  /** Gives free slots to some lanes: first to the retries that are due, then to the oldest call. */
+  /** Gives free slots to some lanes: first to the retries that are due, then to waiting calls. */
   #dispatchAmong(isEligible: LaneFilter): void {
     while (this.#hasFreeSlot()) {
       const retry = this.#nextRetry(isEligible);
@@ -241,7 +232,7 @@ export class Queue {
   /** Returns the lanes that share the next request of a ready lane, the most urgent lane first. */
   #lanesOfRequest(ready: Lane): Lane[] {
     if (!ready.isMixable || this.#isUnderPressure()) return [ready];
-    const lanes = this.#lanes.filter((lane) => lane.isMixable && lane.waiting.size > 0);
+    const lanes = this.#lanes.filter((lane) => lane.isMixable && lane.waiting.length > 0);
     lanes.sort((a, b) => a.rank - b.rank);
     const leastUrgent = lanes[lanes.length - 1];
     const mayStart = this.#hasRoom(leastUrgent) && !this.#wouldOvertake(leastUrgent);
@@ -259,6 +250,11 @@ export class Queue {
     return performance.now() < this.#pressureEndsAt;
   }
 
+  /** Returns whether a flight has taken long enough to put the client under pressure. */
+  #isLate({ startedAt }: Flight): boolean {
+    return performance.now() - startedAt > Math.max(LATE_AFTER_MS_MIN, this.#settings.attemptTimeoutMs / 4);
+  }
+
   /** Suspends mixed requests, because a request of this lane was refused or late. */
   #notePressure(lane: Lane): void {
     if (lane.isMixable) this.#pressureEndsAt = performance.now() + this.#settings.attemptTimeoutMs;
@@ -266,7 +262,7 @@ export class Queue {
 
   /** Records a failed attempt. After an overload, or if the flight is late, more urgent calls return to their lanes. */
   #noteFailure(flight: Flight, payload: Payload<Call>, error: Error, inDoubt: boolean): void {
-    if (!(error instanceof Overloaded) && !isLate(flight)) return;
+    if (!(error instanceof Overloaded) && !this.#isLate(flight)) return;
     this.#notePressure(flight.lane);
     const urgentCalls = [...flight.calls].filter((call) => call.lane !== flight.lane);
     if (urgentCalls.length === 0 || flight.abort.signal.aborted) return;
@@ -293,12 +289,12 @@ export class Queue {
     return next;
   }
 
-  /** Returns the lane with the oldest waiting call among the eligible lanes that have room, if there is any. */
+  /** Returns the lane that is next among the eligible lanes that have waiting calls and room, if there is any. */
   #nextLane(isEligible: LaneFilter): Lane | undefined {
     let next: Lane | undefined;
     for (const lane of this.#lanes) {
-      if (lane.waiting.size === 0 || !this.#hasRoom(lane) || !isEligible(lane)) continue;
-      if (!next || lane.oldestCall.number < next.oldestCall.number) next = lane;
+      if (lane.waiting.length === 0 || !this.#hasRoom(lane) || !isEligible(lane)) continue;
+      if (!next || lane.precedes(next)) next = lane;
     }
     return next;
   }
@@ -307,21 +303,13 @@ export class Queue {
   #take(lane: Lane): Call[] {
     const calls: Call[] = [];
     const now = performance.now();
-    let eventCount = 0;
-    for (const call of lane.waiting) {
+    for (const call of lane.take()) {
       // The call's timer or listener may not have run yet.
       if (call.endsAt <= now || call.signal?.aborted) {
         this.#leave(call);
-        continue;
+      } else {
+        calls.push(call);
       }
-      if (lane.batchKind) {
-        eventCount += batchingOf(call).events.length;
-        if (calls.length > 0 && eventCount > lane.eventsMax) break;
-      } else if (calls.length === 1) {
-        break;
-      }
-      lane.waiting.delete(call);
-      calls.push(call);
     }
     return calls;
   }
@@ -375,8 +363,7 @@ export class Queue {
     const onFailure = this.#noteFailure.bind(this, flight, payload);
     const outcome = await this.#cluster.send(payload, { endsAt, timeoutMs, signal, isBatch, onFailure, pause });
     for (const call of flight.calls) call.inDoubt ||= outcome.inDoubt;
-    if (isLate(flight)) this.#notePressure(lane);
-    lane.noteOutcome(flight, payload.calls, outcome);
+    if (this.#isLate(flight)) this.#notePressure(lane);
 
     if (isBatch && outcome.status !== undefined && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
       this.#requeueSingly(flight);
@@ -452,7 +439,7 @@ export class Queue {
   #leave(call: Call): void {
     const { flight } = call;
     if (!flight) {
-      this.#end(call, { error: new Overloaded(RETRY_AFTER_MS, "the call timed out in the client's queue") });
+      this.#end(call, { error: queueOverloaded("the call timed out in the client's queue") });
       return;
     }
 
@@ -493,7 +480,7 @@ export class Queue {
         call.signal.removeEventListener("abort", this.#onAbort);
       }
     }
-    call.lane.waiting.delete(call);
+    if (!call.flight) call.lane.remove(call);
     this.#calls.delete(call);
   }
 
@@ -516,19 +503,13 @@ function classOf(call: NewCall): CallClass {
   return isWrite(call) ? CallClass.NEW_WRITES : CallClass.OTHER_CALLS;
 }
 
-const isLate = ({ startedAt, lane }: Flight) => performance.now() - startedAt > lane.overload.lateAfterMs;
+const queueOverloaded = (message: string) => new Overloaded(RETRY_AFTER_MS, message, { isLocal: true });
 const isWrite = ({ ids = [], request }: NewCall) => ids.length > 0 || request.isStep || request.isGroup;
 const isWriteInDoubt = (call: Call) => call.inDoubt && isWrite(call);
 const isUnserved = (error: Error) => error instanceof Unavailable || error instanceof Overloaded;
 
 function hasResultAtLimit(value: unknown): boolean {
   return Array.isArray(value) && value.some(({ status }: Created) => AT_LIMIT.includes(status));
-}
-
-/** Returns the `batching` that every call in a lane of batches has. */
-function batchingOf({ batching }: Call): Batching {
-  if (!batching) throw new TypeError("a call that must be sent alone is in a batch");
-  return batching;
 }
 
 function fitInBatch(lanes: Lane[], eventsMax: number): boolean {

@@ -105,9 +105,14 @@ test("an attempt that is aborted or times out ends once, with an error", async (
   });
   for (const options of [{ signal: abort.signal }, { timeoutMs: 50 }]) {
     const ends = [];
-    const client = new Client(url, { ...PATIENT, onAttempt: () => (end) => ends.push(end.error.message) });
-    await assert.rejects(client.createTransfer(payment(7n), options));
-    assert.deepEqual(ends, ["no response within the timeout"]);
+    const expected = [];
+    const onAttempt = () => {
+      expected.push("no response within the timeout");
+      return (end) => ends.push(end.error.message);
+    };
+    await assert.rejects(new Client(url, { ...PATIENT, onAttempt }).createTransfer(payment(7n), options));
+    assert.ok(ends.length > 0);
+    assert.deepEqual(ends, expected);
   }
 });
 

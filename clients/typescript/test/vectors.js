@@ -206,7 +206,8 @@ async function report(client, call) {
     if (error.ids && error.message.includes("this call had no effect")) throw error;
     const { name, status, reason, field, ids, retryAfterMs, lastCommon, results } = error;
     const statuses = results?.length ? results.map((result) => result.status) : undefined;
-    const renamed = { retry_after_ms: retryAfterMs, last_common: lastCommon, results: statuses };
+    const isLocal = error.isLocal || undefined;
+    const renamed = { retry_after_ms: retryAfterMs, is_local: isLocal, last_common: lastCommon, results: statuses };
     const message = call.says && error.message;
     const group = error instanceof StepRefused || error instanceof AlreadyBooked ? groupFields(error) : {};
     return plain({ error: name, status, reason, field, ids, message, ...renamed, ...stepFields(error), ...group });

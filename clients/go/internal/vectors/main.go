@@ -171,6 +171,7 @@ func errorReport(e *jangbu.Error) object {
 		"reason":         e.Reason,
 		"field":          e.Field,
 		"retry_after_ms": e.RetryAfter.Milliseconds(),
+		"is_local":       e.IsLocal,
 		"last_common":    e.LastCommon,
 		"transaction_id": e.TransactionID,
 		"next_attempt":   e.NextAttempt,

@@ -56,7 +56,8 @@ class BaseClient:
         certificate, key: the PEM files of a client certificate. Like `ca`, they are reloaded when they change.
         cluster_id: the cluster that the client is allowed to use. Defaults to that of the first node that responds.
         timeout: the time limit for a call, in seconds, including queueing time.
-        attempt_timeout: how long an attempt waits for a connection, and then for its response, in seconds.
+        attempt_timeout: how long an attempt waits for a connection, and then for its response, in seconds. The first
+            attempt waits for at most a third of `timeout`.
         read: `linearizable`, `local`, or a maximum staleness such as `500ms`.
         batching: whether concurrent steps, transfers and account lookups are batched into shared requests.
         batches_max: the maximum number of requests in flight for each kind of batch.

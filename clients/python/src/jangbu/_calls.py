@@ -51,7 +51,7 @@ class CallClass(str, Enum):
 
     #: These calls get free slots first, and have room in a full queue.
     URGENT_WRITES = "urgent writes"
-    #: Under sustained overload, these calls are sent in small batches, and end early.
+    #: These calls are refused if they are still unsent after half of their timeout.
     NEW_WRITES = "new writes"
     #: These calls wait for their turn: reads, and new writes that were sent before and so may be in doubt.
     OTHER_CALLS = "other calls"

@@ -175,7 +175,8 @@ class Client(BaseClient):
         try:
             if request := dispatcher.submit(ticket):
                 dispatcher.run(request)  # in this thread, which saves a lone caller two context switches
-            if not ticket.has_ended:
+            if not ticket.has_ended and not ended.acquire(timeout=max(0, ticket.send_by - time.monotonic())):
+                dispatcher.refuse_if_unsent(ticket)
                 ended.acquire(timeout=max(0, ticket.ends_at - time.monotonic()))
         finally:
             if not ticket.has_ended:

@@ -192,7 +192,7 @@ class Cluster:
                     self._avoid_if_at_fault(node, request, failed, time_limit)
                     node = self._pick(request.tries)
                     pause = _pause(sum(request.tries.values()) - len(self.nodes))
-                    if request.is_late() and request.is_mixed():
+                    if request.is_late(self.attempt_timeout) and request.is_mixed():
                         # A pause returns the request to the dispatcher, which divides it.
                         pause = max(pause, _RETRY_AFTER_MIN)
 
@@ -209,7 +209,7 @@ class Cluster:
     def _avoid_if_at_fault(self, node: Node, request: Request, failed: _Failed, time_limit: float) -> None:
         """Makes requests prefer other nodes for a while, if this node has caused the attempt's failure."""
         # A node isn't to blame for the time that the request has spent in the queue.
-        had_time = time_limit >= min(self.attempt_timeout, request.timeout) / 2
+        had_time = time_limit >= min(self.attempt_timeout, request.timeout / 3) / 2
         if failed.at_fault and had_time and not request.is_cancelled():
             node.avoided_until = time.monotonic() + _AVOIDED_FOR * (0.5 + random.random())
             if isinstance(failed, _NoResponse):
@@ -223,7 +223,11 @@ class Cluster:
 
     def _wait_ends_at(self, request: Request) -> float:
         """Returns the deadline of a wait that begins now, for a connection or for a response."""
-        return min(time.monotonic() + self.attempt_timeout + request.wait, request.ends_at())
+        time_limit = self.attempt_timeout + request.wait
+        if request.attempts == 0 and not request.is_long_poll:
+            # A hung node must leave time for a retry.
+            time_limit = min(time_limit, request.timeout / 3)
+        return min(time.monotonic() + time_limit, request.ends_at())
 
     def _attempt(self, node: Node, request: Request) -> Any:
         """Sends the request to one node: again with a newly learned cluster id or credential. Raises `_Failed`."""

@@ -3,7 +3,8 @@
     call ─► submit ─► waits in its Lane ─► Request ─► Cluster.send ─► each call's outcome ─► its waiter
 
 A ticket is a call in progress. A slot is the right to have a request in flight: there are `connections_max` slots, and
-each lane may use only a certain number of them. A long poll needs no slot.
+each lane may use only a certain number of them. A long poll needs no slot. The rule for a backlog is in
+clients/README.md, under "Overload".
 
 A mixed request has the waiting steps of several lanes, and uses a slot of the least urgent one. The lanes themselves
 stay separate, so captures keep their own slots and are never shed. clients/README.md has the rules.
@@ -15,7 +16,7 @@ connection's slot; one timer thread resumes them all.
 Invariants
 * A call ends once, under the lock. If it ends before its request is sealed, it is never sent.
 * A write that may have been carried out never ends with an error that says that nothing was done (`_final_outcome`).
-* Only a new write that was never sent ends early, and only under sustained overload (`_overload.py`).
+* Only a new write that was never sent ends early, after half of its timeout (`refuse_if_unsent`).
 * No call waits while a request could start for it.
 * A signal handler may raise at any point and orphan a request, so a slot is held only until the request's deadline.
 """
@@ -66,7 +67,7 @@ class Dispatcher:
         self._queue_max = queue_max
         #: This lane has the calls that are sent again singly after a batch, except urgent writes. They may be
         #: thousands, and older than all others, so they would take all slots.
-        self._resent = Lane(CallClass.OTHER_CALLS, None, max(1, connections_max // 2), cluster.attempt_timeout)
+        self._resent = Lane(CallClass.OTHER_CALLS, None, max(1, connections_max // 2))
         self._lanes = [self._resent]
         #: The requests that hold a slot, and the running long polls.
         self._requests: set[Request] = set()
@@ -135,9 +136,8 @@ class Dispatcher:
         if ticket.call.is_long_poll or (has_room and self._has_slot(lane)):
             return self._new_request(lane, [ticket])
         if self._queued_count() >= queue_max:
-            raise Overloaded(_RETRY_AFTER, f"the client's queue is full (queue_max is {self._queue_max})")
+            raise _queue_overloaded(f"the client's queue is full (queue_max is {self._queue_max})")
         lane.push(ticket)
-        self._shed()
         return None
 
     def start(self, *requests: Request) -> None:
@@ -167,11 +167,18 @@ class Dispatcher:
         with self.lock:
             ended = _end([(ticket, self._interrupted(ticket, why))])
             dropped = self._drop_paused(ticket.paused_in)
-            if dropped:
-                dropped.lane.note_outcome(dropped, dropped.error)
         _wake(ended)
         if dropped:
             self.start(*self._release(dropped))
+
+    def refuse_if_unsent(self, ticket: Ticket) -> None:
+        """Ends a new write that is still waiting for its first request. Call this at the ticket's `send_by`."""
+        with self.lock:
+            lane = ticket.lane
+            if not lane or lane.call_class is not CallClass.NEW_WRITES or ticket not in lane.waiting:
+                return
+            ended = _end([(ticket, self._interrupted(ticket, "the call spent half of its timeout"))])
+        _wake(ended)
 
     def close(self) -> None:
         """Ends all calls, and closes the connections.
@@ -203,7 +210,7 @@ class Dispatcher:
         """Returns the error of a call that ends before its response, and takes it out of its queue. Needs the lock."""
         if ticket.lane and ticket in ticket.lane.waiting:
             del ticket.lane.waiting[ticket]
-            return Overloaded(_RETRY_AFTER, f"{why} in the client's queue")
+            return _queue_overloaded(f"{why} in the client's queue")
         ticket.in_doubt |= ticket.is_sent
         if ticket.error and not self.is_closed:
             return ticket.error
@@ -228,27 +235,14 @@ class Dispatcher:
             if lane.call_class is call_class and lane.batch_kind is batch_kind and lane is not self._resent:
                 return lane
         requests_max = self._batches_max if batch_kind else self._connections_max
-        lane = Lane(call_class, batch_kind, requests_max, self._cluster.attempt_timeout)
+        lane = Lane(call_class, batch_kind, requests_max)
         self._lanes.append(lane)
         return lane
 
     def _assign_lane(self, ticket: Ticket) -> Lane:
-        """Returns a new call's lane, and counts its arrival, even if the queue has no room for it. Needs the lock."""
-        lane = self._lane(ticket.call.call_class, ticket.call.batch_kind)
-        ticket.lane = lane
-        if not lane.waiting and self._requests_count(lane) == 0:
-            lane.overload.reset(ticket.started)
-        lane.overload.note_arrival()
-        return lane
-
-    def _shed(self) -> None:
-        """Ends the calls that have waited too long in an overloaded lane. Needs the lock."""
-        now = time.monotonic()
-        why = "the call wasn't sent: calls are arriving faster than the cluster can serve them"
-        for lane in self._lanes:
-            if lane.waiting and (tickets := lane.shed(now)):
-                ended = _end((ticket, Overloaded(_RETRY_AFTER, why)) for ticket in tickets)
-                _wake(ended)
+        """Sets and returns a new call's lane. Needs the lock."""
+        ticket.lane = self._lane(ticket.call.call_class, ticket.call.batch_kind)
+        return ticket.lane
 
     def _queued_count(self) -> int:
         """Returns the number of waiting calls and paused requests, which `queue_max` limits. Needs the lock."""
@@ -274,7 +268,7 @@ class Dispatcher:
 
     def _has_slot(self, lane: Lane) -> bool:
         """Returns whether another request of the lane may start. Needs the lock."""
-        return self._requests_count(lane) < lane.requests_max() and self._has_free_slot()
+        return self._requests_count(lane) < lane.requests_max and self._has_free_slot()
 
     def _new_request(self, lane: Lane, tickets: list[Ticket]) -> Request:
         request = Request(self, lane, tickets)
@@ -289,7 +283,6 @@ class Dispatcher:
 
     def _fill_slots(self) -> list[Request]:
         """Gives out the free slots, first to urgent writes. The caller must start the requests. Needs the lock."""
-        self._shed()
         requests: list[Request] = []
         while self._has_free_slot():
             request = self._take_urgent() or self._take_among(self._lanes)
@@ -331,11 +324,15 @@ class Dispatcher:
         return None
 
     def _take_waiting_calls(self, lanes: Collection[Lane]) -> Request | None:
-        """Returns a request for the oldest call whose lane has a slot, as a batch if possible. Needs the lock."""
+        """Returns a request for the calls of a lane that has a slot, as a batch if possible. Needs the lock.
+
+        The lane with the fewest requests in flight goes first, so that the backlog of one lane can't keep another
+        lane's calls waiting until they are refused.
+        """
         ready = [lane for lane in lanes if lane.waiting and self._has_slot(lane)]
         if not ready:
             return None
-        lane = min(ready, key=lambda lane: lane.oldest().started)
+        lane = min(ready, key=lambda lane: (self._requests_count(lane), lane.oldest().started))
         if lane.rank and (request := self._take_mixed()):
             return request
         return self._new_request(lane, lane.take())
@@ -406,7 +403,7 @@ class Dispatcher:
                 outcome = Unavailable(f"the client failed: {error!r}")
 
         with self.lock:
-            is_late = request.is_late()
+            is_late = request.is_late(self._cluster.attempt_timeout)
             is_overloaded = isinstance(outcome, Overloaded)
             if is_late or is_overloaded:
                 self._note_pressure(request)
@@ -419,7 +416,6 @@ class Dispatcher:
                 ended = []
                 self._pause(request)
             else:
-                request.lane.note_outcome(request, outcome)
                 ended = self._settle(request, outcome)
                 self._requests.discard(request)
             successors = self._fill_slots()
@@ -495,6 +491,10 @@ class Dispatcher:
             self._lane(CallClass.URGENT_WRITES, None).push(ticket)
         else:
             self._resent.push(ticket)
+
+
+def _queue_overloaded(message: str) -> Overloaded:
+    return Overloaded(_RETRY_AFTER, message, is_local=True)
 
 
 def _end(outcomes: Iterable[tuple[Ticket, Any]]) -> list[Ticket]:

@@ -46,12 +46,16 @@ class HistoryChanged(Error):
 
 
 class Overloaded(Error):
-    """The cluster or the client's queue is overloaded. The call had no effect. Retry after `retry_after` seconds."""
+    """The cluster or the client's queue is overloaded. The call had no effect. Retry after `retry_after` seconds.
 
-    def __init__(self, retry_after: float, message: str):
+    `is_local`: whether the client's own queue refused the call, rather than a node.
+    """
+
+    def __init__(self, retry_after: float, message: str, *, is_local: bool = False):
         super().__init__(f"overloaded: {message}; this call had no effect: retry in {retry_after:g} s")
         self.detail = message
         self.retry_after = retry_after
+        self.is_local = is_local
 
 
 class Unavailable(Error):

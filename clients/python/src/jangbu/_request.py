@@ -20,6 +20,9 @@ from ._errors import Error
 from ._lane import Lane
 from ._node import Node
 
+#: A request is never late before this many seconds, which is longer than a write takes across a continent.
+_LATE_AFTER_MIN = 0.5
+
 
 class DispatcherState(Protocol):
     """The attributes of a dispatcher that its requests use."""
@@ -55,6 +58,8 @@ class Ticket:
         self.waiter = waiter
         self.context = copy_context()
         self.started = time.monotonic()
+        #: When the call is refused, if it is a new write that hasn't been sent.
+        self.send_by = self.started + timeout / 2
         self.ends_at = self.started + timeout + call.wait
 
     def result(self) -> Any:
@@ -114,8 +119,9 @@ class Request:
     def is_mixed(self) -> bool:
         return any(ticket.lane is not self.lane for ticket in self.tickets)
 
-    def is_late(self) -> bool:
-        return time.monotonic() - self.started > self.lane.overload.late_after
+    def is_late(self, attempt_timeout: float) -> bool:
+        """Returns whether the request has taken long enough to put the client under pressure."""
+        return time.monotonic() - self.started > max(_LATE_AFTER_MIN, attempt_timeout / 4)
 
     def unmix(self, error: Error) -> None:
         """Returns the calls of other lanes to the front of those lanes, after a failed attempt. Needs the lock."""

@@ -43,8 +43,8 @@ class Turn:
 
     def add(self, ticket: Ticket) -> None:
         # The timer is set here, so that the call also ends if a signal handler raises an exception in `_submit`.
-        if ticket.ends_at < self._timer_ends_at:
-            self._set_timer(ticket.ends_at)
+        if ticket.send_by < self._timer_ends_at:
+            self._set_timer(ticket.send_by)
         self._tickets[ticket] = None
 
     def remove(self, ticket: Ticket) -> None:
@@ -60,15 +60,18 @@ class Turn:
         self._dispatcher.submit_all(waiting)
 
     def _expire(self) -> None:
-        """Fails the calls that are past their deadline, and sets the timer for the next deadline."""
+        """Fails the calls that are past one of their deadlines, and sets the timer for the next deadline."""
         self._stop_collecting()
         now = time.monotonic()
-        later_deadlines = [ticket.ends_at for ticket in self._tickets if ticket.ends_at > now]
+        deadlines = (deadline for ticket in self._tickets for deadline in (ticket.send_by, ticket.ends_at))
+        later_deadlines = [deadline for deadline in deadlines if deadline > now]
         if later_deadlines:
             self._set_timer(min(later_deadlines))
         for ticket in self._tickets:
             if ticket.ends_at <= now:
                 self._dispatcher.leave(ticket)
+            elif ticket.send_by <= now:
+                self._dispatcher.refuse_if_unsent(ticket)
 
     def _stop_collecting(self) -> None:
         if _collecting.get((self._dispatcher, self._loop)) is self:

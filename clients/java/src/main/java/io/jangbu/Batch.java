@@ -20,8 +20,11 @@ import java.util.stream.Collectors;
  * <p>A batch is sealed only when there is a connection. A call that has ended by then is never sent.
  */
 final class Batch {
+    /** A request is never late before this time, which is longer than a write takes across a continent. */
+    private static final double LATE_AFTER_MS_MIN = 500;
+
     /** When the calls left their lane, on the clock of {@link Threads#now}. */
-    final double startedAt = Threads.now();
+    private final double startedAt = Threads.now();
     /** Whether the request started with several calls. */
     final boolean isShared;
     /** The least urgent lane of the calls. */
@@ -53,10 +56,6 @@ final class Batch {
 
     List<Call<?, ?>> calls() {
         return calls;
-    }
-
-    List<Call<?, ?>> carried() {
-        return carried;
     }
 
     Retries retries() {
@@ -109,8 +108,10 @@ final class Batch {
         batcher.noteFailure(this, error);
     }
 
+    /** Returns whether the request has taken long enough to put the client under pressure. */
     boolean isLate() {
-        return Threads.now() - startedAt > lane().overload.lateAfterMs;
+        double lateAfterMs = Math.max(LATE_AFTER_MS_MIN, batcher.settings.attemptTimeout().toMillis() / 4.0);
+        return Threads.now() - startedAt > lateAfterMs;
     }
 
     /** Removes and returns the calls of more urgent lanes. The other calls get a new request. Needs the lock. */

@@ -27,9 +27,9 @@ import java.util.function.Predicate;
  * long polls                    ─► a request each, at once
  * </pre>
  *
- * Each {@link CallClass} has lanes of its own. A free connection goes first to urgent writes, and then to the oldest
- * call. A request that pauses before a retry has no thread and no connection. When it is due, it goes before the
- * waiting calls of the same priority.
+ * Each {@link CallClass} has lanes of its own. A free connection goes first to urgent writes. A request that pauses
+ * before a retry has no thread and no connection. When it is due, it goes before the waiting calls of the same
+ * priority. The rule for a backlog is in clients/README.md, under "Overload".
  *
  * <p>A mixed request has the waiting steps of several lanes, and counts towards the limit of the least urgent lane. The
  * lanes themselves stay separate, so captures keep their own limit and are never shed. clients/README.md has the rules.
@@ -40,14 +40,12 @@ import java.util.function.Predicate;
  *   <li>A call that ends in a queue is never sent: {@link #end} and {@link #dispatch} hold the same lock.
  *   <li>Nor is a call that ends before its request has had a connection: {@link Batch#seal} holds that lock too.
  *   <li>No code of the application runs under that lock. Only its hook and its context run in a request's thread.
- *   <li>Only a new write that was never sent ends early, and only under sustained overload ({@link OverloadDetector}).
+ *   <li>Only a new write that was never sent ends early, after half of its timeout.
  * </ul>
  */
 final class Batcher {
     /** The most events or legs of a call that is batched: a larger one gains little. */
     static final int CALL_EVENTS_MAX = 16;
-    /** This time is enough for the callers of one batch to make their next calls, and far below a late response. */
-    private static final double GATHER_MS = 5;
 
     /** The lanes that share the connectionsMax connections. A lane is added with its first call. */
     private final List<Lane> pooled = new ArrayList<>();
@@ -76,9 +74,9 @@ final class Batcher {
         reads = new Reads(settings.read());
         // Resent calls are many and the oldest, so they would take all connections.
         int resentMax = Math.max(1, settings.connectionsMax() / 2);
-        resent = new Lane(CallClass.OTHER_CALLS, null, resentMax, settings.attemptTimeout());
+        resent = new Lane(CallClass.OTHER_CALLS, null, resentMax);
         pooled.add(resent);
-        polls = new Lane(CallClass.OTHER_CALLS, null, Integer.MAX_VALUE, settings.attemptTimeout());
+        polls = new Lane(CallClass.OTHER_CALLS, null, Integer.MAX_VALUE);
     }
 
     /** Returns whether a call with these events is small enough for a batch. */
@@ -101,18 +99,18 @@ final class Batcher {
         // The timer comes first, so that nothing is sent if the timer's thread fails to start.
         Future<?> timer = Threads.after(call.endsAt - Threads.now(), () -> expire(call));
         call.outcome.whenComplete((result, error) -> timer.cancel(false));
+        if (call.lane.callClass == CallClass.NEW_WRITES) {
+            Future<?> refusal = Threads.after(call.timeout.toMillis() / 2.0, () -> refuseIfUnsent(call));
+            call.outcome.whenComplete((result, error) -> refusal.cancel(false));
+        }
         if (isClosed) {
             leave(call, closed());
         } else if (call.lane == polls) {
             start(List.of(call));
         } else {
-            call.lane.noteArrival(call);
             call.lane.waiting.add(call);
             // Urgent writes have as much room again, so that a queue full of new holds keeps no capture out.
             long waitingMax = call.lane.isUrgent() ? 2L * settings.queueMax() : settings.queueMax();
-            if (isUnderPressure() && waitingCount() <= waitingMax) {
-                gather(call.lane);
-            }
             // Calls that found a free connection and then paused would otherwise have no bound.
             if (paused.size() <= waitingMax) {
                 dispatch();
@@ -121,23 +119,6 @@ final class Batcher {
                 leave(call, overloaded(waitingMax + " calls are waiting in the client (queueMax)"));
             }
         }
-    }
-
-    /**
-     * Briefly delays the first call in a lane of steps. A batch of holds wakes all its callers, whose first captures
-     * would otherwise be sent alone, and make the others wait for a response.
-     */
-    private void gather(Lane lane) {
-        boolean canStart = lane.hasRoom() && connected.size() < settings.connectionsMax();
-        if (canStart && lane.isMixable() && lane.waiting.size() == 1) {
-            Threads.after(GATHER_MS, () -> endGathering(lane));
-            lane.isGathering = true;
-        }
-    }
-
-    private synchronized void endGathering(Lane lane) {
-        lane.isGathering = false;
-        dispatch();
     }
 
     private Lane laneOf(Operation<?, ?> operation) {
@@ -157,7 +138,7 @@ final class Batcher {
             }
         }
         int inFlightMax = kind == null ? settings.connectionsMax() : settings.batchesMax();
-        Lane added = new Lane(callClass, kind, inFlightMax, settings.attemptTimeout());
+        Lane added = new Lane(callClass, kind, inFlightMax);
         pooled.add(added);
         return added;
     }
@@ -188,6 +169,13 @@ final class Batcher {
         }
     }
 
+    /** Ends a new write that is still waiting for its first request. */
+    private synchronized void refuseIfUnsent(Call<?, ?> call) {
+        if (call.batch == null && call.lane.callClass == CallClass.NEW_WRITES) {
+            leave(call, overloaded("the call spent half of its timeout in the client's queue"));
+        }
+    }
+
     private synchronized void expire(Call<?, ?> call) {
         if (call.batch == null) {
             leave(call, overloaded("the call timed out in the client's queue"));
@@ -211,22 +199,10 @@ final class Batcher {
         readEndpoints.close();
     }
 
-    /** Sheds the calls of overloaded lanes. Then gives out the free connections, first to urgent writes. */
+    /** Gives out the free connections, first to urgent writes. */
     private void dispatch() {
-        double now = Threads.now();
-        for (Lane lane : pooled) {
-            shed(lane, now);
-        }
         dispatchAmong(this::goesFirst);
         dispatchAmong(lane -> true);
-    }
-
-    /** Ends the calls that have waited too long in an overloaded lane. */
-    private void shed(Lane lane, double now) {
-        while (!lane.waiting.isEmpty() && lane.overload.sheds(now, lane.waiting.first())) {
-            String message = "the call wasn't sent: calls are arriving faster than the cluster can serve them";
-            leave(lane.waiting.first(), overloaded(message));
-        }
     }
 
     /**
@@ -241,7 +217,7 @@ final class Batcher {
         return urgentCount < Math.max(1, settings.connectionsMax() * 3L / 4);
     }
 
-    /** Gives free connections to some lanes: first to the retries that are due, then to the oldest call. */
+    /** Gives free connections to some lanes: first to the retries that are due, then to waiting calls. */
     private void dispatchAmong(Predicate<Lane> isEligible) {
         while (!isClosed && connected.size() < settings.connectionsMax()) {
             Batch retry = nextRetry(isEligible);
@@ -331,18 +307,18 @@ final class Batcher {
         return next;
     }
 
-    /** Returns the lane with the oldest waiting call among the eligible lanes that have room, or {@code null}. */
+    /** Returns the lane that is next among the eligible lanes that have waiting calls and room, or {@code null}. */
     private Lane nextLane(Predicate<Lane> isEligible) {
-        Lane oldest = null;
+        Lane next = null;
         for (Lane lane : pooled) {
             if (lane.waiting.isEmpty() || !lane.hasRoom() || !isEligible.test(lane)) {
                 continue;
             }
-            if (oldest == null || lane.waiting.first().number < oldest.waiting.first().number) {
-                oldest = lane;
+            if (next == null || lane.precedes(next)) {
+                next = lane;
             }
         }
-        return oldest;
+        return next;
     }
 
     private void start(List<Call<?, ?>> calls) {
@@ -380,7 +356,6 @@ final class Batcher {
     private void run(Batch batch) {
         try {
             Map<Call<?, ?>, List<?>> records = batch.divide(batch.send());
-            noteEnd(batch, true);
             // A call that a limit refused is sent again singly: the others may have taken room that they didn't use.
             Predicate<Call<?, ?>> isResent =
                     call -> batch.isShared && records.containsKey(call) && Call.isNotAdmitted(records.get(call));
@@ -460,8 +435,6 @@ final class Batcher {
     /** Ends a request's calls with its last failure. If one of several calls may be the cause, resends each singly. */
     private void fail(Batch batch) {
         Failed failed = batch.retries().lastFailure;
-        boolean isFinal = failed.why == Failed.Why.CONTENT || failed.why == Failed.Why.CALLER;
-        noteEnd(batch, isFinal && !(failed.error instanceof Overloaded));
         boolean isSplit = failed.why == Failed.Why.CONTENT && batch.isShared;
         finish(batch, call -> isSplit);
         if (!isSplit) {
@@ -469,16 +442,11 @@ final class Batcher {
         }
     }
 
-    /** Counts the end of a request. A request that has run out of attempts or time has served no call. */
-    private synchronized void noteEnd(Batch batch, boolean isServed) {
-        batch.lane().noteEnd(batch, isServed);
+    /** Frees the request's connection. The calls for which {@code isResent} holds wait again, to be sent singly. */
+    private synchronized void finish(Batch batch, Predicate<Call<?, ?>> isResent) {
         if (batch.isLate()) {
             notePressure(batch.lane());
         }
-    }
-
-    /** Frees the request's connection. The calls for which {@code isResent} holds wait again, to be sent singly. */
-    private synchronized void finish(Batch batch, Predicate<Call<?, ?>> isResent) {
         forget(batch);
         batch.retries().abandoned.complete(null);
         for (Call<?, ?> call : batch.calls()) {
@@ -505,7 +473,7 @@ final class Batcher {
     }
 
     private static Overloaded overloaded(String message) {
-        return new Overloaded(Duration.ofMillis(Retries.PAUSE_MAX_MS), message);
+        return new Overloaded(Duration.ofMillis(Retries.PAUSE_MAX_MS), message, true);
     }
 
     private static Unavailable closed() {

@@ -139,7 +139,7 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** Sets the time limit for each attempt. Defaults to 2 s. */
+        /** Sets the time limit for each attempt. Defaults to 2 s. The first gets at most a third of the timeout. */
         public Builder attemptTimeout(Duration timeout) {
             attemptTimeout = Settings.positive("attemptTimeout", timeout);
             return this;

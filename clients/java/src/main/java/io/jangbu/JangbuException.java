@@ -324,15 +324,22 @@ public abstract sealed class JangbuException extends RuntimeException implements
     /** The cluster or the client's queue is overloaded, and this call had no effect. */
     public static final class Overloaded extends JangbuException {
         private final Duration retryAfter;
+        private final boolean isLocal;
 
-        Overloaded(Duration retryAfter, String message) {
+        Overloaded(Duration retryAfter, String message, boolean isLocal) {
             super("overloaded: " + message,
                     "; this call had no effect: retry in %d ms".formatted(retryAfter.toMillis()), null);
             this.retryAfter = retryAfter;
+            this.isLocal = isLocal;
         }
 
         public Duration retryAfter() {
             return retryAfter;
+        }
+
+        /** Returns whether the client's own queue refused the call, rather than a node. */
+        public boolean isLocal() {
+            return isLocal;
         }
     }
 

@@ -2,12 +2,13 @@ package io.jangbu;
 
 import io.jangbu.Operation.CallClass;
 import io.jangbu.Operation.Kind;
-import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.NavigableSet;
 import java.util.Set;
 import java.util.TreeSet;
 
@@ -15,6 +16,11 @@ import java.util.TreeSet;
 final class Lane {
     /** The most events of a batch: its body stays far below a node's 4 MiB. */
     private static final int BATCH_EVENTS_MAX = 1_000;
+    /**
+     * The number of batches of a backlog, of which the last takes the oldest calls. Otherwise, workers that call again
+     * after each result would overtake the other workers indefinitely.
+     */
+    private static final int OLDEST_FIRST_INTERVAL = 8;
 
     final CallClass callClass;
     /** The kind of the lane's batches, or {@code null} if each call is sent alone. */
@@ -25,17 +31,14 @@ final class Lane {
     final Set<Batch> inFlight = new HashSet<>();
     /** The paused requests whose pause is over, and which wait for a connection. */
     final Set<Batch> due = new LinkedHashSet<>();
-    /** The detector never detects an overload unless the class is {@code NEW_WRITES}. */
-    final OverloadDetector overload;
-    /** Whether the lane starts no request now, because more calls are expected. */
-    boolean isGathering;
     private final int inFlightMax;
+    /** The number of consecutive batches that left calls in the lane. */
+    private int backlogBatchCount;
 
-    Lane(CallClass callClass, Kind kind, int inFlightMax, Duration attemptTimeout) {
+    Lane(CallClass callClass, Kind kind, int inFlightMax) {
         this.callClass = callClass;
         this.kind = kind;
         this.inFlightMax = inFlightMax;
-        overload = new OverloadDetector(attemptTimeout);
     }
 
     boolean isUrgent() {
@@ -46,9 +49,9 @@ final class Lane {
         return kind != null && kind.isMixable();
     }
 
-    /** Returns the most events of the lane's next batch. The lane must have a kind. */
+    /** Returns the most events of a batch. The lane must have a kind. */
     int eventsMax() {
-        return overload.batchSize(kind.hasSteps() ? StepOperations.STEPS_MAX : BATCH_EVENTS_MAX);
+        return kind.hasSteps() ? StepOperations.STEPS_MAX : BATCH_EVENTS_MAX;
     }
 
     /** Returns whether the waiting calls of all these lanes fit in this lane's next batch. */
@@ -65,34 +68,23 @@ final class Lane {
         return true;
     }
 
-    /** Returns whether the lane's own limit allows another request. Small batches go one at a time. */
+    /** Returns whether the lane's own limit allows another request. */
     boolean hasRoom() {
-        if (isGathering) {
-            return false;
-        }
-        if (kind != null && overload.hasShrunk()) {
-            return inFlight.isEmpty();
-        }
         return inFlight.size() < inFlightMax;
     }
 
-    /** Counts a new call, even if the queue has no room for it. */
-    void noteArrival(Call<?, ?> call) {
-        if (waiting.isEmpty() && inFlight.isEmpty()) {
-            overload.reset(call.calledAt);
+    /**
+     * Returns whether the lane gets a free connection before the other lane. The lane with fewer requests in flight
+     * goes first, so that the backlog of one lane can't keep another lane's calls waiting until they are refused.
+     */
+    boolean precedes(Lane other) {
+        if (inFlight.size() != other.inFlight.size()) {
+            return inFlight.size() < other.inFlight.size();
         }
-        overload.noteArrival();
+        return waiting.first().number < other.waiting.first().number;
     }
 
-    /** Counts the end of one of the lane's requests. */
-    void noteEnd(Batch batch, boolean isServed) {
-        List<Call<?, ?>> own = batch.carried().stream().filter(call -> call.lane == this).toList();
-        if (callClass == CallClass.NEW_WRITES && !own.isEmpty()) {
-            overload.noteEnd(Threads.now(), own.get(0).calledAt, batch.startedAt, isServed ? own.size() : 0);
-        }
-    }
-
-    /** Removes and returns as many of the oldest calls as fit in the next request. At least one call must wait. */
+    /** Removes and returns the calls of the next request, in their order of arrival. At least one call must wait. */
     List<Call<?, ?>> take() {
         List<Call<?, ?>> calls = new ArrayList<>();
         if (kind == null) {
@@ -100,15 +92,21 @@ final class Lane {
             return calls;
         }
 
+        boolean takesNewest = !isUrgent() && (backlogBatchCount + 1) % OLDEST_FIRST_INTERVAL != 0;
+        NavigableSet<Call<?, ?>> candidates = takesNewest ? waiting.descendingSet() : waiting;
         int eventsMax = eventsMax();
         int eventCount = 0;
-        while (!waiting.isEmpty()) {
-            eventCount += waiting.first().operation.part().eventCount();
+        while (!candidates.isEmpty()) {
+            eventCount += candidates.first().operation.part().eventCount();
             if (!calls.isEmpty() && eventCount > eventsMax) {
                 break;
             }
-            calls.add(waiting.pollFirst());
+            calls.add(candidates.pollFirst());
         }
+        if (takesNewest) {
+            Collections.reverse(calls);
+        }
+        backlogBatchCount = waiting.isEmpty() ? 0 : backlogBatchCount + 1;
         return calls;
     }
 }

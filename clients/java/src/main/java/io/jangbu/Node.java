@@ -327,7 +327,7 @@ final class Node {
         if (reason.equals(Reason.OVERLOADED)) {
             Number delay = (Number) problem.getOrDefault("retry_after_ms", Retries.PAUSE_MAX_MS);
             Why why = "tenant_lookups".equals(problem.get("limit")) ? Why.TENANT_LOOKUPS : Why.NOT_DONE;
-            return new Failed(why, new Overloaded(Duration.ofMillis(delay.longValue()), message));
+            return new Failed(why, new Overloaded(Duration.ofMillis(delay.longValue()), message, false));
         }
         if (reason.equals(Reason.WRONG_CLUSTER)) {
             String reported = (String) problem.get("cluster_id");

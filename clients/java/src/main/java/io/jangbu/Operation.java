@@ -29,7 +29,7 @@ record Operation<R, T>(Request<List<R>> request, Function<List<R>, T> result, Pa
     enum CallClass {
         /** These calls get free connections first, and have room in a full queue. */
         URGENT_WRITES,
-        /** These calls are sent in small batches, and end early, under sustained overload. */
+        /** These calls are refused if they are still unsent after half of their timeout. */
         NEW_WRITES,
         /** These calls wait for their turn: reads, and new writes that were sent before and so may be in doubt. */
         OTHER_CALLS

@@ -76,7 +76,7 @@ final class Retries {
     List<?> send(Request<? extends List<?>> request, Batch batch, double endsAt, Duration timeout) throws Failed {
         retriesEndAt = endsAt - Math.min(100, timeout.toMillis() / 5);
         // With less time than this, because the call waited in the queue, silence isn't the node's fault.
-        double fairLimit = Math.min(attemptTimeout.toMillis(), timeout.toMillis()) / 2.0;
+        double fairLimit = Math.min(attemptTimeout.toMillis(), timeout.toMillis() / 3.0) / 2;
         if (node == null) {
             // An attempt at a read endpoint doesn't count, and its error is never reported.
             List<?> fromReplica = readEndpoints.tryRead(request, batch, endsAt, abandoned);
@@ -89,6 +89,10 @@ final class Retries {
 
         while (true) {
             double limit = Math.min(attemptTimeout.plus(request.poll()).toMillis(), endsAt - now());
+            if (attempts == 0 && !request.isLongPoll()) {
+                // A hung node must leave time for a retry.
+                limit = Math.min(limit, timeout.toMillis() / 3.0);
+            }
             tries.merge(node, 1, Integer::sum);
             if (node.avoidedUntil != 0) {
                 // One request tests the node; the others stay away until it has responded.

@@ -91,6 +91,9 @@ final class Vectors {
                 report.put("last_common", changed.lastCommon());
             } else if (error instanceof JangbuException.Overloaded overloaded) {
                 report.put("retry_after_ms", overloaded.retryAfter().toMillis());
+                if (overloaded.isLocal()) {
+                    report.put("is_local", true);
+                }
             } else if (error instanceof JangbuException.OutcomeUnknown unknown) {
                 if (unknown.getMessage().contains("this call had no effect")) {
                     throw new AssertionError(unknown);
