@@ -74,7 +74,7 @@ use crate::{
         Vouchers,
     },
     statement::{History, Movement, Voucher},
-    status::{Function, Outcome, Probes, Status},
+    status::{Function, Layer, Outcome, Probes, Status},
     terms::{Day, Form},
 };
 
@@ -90,8 +90,10 @@ pub struct Api {
     /// A second copy of the service, which answers inquiries about balances, histories and names. Its client may read
     /// from the read replicas, whereas the client of `vouchers` calls only the voters.
     pub inquirer: Vouchers<Client, HttpBank>,
-    /// The permits for payments, and for redemptions of notes.
     pub payments: Semaphore,
+    /// The permits for redemptions of notes. Each redemption reads twice before it writes, and shops retry it every
+    /// second. With the permits of payments, those retries would keep the ledger overloaded after a peak.
+    pub redemptions: Semaphore,
     /// The permits for purchases, refunds, compensations and sales of paper.
     pub purchases: Semaphore,
     pub inquiries: Semaphore,
@@ -112,7 +114,8 @@ impl Api {
     /// Runs an operation within the bound of its function, and counts its result for the status.
     async fn run<T>(&self, function: Function, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Problem> {
         let permits = match function {
-            Function::Payment | Function::Paper => &self.payments,
+            Function::Payment => &self.payments,
+            Function::Paper => &self.redemptions,
             Function::Purchase => &self.purchases,
             Function::Inquiry => &self.inquiries,
         };
@@ -131,7 +134,7 @@ impl Api {
             return Err(Problem::starting());
         }
         let Ok(_permit) = permits.try_acquire() else {
-            self.record(function, Outcome::Shed);
+            self.record(function, Outcome::Shed(Layer::Service));
             return Err(Problem::overloaded());
         };
 
@@ -141,6 +144,8 @@ impl Api {
         let outcome = match &result {
             Ok(_) => Outcome::Worked,
             Err(Failure::Ledger(ClientError::InvalidRequest(_))) => Outcome::Refused,
+            Err(Failure::Ledger(ClientError::Overloaded { is_local: true, .. })) => Outcome::Shed(Layer::Library),
+            Err(Failure::Ledger(ClientError::Overloaded { is_local: false, .. })) => Outcome::Shed(Layer::Node),
             Err(
                 Failure::Ledger(_)
                 | Failure::Bank(_)

@@ -188,9 +188,13 @@ struct ServeOptions {
     /// shown.
     #[arg(long)]
     notice_file: Option<PathBuf>,
-    /// Concurrency limit for payments and redemptions. Requests over the limit are refused.
+    /// Concurrency limit for payments. Requests over the limit are refused.
     #[arg(long, default_value_t = 256)]
     payments_max: usize,
+    /// Concurrency limit for redemptions of notes. The default is low, so that retried redemptions can't starve
+    /// payments.
+    #[arg(long, default_value_t = 8)]
+    redemptions_max: usize,
     /// Concurrency limit for purchases, refunds and compensations. The default is low because each of these requires
     /// several calls to the ledger, and must be reversed if it fails partway. Increase the limit if the bank is slow.
     #[arg(long, default_value_t = PURCHASES_MAX)]
@@ -357,6 +361,7 @@ async fn serve(cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
         vouchers: cluster.vouchers(client.without_read_endpoints(), &options.bank)?,
         inquirer: cluster.vouchers(client, "")?,
         payments: Semaphore::new(options.payments_max),
+        redemptions: Semaphore::new(options.redemptions_max),
         purchases: Semaphore::new(options.purchases_max),
         inquiries: Semaphore::new(options.inquiries_max),
         checks: Semaphore::new(options.inquiries_max),

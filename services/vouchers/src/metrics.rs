@@ -12,7 +12,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use crate::status::{Function, Outcome, Report, State};
+use crate::status::{Function, Layer, Outcome, Report, State};
 
 type Label = (&'static str, &'static str);
 
@@ -31,7 +31,8 @@ impl Default for Metrics {
         };
         for function in [Function::Payment, Function::Purchase, Function::Inquiry, Function::Paper] {
             drop(metrics.durations.get_or_create(&[function_label(function)]));
-            for outcome in [Outcome::Worked, Outcome::Refused, Outcome::Failed, Outcome::Shed] {
+            let shed = [Layer::Service, Layer::Library, Layer::Node].map(Outcome::Shed);
+            for outcome in [Outcome::Worked, Outcome::Refused, Outcome::Failed].into_iter().chain(shed) {
                 drop(metrics.requests.get_or_create(&[function_label(function), outcome_label(outcome)]));
             }
         }
@@ -83,7 +84,9 @@ fn outcome_label(outcome: Outcome) -> Label {
         Outcome::Worked => "ok",
         Outcome::Refused => "refused",
         Outcome::Failed => "failed",
-        Outcome::Shed => "shed",
+        Outcome::Shed(Layer::Service) => "shed",
+        Outcome::Shed(Layer::Library) => "shed_by_library",
+        Outcome::Shed(Layer::Node) => "shed_by_node",
     };
     ("outcome", name)
 }

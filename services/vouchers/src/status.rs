@@ -47,8 +47,18 @@ pub enum Outcome {
     /// The request was invalid, or the rules said no.
     Refused,
     Failed,
-    /// The request exceeded a concurrency limit, and wasn't begun.
-    Shed,
+    /// The request was refused for overload.
+    Shed(Layer),
+}
+
+/// Where a request was refused for overload.
+#[derive(Debug, Clone, Copy)]
+pub enum Layer {
+    /// The request exceeded its function's concurrency limit, and wasn't begun.
+    Service,
+    /// A call to the ledger waited too long in the client library's queue.
+    Library,
+    Node,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -96,7 +106,7 @@ impl Status {
         match outcome {
             Outcome::Worked => results.worked += 1,
             Outcome::Refused => results.refused += 1,
-            Outcome::Failed | Outcome::Shed => results.failed += 1,
+            Outcome::Failed | Outcome::Shed(_) => results.failed += 1,
         }
     }
 

@@ -25,6 +25,17 @@ def get(connection, path):
 
 
 class Instances(unittest.TestCase):
+    def test_redemptions_and_payments_have_separate_limits(self):
+        with Scheme(nodes=1) as scheme:
+            scheme.buy(7, 10_000)
+            code = "A-10000-0000001.00000000"
+            for option, shed in [("--redemptions-max", [True, False]), ("--payments-max", [False, True])]:
+                scheme.instances = [scheme.serve(option, 0)]
+                scheme.succeed("person:7", "GET /v1/wallets/7")
+                redemption = scheme.attempt("merchant:1", "PUT /v1/redemptions/1", merchant="1", code=code)
+                payment = scheme.attempt("person:7", "PUT /v1/payments/2", **PAYMENT)
+                self.assertEqual([response["http"] == 429 for response in (redemption, payment)], shed, redemption)
+
     def test_metrics_count_each_outcome_and_are_documented(self):
         with Scheme(nodes=1) as scheme:
             address = f"127.0.0.1:{free_port()}"
