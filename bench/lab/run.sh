@@ -2,8 +2,7 @@
 # Builds and runs `jangbu-lab`, and installs what the experiment needs. Use an idle machine.
 #
 #   bench/lab/run.sh compare             against PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
-#   bench/lab/run.sh overload            goodput at up to 10 times the capacity; needs two CPUs and root
-#   bench/lab/run.sh rush                a traffic spike through each client library; needs two CPUs and root
+#   bench/lab/run.sh overload            a traffic spike, through each library and plain clients; needs two CPUs and root
 #   bench/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
 #   bench/lab/run.sh soak                an hour of rides under faults, with a backup and the SQL copy; needs root
 #   bench/lab/run.sh distance            latency, throughput and failover with 2 to 60 ms between the data centres
@@ -31,7 +30,7 @@ launcher='exec'
 case " $* " in
     *" --help "* | *" -h "*) ;;
     *" compare "*) need python3; use_postgres ;;
-    *" rush "*) need python3 node:nodejs npm javac:default-jdk-headless; use_go; launcher=as_root_with_path ;;
+    *" overload "*) need python3 node:nodejs npm javac:default-jdk-headless; use_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime; launcher=as_root ;;
     *" soak "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; use_postgres; launcher=as_root_with_path ;;
     *" drill "*) [ "$(id -u)" -ne 0 ] || need ip:iproute2 nft:nftables ;;

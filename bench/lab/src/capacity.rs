@@ -1,8 +1,11 @@
-//! Measures the capacity, of which `overload`, `rush` and `drill` offer multiples.
+//! Measures the capacity, of which `overload` and `drill` offer multiples.
 //!
-//! Goodput is the number of operations per second that succeed within their client's deadline. The capacity is the
-//! highest goodput. Batches grow with the load, so it is found only by offering more than the system can serve: each
-//! trial offers a multiple of the best goodput so far, until the goodput stops rising.
+//! Goodput is the number of operations per second that succeed within their client's deadline. The capacity of a
+//! cluster is its highest goodput. Batches grow with the load, so it is found only by offering more than the cluster can
+//! serve: each trial offers a multiple of the best goodput so far, until the goodput stops rising.
+//!
+//! A service has several functions, and can have a high goodput while one of them fails. Its capacity is therefore the
+//! highest load at which all functions are served.
 
 use std::time::Duration;
 
@@ -19,16 +22,21 @@ const WARM_UP_SECONDS: u32 = 2;
 pub const FIRST_RATE: u32 = 600;
 
 /// The search ends when none of these multiples of the best goodput raises it. With two, one stall can't end it.
-const MULTIPLES: [f64; 2] = [1.5, 2.0];
+const MULTIPLES: [f64; 2] = [2.0, 1.5];
 
 /// A smaller factor between two goodputs is noise.
 const GAIN_MIN: f64 = 1.1;
 
-/// Returns the capacity in operations per second. Fails if the first trial has no goodput.
+/// A system that doesn't serve this load, in operations per second, doesn't work at all.
+const RATE_MIN: u32 = 10;
+
+/// Returns the highest goodput in operations per second. Fails if the first trial has no goodput.
 ///
 /// `trial` offers the given number of operations per second in an open loop for [`TRIAL_SECONDS`], and waits for them.
 /// It returns when each successful operation ended, measured from the start of the trial.
-pub async fn find(mut trial: impl AsyncFnMut(u32) -> Result<Vec<Duration>, Failure>) -> Result<u32, Failure> {
+pub async fn highest_goodput(
+    mut trial: impl AsyncFnMut(u32) -> Result<Vec<Duration>, Failure>,
+) -> Result<u32, Failure> {
     let mut best = goodput(&trial(FIRST_RATE).await?);
     if best == 0 {
         let failure = Failure::general(format!("failed to measure the capacity: no goodput at {FIRST_RATE}/s"));
@@ -47,6 +55,30 @@ pub async fn find(mut trial: impl AsyncFnMut(u32) -> Result<Vec<Duration>, Failu
         best = best.max(measured);
     }
     Ok(best)
+}
+
+/// Returns the highest load in operations per second that `is_served`, to within a tenth.
+///
+/// `is_served` offers the given load for [`TRIAL_SECONDS`]. The search doubles the load, and then bisects.
+pub async fn highest_served_load(mut is_served: impl AsyncFnMut(u32) -> Result<bool, Failure>) -> Result<u32, Failure> {
+    let mut served = 0;
+    let mut not_served = None;
+    let mut rate = FIRST_RATE;
+    while rate >= RATE_MIN {
+        // The second trial keeps one stall of the machine from ending the search.
+        if is_served(rate).await? || (not_served.is_none() && is_served(rate).await?) {
+            served = rate;
+        } else {
+            not_served = Some(rate);
+        }
+        rate = match not_served {
+            None => 2 * rate,
+            Some(not_served) if f64::from(not_served) <= f64::from(served) * GAIN_MIN => return Ok(served),
+            Some(not_served) => served.midpoint(not_served),
+        };
+    }
+    let failure = Failure::general(format!("failed to measure the capacity: not even {RATE_MIN}/s are served"));
+    Err(failure.advise("use an idle machine, or raise --cpu"))
 }
 
 /// Returns when each successful request of a load ended, measured from the start of the load.
@@ -75,7 +107,7 @@ mod tests {
     #[tokio::test]
     async fn the_capacity_is_the_highest_goodput_without_the_backlog() {
         for limit in [60, 600, 730, 5_000] {
-            let found = find(async |rate: u32| Ok(serve(rate, limit))).await;
+            let found = highest_goodput(async |rate: u32| Ok(serve(rate, limit))).await;
             assert_eq!(found.ok(), Some(limit));
         }
     }
@@ -83,12 +115,21 @@ mod tests {
     #[tokio::test]
     async fn one_stalled_trial_does_not_end_the_search() {
         let mut limits = [5_000, 10].into_iter();
-        let found = find(async |rate: u32| Ok(serve(rate, limits.next().unwrap_or(5_000)))).await;
+        let found = highest_goodput(async |rate: u32| Ok(serve(rate, limits.next().unwrap_or(5_000)))).await;
         assert_eq!(found.ok(), Some(5_000));
     }
 
     #[tokio::test]
     async fn a_system_without_goodput_has_no_capacity() {
-        assert!(find(async |_: u32| Ok(Vec::new())).await.is_err());
+        assert!(highest_goodput(async |_: u32| Ok(Vec::new())).await.is_err());
+        assert!(highest_served_load(async |_: u32| Ok(false)).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn the_highest_served_load_is_found_to_within_a_tenth() {
+        for limit in [60, 600, 730, 5_000] {
+            let found = highest_served_load(async |rate: u32| Ok(rate <= limit)).await.unwrap();
+            assert!((limit * 9 / 10..=limit).contains(&found), "{found} instead of {limit}");
+        }
     }
 }

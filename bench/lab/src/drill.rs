@@ -55,10 +55,10 @@ use tokio::time::sleep_until;
 use self::{
     balances::Wallet,
     books::Books,
-    outcome::{Happened, Outcome},
+    outcome::{Happened, Outcome, SERVED_SHARE_MIN},
     people::{Ask, ByAsk, Experience, People},
     shops::{NOTES_PER_SECOND, Notes},
-    stage::{Setting, Stage},
+    stage::{Refusals, Setting, Stage},
     timeline::Timeline,
 };
 use crate::{capacity, confinement::Confinement, network};
@@ -86,9 +86,8 @@ pub struct Arguments {
     /// A directory for the cluster. Data from an earlier drill in this directory is removed.
     #[arg(long, value_name = "DIRECTORY", default_value = "jangbu-drill")]
     dir: PathBuf,
-    /// The combined CPU share of the first three nodes. The limit lets the other CPU generate many times more load than
-    /// the nodes can serve. Each node that joins adds the share of one node.
-    #[arg(long, value_name = "SHARE", default_value = "15%", value_parser = text::share)]
+    /// The combined CPU share of the first three nodes. Below 100%, each node that joins adds the share of one node.
+    #[arg(long, value_name = "SHARE", default_value = "100%", value_parser = text::share)]
     cpu: u32,
     /// Path to the node binary. Default: `jangbud` in the same directory as this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
@@ -107,6 +106,7 @@ struct Summary {
     #[serde(flatten)]
     verdict: Verdict,
     notes: Notes,
+    refusals: Refusals,
     status: Vec<status::Change>,
 }
 
@@ -147,7 +147,9 @@ impl Arguments {
             output::note(format!("the nodes' data and logs are in {}", self.dir.display()));
         }
         let summary = summary?;
-        output::show(output, &summary, |it| format!("\n{}{}", status::text(&it.status), it.verdict.text()))?;
+        output::show(output, &summary, |it| {
+            format!("\n{}{}\n{}", status::text(&it.status), it.refusals, it.verdict.text())
+        })?;
         output::note(format!("\nreport: {}", self.report.display()));
         match summary.verdict.passed {
             true => Ok(()),
@@ -174,6 +176,7 @@ impl Arguments {
 
         let steps = plan.phase.iter().map(|phase| Step { per_second: phase.load * whole, lasts: phase.lasts });
         let steps: Vec<Step> = steps.collect();
+        let refusals_before = stage.refusals().await?;
         let began = Instant::now();
         let timeline = Timeline::new(began, plan.lasts());
         let services = stage.services();
@@ -199,6 +202,7 @@ impl Arguments {
             capacity,
             books: Books::check(&stage.global.client()?, &payments, &offers).await?,
             breaches: stage.breaches().await?,
+            refusals: stage.refusals().await?.since(refusals_before),
             machine: stage.machine(),
             timeline: timeline.samples(),
             plan,
@@ -216,7 +220,7 @@ impl Arguments {
             output::note(report::timeline_table(&outcome));
         }
         let status = outcome::status_changes(&outcome);
-        Ok(Summary { verdict, notes: outcome.books.notes, status })
+        Ok(Summary { verdict, notes: outcome.books.notes, refusals: outcome.refusals, status })
     }
 }
 
@@ -232,13 +236,16 @@ fn vouchers() -> Result<PathBuf, Failure> {
 /// Returns the capacity, split according to the plan's mix of requests, and the payments that were made to measure it.
 async fn find_capacity(stage: &Stage<'_>, plan: &Plan) -> Result<(ByAsk<f64>, Vec<people::Payment>), Failure> {
     let mut payments: Vec<people::Payment> = Vec::new();
-    let trial = async |rate: u32| -> Result<Vec<Duration>, Failure> {
+    let is_served = async |rate: u32| -> Result<bool, Failure> {
         let step = Step { per_second: f64::from(rate), lasts: Duration::from_secs(capacity::TRIAL_SECONDS.into()) };
         let mut experience = offer(stage, plan, step).await?;
         payments.append(&mut experience.payments);
-        Ok(capacity::success_times(&experience.tally))
+        // In the first second, the connections are opened.
+        let (ask, share) = experience.least_served(1..capacity::TRIAL_SECONDS as usize);
+        output::note(format!("capacity trial: offered {rate}/s, least served: {ask:?}, {:.1} %", 100.0 * share));
+        Ok(share >= SERVED_SHARE_MIN)
     };
-    let whole = f64::from(capacity::find(trial).await?);
+    let whole = f64::from(capacity::highest_served_load(is_served).await?);
     if !payments.iter().any(|payment| payment.is_confirmed) {
         let failure = Failure::general("the voucher service didn't confirm any payments");
         return Err(failure.advise("check service-1.log in the drill's directory"));

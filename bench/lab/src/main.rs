@@ -2,15 +2,14 @@
 //!
 //! ```text
 //!     compare           throughput and latency beside PostgreSQL and TigerBeetle
-//!     overload          goodput at many times the capacity
-//!     rush              a rush of holds and captures through each client library
+//!     overload          a traffic spike, through each client library and through plain clients
 //!     faults            how long clients wait when a network, a disk or a process fails
 //!     soak              an hour of rides under faults, with a continuous backup and the SQL copy
 //!     distance          latency, throughput and failover with 2 to 60 ms between the data centres
 //!     drill             an outage scenario under load, through the voucher service
 //!     scalability       a reconnection storm; cost, restart, replacement and restore with a long history
 //!
-//!     capacity          the search for the highest goodput
+//!     capacity          the searches for the capacity
 //!     nodes             a cluster that ends with the experiment;  confinement, network: its CPUs and its network
 //!     process           starts and ends the programs of other systems;  postgres: PostgreSQL's programs
 //!     http_pool         an HTTP/1.1 client that is cheap enough to overload a server from one CPU
@@ -38,7 +37,6 @@ mod overload;
 mod postgres;
 mod process;
 mod results;
-mod rush;
 mod scalability;
 mod soak;
 mod svg;
@@ -64,10 +62,8 @@ struct Cli {
 enum Experiment {
     /// Run the same workloads on Jangbu, PostgreSQL and TigerBeetle, with three replicas each.
     Compare(compare::Arguments),
-    /// Measure goodput and latency at up to 10 times the capacity.
+    /// Measure goodput, latency and recovery in a traffic spike, for each client library and for plain clients.
     Overload(overload::Arguments),
-    /// Measure how each client library handles a traffic spike of holds and captures.
-    Rush(rush::Arguments),
     /// Measure how long clients wait when a network, a disk or a process fails.
     Faults(faults::Arguments),
     /// Book rides for an hour while injecting faults, plot resource growth, and verify the cluster, its backup and its
@@ -92,7 +88,6 @@ impl Cli {
         match experiment {
             Experiment::Compare(arguments) => arguments.run(output).await,
             Experiment::Overload(arguments) => arguments.run(output).await,
-            Experiment::Rush(arguments) => arguments.run(output).await,
             Experiment::Faults(arguments) => arguments.run().await,
             Experiment::Soak(arguments) => arguments.run(output).await,
             Experiment::Distance(arguments) => arguments.run(output).await,

@@ -43,7 +43,7 @@ use tokio::time::sleep;
 use self::{
     deployment::Deployment,
     report::{InjectedFault, Report, Sample},
-    rides::Rides,
+    rides::{Rides, check_stalls},
     schedule::Fault,
 };
 use crate::{
@@ -159,6 +159,8 @@ impl Soak<'_> {
         self.record("recovery from each fault", recovered)?;
         let booked = finished?;
         self.record("enough rides booked", run_phase(async { booked.check() }).await)?;
+        let stalls = run_phase(async { check_stalls(&booked.answers, &self.report.faults) }).await;
+        self.record("no unexplained stall", stalls)?;
 
         // After a failure, a fault may still be present. The books are worth checking all the same.
         output::note("verifying the cluster, restoring the backup, and verifying the SQL copy");
@@ -199,7 +201,19 @@ impl Soak<'_> {
 
     /// Injects a fault and repairs it. Returns when all nodes serve and rides are booked.
     async fn inject(&mut self, fault: Fault, rides: &Rides) -> Result<()> {
-        self.report.faults.push(InjectedFault { second: rides.elapsed().as_secs_f64(), name: fault.name() });
+        let began = rides.elapsed();
+        let injected = self.begin_and_repair(fault, rides).await;
+        let ended = rides.elapsed();
+        self.report.faults.push(InjectedFault {
+            second: began.as_secs_f64(),
+            name: fault.name(),
+            repaired_second: ended.as_secs_f64(),
+            stall_seconds_max: fault.stall_max(ended - began).as_secs_f64(),
+        });
+        injected
+    }
+
+    async fn begin_and_repair(&mut self, fault: Fault, rides: &Rides) -> Result<()> {
         self.deployment.begin(fault).await?;
         sleep(FAULT_MAX.min(self.arguments.fault_interval / 2)).await;
         // Each fault leaves a quorum, so rides must resume without the repair.

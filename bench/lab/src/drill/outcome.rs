@@ -15,6 +15,7 @@ use super::{
     people::{Ask, ByAsk, Experience},
     plan::{Phase, Plan, What},
     shops::{CHECK, Notes, REDEMPTION},
+    stage::Refusals,
     status::{Change, DELAY_MAX, FUNCTIONS, State},
     timeline::Sample,
 };
@@ -22,7 +23,7 @@ use super::{
 pub struct Outcome {
     pub plan: Plan,
     pub has_overload_control: bool,
-    /// The highest goodput in requests per second, split according to the plan's mix of requests.
+    /// The capacity in requests per second, split according to the plan's mix of requests.
     pub capacity: ByAsk<f64>,
     pub experience: Experience,
     /// The shops' checks and redemptions.
@@ -35,6 +36,7 @@ pub struct Outcome {
     pub breaches: Vec<String>,
     /// What `jangbu verify --audit` found wrong.
     pub problems: Vec<String>,
+    pub refusals: Refusals,
     pub machine: String,
     pub timeline: Vec<Sample>,
 }
@@ -49,6 +51,8 @@ pub struct Happened {
 }
 
 /// The targets.
+pub const SERVED_SHARE_MIN: f64 = 0.99;
+const RECOVERY_SECONDS: usize = 10;
 const PAID_SHARE_MIN: f64 = 0.8;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 const P99_MS_MAX: f64 = 1_000.0;
@@ -112,6 +116,26 @@ impl Outcome {
         (paid, paid / (self.capacity[Ask::Payment as usize] * phase.load.min(1.0)).max(f64::MIN_POSITIVE))
     }
 
+    /// In each phase below the capacity, all functions must be served. After an overload, they may take
+    /// [`RECOVERY_SECONDS`] to recover.
+    fn served_below_capacity(&self) -> Check {
+        let mut found = Vec::new();
+        let mut passed = true;
+        let mut recovered_at = 0;
+        for (phase, seconds) in self.phases() {
+            let measured = seconds.start.max(recovered_at)..seconds.end;
+            if phase.load >= 1.0 {
+                recovered_at = seconds.end + RECOVERY_SECONDS;
+            } else if !measured.is_empty() {
+                let (_, share) = self.experience.least_served(measured.clone());
+                found.push(format!("{:.1} % from {} to {} s", 100.0 * share, measured.start, measured.end));
+                passed &= share >= SERVED_SHARE_MIN;
+            }
+        }
+        let found = if found.is_empty() { "no such phase".into() } else { found.join("; ") };
+        Check { what: "least served function below capacity", found, passed }
+    }
+
     /// In each silence of the leader's data centre, some checks of notes must be answered.
     fn checks_in_silence(&self) -> Check {
         let silences = self.happened.iter().filter(|happened| happened.what == What::SilenceLeader);
@@ -164,6 +188,7 @@ impl Outcome {
                 found: format!("{:.0} % of capacity", 100.0 * paid_share),
                 passed: paid_share >= PAID_SHARE_MIN,
             },
+            self.served_below_capacity(),
             Check {
                 what: "longest time without a payment",
                 found: format!("{:.1} s", pause.as_secs_f64()),
@@ -283,6 +308,7 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
             books: Books { confirmed: 1_000, notes: Notes { paid: 50, ..Notes::default() }, ..Books::default() },
             breaches: Vec::new(),
             problems: Vec::new(),
+            refusals: Refusals::default(),
             machine: "2 CPUs".into(),
             timeline,
         }
@@ -305,6 +331,19 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
 
         let lost = Outcome { books: Books { lost: 1, ..outcome(0..0).books }, ..outcome(0..0) };
         assert!(!lost.verdict().passed);
+    }
+
+    #[test]
+    fn a_drill_fails_if_requests_are_refused_below_capacity_except_just_after_an_overload() {
+        let check = |phases: &str| {
+            let plan = PLAN.replace(r#"{ name = "calm", lasts = "10s", load = 10 }"#, phases);
+            Outcome { plan: Plan::parse(&plan).expect("it is right"), ..outcome(0..0) }.served_below_capacity()
+        };
+        let calm = r#"{ name = "calm", lasts = "5s", load = 0.5 }"#;
+        let peak = r#"{ name = "peak", lasts = "5s", load = 3 }"#;
+        let refused = check(&format!("{calm}, {peak}"));
+        assert_eq!((refused.passed, refused.found.as_str()), (false, "10.0 % from 0 to 5 s"));
+        assert!(check(&format!("{peak}, {calm}")).passed);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::{
     collections::VecDeque,
     fmt::Display,
     io,
+    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -69,6 +70,17 @@ pub struct Experience {
     pub tally: Tally,
     /// All that were sent.
     pub payments: Vec<Payment>,
+}
+
+impl Experience {
+    /// Returns the function with the lowest share of served requests in these seconds, and that share.
+    pub fn least_served(&self, seconds: Range<usize>) -> (Ask, f64) {
+        let shares = Ask::ALL.map(|ask| {
+            let summary = self.tally.summary(ask as usize, seconds.clone());
+            (ask, if summary.offered == 0 { 1.0 } else { summary.answered as f64 / summary.offered as f64 })
+        });
+        shares.into_iter().min_by(|(_, one), (_, other)| one.total_cmp(other)).expect("there are functions")
+    }
 }
 
 pub struct People {

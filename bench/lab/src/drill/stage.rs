@@ -11,6 +11,7 @@
 
 use std::{
     cell::Cell,
+    fmt,
     path::PathBuf,
     process::{Output, Stdio},
     time::{Duration, Instant},
@@ -34,7 +35,7 @@ use jangbu_program::{
     text,
 };
 use jangbu_proto::identity::{Grant, Ledgers, Role};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -92,6 +93,8 @@ pub struct Stage<'a> {
     network: Option<Network>,
     confinement: &'a Confinement,
     services: Vec<Service>,
+    /// The refusals that killed instances had counted.
+    refusals_of_killed: Cell<Refusals>,
     bank: String,
     /// The operator's listener, of the instance that is never killed.
     counter: String,
@@ -104,7 +107,44 @@ pub struct Stage<'a> {
 
 struct Service {
     address: String,
+    metrics: String,
     process: Cell<Option<ProcessHandle>>,
+}
+
+/// The number of requests that each layer has refused for overload.
+#[derive(Clone, Copy, Default, Serialize)]
+pub struct Refusals {
+    service: u64,
+    library: u64,
+    node: u64,
+}
+
+impl Refusals {
+    /// Adds the counts in an instance's metrics.
+    fn add(&mut self, metrics: &str) {
+        let count = |outcome: &str| -> u64 {
+            let label = format!("outcome=\"{outcome}\"}} ");
+            metrics.lines().filter_map(|line| line.split_once(&label)?.1.parse::<u64>().ok()).sum()
+        };
+        self.service += count("shed");
+        self.library += count("shed_by_library");
+        self.node += count("shed_by_node");
+    }
+
+    pub fn since(self, earlier: Refusals) -> Refusals {
+        Refusals {
+            service: self.service - earlier.service,
+            library: self.library - earlier.library,
+            node: self.node - earlier.node,
+        }
+    }
+}
+
+impl fmt::Display for Refusals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [service, library, node] = [self.service, self.library, self.node].map(text::grouped);
+        write!(f, "refused for overload: {service} by the service, {library} by the library, {node} by the nodes")
+    }
 }
 
 impl<'a> Stage<'a> {
@@ -137,12 +177,28 @@ impl<'a> Stage<'a> {
         let global =
             GlobalOptions { endpoints, cluster_id: None, credentials, timeout: TIMEOUT, output: Default::default() };
         let address = |port| format!("127.0.0.1:{port}");
-        let ports = free_ports(2 + SERVICES_COUNT).during(|| "looking for free ports".into())?;
-        let service = |port: &u16| Service { address: address(*port), process: Cell::new(None) };
+        let ports = free_ports(2 + 2 * SERVICES_COUNT).during(|| "looking for free ports".into())?;
+        let service = |ports: &[u16]| Service {
+            address: address(ports[0]),
+            metrics: address(ports[1]),
+            process: Cell::new(None),
+        };
         let bank = address(ports[0]);
         let counter = address(ports[1]);
-        let services = ports[2..].iter().map(service).collect();
-        let stage = Stage { setting, cluster, network, confinement, services, bank, counter, writer, reader, global };
+        let services = ports[2..].chunks(2).map(service).collect();
+        let stage = Stage {
+            setting,
+            cluster,
+            network,
+            confinement,
+            services,
+            refusals_of_killed: Cell::default(),
+            bank,
+            counter,
+            writer,
+            reader,
+            global,
+        };
 
         stage.start_nodes(&stage.cluster.nodes[..INITIAL_MEMBERS_COUNT])?;
         dev::initialize(&stage.cluster, &stage.cluster.nodes[..INITIAL_MEMBERS_COUNT], TIMEOUT).await?;
@@ -194,7 +250,7 @@ impl Stage<'_> {
         let options = self.options(&self.writer, number);
         let token = self.path(GATEWAY_TOKEN);
         let mut arguments = vec!["serve", "--listen", &service.address, "--gateway-token-file", &token];
-        arguments.extend(["--bank", &self.bank]);
+        arguments.extend(["--bank", &self.bank, "--metrics-listen", &service.metrics]);
         let operator_token = self.path(OPERATOR_TOKEN);
         if number == SERVICES_COUNT - 1 {
             arguments.extend(["--operator-listen", &self.counter, "--operator-token-file", &operator_token]);
@@ -202,7 +258,7 @@ impl Stage<'_> {
         arguments.extend(options.iter().map(String::as_str));
         if !self.setting.has_overload_control {
             arguments.extend(["--payments-max", NO_LIMIT, "--purchases-max", NO_LIMIT, "--inquiries-max", NO_LIMIT]);
-            arguments.push("--no-batching");
+            arguments.extend(["--redemptions-max", NO_LIMIT, "--no-batching"]);
         }
         let name = format!("service-{}", number + 1);
         service.process.set(Some(self.start_program(&name, &arguments)?));
@@ -296,6 +352,15 @@ impl Stage<'_> {
             }
         }
         Ok(rows.iter().zip([4usize, 2].into_iter().cycle()).map(|(row, column)| String::from(row[column])).collect())
+    }
+
+    /// Returns the refusals that all instances have counted so far.
+    pub async fn refusals(&self) -> Result<Refusals, Failure> {
+        let mut refusals = self.refusals_of_killed.get();
+        for service in &self.services {
+            refusals.add(&metrics_of(service).await?);
+        }
+        Ok(refusals)
     }
 
     /// What the service requires of the gateway in front of it.
@@ -401,6 +466,9 @@ impl Stage<'_> {
 
     /// Kills an instance of the service, and starts it again.
     pub async fn kill_service(&self, lasts: Duration) -> Result<String, Failure> {
+        let mut refusals = self.refusals_of_killed.get();
+        refusals.add(&metrics_of(&self.services[0]).await?);
+        self.refusals_of_killed.set(refusals);
         if let Some(process) = self.services[0].process.take() {
             process.kill()?;
         }
@@ -441,6 +509,13 @@ impl Stage<'_> {
         let runs = |node: &&Node| self.cluster.process(node).is_some();
         let nodes: Vec<Node> = self.cluster.nodes.iter().filter(runs).cloned().collect();
         self.until_ready(&nodes).await
+    }
+}
+
+async fn metrics_of(service: &Service) -> Result<String, Failure> {
+    match http::get(&service.metrics, "/metrics", TIMEOUT).await {
+        Some((_, metrics)) => Ok(metrics),
+        None => Err(Failure::general("failed to read the voucher service's metrics")),
     }
 }
 

@@ -13,9 +13,13 @@ use jangbu_program::credentials::SharedTransport;
 use jangbu_proto::json::TransferView;
 use serde::Deserialize;
 
+use super::plain_client::OUTCOME_UNKNOWN;
 use crate::http_pool::{self, Pool};
 
-/// Requests in flight, each on a connection of its own. Further ones are held back, and count as refused.
+/// The failure of a request for which the client has no connection.
+pub const HELD_BACK: &str = "held_back";
+
+/// Requests in flight, each on a connection of its own. Further ones are held back.
 pub(super) const CONNECTIONS_MAX: usize = 32;
 
 /// Posts and voids may use more: a node can't prefer requests that it never gets.
@@ -43,7 +47,7 @@ impl HttpClient {
     pub async fn call(&self, request: &Request) -> Result<Results, Outcome> {
         let limit = if request.class() == Class::Finish { FINISHING_CONNECTIONS_MAX } else { CONNECTIONS_MAX };
         if self.in_flight.get() >= limit {
-            return Err(Outcome::Refused);
+            return Err(Outcome::failed(HELD_BACK));
         }
         self.in_flight.update(|count| count + 1);
         let _in_flight = InFlight(&self.in_flight);
@@ -63,7 +67,7 @@ impl HttpClient {
             (Ok((429, _)), _) => Err(Outcome::Refused),
             (Ok((400..500, _)), _) => Err(Outcome::failed("not_allowed")),
             (Ok((503, _)), _) => Err(Outcome::failed("unavailable")),
-            _ => Err(Outcome::failed("outcome_unknown")),
+            _ => Err(Outcome::failed(OUTCOME_UNKNOWN)),
         }
     }
 }
@@ -74,8 +78,5 @@ fn created(status: CreateTransferStatus, body: &[u8]) -> Result<Results, Outcome
         timestamp: &'a str,
     }
     let timestamp = serde_json::from_slice::<Created>(body).ok().and_then(|created| created.timestamp.parse().ok());
-    Ok(Results::Transfers(vec![CreateResult {
-        status,
-        timestamp: timestamp.ok_or(Outcome::failed("outcome_unknown"))?,
-    }]))
+    Ok(Results::Transfers(vec![CreateResult { status, timestamp: timestamp.ok_or(Outcome::failed(OUTCOME_UNKNOWN))? }]))
 }

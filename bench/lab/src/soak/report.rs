@@ -34,6 +34,10 @@ pub struct Report {
 pub struct InjectedFault {
     pub second: f64,
     pub name: &'static str,
+    /// When the fault was repaired, and steps were booked again.
+    pub repaired_second: f64,
+    /// How long the fault may stall a step.
+    pub stall_seconds_max: f64,
 }
 
 /// The responses of the sampling interval that ended at `second`.

@@ -21,7 +21,7 @@ use jangbu_cli::development::load::{
 use jangbu_program::{connection, failure::Failure, text::grouped};
 use jangbu_tests::{Cluster, until};
 
-use super::report::Window;
+use super::report::{InjectedFault, Window};
 
 /// The deadline of a step, which outlasts a fault. A step fails earlier if its client has used up its retry budget.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,6 +31,10 @@ const IN_FLIGHT_MAX: u32 = 50_000;
 
 /// The share of the due steps that must be booked. Some steps fail while there is no leader.
 const BOOKED_PERCENT_MIN: u64 = 99;
+
+/// How many seconds a step may take without a fault to explain it. A client may wait 2 s for a silent node, and a busy
+/// machine can stall for as long.
+const STALL_SECONDS_MARGIN: f64 = 5.0;
 
 const STEPS_PER_RIDE: u32 = 2;
 
@@ -124,7 +128,7 @@ fn arguments(seed: u64, ack_log: PathBuf) -> load::Arguments {
 
 /// The result of a finished load.
 pub struct Booked {
-    answers: Answers,
+    pub answers: Answers,
     summary: LoadReport,
 }
 
@@ -162,5 +166,41 @@ impl Booked {
             end += length;
         }
         windows
+    }
+}
+
+/// Fails if a step took longer than the faults during its wait explain.
+pub fn check_stalls(answers: &Answers, faults: &[InjectedFault]) -> Result<String> {
+    for answer in &answers.answers {
+        let took = answer.latency.as_secs_f64();
+        let ended = (answer.at - answers.from).as_secs_f64();
+        let began = ended - took;
+        let concurrent = faults.iter().filter(|fault| fault.second <= ended && began <= fault.repaired_second);
+        let explained = STALL_SECONDS_MARGIN + concurrent.map(|fault| fault.stall_seconds_max).sum::<f64>();
+        ensure!(
+            took <= explained,
+            "a step that was due at {began:.1} s took {took:.1} s, but {explained:.1} s are allowed"
+        );
+    }
+    Ok(format!("the slowest step took {:.1} s", answers.quantiles().max_ms / 1e3))
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_cli::development::load::tally::Outcome;
+
+    use super::*;
+
+    #[test]
+    fn a_stall_is_explained_only_by_a_concurrent_fault_that_needs_so_long() {
+        let faults = [InjectedFault { second: 30.0, name: "a fault", repaired_second: 40.0, stall_seconds_max: 6.0 }];
+        for (due_second, took_seconds, is_explained) in [(10, 4, true), (10, 9, false), (31, 9, true), (31, 17, false)]
+        {
+            let mut tally = Tally::new(Instant::now());
+            let due = tally.began + Duration::from_secs(due_second);
+            tally.record(0, due, Duration::from_secs(took_seconds), Outcome::Answered);
+            let checked = check_stalls(&tally.answers(|_| true), &faults);
+            assert_eq!(checked.is_ok(), is_explained, "{took_seconds} s from second {due_second}");
+        }
     }
 }

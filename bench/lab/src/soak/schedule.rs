@@ -4,6 +4,8 @@
 //! From then on, the backup, the publisher and one node are never killed. The early restart also makes the final
 //! restore replay nearly all of the archived log, because the backup begins with a full backup at each start.
 
+use std::time::Duration;
+
 use crate::faults::cluster::{self, FAULTS, Kind};
 
 /// The node that the repeated faults never kill. A follower's fault strikes the follower with the lowest id, and this
@@ -37,6 +39,14 @@ pub fn faults() -> impl Iterator<Item = Fault> {
 }
 
 impl Fault {
+    /// Returns how long the fault may stall a step, given how long it took until the cluster was repaired.
+    pub fn stall_max(self, lasted: Duration) -> Duration {
+        let Fault::Cluster(fault) = self else { return Duration::ZERO };
+        let recovery = Duration::from_secs_f64(fault.recovery.bound_ms("metro") / 1e3);
+        // This is the only fault that leaves no quorum, and the restart takes longer as the log grows.
+        if matches!(fault.kind, Kind::AllKilled) { lasted + recovery } else { recovery }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Fault::Cluster(fault) => fault.name,

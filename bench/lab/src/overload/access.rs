@@ -1,26 +1,24 @@
 //! Prepares a new cluster for rides: creates the clients' token and the accounts.
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
+use jangbu_cli::development::load;
 use jangbu_client::{Account, AccountId, Client, ClientConfig, ClientError, CreateAccountStatus, Secret};
 use jangbu_cluster::local_cluster::LocalCluster;
 use jangbu_program::failure::Failure;
 use jangbu_proto::{cluster::v1, token::BearerToken};
 
 use super::{
+    TIMEOUT,
     library::Library,
     rides::{ACCOUNTS_COUNT, LEDGER},
 };
 
-/// The time limit of each call. It is long because the nodes have a small share of a CPU.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
-const TOKEN_NAME: &str = "rush";
+const TOKEN_NAME: &str = "rides";
 
 /// The addresses and credentials with which the clients call the cluster.
 pub struct Access {
-    /// For each client, the addresses of all nodes. A client prefers its first address.
-    pub addresses: Vec<Vec<String>>,
+    nodes: Vec<String>,
     pub ca: PathBuf,
     /// The token has the role `writer` for one ledger.
     pub token: Secret,
@@ -28,21 +26,21 @@ pub struct Access {
 
 impl Access {
     /// Creates the token and the accounts, and waits for a quorum.
-    pub async fn prepare(cluster: &LocalCluster, library: Library, clients_count: usize) -> Result<Access, Failure> {
+    pub async fn prepare(cluster: &LocalCluster, library: Library) -> Result<Access, Failure> {
         let token = create_token(cluster).await?;
         create_accounts(cluster).await?;
 
-        let mut nodes: Vec<String> = match library {
+        let nodes: Vec<String> = match library {
             Library::Rust => cluster.client_addresses(),
             _ => cluster.nodes.iter().filter_map(|node| node.api.clone()).collect(),
         };
-        let mut addresses = Vec::new();
-        for _ in 0..clients_count {
-            addresses.push(nodes.clone());
-            nodes.rotate_left(1);
-        }
         let ca = cluster.credentials().ca.expect("the cluster uses TLS");
-        Ok(Access { addresses, ca, token })
+        Ok(Access { nodes, ca, token })
+    }
+
+    /// Returns the addresses of all nodes for each client. A client prefers its first address.
+    pub fn addresses(&self, clients_count: u32) -> Vec<Vec<String>> {
+        (0..clients_count as usize).map(|number| load::rotated(&self.nodes, number)).collect()
     }
 }
 

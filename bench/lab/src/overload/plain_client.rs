@@ -1,12 +1,10 @@
-//! The kinds of clients of the overload experiment, and how each behaves when it is refused.
+//! Clients that use no library, and how each behaves when it is refused.
 
 use std::{
-    fmt,
     sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
 
-use clap::ValueEnum;
 use http::Uri;
 use jangbu_cli::development::load::{
     open_loop::Sender,
@@ -19,7 +17,6 @@ use jangbu_proto::{
     jangbu::v1::{CreateTransfersReply, LookupAccountsReply, LookupAccountsRequest},
     reason,
 };
-use serde::Serialize;
 use tokio::{
     sync::Mutex,
     time::{sleep, timeout_at},
@@ -31,62 +28,58 @@ use super::{
     http_client::{self, HttpClient},
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Kind {
+/// The failures after which a request may have been carried out.
+pub const NO_REPLY_IN_TIME: &str = "no_reply_in_time";
+pub const OUTCOME_UNKNOWN: &str = "outcome_unknown";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
     /// A gRPC client that waits for the delay in RetryInfo before it retries.
-    Backoff,
+    Grpc,
     /// A gRPC client that retries up to three times, without waiting.
-    RetryStorm,
-    /// An HTTP API client with a pool of 32 connections, plus extra connections for posts and voids. It doesn't send a
-    /// token.
+    GrpcWithImmediateRetries,
+    /// An HTTP API client with a pool of 32 connections, plus extra connections for posts and voids.
     Http,
 }
 
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.to_possible_value().expect("none is hidden").get_name())
-    }
-}
-
 /// A client with its own connection.
-pub enum LoadClient {
+pub enum PlainClient {
     Grpc(GrpcClient),
     Http(HttpClient),
 }
 
-impl LoadClient {
-    pub fn new(kind: Kind, address: String, transport: SharedTransport) -> LoadClient {
-        match kind {
-            Kind::Http => LoadClient::Http(HttpClient::new(address, transport)),
-            Kind::Backoff | Kind::RetryStorm => {
-                LoadClient::Grpc(GrpcClient { kind, transport, address, connection: Mutex::default() })
+impl PlainClient {
+    pub fn new(protocol: Protocol, address: String, transport: SharedTransport) -> PlainClient {
+        match protocol {
+            Protocol::Http => PlainClient::Http(HttpClient::new(address, transport)),
+            Protocol::Grpc | Protocol::GrpcWithImmediateRetries => {
+                PlainClient::Grpc(GrpcClient { protocol, transport, address, connection: Mutex::default() })
             }
         }
     }
 }
 
-impl Sender for LoadClient {
+impl Sender for PlainClient {
     async fn send(&self, request: &Request, deadline: Instant) -> Result<Results, Outcome> {
         let in_time = match self {
             // Boxed, so that a call that isn't sent is small.
-            LoadClient::Grpc(client) => timeout_at(deadline.into(), Box::pin(client.call(request, deadline))).await,
-            LoadClient::Http(client) => timeout_at(deadline.into(), Box::pin(client.call(request))).await,
+            PlainClient::Grpc(client) => timeout_at(deadline.into(), Box::pin(client.call(request, deadline))).await,
+            PlainClient::Http(client) => timeout_at(deadline.into(), Box::pin(client.call(request))).await,
         };
-        in_time.unwrap_or(Err(Outcome::failed("no_reply_in_time")))
+        in_time.unwrap_or(Err(Outcome::failed(NO_REPLY_IN_TIME)))
     }
 
     fn connections_count(&self) -> usize {
         match self {
-            LoadClient::Http(_) => http_client::CONNECTIONS_MAX,
-            LoadClient::Grpc(_) => 1,
+            PlainClient::Http(_) => http_client::CONNECTIONS_MAX,
+            PlainClient::Grpc(_) => 1,
         }
     }
 }
 
 /// A client that someone else might have written: one call for each request, and retries of its own.
 pub struct GrpcClient {
-    kind: Kind,
+    protocol: Protocol,
     transport: SharedTransport,
     address: String,
     connection: Mutex<Option<Arc<GrpcConnection>>>,
@@ -146,7 +139,7 @@ impl GrpcClient {
             if status.code() != Code::ResourceExhausted {
                 in_doubt = Some(Outcome::failed(name(status.code())));
             }
-            let pause = pause(self.kind, &status, retries_count, rand::random());
+            let pause = pause(self.protocol, &status, retries_count, rand::random());
             let Some(pause) = pause.filter(|pause| Instant::now() + *pause < deadline) else {
                 return Err(in_doubt.unwrap_or(Outcome::Refused));
             };
@@ -159,13 +152,13 @@ impl GrpcClient {
 }
 
 /// How long a client waits before its next attempt; `None`: it gives up. `random`: from 0 to 1.
-fn pause(kind: Kind, status: &Status, retries_count: u32, random: f64) -> Option<Duration> {
-    match kind {
-        Kind::Backoff if status.code() == Code::ResourceExhausted => {
+fn pause(protocol: Protocol, status: &Status, retries_count: u32, random: f64) -> Option<Duration> {
+    match protocol {
+        Protocol::Grpc if status.code() == Code::ResourceExhausted => {
             let delay = reason::details(status).retry_after.unwrap_or(BACKOFF_DEFAULT);
             Some(delay + delay.mul_f64(random))
         }
-        Kind::RetryStorm if retries_count < RETRIES_MAX => Some(Duration::ZERO),
+        Protocol::GrpcWithImmediateRetries if retries_count < RETRIES_MAX => Some(Duration::ZERO),
         _ => None,
     }
 }
@@ -174,7 +167,7 @@ fn pause(kind: Kind, status: &Status, retries_count: u32, random: f64) -> Option
 fn name(code: Code) -> &'static str {
     match code {
         Code::Unavailable => "unavailable",
-        Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::Internal => "outcome_unknown",
+        Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::Internal => OUTCOME_UNKNOWN,
         _ => "not_allowed",
     }
 }
@@ -186,7 +179,7 @@ mod tests {
     #[test]
     fn a_client_that_backs_off_waits_for_the_retry_delay_and_retries_nothing_else() {
         let refused = reason::overloaded("full", Duration::from_millis(200));
-        let pause = |status: &Status, random| pause(Kind::Backoff, status, 50, random);
+        let pause = |status: &Status, random| pause(Protocol::Grpc, status, 50, random);
         assert_eq!(pause(&refused, 0.0), Some(Duration::from_millis(200)));
         assert_eq!(pause(&refused, 0.5), Some(Duration::from_millis(300)));
         assert_eq!(pause(&Status::resource_exhausted("by a proxy"), 0.0), Some(BACKOFF_DEFAULT));
@@ -196,7 +189,8 @@ mod tests {
     #[test]
     fn a_storm_waits_for_nothing_and_ends_after_three_retries() {
         let refused = reason::overloaded("full", Duration::from_secs(5));
-        let pauses = [0, 2, 3].map(|retries_count| pause(Kind::RetryStorm, &refused, retries_count, 0.7));
+        let pauses =
+            [0, 2, 3].map(|retries_count| pause(Protocol::GrpcWithImmediateRetries, &refused, retries_count, 0.7));
         assert_eq!(pauses, [Some(Duration::ZERO), Some(Duration::ZERO), None]);
     }
 }

@@ -1,4 +1,4 @@
-// The load generator of `jangbu-lab rush` for the Go library. ../src/rush/generator.rs describes the protocol.
+// The load generator of `jangbu-lab overload` for the Go library. ../src/overload/generator.rs describes the protocol.
 package main
 
 import (
@@ -112,6 +112,9 @@ func outcomeOf(_ jangbu.StepResult, err error) string {
 	var failure *jangbu.Error
 	if !errors.As(err, &failure) || errorNames[failure.Kind] == "" {
 		log.Fatal(err)
+	}
+	if failure.IsLocal {
+		return "OverloadedLocally"
 	}
 	return errorNames[failure.Kind]
 }

@@ -21,13 +21,17 @@ pub const OK: &str = "ok";
 pub const NOT_TRIED: &str = "-";
 /// The outcome of a step that may have been booked.
 pub const OUTCOME_UNKNOWN: &str = "OutcomeUnknown";
+/// The outcome of a step that a node has refused for overload.
+pub const OVERLOADED: &str = "Overloaded";
+/// The outcome of a step that the library's own queue has refused.
+pub const OVERLOADED_LOCALLY: &str = "OverloadedLocally";
 
 const SEED: u64 = 1;
 
 /// The size of a plan is limited, because a load generator keeps all rides and results in memory.
 const RIDES_MAX: u64 = 1_000_000;
 
-/// A ride is in time if it completes so soon after it was due, as in `jangbu-lab overload`.
+/// A ride is in time if it completes so soon after it was due.
 const IN_TIME_MS: u32 = 1_000;
 
 /// A ride that starts so long after it was due shows that the load generator can't keep up.
@@ -36,18 +40,19 @@ const LATE_START_MS: u32 = 500;
 /// A period with a constant load.
 #[derive(Clone, Copy, Debug)]
 pub struct Phase {
-    pub rides_per_second: u32,
+    /// The rides or requests per second.
+    pub per_second: u32,
     pub seconds: u32,
 }
 
 impl Phase {
     /// Returns a phase that prepares new clients for a load: they connect, and their JIT compiler runs.
-    pub fn warm_up(later_rides_per_second: u32) -> Phase {
-        Phase { rides_per_second: later_rides_per_second.div_ceil(4), seconds: 4 }
+    pub fn warm_up(later_per_second: u32) -> Phase {
+        Phase { per_second: later_per_second.div_ceil(4), seconds: 3 }
     }
 
     fn rides_count(&self) -> u64 {
-        u64::from(self.rides_per_second) * u64::from(self.seconds)
+        u64::from(self.per_second) * u64::from(self.seconds)
     }
 }
 
@@ -68,18 +73,14 @@ impl Ride {
 }
 
 /// Makes the plans for one cluster. No transaction id occurs twice in these plans.
+#[derive(Default)]
 pub struct Planner {
-    clients_count: usize,
     rides_count: u64,
 }
 
 impl Planner {
-    pub fn new(clients_count: usize) -> Planner {
-        Planner { clients_count, rides_count: 0 }
-    }
-
     /// Returns the rides of consecutive phases, in the order in which the rides are due.
-    pub fn plan(&mut self, phases: &[Phase]) -> Result<Vec<Ride>, Failure> {
+    pub fn plan(&mut self, phases: &[Phase], clients_count: u32) -> Result<Vec<Ride>, Failure> {
         let count: u64 = phases.iter().map(Phase::rides_count).sum();
         if count > RIDES_MAX {
             let failure = Failure::usage(format!("a run would have {count} rides, but the limit is {RIDES_MAX}"));
@@ -95,7 +96,7 @@ impl Planner {
                 self.rides_count += 1;
                 rides.push(Ride {
                     due_ms: due_ms as u32,
-                    client_index: random.random_range(0..self.clients_count),
+                    client_index: random.random_range(0..clients_count as usize),
                     rider: random.random_range(RIDERS),
                     driver: random.random_range(DRIVERS),
                     number: self.rides_count,
@@ -109,7 +110,7 @@ impl Planner {
 
 /// Draws the time between two rides from an exponential distribution.
 fn random_gap_ms(phase: &Phase, random: &mut StdRng) -> f64 {
-    let mean_ms = 1e3 / f64::from(phase.rides_per_second);
+    let mean_ms = 1e3 / f64::from(phase.per_second);
     let uniform: f64 = 1.0 - random.random::<f64>();
     -uniform.ln() * mean_ms
 }
@@ -143,6 +144,14 @@ impl RideResult {
         self.hold == OUTCOME_UNKNOWN || self.capture == OUTCOME_UNKNOWN
     }
 
+    pub fn is_refused_by_library(&self) -> bool {
+        self.hold == OVERLOADED_LOCALLY || self.capture == OVERLOADED_LOCALLY
+    }
+
+    pub fn is_refused_by_node(&self) -> bool {
+        self.hold == OVERLOADED || self.capture == OVERLOADED
+    }
+
     pub fn is_started_late(&self) -> bool {
         self.started_ms > self.due_ms + LATE_START_MS
     }
@@ -170,10 +179,10 @@ mod tests {
 
     #[test]
     fn a_repeated_plan_has_the_same_times_and_new_ids() {
-        let phases = [Phase { rides_per_second: 1_000, seconds: 2 }, Phase { rides_per_second: 100, seconds: 1 }];
-        let mut planner = Planner::new(3);
-        let first = planner.plan(&phases).unwrap();
-        let second = planner.plan(&phases).unwrap();
+        let phases = [Phase { per_second: 1_000, seconds: 2 }, Phase { per_second: 100, seconds: 1 }];
+        let mut planner = Planner::default();
+        let first = planner.plan(&phases, 3).unwrap();
+        let second = planner.plan(&phases, 3).unwrap();
         assert!((1_900..2_300).contains(&first.len()));
         assert!(first.iter().all(|ride| ride.due_ms < 3_000));
         assert!(first.iter().zip(&second).all(|(one, other)| one.due_ms == other.due_ms));

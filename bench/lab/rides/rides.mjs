@@ -1,4 +1,4 @@
-// The load generator of `jangbu-lab rush` for the TypeScript library. ../src/rush/generator.rs describes the protocol.
+// The load generator of `jangbu-lab overload` for the TypeScript library. ../src/overload/generator.rs describes the protocol.
 
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
@@ -21,7 +21,7 @@ async function outcomeOf(step) {
     return "ok";
   } catch (error) {
     if (!(error instanceof JangbuError)) throw error;
-    return error.name;
+    return error.isLocal ? "OverloadedLocally" : error.name;
   }
 }
 

@@ -5,15 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::ValueEnum;
 use jangbu_program::failure::{Failure, IoContext as _};
-use serde::Serialize;
 use tokio::process::Command;
 
-const GENERATORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rush");
+const GENERATORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rides");
 
-#[derive(Clone, Copy, Debug, ValueEnum, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug)]
 pub enum Library {
     Go,
     Python,
@@ -55,17 +52,17 @@ impl Library {
     /// Returns the command that starts the load generator, or `None` if the generator runs in this process.
     pub fn command(self, paths: &Paths) -> Option<Command> {
         match self {
-            Library::Go => Some(Command::new(paths.directory.join("go/rush"))),
+            Library::Go => Some(Command::new(paths.directory.join("go/rides"))),
             Library::Python => {
                 let mut command = Command::new("python3");
                 command.env("PYTHONPATH", paths.sources.join("python/src")).env("PYTHONDONTWRITEBYTECODE", "1");
-                command.arg(Path::new(GENERATORS).join("rush.py"));
+                command.arg(Path::new(GENERATORS).join("rides.py"));
                 Some(command)
             }
             Library::Typescript => {
                 let mut command = Command::new("node");
                 command.env("JANGBU_LIBRARY", paths.directory.join("typescript/dist/cjs/index.js"));
-                command.arg(Path::new(GENERATORS).join("rush.mjs"));
+                command.arg(Path::new(GENERATORS).join("rides.mjs"));
                 Some(command)
             }
             Library::Java => {
@@ -74,7 +71,7 @@ impl Library {
                 command.arg("-XX:TieredStopAtLevel=1");
                 // With one CPU, CompletableFuture would otherwise start a thread for each asynchronous task.
                 command.arg("-Djava.util.concurrent.ForkJoinPool.common.parallelism=2");
-                command.arg("-cp").arg(paths.directory.join("java")).arg("Rush");
+                command.arg("-cp").arg(paths.directory.join("java")).arg("Rides");
                 Some(command)
             }
             Library::Rust => None,
@@ -97,15 +94,15 @@ async fn build_go(paths: &Paths) -> Result<(), Failure> {
     let module = paths.directory.join("go");
     let library = paths.sources.join("go");
     let manifest =
-        format!("module rush\ngo 1.24\nrequire jangbu v0.0.0\nreplace jangbu => \"{}\"\n", library.display());
+        format!("module rides\ngo 1.24\nrequire jangbu v0.0.0\nreplace jangbu => \"{}\"\n", library.display());
     let failed = || module.display().to_string();
     fs::create_dir_all(&module).during(failed)?;
     fs::write(module.join("go.mod"), manifest).during(failed)?;
-    fs::copy(Path::new(GENERATORS).join("rush.go"), module.join("rush.go")).during(failed)?;
+    fs::copy(Path::new(GENERATORS).join("rides.go"), module.join("rides.go")).during(failed)?;
 
     let mut command = Command::new("go");
     command.current_dir(&module).env("CGO_ENABLED", "0");
-    command.args(["build", "-buildvcs=false", "-o", "rush", "."]);
+    command.args(["build", "-buildvcs=false", "-o", "rides", "."]);
     compile("go", command).await
 }
 
@@ -123,7 +120,7 @@ async fn build_java(paths: &Paths) -> Result<(), Failure> {
     let mut command = Command::new("javac");
     command.args(["-encoding", "UTF-8", "-d"]).arg(paths.directory.join("java"));
     command.arg("-sourcepath").arg(paths.sources.join("java/src/main/java"));
-    command.arg(Path::new(GENERATORS).join("Rush.java"));
+    command.arg(Path::new(GENERATORS).join("Rides.java"));
     compile("javac", command).await
 }
 

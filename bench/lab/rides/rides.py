@@ -1,4 +1,4 @@
-"""The load generator of `jangbu-lab rush` for the Python library. ../src/rush/generator.rs describes the protocol."""
+"""The load generator of `jangbu-lab overload` for the Python library. ../src/overload/generator.rs describes the protocol."""
 
 import asyncio
 import os
@@ -16,6 +16,8 @@ SPLITS = [jangbu.Split(1, code=2, amount=400), jangbu.Split(2, code=3, amount=10
 async def outcome_of(step):
     try:
         await step
+    except jangbu.Overloaded as error:
+        return "OverloadedLocally" if error.is_local else "Overloaded"
     except jangbu.Error as error:
         return type(error).__name__
     return "ok"

@@ -10,7 +10,8 @@
 //!     standard output   for each ride, a line:  DUE_MS STARTED_MS ENDED_MS HOLD CAPTURE
 //! ```
 //!
-//! `HOLD` and `CAPTURE` are `ok` or the name of the library's error. `CAPTURE` is `-` if the hold has failed.
+//! `HOLD` and `CAPTURE` are `ok` or the name of the library's error. A refusal by the library's own queue is
+//! `OverloadedLocally`. `CAPTURE` is `-` if the hold has failed.
 //!
 //! The generator writes its lines, in any order, when the last ride has ended. It then reads the next plan, and keeps
 //! its clients. All generators book the same ride as `rust_generator`.
@@ -18,6 +19,7 @@
 use std::{io, process::Stdio, time::Duration};
 
 use jangbu_client::Transactions;
+use jangbu_cluster::local_cluster::LocalCluster;
 use jangbu_program::failure::{Failure, IoContext as _};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, BufWriter},
@@ -26,30 +28,77 @@ use tokio::{
 };
 
 use super::{
-    cluster::Access,
+    Workload,
+    access::Access,
     library::{Library, Paths},
-    rides::{Ride, RideResult},
+    measurement::{Measurement, Spike},
+    rides::{Phase, Planner, Ride, RideResult},
     rust_generator,
 };
+use crate::capacity;
 
 /// How long a generator may run after its last ride was due. The libraries' deadlines end a ride within 20 s, and the
 /// rest is for a generator that has fallen behind.
 const MARGIN: Duration = Duration::from_secs(90);
 
+/// The load after a spike, as a share of the capacity.
+const RECOVERY_LOAD: f64 = 0.1;
+
+/// The workload of a library.
+pub struct Rides<'a> {
+    library: Library,
+    paths: &'a Paths,
+    access: Access,
+    planner: Planner,
+}
+
+impl<'a> Rides<'a> {
+    pub async fn prepare(cluster: &LocalCluster, library: Library, paths: &'a Paths) -> Result<Self, Failure> {
+        let access = Access::prepare(cluster, library).await?;
+        Ok(Rides { library, paths, access, planner: Planner::default() })
+    }
+
+    /// Starts a generator, and warms it up for a load of `rides_per_second`.
+    async fn start_generator(&mut self, clients_count: u32, rides_per_second: u32) -> Result<Generator, Failure> {
+        let mut generator = Generator::start(self.library, self.paths, &self.access, clients_count)?;
+        generator.run(&self.planner.plan(&[Phase::warm_up(rides_per_second)], clients_count)?).await?;
+        Ok(generator)
+    }
+}
+
+impl Workload for Rides<'_> {
+    async fn find_capacity(&mut self, clients_count: u32) -> Result<u32, Failure> {
+        let mut generator = self.start_generator(clients_count, capacity::FIRST_RATE).await?;
+        let trial = async |per_second: u32| -> Result<Vec<Duration>, Failure> {
+            let plan = self.planner.plan(&[Phase { per_second, seconds: capacity::TRIAL_SECONDS }], clients_count)?;
+            let results = generator.run(&plan).await?;
+            let completed = results.iter().filter(|ride| ride.is_completed());
+            Ok(completed.map(|ride| Duration::from_millis(ride.ended_ms.into())).collect())
+        };
+        capacity::highest_goodput(trial).await
+    }
+
+    async fn offer(&mut self, spike: Spike) -> Result<Measurement, Failure> {
+        let plan = self.planner.plan(&spike.phases(RECOVERY_LOAD), spike.clients_count)?;
+        let mut generator = self.start_generator(spike.clients_count, spike.capacity).await?;
+        Ok(Measurement::of_rides(spike, &generator.run(&plan).await?))
+    }
+}
+
 /// A load generator with its clients. It ends when it is dropped.
-pub enum Generator {
+enum Generator {
     Process(Box<Child>),
     Rust(Vec<Transactions>),
 }
 
 impl Generator {
     /// Starts a generator, which inherits the CPU of this process.
-    pub fn start(library: Library, paths: &Paths, access: &Access) -> Result<Generator, Failure> {
+    fn start(library: Library, paths: &Paths, access: &Access, clients_count: u32) -> Result<Generator, Failure> {
         let Some(mut command) = library.command(paths) else {
-            return rust_generator::connect(access).map(Generator::Rust);
+            return rust_generator::connect(access, clients_count).map(Generator::Rust);
         };
         command.env("JANGBU_CA", &access.ca).env("JANGBU_TOKEN", access.token.reveal());
-        command.args(access.addresses.iter().map(|nodes| nodes.join(",")));
+        command.args(access.addresses(clients_count).iter().map(|nodes| nodes.join(",")));
         // In a process group of its own, the generator doesn't get the terminal's Ctrl-C, which this program handles.
         command.process_group(0).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -58,7 +107,7 @@ impl Generator {
     }
 
     /// Waits until all rides of the plan have ended, and returns their results in any order.
-    pub async fn run(&mut self, plan: &[Ride]) -> Result<Vec<RideResult>, Failure> {
+    async fn run(&mut self, plan: &[Ride]) -> Result<Vec<RideResult>, Failure> {
         let last_due_ms = plan.last().map_or(0, |ride| ride.due_ms);
         let limit = Duration::from_millis(u64::from(last_due_ms)) + MARGIN;
         let running = async {

@@ -16,8 +16,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.stream.Collectors;
 
-/** The load generator of {@code jangbu-lab rush} for the Java library. ../src/rush/generator.rs has the protocol. */
-public final class Rush {
+/** The load generator of {@code jangbu-lab overload} for the Java library. ../src/overload/generator.rs has the protocol. */
+public final class Rides {
     private static final long LEDGER = 700;
     private static final long FARE = 2000;
     private static final long HOLD_SECONDS = 3600;
@@ -52,7 +52,7 @@ public final class Rush {
                 plan.add(Ride.parse(line));
                 continue;
             }
-            System.out.print(new Rush().run(ledgers, plan));
+            System.out.print(new Rides().run(ledgers, plan));
             System.out.flush();
             plan.clear();
         }
@@ -74,9 +74,9 @@ public final class Rush {
     private CompletableFuture<String> book(AsyncTransactions ledger, Ride ride) {
         long startedMs = nowMs();
         Item held = Item.of("", FARE).withCode(1).from(Source.of(ride.rider())).to(ride.driver());
-        return ledger.hold(ride.id(), List.of(held), HOLD_SECONDS).handle(Rush::outcomeOf).thenCompose(hold -> {
+        return ledger.hold(ride.id(), List.of(held), HOLD_SECONDS).handle(Rides::outcomeOf).thenCompose(hold -> {
             CompletableFuture<String> captured = hold.equals("ok")
-                    ? ledger.capture(ride.id(), List.of(CAPTURED)).handle(Rush::outcomeOf)
+                    ? ledger.capture(ride.id(), List.of(CAPTURED)).handle(Rides::outcomeOf)
                     : CompletableFuture.completedFuture("-");
             return captured.thenApply(
                     capture -> ride.dueMs() + " " + startedMs + " " + nowMs() + " " + hold + " " + capture + "\n");
@@ -90,6 +90,9 @@ public final class Rush {
         Throwable cause = error instanceof CompletionException ? error.getCause() : error;
         if (!(cause instanceof JangbuException)) {
             throw new CompletionException(cause);
+        }
+        if (cause instanceof JangbuException.Overloaded overloaded && overloaded.isLocal()) {
+            return "OverloadedLocally";
         }
         return cause.getClass().getSimpleName();
     }

@@ -1,4 +1,4 @@
-//! The load generator for the Rust library. The generators in `bench/lab/rush/` do the same in their languages.
+//! The load generator for the Rust library. The generators in `bench/lab/rides/` do the same in their languages.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use tokio::{
 };
 
 use super::{
-    cluster::Access,
-    rides::{LEDGER, NOT_TRIED, OK, OUTCOME_UNKNOWN, Ride, RideResult},
+    access::Access,
+    rides::{LEDGER, NOT_TRIED, OK, OUTCOME_UNKNOWN, OVERLOADED, OVERLOADED_LOCALLY, Ride, RideResult},
 };
 
 const FARE: ItemAmount = ItemAmount::Exactly(Amount(2_000));
@@ -23,11 +23,11 @@ const FARE: ItemAmount = ItemAmount::Exactly(Amount(2_000));
 const HOLD_SECONDS: u32 = 3_600;
 
 /// Makes the clients, and returns each client's handle of the ledger.
-pub fn connect(access: &Access) -> Result<Vec<Transactions>, Failure> {
+pub fn connect(access: &Access, clients_count: u32) -> Result<Vec<Transactions>, Failure> {
     let credentials =
         Credentials { ca: Some(access.ca.clone()), token: Some(access.token.clone()), ..Credentials::default() };
     let mut ledgers = Vec::new();
-    for nodes in &access.addresses {
+    for nodes in &access.addresses(clients_count) {
         let transport = credentials.transport()?.expect("the credentials have a CA");
         let config = ClientConfig { transport, ..ClientConfig::default() };
         let client = Client::connect(nodes, config).map_err(|error| Failure::general(error.to_string()))?;
@@ -92,7 +92,8 @@ fn error_name(error: &StepError) -> &'static str {
         StepError::HoldEnded(_) => "HoldEnded",
         StepError::Client(error) => match error {
             ClientError::InvalidRequest(_) => "InvalidRequest",
-            ClientError::Overloaded { .. } => "Overloaded",
+            ClientError::Overloaded { is_local: true, .. } => OVERLOADED_LOCALLY,
+            ClientError::Overloaded { is_local: false, .. } => OVERLOADED,
             ClientError::Unavailable { .. } => "Unavailable",
             ClientError::NotAllowed { .. } => "NotAllowed",
             ClientError::HistoryChanged { .. } => "HistoryChanged",
