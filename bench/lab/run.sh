@@ -2,7 +2,7 @@
 # Builds and runs `jangbu-lab`, and installs what the experiment needs. Use an idle machine.
 #
 #   bench/lab/run.sh compare             against PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
-#   bench/lab/run.sh overload            a traffic spike, through each library and plain clients; needs two CPUs and root
+#   bench/lab/run.sh overload            a traffic spike, through libraries and plain clients; needs two CPUs and root
 #   bench/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
 #   bench/lab/run.sh soak                an hour of rides under faults, with a backup and the SQL copy; needs root
 #   bench/lab/run.sh distance            latency, throughput and failover with 2 to 60 ms between the data centres

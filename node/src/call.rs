@@ -9,7 +9,7 @@ pub struct CallContext {
     pub caller: Authorization,
     pub deadline: Instant,
     pub trace: TraceContext,
-    /// Whether the call waits a moment for capacity even if it isn't a batch. That suits HTTP/1.1, where a refusal costs
-    /// half as much as a response, and only frees the connection for the next call.
+    /// Whether the call waits a moment for capacity even if it isn't a batch. That suits HTTP/1.1, where a refusal
+    /// costs half as much as a response, and only frees the connection for the next call.
     pub waits_for_capacity: bool,
 }

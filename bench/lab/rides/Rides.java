@@ -16,7 +16,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.stream.Collectors;
 
-/** The load generator of {@code jangbu-lab overload} for the Java library. ../src/overload/generator.rs has the protocol. */
+/** The load generator of {@code jangbu-lab overload} for Java. ../src/overload/generator.rs has the protocol. */
 public final class Rides {
     private static final long LEDGER = 700;
     private static final long FARE = 2000;

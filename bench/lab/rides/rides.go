@@ -1,4 +1,4 @@
-// The load generator of `jangbu-lab overload` for the Go library. ../src/overload/generator.rs describes the protocol.
+// The load generator of `jangbu-lab overload` for Go. ../src/overload/generator.rs has the protocol.
 package main
 
 import (

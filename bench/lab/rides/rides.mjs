@@ -1,4 +1,4 @@
-// The load generator of `jangbu-lab overload` for the TypeScript library. ../src/overload/generator.rs describes the protocol.
+// The load generator of `jangbu-lab overload` for TypeScript. ../src/overload/generator.rs has the protocol.
 
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";

@@ -1,4 +1,4 @@
-"""The load generator of `jangbu-lab overload` for the Python library. ../src/overload/generator.rs describes the protocol."""
+"""The load generator of `jangbu-lab overload` for Python. ../src/overload/generator.rs has the protocol."""
 
 import asyncio
 import os

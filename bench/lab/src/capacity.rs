@@ -1,8 +1,8 @@
 //! Measures the capacity, of which `overload` and `drill` offer multiples.
 //!
 //! Goodput is the number of operations per second that succeed within their client's deadline. The capacity of a
-//! cluster is its highest goodput. Batches grow with the load, so it is found only by offering more than the cluster can
-//! serve: each trial offers a multiple of the best goodput so far, until the goodput stops rising.
+//! cluster is its highest goodput. Batches grow with the load, so it is found only by offering more than the cluster
+//! can serve: each trial offers a multiple of the best goodput so far, until the goodput stops rising.
 //!
 //! A service has several functions, and can have a high goodput while one of them fails. Its capacity is therefore the
 //! highest load at which all functions are served.

@@ -203,7 +203,7 @@ impl Admission {
         self.long_polls.acquire(call.caller.identity_key())
     }
 
-    /// Takes a call through the concurrency limit. While the call waits, it counts as a write of `priority` and `bytes`.
+    /// Takes a call through the concurrency limit. While it waits, it counts as a write of `priority` and `bytes`.
     async fn start_work(
         &self,
         call: &CallContext,

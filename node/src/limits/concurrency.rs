@@ -122,8 +122,8 @@ const QUORUM_AGE_MAX: Duration = Duration::from_millis(400);
 /// The quorum counts as lost after this time without a response. Even a node that is far behind gets one sooner.
 const QUORUM_LOST: Duration = Duration::from_secs(2);
 
-/// The longest that a batch waits for capacity. A waiting batch holds back its client's next batch at no cost, whereas a
-/// refused batch must be received again. After 2 s, the Rust library would suspect that the node has failed.
+/// The longest that a batch waits for capacity. A waiting batch holds back its client's next batch at no cost, whereas
+/// a refused batch must be received again. After 2 s, the Rust library would suspect that the node has failed.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(1_500);
 
 /// The longest that another call waits for capacity. Most of its callers give up after a second, without saying so.
@@ -370,8 +370,8 @@ impl ConcurrencyLimit {
 
     /// Whether a new connection gets its handshake now.
     ///
-    /// The node's calls show an overload if it has a quorum, and either is far behind or has single HTTP calls that wait
-    /// for capacity. `handshakes.rs` decides from that, and from how long tasks wait for a thread.
+    /// The node's calls show an overload if it has a quorum, and either is far behind or has single HTTP calls that
+    /// wait for capacity. `handshakes.rs` decides from that, and from how long tasks wait for a thread.
     pub fn admit_connection(&self, port: ClientPort, from: Option<IpAddr>) -> bool {
         let Some(mut state) = self.lock() else { return true };
         let is_overloaded = state.has_quorum() && (state.waiting.has_single_calls() || state.is_far_behind());

@@ -170,6 +170,7 @@ const QUEUED_MAX: u128 = 7;
 
 /// Leaves room for few requests, and lets them wait for a leader.
 fn small_queue(config: &mut NodeConfig) {
+    config.limits.overload_control = false;
     config.limits.requests_bytes_max = 8 << 20;
     config.limits.queue_wait_ms_max = 60_000;
 }

@@ -17,8 +17,8 @@
 //!
 //! Invariants
 //! * A call has the results and errors that it would have had alone. If a refusal may have been caused by another call
-//!   of its batch, the call is sent again alone. The exception is a repeated chain of transfers: if a node can't look it
-//!   up, the outcome of the whole batch is unknown.
+//!   of its batch, the call is sent again alone. The exception is a repeated chain of transfers: if a node can't look
+//!   it up, the outcome of the whole batch is unknown.
 //! * A call is answered by its deadline. A batch ends at the earliest deadline of its calls, so each call of a batch
 //!   has between half and twice as much time left as the first call that was taken for it.
 //! * A call that ends while it is queued is never sent. A call that ends later doesn't affect the rest of its batch.
@@ -56,8 +56,8 @@ use crate::{
 };
 
 /// A new batch waits for the requests in flight for at most its first call's time limit divided by this number.
-/// Otherwise, callers that wait for their results would divide into groups with a request each, which costs a quarter of
-/// the throughput.
+/// Otherwise, callers that wait for their results would divide into groups with a request each, which costs a quarter
+/// of the throughput.
 const IDLE_WAIT_DIVISOR: u32 = 10;
 
 /// The number of batches of a backlog, of which the last takes the oldest calls. Otherwise, workers that call again
