@@ -102,7 +102,7 @@ impl Plan {
         let mut crowd = Crowd {
             wallets: drill.people.div_ceil(PEOPLE_PER_WALLET),
             instances: 2,
-            in_flight: 8,
+            in_flight: 48,
             requests: RequestMix {
                 balances: drill.requests.balance,
                 payments: drill.requests.payment,
