@@ -167,7 +167,7 @@ scripts_typescript() {
     # The bugs are planted in the compiled files, which saves a build for each bug.
     planted typescript dist/cjs/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
     planted typescript dist/cjs/cluster.js 's/await pause(pauseMs, signal);/& payload.request.path += "0";/' 02
-    planted typescript dist/cjs/queue.js 's/offset += batchingOf(call).events.length/offset = 0/' 30
+    planted typescript dist/cjs/queue.js 's/offset += .*events.length/offset = 0/' 30
     planted typescript dist/cjs/client.js 's/ && !isChainOpen//' 31
     planted typescript dist/cjs/queue.js 's/call.flight = undefined;/& call.inDoubt = false;/' 32
     planted typescript dist/cjs/queue.js 's#timeoutMs / 2#timeoutMs / 8#' 98

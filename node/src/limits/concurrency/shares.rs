@@ -161,6 +161,13 @@ impl Shares {
         if part_of_limit(self.total) < 1.0 {
             return true;
         }
+        // Each new hold adds a capture. So while a ledger's captures are backed up, its new batches start one at a time.
+        let own_work = |class: Class| self.by_ledger[class as usize].get(&demand.share_key()).copied().unwrap_or(0);
+        let are_captures_backed_up = part_of_limit(own_work(Class::PostOrVoid)) >= 1.0;
+        if demand.class == Class::Start && demand.is_batch() && are_captures_backed_up && own_work(Class::Start) > 0 {
+            return false;
+        }
+
         let used = |class: Class| part_of_limit(self.by_class[class as usize]);
         let share = match demand.class {
             // Batches can wait for capacity. In the write queue, they would delay the posts of all other ledgers.
@@ -183,8 +190,7 @@ impl Shares {
         let ledgers = &self.by_ledger[demand.class as usize];
         let may_overdraw = class_used < OVERDRAFT || ledgers.len() < OVERDRAFT_LEDGERS_MIN;
         let equal_part = share / ledgers.len().max(2) as f64;
-        let ledger_work = ledgers.get(&demand.share_key()).copied().unwrap_or(0);
-        may_overdraw && part_of_limit(ledger_work) < equal_part
+        may_overdraw && part_of_limit(own_work(demand.class)) < equal_part
     }
 
     pub(super) fn add(&mut self, demand: Demand) {

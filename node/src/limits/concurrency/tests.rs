@@ -241,6 +241,14 @@ async fn batches_of_voids_wait_instead_of_filling_the_write_queue() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backlog_of_posts_slows_down_the_new_batches_of_only_its_own_ledger() {
+    let limit = learned_limit();
+    let _posts = fill(&limit, batch(1, TransferFlags::POST_PENDING_TRANSFER));
+    let started = [1, 2].map(|ledger| fill(&limit, batch(ledger, TransferFlags::PENDING)));
+    assert_eq!(started.each_ref().map(Vec::len), [1, 4]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn reads_admitted_before_the_limit_fell_leave_a_share_to_other_ledgers() {
     let limit = limit();
     let read = |ledger| Demand::read(Consistency::Linearizable, Scope::from_key(ledger), 1);
