@@ -335,7 +335,7 @@ impl ConcurrencyLimit {
         self.is_refusing.load(Ordering::Relaxed)
     }
 
-    /// Sets how long a write takes without load, which raises the latency target. It counts up to [`SLOW_SYNC`].
+    /// Sets how long a write takes without load, which raises the latency target. It counts up to one second.
     pub fn set_base_latency(&self, latency: Duration) {
         if let Some(mut state) = self.lock() {
             state.base_latency = latency.min(SLOW_SYNC);
