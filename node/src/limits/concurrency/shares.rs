@@ -161,7 +161,7 @@ impl Shares {
         if part_of_limit(self.total) < 1.0 {
             return true;
         }
-        // Each new hold adds a capture. So while a ledger's captures are backed up, its new batches start one at a time.
+        // Each hold adds a capture. So while a ledger's captures are backed up, its new batches start one at a time.
         let own_work = |class: Class| self.by_ledger[class as usize].get(&demand.share_key()).copied().unwrap_or(0);
         let are_captures_backed_up = part_of_limit(own_work(Class::PostOrVoid)) >= 1.0;
         if demand.class == Class::Start && demand.is_batch() && are_captures_backed_up && own_work(Class::Start) > 0 {
