@@ -69,8 +69,8 @@ struct DamagedFile {
     inode: Option<usize>,
     /// The intact file, if the node was down when the file was damaged.
     intact: Option<SavedFile>,
-    /// Whether the file is an older segment, and the node's snapshot covers it.
-    is_covered: bool,
+    /// The index of the file's last entry, if the file is an older segment that the node's snapshot covered.
+    covered_index: Option<u64>,
     /// The index of an applied entry that is damaged, which the node must purge or copy back.
     applied_index: Option<u64>,
     /// The position in the log at which the damaged records end.
@@ -117,10 +117,16 @@ impl Node {
 
     fn may_prevent_start(&self, file: &DamagedFile) -> bool {
         match file.damage.file {
-            DataFile::NewestSegment | DataFile::OlderSegment => !file.is_covered || self.damage.has_lost_snapshot,
+            DataFile::NewestSegment | DataFile::OlderSegment => !self.is_still_covered(file),
             DataFile::Identity | DataFile::Current => true,
             _ => self.has_destroyed_anchor(file),
         }
+    }
+
+    /// Returns whether a snapshot covers a damaged segment. A repair can replace the snapshot with a peer's older one.
+    fn is_still_covered(&self, file: &DamagedFile) -> bool {
+        let is_in_snapshot = file.covered_index.is_some() && file.covered_index <= self.disk.newest_snapshot_index();
+        is_in_snapshot && !self.damage.has_lost_snapshot
     }
 
     fn has_destroyed_anchor(&self, file: &DamagedFile) -> bool {
@@ -266,8 +272,8 @@ impl Cluster<'_> {
 
         let status = self.last_status(node_index);
         // A node without a snapshot reports the index 0.
-        let is_in_snapshot = last_entry.is_some_and(|log_id| log_id.index.max(1) <= status.snapshot_index);
-        let is_covered = damage.file == DataFile::OlderSegment && is_in_snapshot;
+        let is_covered = |index: &u64| damage.file == DataFile::OlderSegment && *index.max(&1) <= status.snapshot_index;
+        let covered_index = last_entry.map(|log_id| log_id.index).filter(is_covered);
 
         let inode = node.disk.inode(&path);
         let mut damaged_entries = records.iter().filter_map(|record| record.entry);
@@ -283,7 +289,7 @@ impl Cluster<'_> {
             path,
             inode,
             intact,
-            is_covered,
+            covered_index,
             applied_index: applied_entry.map(|log_id| log_id.index),
             end_position: records.last().map_or(0, |record| record.end_position),
         });
@@ -426,7 +432,7 @@ impl Cluster<'_> {
         }
         // Beyond the anchor, damage looks like a torn write (decision 0051). The node may have forgotten what it has
         // acknowledged, which no protocol survives, so it takes no further part.
-        if accepted.iter().any(|file| !file.is_covered && file.end_position > anchor) {
+        if accepted.iter().any(|file| file.covered_index.is_none() && file.end_position > anchor) {
             self.mark_lost(node_index);
             self.stop(node_index, Survival::All);
             self.nodes[node_index].must_stay_down = true;

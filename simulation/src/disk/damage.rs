@@ -143,6 +143,13 @@ impl SimDisk {
         self.lock().durable_names.get(path).copied()
     }
 
+    /// Returns the last log index of the newest snapshot on this disk, from its name `snap-<index>-<term>`.
+    pub fn newest_snapshot_index(&self) -> Option<u64> {
+        let inner = self.lock();
+        let manifests = inner.names.keys().filter(|path| is_of_kind(path, DataFile::SnapshotManifest));
+        manifests.filter_map(|path| path.parent()?.file_name()?.to_str()?.split('-').nth(1)?.parse().ok()).max()
+    }
+
     /// Returns whether a process has read from a damaged part of the file with this inode number.
     pub fn was_damage_read(&self, inode: usize) -> bool {
         self.lock().bad_ranges.iter().any(|bad| bad.file == inode && bad.was_read)
