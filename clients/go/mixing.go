@@ -48,7 +48,10 @@ func (q *queue) lanesOfRequestLocked(ready *lane) []*lane {
 	}
 	slices.SortFunc(lanes, func(a, b *lane) int { return int(a.kind.rank - b.kind.rank) })
 	leastUrgent := lanes[len(lanes)-1]
-	if !q.hasRoomLocked(leastUrgent) || q.wouldOvertakeLocked(leastUrgent) || !fitInBatch(lanes, leastUrgent.kind.eventsMax) {
+	if !q.hasRoomLocked(leastUrgent) || q.wouldOvertakeLocked(leastUrgent) {
+		return unmixed
+	}
+	if !fitInBatch(lanes, leastUrgent.kind.eventsMax) {
 		return unmixed
 	}
 	return lanes

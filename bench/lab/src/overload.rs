@@ -78,7 +78,12 @@ pub struct Arguments {
     )]
     via: Vec<Via>,
     /// The numbers of clients. Each client has its own connections, and prefers one of the nodes.
-    #[arg(long, value_delimiter = ',', default_value = "20,200", value_parser = clap::value_parser!(u32).range(1..=5_000))]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "20,200",
+        value_parser = clap::value_parser!(u32).range(1..=5_000)
+    )]
     clients: Vec<u32>,
     /// The load during each spike, as a multiple of the capacity. Default: 3 for Rust, and 2 for the others.
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=100))]

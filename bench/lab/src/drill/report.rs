@@ -393,9 +393,9 @@ fn details(outcome: &Outcome) -> String {
          <p>Requests were sent to two instances of the voucher service on a fixed schedule, without waiting for \
          earlier responses. Latency is measured from the scheduled time. Clients time out after {} s. A refused \
          request received status 429 or 503 and had no effect. The capacity is the highest load at which 99 % \
-         of each function was served before the drill. Every confirmed payment was checked against the ledger's events. Another {} \
-         payments were booked, but their responses arrived too late or not at all; users see these payments the \
-         next time they check their balance. \
+         of each function was served before the drill. Every confirmed payment was checked against the ledger's \
+         events. Another {} payments were booked, but their responses arrived too late or not at all; users see \
+         these payments the next time they check their balance. \
          Failed requests: {failures}. {}.</p>\n<p>{}</p>\n<pre>\n{}</pre>\n</details>\n</html>\n",
         super::people::PATIENCE.as_secs(),
         grouped(outcome.books.made_without_answer),
