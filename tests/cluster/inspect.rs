@@ -3,20 +3,15 @@
 use std::{
     collections::BTreeMap,
     fs,
-    fs::File,
-    io::{Read as _, Write as _},
-    mem::MaybeUninit,
-    os::fd::{AsRawFd as _, FromRawFd as _},
     path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
-    ptr,
+    process::{Command, Output},
 };
 
 use jangbu_proto::{cluster::v1::TakeSnapshotRequest, jangbu::v1 as wire};
 use jangbu_tests::{Cluster, Payments, Workload, check_history, damage, jangbu, replicas_agree, until};
 use serde_json::Value;
 
-use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, USAGE, exits, run_command};
+use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, USAGE, exits};
 use crate::export::write_wallet;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,32 +99,6 @@ fn a_directory_without_node_data_is_refused_with_advice() {
     assert_eq!(refused.status.code(), Some(USAGE));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn one_frame_of_top_shows_the_leader_the_throughput_and_each_node() {
-    let cluster = Cluster::start().await;
-    let workload = Workload::start(&cluster).await;
-    workload.until_progress(50, "so that there is something to see").await;
-    let output = exits(SUCCESS, &cluster, &["top", "--once", "-o", "json"]);
-    let view: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    assert!(view["leader_id"].as_u64().is_some());
-    assert!(view["events_per_second"].as_f64() > Some(0.0), "{view}");
-    assert!(view["payment_p99_seconds"].as_f64() > Some(0.0), "{view}");
-    assert_ne!(view["replicas"], "differ");
-    let nodes = view["nodes"].as_array().expect("nodes");
-    assert_eq!(nodes.len(), 3);
-    for node in nodes {
-        assert!(node["log_sync_p99_seconds"].as_f64() > Some(0.0), "{node}");
-        assert!(node["memory_bytes"].as_f64() > Some(0.0), "{node}");
-        assert!(node["error"].is_null());
-    }
-    let text = String::from_utf8(exits(SUCCESS, &cluster, &["top", "--once"]).stdout).expect("text");
-    assert!(text.contains("leader: node") && text.contains("can tolerate 1 failure(s)"), "{text}");
-    // Into a pipe there is nothing to draw on.
-    let refused = run_command(&cluster, &["top"]);
-    assert_eq!(refused.status.code(), Some(USAGE));
-    workload.stop().await;
-}
-
 fn inspect(arguments: &[&str]) -> Output {
     Command::new(jangbu()).arg("inspect").args(arguments).output().expect("the command starts")
 }
@@ -210,71 +179,5 @@ async fn no_reference_or_memo_reaches_a_log_an_error_an_inspection_or_a_support_
     outputs.push(String::from_utf8_lossy(&fs::read(&bundle).expect("it was written")).into_owned());
     for output in outputs {
         assert!(!output.contains("HUSH"), "{output}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn top_restores_the_terminal() {
-    let cluster = Cluster::start().await;
-    for (how, typed) in [("q", "q"), ("Ctrl-C", "\x03")] {
-        let (mut terminal, screen) = terminal();
-        let both = || Stdio::from(screen.try_clone().expect("a file descriptor can be cloned"));
-        let mut command = Command::new(jangbu());
-        command.arg("top").envs(cluster.environment(&[1], &["top"])).stdin(both()).stdout(both()).stderr(both());
-        let echoes_before = echoes(&terminal);
-        let mut top = command.spawn().expect("the command starts");
-        let mut drawn = String::new();
-        until("it has drawn", async || {
-            read_more(&mut terminal, &mut drawn);
-            drawn.contains("leader: node").then_some(())
-        })
-        .await;
-        assert!(drawn.contains("\x1b[?1049h") && !echoes(&terminal), "it has the screen to itself");
-        terminal.write_all(typed.as_bytes()).expect("it hears");
-        let status = until(format!("{how} ends it"), async || {
-            read_more(&mut terminal, &mut drawn);
-            top.try_wait().expect("a child can be waited for")
-        })
-        .await;
-        read_more(&mut terminal, &mut drawn);
-        assert!(status.success(), "{how}: {status}");
-        assert!(
-            drawn.contains("\x1b[?1049l") && drawn.contains("\x1b[?25h"),
-            "{how}: the old screen and the cursor are back"
-        );
-        assert_eq!(echoes(&terminal), echoes_before, "{how}: what is typed is seen again");
-    }
-}
-
-/// A pseudo-terminal of 160 by 40: the user's end, and the command's.
-fn terminal() -> (File, File) {
-    let mut ours = 0;
-    let mut theirs = 0;
-    let size = libc::winsize { ws_row: 40, ws_col: 160, ws_xpixel: 0, ws_ypixel: 0 };
-    // SAFETY: the three pointers are to what lives here; no name and no settings are asked for.
-    let done = unsafe { libc::openpty(&mut ours, &mut theirs, ptr::null_mut(), ptr::null_mut(), &size) };
-    assert_eq!(done, 0, "there is no terminal: {}", std::io::Error::last_os_error());
-    // SAFETY: both were just opened, and nobody else has them.
-    let (ours, theirs) = unsafe { (File::from_raw_fd(ours), File::from_raw_fd(theirs)) };
-    // SAFETY: sets a flag of a file that is open.
-    unsafe { libc::fcntl(ours.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK) };
-    (ours, theirs)
-}
-
-/// Whether the terminal echoes input, as it does when no process has changed its mode.
-fn echoes(terminal: &File) -> bool {
-    let mut settings = MaybeUninit::<libc::termios>::zeroed();
-    // SAFETY: tcgetattr fills the struct it is given, for which zeros are valid.
-    let settings = unsafe {
-        assert_eq!(libc::tcgetattr(terminal.as_raw_fd(), settings.as_mut_ptr()), 0);
-        settings.assume_init()
-    };
-    settings.c_lflag & libc::ECHO != 0
-}
-
-fn read_more(terminal: &mut File, drawn: &mut String) {
-    let mut bytes = [0; 16 << 10];
-    while let Ok(count @ 1..) = terminal.read(&mut bytes) {
-        drawn.push_str(&String::from_utf8_lossy(&bytes[..count]));
     }
 }

@@ -134,7 +134,6 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("reconcile", Waiting("reconcile DIRECTORY/migrate.toml", UNCHANGED)),
     ("export", In("an_interrupted_backup_or_export_")),
     ("load", Waiting("load", PERHAPS)),
-    ("top", Waiting("top --once", UNCHANGED)),
     ("inspect log", Brief("reads a directory of this machine")),
     ("inspect vote", Brief("reads a directory of this machine")),
     ("inspect snapshot", Brief("reads a directory of this machine")),
@@ -452,8 +451,6 @@ async fn drain_replace_and_decommission_survive_repeated_interruption() {
     // Commands that watch, or run until they are interrupted, end with success.
     let watched = cluster.start_command(&[3, 4], &["events", "--follow"], &log);
     broken_off(watched, " -> ", Signal::Interrupt).await.assert_clean();
-    let watched = cluster.start_command(&[3, 4], &["top", "-o", "json", "--interval", "100ms"], &log);
-    broken_off(watched, "leader_id", Signal::Terminate).await.assert_clean();
     let before = cluster.status(3).await.events_count;
     let load = cluster.start_command(&[3, 4], &["load", "--duration", "60s", "--ledger", "9"], &log);
     until("it pays", async || (cluster.status(3).await.events_count > before + 2_000).then_some(())).await;

@@ -17,7 +17,7 @@ use crate::{
     cluster_admin::{cluster, leader, member, node, quota, upgrade},
     development::{demo, dev, load},
     ledger::{account, balances, close_period, events, export, transaction, transfer},
-    monitoring::{inspect, support_bundle, top, verify},
+    monitoring::{inspect, support_bundle, verify},
     recovery::{backup, recover, skip_entry},
     security::{audit, cert, oidc, suspend, token},
 };
@@ -29,7 +29,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Import and migration", &["import", "migrate", "reconcile"]),
     ("Cluster", &["cluster", "member", "node", "leader", "upgrade", "quota"]),
     ("Security", &["cert", "token", "oidc", "suspend", "resume", "audit"]),
-    ("Monitoring and diagnostics", &["top", "console", "verify", "inspect", "support-bundle"]),
+    ("Monitoring and diagnostics", &["console", "verify", "inspect", "support-bundle"]),
     ("Backup and recovery", &["backup", "recover", "skip-entry"]),
     ("Other", &["completion", "version"]),
 ];
@@ -125,8 +125,6 @@ pub enum Command {
     Export(export::Arguments),
     /// Generate load, and measure throughput and latency.
     Load(load::Arguments),
-    /// Monitor a cluster in real time: leader, throughput, latency, errors.
-    Top(top::Arguments),
     /// Serve the web console: cluster status, accounts and transfers.
     Console(jangbu_console::Arguments),
     /// Inspect the data directory of a stopped node.
@@ -188,7 +186,6 @@ impl Cli {
             Command::Reconcile(arguments) => arguments.run(&global).await,
             Command::Export(arguments) => arguments.run(&global).await,
             Command::Load(arguments) => arguments.run(&global).await,
-            Command::Top(arguments) => arguments.run(&global).await,
             Command::Console(arguments) => arguments.run(&global).await,
             Command::Inspect(command) => command.run(global.output),
             Command::SupportBundle(arguments) => arguments.run(&global).await,

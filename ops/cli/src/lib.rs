@@ -6,7 +6,7 @@
 //!     ledger          account · transfer · balances · events · export
 //!     cluster_admin   cluster · member · node · leader · upgrade · quota
 //!     security        cert · token · suspend · audit
-//!     monitoring      top · verify · inspect · support_bundle
+//!     monitoring      verify · inspect · support_bundle
 //!     recovery        backup · recover · skip_entry
 //!     common          what the commands share
 //! ```

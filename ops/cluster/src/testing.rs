@@ -46,8 +46,6 @@ pub fn gone(endpoint: &str) -> Node {
 pub fn sample(at: Instant, events: u64, quick: u64, slow: u64) -> Sample {
     let metrics = format!(
         "jangbu_shed_total{{node=\"1\",class=\"start\"}} {slow}\n\
-         jangbu_queue_requests{{node=\"1\"}} 7\n\
-         process_resident_memory_bytes{{node=\"1\"}} 536870912\n\
          jangbu_disk_free_bytes{{node=\"1\"}} 25\njangbu_disk_size_bytes{{node=\"1\"}} 100\n\
          jangbu_call_duration_seconds_bucket{{le=\"0.001\",node=\"1\",method=\"create_transfers\"}} {quick}\n\
          jangbu_call_duration_seconds_bucket{{le=\"0.002\",node=\"1\",method=\"create_transfers\"}} {all}\n\

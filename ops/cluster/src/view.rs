@@ -3,7 +3,7 @@
 //! Invariants
 //! * An unknown value is `None`, never 0.
 //!
-//! Not here: drawing (`ops/cli/src/monitoring/top/screen.rs`).
+//! Not here: showing a view (`ops/console`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,8 @@ const PAYMENTS: [&str; 3] = ["method=\"create_transfers\"", "method=\"create_tra
 
 #[derive(Debug, Serialize)]
 pub struct View {
-    pub cluster_id: String,
     pub leader_id: Option<u64>,
-    pub term: u64,
     pub voters: usize,
-    pub voters_serving: usize,
     /// The number of voters that may still fail before writes stop. A negative number says how many are missing. It is
     /// `None` if no node responded.
     pub quorum_margin: Option<i64>,
@@ -32,17 +29,10 @@ pub struct View {
     pub events_per_second: f64,
     /// The rate of transfers and steps of transactions that the rules refused.
     pub refused_per_second: Option<f64>,
-    pub payment_p50_seconds: Option<f64>,
     pub payment_p99_seconds: Option<f64>,
     pub shed_per_second: Option<f64>,
-    /// The rate of calls with an unknown outcome.
-    pub unknown_per_second: Option<f64>,
     pub replicas: Replicas,
-    /// A remark about an unusual condition that needs no action.
-    pub note: Option<String>,
     pub problems: Vec<String>,
-    /// The read replicas that are silent or behind, and the suspended identities.
-    pub warnings: Vec<String>,
     pub suspension: Suspension,
     pub nodes: Vec<Row>,
 }
@@ -63,21 +53,12 @@ pub struct Row {
     pub node_id: Option<u64>,
     pub data_center: String,
     pub endpoint: String,
-    pub role: String,
-    pub term: u64,
-    pub applied_index: u64,
     /// The number of entries that some node has committed and this node hasn't applied yet.
     pub lag_entries: u64,
-    pub staleness_seconds: Option<f64>,
-    pub digest: String,
     pub events_per_second: Option<f64>,
-    pub payment_p99_seconds: Option<f64>,
     pub log_sync_p99_seconds: Option<f64>,
-    pub queue_requests: Option<f64>,
     /// The share of the time in which the node's busiest threads had work to do, from 0 to 1.
     pub load: Option<f64>,
-    pub shed_per_second: Option<f64>,
-    pub memory_bytes: Option<f64>,
     /// The share of the disk that is free, from 0 to 1.
     pub disk_free_share: Option<f64>,
     /// The reason why the node isn't ready. It is empty for a ready node.
@@ -91,7 +72,6 @@ impl View {
     pub fn between(before: &Sample, now: &Sample) -> View {
         let seconds = (now.at - before.at).as_secs_f64();
         let statuses: Vec<&NodeStatus> = now.statuses().collect();
-        let cluster_id = statuses.iter().map(|status| &status.cluster_id).find(|id| !id.is_empty());
         let health = Health::of(&now.to_nodes());
         // Both lists are in the order of `now.nodes`.
         let nodes = rows(before, now, seconds);
@@ -103,22 +83,15 @@ impl View {
         let refused_per_second = leader_place
             .and_then(|place| rate(&intervals[place..=place], "jangbu_transfers_refused_total", |_| true, seconds));
         View {
-            cluster_id: cluster_id.cloned().unwrap_or_default(),
             leader_id: health.leader_id,
-            term: statuses.iter().map(|status| status.term).max().unwrap_or(0),
             voters: health.voters,
-            voters_serving: health.voters_serving,
             quorum_margin: health.quorum_margin,
             events_per_second: nodes.iter().filter_map(|row| row.events_per_second).fold(0.0, f64::max),
             refused_per_second,
-            payment_p50_seconds: percentile(0.5, payments(&intervals)),
             payment_p99_seconds: percentile(0.99, payments(&intervals)),
             shed_per_second: rate(&intervals, "jangbu_shed_total", |_| true, seconds),
-            unknown_per_second: rate(&intervals, "jangbu_calls_total", has_unknown_outcome, seconds),
             replicas: replicas(&statuses),
-            note: health.log_time_note(),
             problems: health.problems,
-            warnings: health.warnings,
             suspension: health.suspension,
             nodes,
         }
@@ -144,19 +117,10 @@ impl Row {
             node_id: None,
             data_center: String::new(),
             endpoint: endpoint.into(),
-            role: String::new(),
-            term: 0,
-            applied_index: 0,
             lag_entries: 0,
-            staleness_seconds: None,
-            digest: String::new(),
             events_per_second: None,
-            payment_p99_seconds: None,
             log_sync_p99_seconds: None,
-            queue_requests: None,
             load: None,
-            shed_per_second: None,
-            memory_bytes: None,
             disk_free_share: None,
             not_ready_because: String::new(),
             error: None,
@@ -173,24 +137,14 @@ impl Row {
         metrics: &Interval<'_>,
         seconds: f64,
     ) -> Row {
-        let staleness_ns: u64 = status.staleness_ns.parse().unwrap_or(u64::MAX);
         let now = |name: &str| metrics.now.and_then(|now| now.value(name));
         Row {
             node_id: Some(status.node_id),
             data_center: status.data_center.clone(),
-            role: status.role.clone(),
-            term: status.term,
-            applied_index: status.applied_index,
             lag_entries: furthest.saturating_sub(status.applied_index),
-            staleness_seconds: if staleness_ns == u64::MAX { None } else { Some(staleness_ns as f64 / 1e9) },
-            digest: status.digest.clone(),
             events_per_second,
-            payment_p99_seconds: percentile(0.99, metrics.histogram("jangbu_call_duration_seconds", is_payment)),
             log_sync_p99_seconds: percentile(0.99, metrics.histogram("jangbu_log_sync_duration_seconds", |_| true)),
-            queue_requests: now("jangbu_queue_requests"),
             load: metrics.load(seconds),
-            shed_per_second: metrics.rate("jangbu_shed_total", |_| true, seconds),
-            memory_bytes: now("process_resident_memory_bytes"),
             disk_free_share: match (now("jangbu_disk_free_bytes"), now("jangbu_disk_size_bytes")) {
                 (Some(free), Some(size)) if size > 0.0 => Some(free / size),
                 _ => None,
@@ -275,10 +229,6 @@ impl<'a> Interval<'a> {
     }
 }
 
-fn has_unknown_outcome(labels: &str) -> bool {
-    labels.contains("code=\"DeadlineExceeded\"")
-}
-
 fn is_payment(labels: &str) -> bool {
     PAYMENTS.iter().any(|method| labels.contains(method))
 }
@@ -342,7 +292,6 @@ mod tests {
         assert_eq!(view.shed_per_second, Some(1.0));
         // 98 of 100 took up to a millisecond, two up to two: the 99th lies in the middle of those.
         assert_eq!(view.payment_p99_seconds, Some(0.0015));
-        assert!(view.payment_p50_seconds.unwrap() < 0.001);
     }
 
     #[test]
@@ -351,12 +300,8 @@ mod tests {
         let view = View::between(&sample(at, 0, 0, 0), &sample(at + Duration::from_secs(1), 0, 0, 0));
         assert_eq!(view.payment_p99_seconds, None, "there were no payments");
         let [leader, follower, silent] = &view.nodes[..] else { panic!("{view:?}") };
-        assert_eq!((leader.queue_requests, leader.disk_free_share), (Some(7.0), Some(0.25)));
-        assert_eq!(
-            (follower.queue_requests, follower.shed_per_second),
-            (None, None),
-            "its monitoring port is disabled"
-        );
+        assert_eq!(leader.disk_free_share, Some(0.25));
+        assert_eq!((follower.disk_free_share, follower.load), (None, None), "its monitoring port is disabled");
         assert_eq!((silent.node_id, silent.error.as_deref()), (None, Some("refused")));
     }
 
@@ -365,7 +310,7 @@ mod tests {
         let only = sample(Instant::now(), 1_000, 500, 2);
         let view = View::between(&only, &only);
         assert_eq!(view.nodes[0].load, None);
-        assert_eq!(view.nodes[0].shed_per_second, None);
+        assert_eq!(view.shed_per_second, None);
     }
 
     #[test]
@@ -375,7 +320,6 @@ mod tests {
         before.nodes[0].metrics = None;
         let view = View::between(&before, &sample(at + Duration::from_secs(1), 3_000, 598, 2));
         assert_eq!(view.payment_p99_seconds, None);
-        assert_eq!(view.nodes[0].payment_p99_seconds, None);
     }
 
     #[test]

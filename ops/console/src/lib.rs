@@ -5,7 +5,7 @@
 //!     problem       the error that a browser gets
 //!     sign_in       signing in at an OpenID Connect provider
 //!     viewers       whose credentials a browser uses, and the connections that they open
-//!     cluster       the status screen: the samples of `jangbu top`, and the problems
+//!     cluster       the status screen: the nodes, the rates and the problems
 //!     ledger        accounts, statements, transfers, change events
 //!     transaction   a transaction with its steps
 //!     lists         the search, the list of accounts, the trial balance

@@ -76,7 +76,6 @@ const ASK_A_CLUSTER: &[&str] = &[
     "close-period --ledger 1 --until 2020-01-01T00:00:00Z --account 1 --against 2",
     "events",
     "load --duration 1s",
-    "top --once",
     "verify",
     "verify --deep",
     "verify --audit",
