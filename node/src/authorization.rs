@@ -54,9 +54,15 @@ pub enum RequiredRoles {
     OfAllLedgers(Roles),
 }
 
+/// A backup needs the status to choose the node that it reads from.
+const VIEW_STATUS: RequiredRoles =
+    RequiredRoles::AnyOf(Roles::of([Role::Operator, Role::Auditor, Role::Admin, Role::Backup]));
 const INSPECT: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Operator, Role::Auditor, Role::Admin]));
 /// The audit trail names the tokens of all ledgers, and a hash chain with records left out can't be verified.
-const AUDIT: RequiredRoles = RequiredRoles::OfAllLedgers(Roles::of([Role::Operator, Role::Auditor, Role::Admin]));
+/// `jangbu backup verify` and `test-restore` look up the end of a backup in the audit trail.
+const AUDIT: RequiredRoles =
+    RequiredRoles::OfAllLedgers(Roles::of([Role::Operator, Role::Auditor, Role::Admin, Role::Backup]));
+const BACK_UP: RequiredRoles = RequiredRoles::OfAllLedgers(Roles::of([Role::Operator, Role::Admin, Role::Backup]));
 const OPERATE: RequiredRoles = RequiredRoles::OfAllLedgers(Roles::of([Role::Operator, Role::Admin]));
 const GRANT: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Admin]));
 const AUTHENTICATED: RequiredRoles = RequiredRoles::AnyOf(Roles::of(Role::ALL));
@@ -76,14 +82,14 @@ pub(crate) const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/cluster.v1.Operator/LocateMembers", OPERATE),
     ("/cluster.v1.Operator/MoveLeader", OPERATE),
     ("/cluster.v1.Operator/PromoteMember", OPERATE),
-    ("/cluster.v1.Operator/ReadLog", OPERATE),
-    ("/cluster.v1.Operator/ReadSnapshot", OPERATE),
-    ("/cluster.v1.Operator/RecordBackup", OPERATE),
+    ("/cluster.v1.Operator/ReadLog", BACK_UP),
+    ("/cluster.v1.Operator/ReadSnapshot", BACK_UP),
+    ("/cluster.v1.Operator/RecordBackup", BACK_UP),
     ("/cluster.v1.Operator/RemoveMember", OPERATE),
     ("/cluster.v1.Operator/RevokeToken", GRANT),
     ("/cluster.v1.Operator/SetQuota", OPERATE),
-    ("/cluster.v1.Operator/Status", INSPECT),
-    ("/cluster.v1.Operator/TakeSnapshot", OPERATE),
+    ("/cluster.v1.Operator/Status", VIEW_STATUS),
+    ("/cluster.v1.Operator/TakeSnapshot", BACK_UP),
     ("/cluster.v1.Operator/UpdateMember", OPERATE),
     ("/cluster.v1.Operator/Verify", INSPECT),
     ("/grpc.health.v1.Health/Check", RequiredRoles::None),

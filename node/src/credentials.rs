@@ -250,6 +250,7 @@ fn grant_of(token: Token) -> Grant {
         v1::Role::Operator => Roles::of([Role::Operator]),
         v1::Role::Auditor => Roles::of([Role::Auditor]),
         v1::Role::Admin => Roles::of([Role::Admin]),
+        v1::Role::Backup => Roles::of([Role::Backup]),
     };
     let mut ledgers = token.ledgers;
     ledgers.sort_unstable();

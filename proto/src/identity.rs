@@ -48,11 +48,21 @@ pub enum Role {
     Freezer,
     /// An account-admin sets overdraft limits, closes periods, and does what a freezer does. It moves no money.
     AccountAdmin,
+    /// The backup role takes and verifies backups, so it can copy all data. It can't manage the cluster or move money.
+    Backup,
 }
 
 impl Role {
-    pub const ALL: [Role; 7] =
-        [Role::Reader, Role::Writer, Role::Operator, Role::Auditor, Role::Admin, Role::Freezer, Role::AccountAdmin];
+    pub const ALL: [Role; 8] = [
+        Role::Reader,
+        Role::Writer,
+        Role::Operator,
+        Role::Auditor,
+        Role::Admin,
+        Role::Freezer,
+        Role::AccountAdmin,
+        Role::Backup,
+    ];
 
     /// Returns the weakest role that may send a transfer with these flags. The rules refuse a control transfer that
     /// would move money.
@@ -77,6 +87,7 @@ impl Role {
             Role::Admin => "admin",
             Role::Freezer => "freezer",
             Role::AccountAdmin => "account-admin",
+            Role::Backup => "backup",
         }
     }
 
@@ -102,12 +113,8 @@ impl FromStr for Role {
 
     fn from_str(text: &str) -> Result<Self, Malformed> {
         Role::ALL.into_iter().find(|role| role.name() == text).ok_or_else(|| {
-            Malformed::new(
-                "roles",
-                format!(
-                    "unknown role `{text}`: use reader, writer, freezer, account-admin, operator, auditor or admin"
-                ),
-            )
+            let known = "reader, writer, freezer, account-admin, operator, auditor, admin or backup";
+            Malformed::new("roles", format!("unknown role `{text}`: use {known}"))
         })
     }
 }
@@ -379,6 +386,7 @@ mod tests {
             "jangbu://demo.eu-1/client/shop?roles=reader+writer&ledgers=700+710",
             "jangbu://demo/client/anna?roles=operator+auditor+admin&ledgers=all",
             "jangbu://demo/client/fraud?roles=freezer&ledgers=700",
+            "jangbu://demo/client/nightly?roles=backup&ledgers=all",
             "jangbu://demo/client/nobody?roles=&ledgers=",
         ] {
             assert_eq!(Identity::from_uri(uri).unwrap().to_uri(), uri);

@@ -16,13 +16,13 @@ use jangbu_proto::{
     token::BearerToken,
 };
 use jangbu_tests::{
-    ACCOUNTS, Addresses, Certs, Cluster, Consistency, LEDGER, NodeClient, Settings, Signal, Workload, check_history,
-    open_accounts, payment, until,
+    ACCOUNTS, Addresses, Certs, Cluster, Consistency, DEADLINE, LEDGER, NodeClient, Settings, Signal, Workload,
+    check_history, open_accounts, payment, until,
 };
 use jangbu_transport::{CertificateFiles, Channel, Http2Settings, Transport, channel};
 use prost::Message as _;
 use prost_types::FileDescriptorProto;
-use serde_json::json;
+use serde_json::{Value, json};
 use tonic::{Code, Request, Status, codegen::http::uri::PathAndQuery};
 use tonic_prost::ProstCodec;
 use tonic_reflection::pb::v1::{
@@ -35,7 +35,7 @@ use crate::command::{CONFLICT, DENIED, SUCCESS, USAGE, exits};
 const SECURED: Settings = Settings { nodes_count: 3, sizes: jangbu_tests::Sizes::Small, tls: true };
 const ONE: Settings = Settings { nodes_count: 1, ..SECURED };
 
-const ROLES: [&str; 7] = ["reader", "writer", "freezer", "account-admin", "operator", "auditor", "admin"];
+const ROLES: [&str; 8] = ["reader", "writer", "freezer", "account-admin", "operator", "auditor", "admin", "backup"];
 
 /// The documented roles of each call, written down independently of the node's table.
 fn promised(call: &str) -> Option<&'static [&'static str]> {
@@ -57,10 +57,9 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "jangbu.v1.Ledger/QueryAccounts"
         | "jangbu.v1.Ledger/QueryTransfers"
         | "jangbu.v1.Ledger/GetChangeEvents" => &["reader", "writer", "freezer", "account-admin", "auditor"],
-        "cluster.v1.Operator/Status"
-        | "cluster.v1.Operator/Identify"
+        "cluster.v1.Operator/Status" | "cluster.v1.Operator/Audit" => &["operator", "auditor", "admin", "backup"],
+        "cluster.v1.Operator/Identify"
         | "cluster.v1.Operator/Verify"
-        | "cluster.v1.Operator/Audit"
         | "cluster.v1.Operator/ListQuotas"
         | "cluster.v1.Operator/ListTokens" => &["operator", "auditor", "admin"],
         "cluster.v1.Operator/CreateToken" | "cluster.v1.Operator/RevokeToken" => &["admin"],
@@ -73,12 +72,12 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "cluster.v1.Operator/MoveLeader"
         | "cluster.v1.Operator/Drain"
         | "cluster.v1.Operator/FinalizeUpgrade"
-        | "cluster.v1.Operator/ReadSnapshot"
+        | "cluster.v1.Operator/SetQuota"
+        | "cluster.v1.Operator/ChangeSuspension" => &["operator", "admin"],
+        "cluster.v1.Operator/ReadSnapshot"
         | "cluster.v1.Operator/ReadLog"
         | "cluster.v1.Operator/RecordBackup"
-        | "cluster.v1.Operator/SetQuota"
-        | "cluster.v1.Operator/ChangeSuspension"
-        | "cluster.v1.Operator/TakeSnapshot" => &["operator", "admin"],
+        | "cluster.v1.Operator/TakeSnapshot" => &["operator", "admin", "backup"],
         "grpc.reflection.v1.ServerReflection/ServerReflectionInfo" => &ROLES,
         _ => return None,
     })
@@ -134,8 +133,9 @@ async fn every_call_is_refused_to_a_client_that_was_not_granted_it() {
             tried += 1;
         }
     }
-    let tenant = client_of(&cluster, &certs, Some(certs.client("tenant", "operator,admin", "7")));
-    for call in calls.iter().filter(|call| promised(call) == Some(&["operator", "admin"])) {
+    let tenant = client_of(&cluster, &certs, Some(certs.client("tenant", "operator,admin,backup", "7")));
+    let needs_all_ledgers = |call: &str| matches!(promised(call), Some(["operator", "admin", ..]));
+    for call in calls.iter().filter(|call| needs_all_ledgers(call)) {
         let refused = make(&tenant, call).await.unwrap_or_else(|| panic!("a tenant may call {call}"));
         assert_eq!(reason::details(&refused).reason, reason::LEDGER_NOT_GRANTED, "{call}: {refused:?}");
     }
@@ -348,6 +348,51 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
         assert!(!seen.contains(&secret), "node {id} shows the secret");
     }
     cluster.kill_all();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_role_takes_and_verifies_backups_but_changes_nothing() {
+    let cluster = Cluster::start_with(ONE).await;
+    let certs = cluster.certs.clone().expect("it is secured");
+    open_accounts(&cluster, 1).await;
+    let [ca, token, location] =
+        ["client-authority.crt", "backup.token", "backups"].map(|name| certs.dir.join(name).display().to_string());
+    exits(SUCCESS, &cluster, &["token", "create", "nightly", "--role", "backup", "--ledgers", "all", "--out", &token]);
+    let credentials = ["--ca", &ca, "--token-file", &token];
+    let as_backup = |code: i32, arguments: &[&str]| exits(code, &cluster, &[arguments, &credentials[..]].concat());
+
+    // `verify` fails unless the full backup was recorded in the audit trail.
+    as_backup(SUCCESS, &["backup", "run", &location]);
+    as_backup(SUCCESS, &["backup", "verify", &location]);
+
+    let follow = ["backup", "run", &location, "--follow", "--interval", "100ms", "-o", "json"];
+    let log = certs.dir.join("backup.log");
+    let continuous = cluster.start_command(&[1], &[&follow[..], &credentials[..]].concat(), &log);
+    until("the backup follows the log", async || continuous.output().contains("following its log").then_some(())).await;
+    cluster.client(1).create_transfers(&[payment(1)], DEADLINE).await.expect("the cluster accepts payments");
+    let paid_index = cluster.status(1).await.applied_index;
+    until("the payment is archived", async || {
+        let output = continuous.output();
+        let mut reports = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        reports.any(|report| report["archived_to"].as_u64() >= Some(paid_index)).then_some(())
+    })
+    .await;
+    continuous.signal(Signal::Terminate);
+    let ended = continuous.ended("it was told to").await;
+    ended.assert_clean();
+    assert!(!ended.output.contains("needs the role"), "{}", ended.output);
+
+    for command in [
+        "member remove 1 --force",
+        "quota set accounts 9",
+        "suspend writes",
+        "token create another --role writer --ledgers all",
+        "transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1",
+    ] {
+        let arguments: Vec<&str> = command.split(' ').collect();
+        let denied = as_backup(DENIED, &arguments);
+        assert!(String::from_utf8_lossy(&denied.stderr).contains("is granted backup"), "{command}: {denied:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tonic::codegen::http::Request;
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: true };
-const ROLES: [&str; 7] = ["reader", "writer", "freezer", "account-admin", "operator", "auditor", "admin"];
+const ROLES: [&str; 8] = ["reader", "writer", "freezer", "account-admin", "operator", "auditor", "admin", "backup"];
 
 /// The documented roles of each route, written down independently of the node's table. `None`: open to all.
 fn promised(method: &str, path: &str) -> Option<&'static [&'static str]> {

@@ -341,11 +341,11 @@ async fn change_events_of_other_ledgers_advance_the_cursor_but_cannot_be_selecte
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_stream_of_a_backup_ends_with_its_token() {
     let bank = Bank::open().await;
-    let operator = bank.client("backup", "operator", &[]).await;
+    let backup = bank.client("backup", "backup", &[]).await;
     let status = bank.root.status().await.unwrap();
     let after = EntryId { term: status.term, node_id: status.leader_id, index: status.applied_index };
     let request = ReadLogRequest { after: Some(after), follow: true };
-    let mut log = operator.operator().read_log(request).await.expect("it may").into_inner();
+    let mut log = backup.operator().read_log(request).await.expect("it may").into_inner();
     bank.revoke("backup").await;
     let ended = async {
         while log.message().await?.is_some() {}

@@ -15,7 +15,7 @@ fn path(cluster: &Cluster, name: &str) -> PathBuf {
 fn rotate(cluster: &Cluster, number: u32) {
     let name = format!("job-{number}");
     let file = path(cluster, &name).display().to_string();
-    exits(SUCCESS, cluster, &["token", "create", &name, "--role", "admin", "--ledgers", "all", "--out", &file]);
+    exits(SUCCESS, cluster, &["token", "create", &name, "--role", "backup", "--ledgers", "all", "--out", &file]);
     fs::rename(file, path(cluster, "token")).unwrap();
     if number > 0 {
         exits(SUCCESS, cluster, &["token", "revoke", &format!("job-{}", number - 1)]);

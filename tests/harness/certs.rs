@@ -32,6 +32,8 @@ pub(crate) enum Principal {
     Operator,
     /// An admin of all ledgers, who manages tokens.
     Admin,
+    /// The backup role on all ledgers.
+    Backup,
 }
 
 impl Principal {
@@ -40,6 +42,7 @@ impl Principal {
         match arguments.first() {
             Some(&("account" | "transaction" | "transfer" | "import" | "migrate" | "load")) => Principal::Writer,
             Some(&"token") => Principal::Admin,
+            Some(&"backup") if arguments.get(1) != Some(&"forget") => Principal::Backup,
             _ => Principal::Operator,
         }
     }
@@ -70,6 +73,7 @@ impl Certs {
         certs.client(&Principal::Writer.name(), "writer", "all");
         certs.client(&Principal::Operator.name(), "operator,auditor", "all");
         certs.client(&Principal::Admin.name(), "admin", "all");
+        certs.client(&Principal::Backup.name(), "backup", "all");
         certs
     }
 

@@ -64,7 +64,7 @@ class Tokens(Case):
     BACKUP = ["backup", "run", "backups", "--token-file", "backup.token", "-o", "json"]
 
     def supply_token(self, name):
-        self.world.jangbu("token", "create", name, "--role", "operator", "--ledgers", "all", "--out", name)
+        self.world.jangbu("token", "create", name, "--role", "backup", "--ledgers", "all", "--out", name)
         (self.world.directory / name).replace(self.world.directory / "backup.token")
 
     def metric(self, name):

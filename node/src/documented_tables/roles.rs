@@ -10,8 +10,16 @@ use crate::{
 };
 
 /// All roles, in the order in which the page introduces them.
-const COLUMNS: [Role; Role::ALL.len()] =
-    [Role::Reader, Role::Writer, Role::Freezer, Role::AccountAdmin, Role::Operator, Role::Auditor, Role::Admin];
+const COLUMNS: [Role; Role::ALL.len()] = [
+    Role::Reader,
+    Role::Writer,
+    Role::Freezer,
+    Role::AccountAdmin,
+    Role::Operator,
+    Role::Auditor,
+    Role::Admin,
+    Role::Backup,
+];
 
 /// Lists the writes, and then the reads.
 pub(super) fn of_ledger_calls() -> String {

@@ -22,7 +22,7 @@ CLIENTS = {
     "shop": ("writer", f"{LEDGER},{OTHER_LEDGER}"),
     "reader": ("reader", "all"),
     "tenant": ("reader", str(LEDGER)),
-    "operator": ("operator", "all"),
+    "backup": ("backup", "all"),
 }
 
 

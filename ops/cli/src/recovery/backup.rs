@@ -47,7 +47,7 @@ pub enum Command {
   # take a full backup, then archive every later change within seconds
   jangbu backup run s3://bank-backup/main --key-file k --follow
 
-Reads from a follower if possible. Requires the operator role for all ledgers.
+Reads from a follower if possible. Requires the backup or operator role for all ledgers.
 Exits with code 3 if objects from earlier full backups are missing, even though the new backup is stored.
 Each cluster needs its own backup location.
 For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT.")]

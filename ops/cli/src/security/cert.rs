@@ -59,7 +59,8 @@ Roles:
   account-admin  sets overdraft limits, and can do everything that a freezer can
   operator       operates the cluster: members, leader, snapshots, verification
   auditor        reads everything, including administrative data; can't change anything
-  admin          manages tokens, and can do everything that an operator can; can't create transfers")]
+  admin          manages tokens, and can do everything that an operator can; can't create transfers
+  backup         takes and verifies backups, which contain all data; can't operate the cluster")]
     Client(ClientArgs),
     /// Show the identity, CA and expiry date of certificates.
     #[command(after_help = "Example:\n  jangbu cert show certs/*.crt")]
@@ -116,7 +117,7 @@ pub struct NodeArgs {
 pub struct ClientArgs {
     /// The client name: letters, digits, dots, hyphens and underscores.
     pub name: String,
-    /// Comma-separated roles: reader, writer, freezer, account-admin, operator, auditor, admin.
+    /// Comma-separated roles: reader, writer, freezer, account-admin, operator, auditor, admin, backup.
     #[arg(long, value_name = "ROLES", value_parser = roles)]
     pub roles: Roles,
     /// Comma-separated ledgers that the roles apply to, or `all`.

@@ -33,7 +33,7 @@ pub enum Command {
   jangbu token create nightly --role auditor --ledgers all --expires 365d -o json
   jangbu --token-file shop.token --ca certs/client-authority.crt account list --ledger 700
 
-Roles: reader, writer, freezer, account-admin, operator, auditor, admin; see `jangbu cert client --help`.
+Roles: reader, writer, freezer, account-admin, operator, auditor, admin, backup; see `jangbu cert client --help`.
 A token has exactly one role.")]
     Create(Create),
     /// List all tokens, including expired and revoked tokens.
@@ -52,7 +52,7 @@ pub struct Create {
     /// The token name: letters, digits, '-' and '_'. Names can't be reused.
     #[arg(value_parser = name)]
     name: String,
-    /// reader, writer, freezer, account-admin, operator, auditor or admin.
+    /// reader, writer, freezer, account-admin, operator, auditor, admin or backup.
     #[arg(long, value_name = "ROLE", value_parser = role)]
     role: Role,
     /// Comma-separated ledgers that the token grants access to, or `all`.
@@ -166,6 +166,7 @@ fn wire(role: Role) -> v1::Role {
         Role::Operator => v1::Role::Operator,
         Role::Auditor => v1::Role::Auditor,
         Role::Admin => v1::Role::Admin,
+        Role::Backup => v1::Role::Backup,
     }
 }
 
