@@ -370,6 +370,10 @@ class Backup(unittest.TestCase):
         cls.objects = render(ALL_OPTIONS)
         cls.pods = pod_templates(cls.objects)
 
+    def test_the_backup_has_only_the_backup_role(self):
+        config = tomllib.loads(self.objects["ConfigMap", "books-controller"]["data"]["controller.toml"])
+        self.assertEqual(config["clients"]["backup"], {"roles": ["backup"], "ledgers": "all"})
+
     def test_only_the_backup_has_its_service_account(self):
         users = {name for name, pod in self.pods.items() if pod["spec"].get("serviceAccountName") == "books-backup"}
         self.assertEqual(users, {"books-backup", "books-full-backup"})

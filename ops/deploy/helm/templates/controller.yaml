@@ -25,7 +25,7 @@ clients.{{ $name }}.roles = {{ toJson $client.roles }}
 clients.{{ $name }}.ledgers = {{ toJson $client.ledgers | trimAll "[]\"" | quote }}
 {{- end }}
 {{- if .Values.backup.enabled }}
-clients.backup = { roles = ["operator"], ledgers = "all" }
+clients.backup = { roles = ["backup"], ledgers = "all" }
 {{- end }}
 {{- if .Values.publisher.enabled }}
 clients.publisher = { roles = ["reader"], ledgers = "all" }
