@@ -81,6 +81,9 @@ pub struct Authors {
     numbers: BTreeMap<Author, AuthorNumber>,
     /// How many of the authors are subjects of each OIDC provider.
     subjects_counts: BTreeMap<String, u64>,
+    /// The time of each author's latest request, in the order of their numbers. It serves only for monitoring, so it is
+    /// neither stored nor part of the digest.
+    last_requests_at: Vec<u64>,
 }
 
 impl Authors {
@@ -121,6 +124,22 @@ impl Authors {
         let number = self.next_number();
         self.numbers.insert(author.clone(), number);
         self.names.push(author);
+        self.last_requests_at.push(0);
+    }
+
+    /// Returns the time of an author's latest request, which is 0 if it has made none since this table was loaded.
+    /// Returns `None` if the author is new.
+    pub fn last_request_at(&self, author: &Author) -> Option<u64> {
+        let number = self.numbers.get(author)?;
+        Some(self.last_requests_at[number.0 as usize - 1])
+    }
+
+    /// Notes a request by the author with this number. Does nothing if the table has no such number.
+    pub(crate) fn note_request(&mut self, number: AuthorNumber, time: u64) {
+        let Some(index) = number.0.checked_sub(1) else { return };
+        if let Some(last_request_at) = self.last_requests_at.get_mut(index as usize) {
+            *last_request_at = time;
+        }
     }
 
     /// Recomputes the table's part of the journal's digest.

@@ -331,7 +331,7 @@ impl Books {
     }
 
     /// Adds a request's new author to the table if the request has created anything, and unsets the author.
-    fn record_author(&mut self) {
+    fn record_author(&mut self, time: u64) {
         let RequestAuthor { name, number } = mem::take(&mut self.request_author);
         let has_events = self.head.next_event > self.request_first;
         let has_accounts = self.accounts.len() > self.request_accounts_before;
@@ -339,6 +339,7 @@ impl Books {
             self.head.digest.add_author(number, &name);
             self.authors.push(name);
         }
+        self.authors.note_request(number, time);
     }
 }
 
@@ -661,7 +662,7 @@ impl Books {
             }
         }
         self.request_touched.clear();
-        self.record_author();
+        self.record_author(time);
         self.head.last_timestamp = time;
         self.free_retired_share();
     }

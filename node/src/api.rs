@@ -4,6 +4,7 @@
 
 pub mod authentication;
 pub mod backup;
+pub mod client_gate;
 pub mod cluster_check;
 pub mod early_refusal;
 pub mod handshake_gate;

@@ -75,6 +75,7 @@ pub(crate) const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/cluster.v1.Operator/CreateToken", GRANT),
     ("/cluster.v1.Operator/Drain", OPERATE),
     ("/cluster.v1.Operator/FinalizeUpgrade", OPERATE),
+    ("/cluster.v1.Operator/ForgetBackup", OPERATE),
     ("/cluster.v1.Operator/Identify", INSPECT),
     ("/cluster.v1.Operator/Initialize", OPERATE),
     ("/cluster.v1.Operator/ListQuotas", INSPECT),
@@ -86,6 +87,7 @@ pub(crate) const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/cluster.v1.Operator/ReadSnapshot", BACK_UP),
     ("/cluster.v1.Operator/RecordBackup", BACK_UP),
     ("/cluster.v1.Operator/RemoveMember", OPERATE),
+    ("/cluster.v1.Operator/ReportBackup", BACK_UP),
     ("/cluster.v1.Operator/RevokeToken", GRANT),
     ("/cluster.v1.Operator/SetQuota", OPERATE),
     ("/cluster.v1.Operator/Status", VIEW_STATUS),
@@ -447,6 +449,11 @@ impl ClientAuthorizer {
             authorization.check_all_ledgers()?;
         }
         Ok(authorization)
+    }
+
+    /// Returns the name of the identity that a caller's token or certificate claims, without verifying it.
+    pub fn claimed_name(&self, client: &ConnectionInfo, token: Option<&Bearer>) -> Option<String> {
+        self.credentials.as_ref()?.claimed_name(client, token)
     }
 
     /// Refuses a token that was sent without TLS, unless the environment names callers by their tokens.

@@ -97,6 +97,18 @@ impl Credentials {
         Ok((grant.clone(), VerifiedCredential { grant, credential, credentials: self.clone() }))
     }
 
+    /// Returns the name that [`Self::authenticate`] would grant if the credential were valid.
+    pub fn claimed_name(&self, client: &ConnectionInfo, token: Option<&Bearer>) -> Option<String> {
+        match token {
+            Some(Bearer::ApiToken(token)) => Some(name_of_token(token.id())),
+            Some(Bearer::Jwt(token)) => self.oidc.as_ref()?.claimed_name(token.reveal()),
+            None => match &client.certificate()?.identity {
+                Ok(Identity::Client { grant, .. }) => Some(grant.name.clone()),
+                _ => None,
+            },
+        }
+    }
+
     fn check_not_suspended(&self, grant: &Grant) -> Result<(), CallError> {
         if self.tokens.is_suspended(&grant.name) { Err(identity_suspended(&grant.name)) } else { Ok(()) }
     }
@@ -238,8 +250,12 @@ impl fmt::Debug for VerifiedCredential {
     }
 }
 
-/// Returns the grant of a token. The grant's name has a prefix that no certificate's name can have, so a token and a
+/// Returns the name of a token's identity. It has a prefix that no certificate's name can have, so a token and a
 /// certificate with the same name are two identities.
+fn name_of_token(id: &str) -> String {
+    format!("{}{id}", jangbu_proto::token::NAME_PREFIX)
+}
+
 fn grant_of(token: Token) -> Grant {
     let roles = match token.role() {
         v1::Role::Unspecified => Roles::NONE,
@@ -256,7 +272,7 @@ fn grant_of(token: Token) -> Grant {
     ledgers.sort_unstable();
     ledgers.dedup();
     let ledgers = if ledgers.is_empty() { Ledgers::All } else { Ledgers::Only(ledgers) };
-    Grant { name: format!("{}{}", jangbu_proto::token::NAME_PREFIX, token.token_id), roles, ledgers }
+    Grant { name: name_of_token(&token.token_id), roles, ledgers }
 }
 
 /// Returns the identity that a certificate proves, if the certificate is of this cluster and hasn't expired.

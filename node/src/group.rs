@@ -66,6 +66,7 @@ use crate::{
         watchdog::Watchdog,
         write::{batcher::Batcher, proposer::Proposer},
     },
+    outcomes::Outcomes,
     peers::{PeerNotice, envelope::EnvelopeCheck, network::Network, snapshot_receiver::SnapshotReception},
     process::Process,
 };
@@ -100,6 +101,7 @@ pub struct Group {
     pub quotas: Arc<QuotaCheck>,
     pub disk_space: Arc<DiskSpace>,
     pub backup_lag: Arc<BackupLag>,
+    pub outcomes: Arc<Outcomes>,
     pub membership: Arc<Membership>,
     pub administration: Arc<Administration>,
     pub snapshots: Arc<SnapshotSchedule>,
@@ -129,6 +131,7 @@ impl Group {
         let reader = Reader::start(process, raft.clone(), log_stats.clone(), applied.clone(), leadership.clone());
         let disk_space = Arc::new(DiskSpace::new(process, state.clone()));
         let backup_lag = Arc::new(BackupLag::new(log.clone(), state.clone(), applied.clone()));
+        let outcomes = Arc::new(Outcomes::new(process, state.clone()));
         let quotas =
             Arc::new(QuotaCheck::new(state.clone(), reader.clone(), disk_space.clone(), metrics.clone(), &config.oidc));
         let membership = Arc::new(Membership {
@@ -186,6 +189,7 @@ impl Group {
             quotas,
             disk_space,
             backup_lag,
+            outcomes,
             membership,
             administration: Arc::new(administration),
             snapshots: Arc::new(snapshots),
@@ -234,6 +238,7 @@ impl Group {
         background.spawn(self.envelope_check.newcomers.clone().run(self.raft.clone(), peers.clone()));
         background.spawn(self.snapshots.clone().run());
         background.spawn(self.backup_lag.clone().run());
+        background.spawn(self.outcomes.clone().run());
         background.spawn(write_commits(self.log.clone()));
         background.spawn(check_files(self.log.clone()));
     }

@@ -13,7 +13,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use jangbu_proto::phrases::{DISK_FULL_WARNING, DISK_WARNING};
+use jangbu_proto::{
+    cluster::v1::ContinuousBackup,
+    phrases::{DISK_FULL_WARNING, DISK_WARNING, RELOAD_WARNING},
+};
 use openraft::{ServerState, async_runtime::WatchReceiver};
 use tokio::{runtime::Handle, time::Instant};
 
@@ -23,7 +26,7 @@ use crate::{
     process::Process,
     process_stats::ProcessStats,
     repair::recent_repairs_count,
-    tls,
+    tls::{self, TlsIdentity},
 };
 
 /// How long [`Health::check`] may take: longer than an election on one machine or in a metropolis and than a read under
@@ -174,7 +177,16 @@ impl Health {
             );
         }
         warnings.extend(tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock));
+        warnings.extend(self.process.tls.iter().flat_map(TlsIdentity::reload_warnings));
+        if self.process.metrics.oidc_key_files_unusable.get() > 0 {
+            warnings.push(format!("{RELOAD_WARNING} the keys_file of an OIDC provider; its log says why"));
+        }
         warnings
+    }
+
+    /// Returns what this node knows of each continuous backup.
+    pub fn continuous_backups(&self) -> Vec<ContinuousBackup> {
+        self.group.backup_lag.continuous(self.process.clock_skew.reach(self.group.state.head().last_timestamp))
     }
 
     /// Returns whether this node counts towards a quorum: it votes, keeps up with a leader, and its disk responds.
@@ -300,6 +312,8 @@ impl Health {
             accounts: self.group.state.accounts_count(),
             backed_up_at: self.group.state.backed_up_at(),
             backup_lag: self.group.backup_lag.age(self.process.clock_skew.reach(head.last_timestamp)),
+            continuous_backups: self.continuous_backups(),
+            writes_suspended: self.group.state.read_suspension(|suspension| suspension.are_writes_suspended()),
             events: head.next_event.0,
             transfers_refused: self.group.state.refusals_count(),
             pendings_open: head.pendings_open,

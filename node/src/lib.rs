@@ -35,6 +35,7 @@ pub mod monitoring;
 pub mod node;
 pub mod oidc;
 pub mod operations;
+pub mod outcomes;
 pub mod peers;
 pub mod ports;
 pub mod process;

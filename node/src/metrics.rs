@@ -10,6 +10,8 @@
 //!
 //! Not here: the port that serves them (`monitoring.rs`), alerts (`ops/deploy`).
 
+mod outcomes;
+
 use std::{
     collections::BTreeMap,
     fmt,
@@ -20,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use jangbu_proto::{reason, request::Priority};
+use jangbu_proto::{cluster::v1::ContinuousBackup, reason, request::Priority};
 use jangbu_raft_store::{SyncHistogram, panics::poisoned};
 use prometheus_client::{
     encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet, text},
@@ -36,6 +38,7 @@ use prometheus_client::{
 };
 use tokio::time::Instant;
 
+use self::outcomes::OutcomeMetrics;
 use crate::{
     error::CallError,
     process_stats::ProcessStats,
@@ -68,14 +71,14 @@ pub struct Metrics {
     /// Snapshots that other nodes sent and that couldn't be opened here. Must be 0.
     pub snapshots_refused: Counter,
     pub integrity: Integrity,
-    /// The number of continuous backups that follow this node's log.
-    pub backups_following: Gauge,
+    pub outcomes: OutcomeMetrics,
     /// The number of expiry entries that this node has proposed.
     pub expiry_entries: Counter,
     /// The number of leader changes that this node has seen, including the first election.
     pub leader_changes: Counter,
     certificate_expiry: Family<CertificateLabels, Gauge>,
     certificate_renewal_overdue: Family<CertificateLabels, Gauge>,
+    certificate_reload_failed: Family<CertificateLabels, Gauge>,
     oidc_checks: Family<OutcomeLabels, Counter>,
     oidc_keys_fetched: Family<ProviderLabels, Gauge>,
     /// The number of OIDC providers whose file of keys can't be used. It must be 0.
@@ -174,6 +177,18 @@ struct CertificateLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct BackupLabels {
+    location: String,
+}
+
+impl BackupLabels {
+    /// Escapes the location, which the encoder doesn't do. A location has no control characters.
+    fn of(location: &str) -> Self {
+        Self { location: location.replace('\\', r"\\").replace('"', r#"\""#) }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ThreadsLabels {
     threads: &'static str,
 }
@@ -197,6 +212,9 @@ struct RaftGauges {
     accounts: Gauge,
     backed_up_at: Gauge,
     backup_lag: Gauge,
+    continuous_backup_lag: Family<BackupLabels, Gauge>,
+    continuous_backup_reporting: Family<BackupLabels, Gauge>,
+    writes_suspended: Gauge,
     events: Counter,
     transfers_refused: Counter,
     pendings_open: Gauge,
@@ -256,6 +274,9 @@ pub struct Readings {
     pub backed_up_at: u64,
     /// The age of the oldest change that no backup has reported as archived.
     pub backup_lag: Duration,
+    pub continuous_backups: Vec<ContinuousBackup>,
+    /// Whether writes are suspended for the whole cluster.
+    pub writes_suspended: bool,
     pub events: u64,
     pub transfers_refused: u64,
     pub pendings_open: u64,
@@ -353,11 +374,12 @@ impl Metrics {
             clock_skew_exceeded: Gauge::default(),
             snapshots_refused: Counter::default(),
             integrity: Integrity::default(),
-            backups_following: Gauge::default(),
+            outcomes: OutcomeMetrics::default(),
             expiry_entries: Counter::default(),
             leader_changes: Counter::default(),
             certificate_expiry: Family::default(),
             certificate_renewal_overdue: Family::default(),
+            certificate_reload_failed: Family::default(),
             oidc_checks: Family::default(),
             oidc_keys_fetched: Family::default(),
             oidc_key_files_unusable: Gauge::default(),
@@ -381,6 +403,7 @@ impl Metrics {
         }
         for listener in [CLIENTS, PEERS] {
             metrics.record_certificate(listener, 0, false);
+            metrics.record_certificate_reload(listener, false);
         }
         Arc::new(Self { registry, process_registry, ..metrics })
     }
@@ -435,11 +458,7 @@ impl Metrics {
             self.snapshots_refused.clone(),
         );
         self.integrity.register(registry);
-        registry.register(
-            "backups_following",
-            "Continuous backups following this node's log",
-            self.backups_following.clone(),
-        );
+        self.outcomes.register(registry);
         registry.register(
             "expiry_entries",
             "Entries proposed to expire pending transfers",
@@ -460,6 +479,11 @@ impl Metrics {
             "certificate_renewal_overdue",
             "1 if one of this node's certificates has less than a tenth of its lifetime and less than a week left",
             self.certificate_renewal_overdue.clone(),
+        );
+        registry.register(
+            "certificate_reload_failed",
+            "1 while this node can't use its changed certificate, key or CA files",
+            self.certificate_reload_failed.clone(),
         );
         registry.register("oidc_checks", "OIDC tokens that weren't in the cache, by outcome", self.oidc_checks.clone());
         registry.register(
@@ -499,6 +523,11 @@ impl Metrics {
         let labels = CertificateLabels { listener };
         self.certificate_expiry.get_or_create(&labels).set(expires_at_s);
         self.certificate_renewal_overdue.get_or_create(&labels).set(is_renewal_overdue.into());
+    }
+
+    /// Records whether the changed TLS files of a port can't be used.
+    pub fn record_certificate_reload(&self, listener: &'static str, has_failed: bool) {
+        self.certificate_reload_failed.get_or_create(&CertificateLabels { listener }).set(has_failed.into());
     }
 
     /// Returns the expiry that [`Self::record_certificate`] has recorded, if the renewal is overdue.
@@ -609,6 +638,22 @@ impl RaftGauges {
             Unit::Seconds,
             self.backup_lag.clone(),
         );
+        registry.register_with_unit(
+            "continuous_backup_lag",
+            "Age of the oldest change that a continuous backup hasn't reported as stored; 0 if there is none",
+            Unit::Seconds,
+            self.continuous_backup_lag.clone(),
+        );
+        registry.register(
+            "continuous_backup_reporting",
+            "1 if a continuous backup has reported to this node in the last 30 seconds",
+            self.continuous_backup_reporting.clone(),
+        );
+        registry.register(
+            "writes_suspended",
+            "1 while writes are suspended for the whole cluster",
+            self.writes_suspended.clone(),
+        );
         registry.register("events", "Total number of change events in the ledger", self.events.clone());
         registry.register(
             "transfers_refused",
@@ -716,6 +761,14 @@ impl RaftGauges {
         self.accounts.set(now.accounts as i64);
         self.backed_up_at.set((now.backed_up_at / 1_000_000_000) as i64);
         self.backup_lag.set(now.backup_lag.as_secs() as i64);
+        self.continuous_backup_lag.clear();
+        self.continuous_backup_reporting.clear();
+        for backup in now.continuous_backups {
+            let labels = BackupLabels::of(&backup.location);
+            self.continuous_backup_lag.get_or_create(&labels).set(backup.lag_s as i64);
+            self.continuous_backup_reporting.get_or_create(&labels).set(backup.is_reporting.into());
+        }
+        self.writes_suspended.set(now.writes_suspended.into());
         self.events.inner().store(now.events, Ordering::Relaxed);
         self.transfers_refused.inner().store(now.transfers_refused, Ordering::Relaxed);
         self.pendings_open.set(now.pendings_open as i64);

@@ -205,6 +205,7 @@ impl Node {
         process.background.spawn(repair::confirm_copied_state(process.clone(), group.clone()));
         process.background.spawn(repair::save_digests(process.clone(), group.clone()));
         if let Some(tls) = tls {
+            process.background.spawn(group.outcomes.clone().follow_handshakes(tls.rejected_client_handshakes()));
             process.background.spawn(tls.watch(process.environment.clock.clone(), process.metrics.clone()));
         }
 

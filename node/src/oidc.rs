@@ -105,6 +105,17 @@ impl Oidc {
         Ok(jwt)
     }
 
+    /// Returns the name that a token claims, without verifying the token. The provider is the one that matches the
+    /// token best, because the fault may be that its issuer or its audience has changed.
+    pub fn claimed_name(&self, token: &str) -> Option<String> {
+        let claimed = Unverified::parse(token).ok()?;
+        let configs = self.providers.iter().map(|provider| &provider.config);
+        let best = configs.max_by_key(|config| {
+            (claimed.is_from(&config.issuer), claimed.is_for(&config.audience_claim, &config.audience))
+        })?;
+        Some(rules::name_of(best, &claimed.subject(&best.subject_claim)?))
+    }
+
     /// Verifies a token, unless its connection has sent too many that were refused. A limit for the whole node, or for
     /// an address, would let forged tokens keep out the new tokens of other callers.
     fn verify_within_limit(&self, client: &ConnectionInfo, token: &str, now_s: u64) -> Result<VerifiedJwt, CallError> {

@@ -28,6 +28,11 @@ impl Operation {
     }
 }
 
+/// Returns whether the gRPC method at `path` writes to the ledger.
+pub fn is_write(path: &str) -> bool {
+    OPERATIONS.iter().find(|operation| operation.grpc_path == path).is_some_and(|operation| !operation.is_read())
+}
+
 /// An HTTP method and path, and the endpoint that serves them.
 #[derive(Debug)]
 pub struct Route {

@@ -20,7 +20,7 @@ use tonic_health::{
 
 use crate::{
     api::{
-        SMALL_MESSAGE_BYTES_MAX, authentication::PeerAuthorizer, backup::BackupApi, cluster_check::WithClusterCheck,
+        SMALL_MESSAGE_BYTES_MAX, authentication::PeerAuthorizer, backup::BackupApi, client_gate::ClientGate,
         early_refusal::LedgerRefusal, handshake_gate::handshake_gate, http::HttpApi, ledger::LedgerApi,
         operator::OperatorApi, peer::PeerApi,
     },
@@ -134,16 +134,20 @@ impl Listeners {
             verifier: Arc::new(Verifier::new(group.state.clone())),
             metrics_port: monitoring.map_or(0, |monitoring| port_of(&monitoring.address)),
         });
-        // Both ports for clients share the authorizer, so that a caller's rate limit covers all its calls.
-        let authorizer = Arc::new(client_authorizer(process, group));
-        let client = client_server(process, group, authorizer.clone(), health.clone(), operator.clone()).await?;
+        // Both ports for clients share the gate, so that a caller's rate limit covers all its calls.
+        let gate = Arc::new(ClientGate {
+            authorizer: client_authorizer(process, group),
+            identity: process.identity.clone(),
+            outcomes: group.outcomes.clone(),
+        });
+        let client = client_server(process, group, gate.clone(), health.clone(), operator.clone()).await?;
         let peer = peer_server(process, group, operator);
 
         spawn_peer_port(process, group, peer, self.peer);
         spawn_client_port(process, client, self.client);
         if let Some(listener) = self.api {
             let service = LedgerService::new(process, group);
-            let api = Arc::new(HttpApi { process: process.clone(), service, authorizer });
+            let api = Arc::new(HttpApi { process: process.clone(), service, gate });
             spawn_api_port(process, api, listener);
         }
         if let Some(monitoring) = monitoring {
@@ -172,7 +176,7 @@ fn spawn_client_port(process: &Process, server: Server, listener: Listener) {
     let stop = process.clients.stop.clone();
     let grace = process.config.limits.drain_max();
     let settings = settings_of_clients(process);
-    let refusal = LedgerRefusal::new(process.concurrency.clone());
+    let refusal = LedgerRefusal::new(process.concurrency.clone(), &process.metrics);
     let server = server.with_gate(handshake_gate(process, ClientPort::Grpc));
     let listener = listener.with_early_refusal(refusal, settings.streams_max);
     process.clients.spawn_to_end(async move {
@@ -231,7 +235,7 @@ fn start_oidc(process: &Process) -> Option<Arc<Oidc>> {
 async fn client_server(
     process: &Arc<Process>,
     group: &Arc<Group>,
-    authorizer: Arc<ClientAuthorizer>,
+    gate: Arc<ClientGate>,
     health: Arc<Health>,
     operator: OperatorServer<OperatorApi>,
 ) -> Result<Server, NodeError> {
@@ -249,13 +253,12 @@ async fn client_server(
         .map_err(|error| NodeError::Config(error.to_string()))?;
     let limits = &process.config.limits;
     let service = LedgerService::new(process, group);
-    let ledger = LedgerServer::new(LedgerApi { process: process.clone(), service });
+    let ledger = LedgerServer::new(LedgerApi { process: process.clone(), service, outcomes: group.outcomes.clone() });
     let routes = Routes::new(ledger.max_decoding_message_size(limits.message_bytes_max))
         .add_service(operator.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
         .add_service(health_service.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
         .add_service(reflection.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX));
-    let authorizer = WithClusterCheck { authorizer, identity: process.identity.clone() };
-    Ok(Server::with_auth(routes, Arc::new(authorizer)))
+    Ok(Server::with_auth(routes, gate))
 }
 
 fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorServer<OperatorApi>) -> Server {

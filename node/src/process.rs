@@ -36,6 +36,8 @@ pub struct Process {
     pub config: NodeConfig,
     pub environment: Environment,
     pub identity: Arc<Identity>,
+    /// The node's certificates and keys, which are absent if TLS is off.
+    pub tls: Option<TlsIdentity>,
     pub metrics: Arc<Metrics>,
     pub peers: Arc<Peers>,
     pub write_capacity: Arc<WriteCapacity>,
@@ -89,6 +91,7 @@ impl Process {
             end,
             background: Tasks::default(),
             clients: Tasks::on(environment.client_runtime.clone()),
+            tls: tls.cloned(),
             identity,
             metrics,
             environment,

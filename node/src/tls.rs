@@ -18,9 +18,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use jangbu_proto::identity::Identity;
-use jangbu_transport::{ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsTransport, Transport};
-use tokio::time::{Instant, sleep};
+use jangbu_proto::{identity::Identity, phrases::RELOAD_WARNING};
+use jangbu_transport::{ClientAuth, OwnName, RejectedHandshake, TlsCredentials, TlsFileError, TlsTransport, Transport};
+use tokio::{
+    sync::broadcast,
+    time::{Instant, sleep},
+};
 
 use crate::{
     config::{NodeConfig, TlsFiles},
@@ -36,6 +39,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const WARN_EVERY: Duration = Duration::from_secs(24 * 3_600);
 
 /// The certificates and keys of a node's ports.
+#[derive(Clone)]
 pub struct TlsIdentity {
     cluster: String,
     pub is_read_replica: bool,
@@ -82,6 +86,19 @@ impl TlsIdentity {
         self.ports().into_iter().flat_map(|(_, credentials)| credentials.faults(now)).collect()
     }
 
+    /// Returns a receiver of the handshakes that the ports for clients reject from now on.
+    pub fn rejected_client_handshakes(&self) -> broadcast::Receiver<RejectedHandshake> {
+        self.client.rejected_handshakes()
+    }
+
+    /// Returns a warning for each port whose files have changed, but can't be used.
+    pub fn reload_warnings(&self) -> impl Iterator<Item = String> {
+        self.ports().into_iter().filter_map(|(listener, credentials)| {
+            let error = credentials.reload_error()?;
+            Some(format!("{RELOAD_WARNING} its TLS files for {listener} ({error}); correct them before it restarts"))
+        })
+    }
+
     fn ports(&self) -> [(&'static str, &TlsCredentials); 2] {
         [(CLIENTS, &self.client), (PEERS, &self.peer)]
     }
@@ -106,6 +123,7 @@ impl TlsIdentity {
         loop {
             for (listener, credentials) in self.ports() {
                 refresh(listener, credentials, now());
+                metrics.record_certificate_reload(listener, credentials.reload_error().is_some());
             }
 
             self.record_expiries(&metrics, now());

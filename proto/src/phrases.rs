@@ -21,6 +21,9 @@ pub const DIRECTORY_IN_USE: &str = "another process has this data directory open
 /// Begins each of a node's warnings about its disk.
 pub const DISK_WARNING: &str = "its disk";
 
+/// The beginning of a node's warning that it can't use a changed file of certificates or keys.
+pub const RELOAD_WARNING: &str = "it failed to load";
+
 /// The warning of a node that is running out of disk space.
 pub const DISK_FULL_WARNING: &str = "its disk is almost full";
 

@@ -34,7 +34,7 @@ use jangbu_control::{Quotas, Suspension};
 use jangbu_ledger::{
     Account, AccountId, Authors, EventNumber, Head, JournalEvent, QueryFilter, Slot, Transfer, TransferId,
 };
-use jangbu_proto::cluster::v1::{AdminCommand, AuditRecord, Token};
+use jangbu_proto::cluster::v1::{AdminCommand, AuditRecord, MonitoredBackup, Token};
 use jangbu_raft_log::{
     blocking::{Blocking, Lane, run_blocking},
     error::{Fatal, StoreError},
@@ -225,6 +225,11 @@ impl StateReader {
     /// Returns the index of the last entry that a backup has reported as archived, or 0 if there is none.
     pub fn backed_up_index(&self) -> u64 {
         self.shared.read().control.backed_up_index()
+    }
+
+    /// Returns the continuous backups that the cluster monitors, in the order of their locations.
+    pub fn monitored_backups(&self) -> Vec<MonitoredBackup> {
+        self.shared.read().control.monitored_backups().to_vec()
     }
 
     /// Returns at most `limit` audit records from `number` on, the length of the whole audit trail, and the hash of its

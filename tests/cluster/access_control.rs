@@ -72,11 +72,13 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "cluster.v1.Operator/MoveLeader"
         | "cluster.v1.Operator/Drain"
         | "cluster.v1.Operator/FinalizeUpgrade"
+        | "cluster.v1.Operator/ForgetBackup"
         | "cluster.v1.Operator/SetQuota"
         | "cluster.v1.Operator/ChangeSuspension" => &["operator", "admin"],
         "cluster.v1.Operator/ReadSnapshot"
         | "cluster.v1.Operator/ReadLog"
         | "cluster.v1.Operator/RecordBackup"
+        | "cluster.v1.Operator/ReportBackup"
         | "cluster.v1.Operator/TakeSnapshot" => &["operator", "admin", "backup"],
         "grpc.reflection.v1.ServerReflection/ServerReflectionInfo" => &ROLES,
         _ => return None,
@@ -794,6 +796,20 @@ async fn nodes_whose_certificates_were_renewed_in_time_outlive_the_old_ones() {
         let read = async || cluster.client(id).transfers(&[TransferId(1)], Consistency::Linearizable).await.ok();
         until(format!("node {id} reaches a quorum"), read).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_warns_while_it_cannot_load_its_new_key() {
+    let cluster = Cluster::start_with(ONE).await;
+    let path = cluster.certs.as_ref().expect("it is secured").dir.join("node-1-peer.key");
+    let key = std::fs::read(&path).unwrap();
+    let warns = async || cluster.status(1).await.warnings.iter().any(|warning| warning.contains("node-1-peer.key"));
+
+    std::fs::write(&path, "not a key").unwrap();
+    until("the node warns", async || warns().await.then_some(())).await;
+    assert!(cluster.status(1).await.ready);
+    std::fs::write(&path, key).unwrap();
+    until("the warning has ended", async || (!warns().await).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

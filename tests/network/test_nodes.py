@@ -70,14 +70,13 @@ class Tokens(Case):
     def metric(self, name):
         return metrics(int(self.listen["metrics"].split(":")[1]))[f'jangbu_{name}{{node="1"}}']
 
-    def test_a_continuous_backup_waits_for_a_new_token_and_the_nodes_show_that(self):
+    def test_a_continuous_backup_waits_for_a_new_token(self):
         self.supply_token("first")
         backup = self.world.spawn("jangbu", *self.BACKUP, "--follow", "--interval", "100ms")
         self.wait_until_printed(backup, "following its log")
 
         self.world.jangbu("token", "revoke", "first")
         self.wait_until_printed(backup, "waiting for a new token in backup.token")
-        wait_for("the metric of the alert", lambda: self.metric("backups_following") == 0)
         self.jangbu(*self.BACKUP, code=5)
         self.world.pay(10)
         applied_index = self.metric("raft_applied_index")
@@ -88,7 +87,6 @@ class Tokens(Case):
 
         self.supply_token("second")
         wait_for("the payments in the backup", has_caught_up)
-        self.assertEqual(self.metric("backups_following"), 1)
         backup.child.terminate()
         backup.finish()
         self.jangbu("backup", "verify", "backups")

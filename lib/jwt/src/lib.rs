@@ -120,6 +120,10 @@ impl Unverified {
         check_audience(&self.claims, audience_claim, audience).is_ok()
     }
 
+    pub fn subject(&self, subject_claim: &Claim) -> Option<String> {
+        subject_of(&self.claims, subject_claim).ok()
+    }
+
     pub fn issued_at_s(&self) -> Option<u64> {
         time_claim(&self.claims, "iat").ok().flatten()
     }

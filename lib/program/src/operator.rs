@@ -223,6 +223,17 @@ impl Operator {
         self.answer(self.client().record_backup(self.request(RecordBackupRequest { log_index, location })).await)
     }
 
+    /// Tells this node that a continuous backup has stored everything up to an entry.
+    pub async fn report_backup(&self, log_index: u64, location: String) -> Result<ReportBackupReply, Failure> {
+        self.answer(self.client().report_backup(self.request(ReportBackupRequest { log_index, location })).await)
+    }
+
+    /// Makes the cluster stop monitoring the continuous backup in `location`.
+    pub async fn forget_backup(&self, location: String) -> Result<AuditRecord, Failure> {
+        let request = self.request(ForgetBackupRequest { location });
+        self.change("the end of the backup's monitoring", self.client().forget_backup(request)).await
+    }
+
     /// Opens a stream that reads the node's snapshot. The call has no deadline, so the caller must check for progress.
     pub async fn read_snapshot(
         &self,

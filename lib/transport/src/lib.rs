@@ -90,6 +90,7 @@ pub use self::{
     http_server::{BodyError, Handler, RequestBody, serve_http},
     rate_limiter::RateLimiter,
     request_memory::{CallKind, Messages},
+    tls::{HandshakeFault, RejectedHandshake},
 };
 
 /// The fixed limits of a server's connection, from which the node generates its documentation.

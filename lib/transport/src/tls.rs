@@ -16,6 +16,8 @@ mod acceptor;
 mod certificate;
 mod credentials;
 mod node_verifier;
+#[cfg(feature = "server")]
+mod rejections;
 mod renewal;
 
 use std::{
@@ -35,6 +37,8 @@ use crate::{Io, TokenSource, Transport};
 pub use certificate::CertificateInfo;
 pub use credentials::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles};
 use node_verifier::{ExpectedNode, ExpectedServer};
+#[cfg(feature = "server")]
+pub use rejections::{HandshakeFault, RejectedHandshake};
 
 /// A transport whose connections are encrypted.
 #[derive(Clone)]

@@ -1,5 +1,4 @@
-//! Authenticates gRPC calls: reads certificate, token and headers, and attaches the caller's [`Authorization`] to the
-//! request.
+//! Reads a client's token from its headers, and authenticates the calls on the peer port.
 //!
 //! Invariants
 //! * Every request of the client port, and every forwarded one, carries an [`Authorization`].
@@ -8,34 +7,32 @@
 //! * A read replica gets only `READ_REPLICA_CALLS`. Its certificate decides that, whatever the membership says.
 //! * The peer port refuses a removed or unknown node before it reads the node's message, which may be large.
 //!
-//! Not here: what a caller may do (`authorization.rs`).
+//! Not here: the client ports (`client_gate.rs`), what a caller may do (`authorization.rs`).
 
 use std::sync::Arc;
 
 use http::{Extensions, HeaderMap, header::AUTHORIZATION};
 use jangbu_proto::{
-    CLIENT_API_DESCRIPTORS, Malformed,
+    Malformed,
     identity::Identity,
     reason,
     token::{self, Bearer},
 };
-use jangbu_transport::{Authorizer, CallKind, ConnectionInfo, Messages};
+use jangbu_transport::{Authorizer, ConnectionInfo};
 use tokio::time::Instant;
 use tonic::{
     Request, Status,
     metadata::{MetadataMap, MetadataValue},
 };
 
-use super::{SMALL_MESSAGE_BYTES_MAX, status::to_status};
+use super::status::to_status;
 use crate::{
-    authorization::{Authorization, ClientAuthorizer},
+    authorization::Authorization,
     credentials::verify,
     environment::Clock,
     error::CallError,
     peers::envelope::{self, EnvelopeCheck, PeerIdentity},
 };
-
-const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 
 /// The calls whose messages have an envelope, which their service checks.
 const PEER_CALLS: &str = "/cluster.v1.Peer/";
@@ -99,36 +96,6 @@ pub fn forward_for<T>(caller: &Authorization, request: &mut Request<T>) {
         if let Ok(value) = MetadataValue::try_from(value) {
             request.metadata_mut().insert(header, value);
         }
-    }
-}
-
-/// Accepts clients on the client port.
-impl Authorizer for ClientAuthorizer {
-    fn authorize(
-        &self,
-        client: &ConnectionInfo,
-        path: &str,
-        headers: &HeaderMap,
-        extensions: &mut Extensions,
-    ) -> Result<(), Status> {
-        let authorization = self.authorize(client, path, || bearer_token(headers)).map_err(to_status)?;
-        authorization.count_call().map_err(to_status)?;
-        extensions.insert(authorization);
-        Ok(())
-    }
-
-    fn call_kind(&self, path: &str) -> CallKind {
-        let messages = match path {
-            "/jangbu.v1.Ledger/Submit" | "/jangbu.v1.Ledger/BatchGetAccountTransfers" | REFLECTION => Messages::Stream,
-            // A backup stores one file before it asks for the next (`backup.rs`).
-            "/cluster.v1.Operator/ReadSnapshot" => Messages::UntimedStream,
-            _ => Messages::Unary,
-        };
-        // Reflection's task keeps a request and two replies, each of which has a file's descriptor and quotes the
-        // request twice.
-        let reflection_bytes = 2 * CLIENT_API_DESCRIPTORS.len() + 8 * SMALL_MESSAGE_BYTES_MAX;
-        let unmetered_bytes = if path == REFLECTION { reflection_bytes } else { 0 };
-        CallKind { messages, is_auxiliary: path.starts_with("/grpc."), unmetered_bytes }
     }
 }
 
@@ -243,7 +210,10 @@ mod tests {
     };
 
     use super::*;
-    use crate::credentials::{Credentials, Tokens};
+    use crate::{
+        authorization::ClientAuthorizer,
+        credentials::{Credentials, Tokens},
+    };
 
     struct At(u64);
     impl Clock for At {
@@ -360,7 +330,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(AUTHORIZATION, format!("Bearer {}", bearer().to_secret().reveal()).parse().unwrap());
         for path in ["/jangbu.v1.Ledger/CreateTransfers", "/grpc.health.v1.Health/Check"] {
-            Authorizer::authorize(&authorizer, &client, path, &headers, &mut Extensions::new()).unwrap();
+            authorizer.authorize(&client, path, || bearer_token(&headers)).unwrap();
             assert_eq!(client.tenant(), 700, "{path}");
         }
     }

@@ -38,7 +38,6 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{LogId, SnapshotData, StateMark, StoreError, log_id};
 use openraft::async_runtime::WatchReceiver as _;
-use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::{Instant, sleep, timeout},
@@ -96,22 +95,6 @@ pub type CallerCheck = Box<dyn Fn() -> Result<(), CallError> + Send + Sync>;
 pub fn credential_check(caller: &Authorization) -> CallerCheck {
     let caller = caller.clone();
     Box::new(move || caller.check_credential())
-}
-
-/// Counts a continuous backup in a gauge, until this value is dropped.
-struct Following<'a>(&'a Gauge);
-
-impl<'a> Following<'a> {
-    fn begin(gauge: &'a Gauge) -> Self {
-        gauge.inc();
-        Self(gauge)
-    }
-}
-
-impl Drop for Following<'_> {
-    fn drop(&mut self) {
-        self.0.dec();
-    }
 }
 
 impl BackupApi {
@@ -226,7 +209,6 @@ impl BackupApi {
             let message = format!("entry {} hasn't been applied on this node yet; use another node", after.index);
             return Err(CallError::unavailable(reason::STALE, message));
         }
-        let _following = follow.then(|| Following::begin(&self.process.metrics.backups_following));
         loop {
             let mark = self.group.state.mark();
             self.check_log_reaches(&mark)?;

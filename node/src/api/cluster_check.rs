@@ -4,19 +4,14 @@
 //!
 //! Not here: the same check between nodes (`peers/envelope.rs`).
 
-use std::sync::Arc;
-
-use http::{Extensions, HeaderMap};
+use http::HeaderMap;
 use jangbu_proto::{
     Malformed,
     cluster_id::{ClusterId, HEADER, UNKNOWN},
     reason,
 };
-use jangbu_transport::{Authorizer, CallKind, ConnectionInfo};
-use tonic::Status;
 
-use super::status::to_status;
-use crate::{error::CallError, identity::Identity};
+use crate::error::CallError;
 
 /// Refuses a request whose headers name a cluster, unless it is `own`. `own` is `None` while the node is in no cluster.
 pub fn check_cluster(headers: &HeaderMap, own: Option<[u8; 16]>) -> Result<(), CallError> {
@@ -39,31 +34,9 @@ pub fn check_cluster(headers: &HeaderMap, own: Option<[u8; 16]>) -> Result<(), C
     if named == Some(cluster_id) { Ok(()) } else { Err(CallError::WrongCluster { cluster_id }) }
 }
 
-/// Adds [`check_cluster`] to the authorizer of a gRPC port.
-pub struct WithClusterCheck {
-    pub authorizer: Arc<dyn Authorizer>,
-    pub identity: Arc<Identity>,
-}
-
-impl Authorizer for WithClusterCheck {
-    fn authorize(
-        &self,
-        client: &ConnectionInfo,
-        path: &str,
-        headers: &HeaderMap,
-        extensions: &mut Extensions,
-    ) -> Result<(), Status> {
-        self.authorizer.authorize(client, path, headers, extensions)?;
-        check_cluster(headers, self.identity.cluster_id()).map_err(to_status)
-    }
-
-    fn trusts_clients(&self) -> bool {
-        self.authorizer.trusts_clients()
-    }
-
-    fn call_kind(&self, path: &str) -> CallKind {
-        self.authorizer.call_kind(path)
-    }
+/// Returns whether a request asks for the cluster's id, which the error of [`check_cluster`] contains.
+pub fn asks_for_cluster_id(headers: &HeaderMap) -> bool {
+    headers.get(HEADER).is_some_and(|value| value == UNKNOWN)
 }
 
 #[cfg(test)]

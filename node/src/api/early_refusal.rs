@@ -15,6 +15,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::panics::poisoned;
 use jangbu_transport::{ConnectionInfo, EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
+use prometheus_client::metrics::counter::Counter;
 use prost::Message as _;
 
 use super::status::to_status;
@@ -24,7 +25,9 @@ use crate::{
         concurrency::{ConcurrencyLimit, Demand, Refused},
         tenant::Scope,
     },
-    metrics, operations,
+    metrics::{self, Metrics},
+    operations,
+    outcomes::WriteOutcome,
 };
 
 const CREATE_TRANSFERS: &str = operations::CREATE_TRANSFERS.grpc_path;
@@ -56,13 +59,16 @@ const PATHS: [&str; 11] = [
 
 pub struct LedgerRefusal {
     limit: Arc<ConcurrencyLimit>,
+    /// The counter of the writes that were refused for overload.
+    overloaded_writes: Counter,
     /// The latest refusal, encoded. It changes ten times a second.
     latest: Mutex<Option<(Refused, Arc<RefusalFrame>)>>,
 }
 
 impl LedgerRefusal {
-    pub fn new(limit: Arc<ConcurrencyLimit>) -> Arc<Self> {
-        Arc::new(Self { limit, latest: Mutex::default() })
+    pub fn new(limit: Arc<ConcurrencyLimit>, metrics: &Metrics) -> Arc<Self> {
+        let overloaded_writes = metrics.outcomes.write_requests(WriteOutcome::Overloaded);
+        Arc::new(Self { limit, overloaded_writes, latest: Mutex::default() })
     }
 
     /// Returns the encoded response for a refusal, and reuses the previous one while the refusal is the same.
@@ -102,7 +108,12 @@ impl EarlyRefusal for LedgerRefusal {
         };
         match reserved {
             Ok(reservation) => Verdict::Admit(Box::new(reservation)),
-            Err(refused) => Verdict::Refuse(self.frame(refused)),
+            Err(refused) => {
+                if is_write(call.path) {
+                    self.overloaded_writes.inc();
+                }
+                Verdict::Refuse(self.frame(refused))
+            }
         }
     }
 }
@@ -205,14 +216,16 @@ mod tests {
 
     #[test]
     fn a_call_without_its_message_is_refused_only_on_a_full_connection() {
-        let limit = ConcurrencyLimit::new(None, crate::Environment::production().entropy, metrics::Metrics::new(1));
-        let refusal = LedgerRefusal::new(limit);
+        let metrics = Metrics::new(1);
+        let limit = ConcurrencyLimit::new(None, crate::Environment::production().entropy, metrics.clone());
+        let refusal = LedgerRefusal::new(limit, &metrics);
         let client = &connection(700);
         for (is_connection_full, is_message_missing) in [(false, true), (true, false), (true, true)] {
             let call =
                 EarlyCall { client, path: 0, message: None, is_message_missing, is_late: false, is_connection_full };
             assert_eq!(matches!(refusal.decide(&call), Verdict::Refuse(_)), is_connection_full && is_message_missing);
         }
+        assert_eq!(metrics.outcomes.write_requests(WriteOutcome::Overloaded).get(), 1);
     }
 
     #[test]

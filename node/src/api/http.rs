@@ -42,15 +42,13 @@ use self::{
     problem::Problem,
     routes::Matched,
 };
-use super::{
-    authentication::bearer_token, cluster_check::check_cluster, deadline_within, handshake_gate::handshake_gate,
-    status::span_error,
-};
+use super::{client_gate::ClientGate, deadline_within, handshake_gate::handshake_gate, status::span_error};
 use crate::{
-    authorization::{Authorization, ClientAuthorizer},
+    authorization::Authorization,
     error::CallError,
     limits::concurrency::ClientPort,
     operations::{Endpoint, Operation},
+    outcomes::TrackedCall,
     process::Process,
     service::{CallContext, LedgerService},
 };
@@ -66,7 +64,7 @@ const REQUEST_ID_BYTES_MAX: usize = 64;
 pub struct HttpApi {
     pub process: Arc<Process>,
     pub service: LedgerService,
-    pub authorizer: Arc<ClientAuthorizer>,
+    pub gate: Arc<ClientGate>,
 }
 
 /// A request whose URL and headers have passed all checks.
@@ -74,6 +72,7 @@ struct Accepted {
     operation: &'static Operation,
     endpoint: Endpoint,
     caller: Authorization,
+    tracked: TrackedCall,
     id: u128,
     transaction: TransactionPath,
     parameters: Parameters,
@@ -106,13 +105,14 @@ impl Handler for HttpApi {
 impl HttpApi {
     /// Checks a request's head, reads its body, and runs its operation with metrics and a trace.
     async fn respond(&self, head: &Parts, body: RequestBody) -> Result<Response<Bytes>, Problem> {
-        let Accepted { operation, endpoint, caller, id, transaction, parameters, deadline } = match self.accept(head) {
-            Ok(accepted) => accepted,
-            Err(refusal) => {
-                body.discard().await;
-                return Err(*refusal);
-            }
-        };
+        let Accepted { operation, endpoint, caller, tracked, id, transaction, parameters, deadline } =
+            match self.accept(head) {
+                Ok(accepted) => accepted,
+                Err(refusal) => {
+                    body.discard().await;
+                    return Err(*refusal);
+                }
+            };
         let body = if endpoint.has_body() {
             body.read(self.process.config.limits.message_bytes_max).await?
         } else {
@@ -126,15 +126,18 @@ impl HttpApi {
         let traces = &self.process.environment.traces;
         let span = traces.call(operation.metric, &traces.parent(&head.headers));
         let measured = self.process.metrics.call(operation.metric, span);
+        tracked.begin();
         let context = CallContext {
             caller,
             deadline,
             trace: measured.trace(),
+            tracked: tracked.clone(),
             waits_for_capacity: head.version < Version::HTTP_2,
         };
         let call = Call { endpoint, context, id, transaction, parameters, body };
         let answer = operations::answer(&self.service, call).await;
         measured.end(&answer, span_error);
+        tracked.end(&answer);
         Ok(answer?)
     }
 
@@ -145,6 +148,7 @@ impl HttpApi {
             routes::find(head.method.as_str(), head.uri.path()).map_err(Problem::from)?;
         let client = head.extensions.get::<ConnectionInfo>().cloned().unwrap_or_default();
         let caller = self.authorize(&client, operation, &head.headers).map_err(Problem::from)?;
+        let tracked = self.gate.outcomes.track(&caller, !operation.is_read());
         let id = placeholders.id.map(parse_id).transpose();
         let id = id.map_err(|reason| Problem::from(Malformed::new("id", reason)))?;
         let transaction = TransactionPath::parse(&placeholders).map_err(Problem::from)?;
@@ -155,10 +159,22 @@ impl HttpApi {
         if endpoint.has_body() && !endpoint.is_body_optional() {
             check_type(&head.headers).map_err(unsupported_type)?;
         }
-        if endpoint.is_write() {
-            self.service.check_capacity().map_err(Problem::from)?;
+        if endpoint.is_write()
+            && let Err(error) = self.service.check_capacity()
+        {
+            tracked.fail(&error);
+            return Err(Problem::from(error).into());
         }
-        Ok(Accepted { operation, endpoint, caller, id: id.unwrap_or_default(), transaction, parameters, deadline })
+        Ok(Accepted {
+            operation,
+            endpoint,
+            caller,
+            tracked,
+            id: id.unwrap_or_default(),
+            transaction,
+            parameters,
+            deadline,
+        })
     }
 
     fn authorize(
@@ -171,10 +187,7 @@ impl HttpApi {
             let what = "too many unread responses on this connection: read them before sending more requests";
             return Err(CallError::Overloaded { what, retry_after: UNREAD_RETRY });
         }
-        let caller = self.authorizer.authorize(client, operation.grpc_path, || bearer_token(headers))?;
-        caller.count_call()?;
-        check_cluster(headers, self.process.identity.cluster_id())?;
-        Ok(caller)
+        self.gate.admit(client, operation.grpc_path, headers)
     }
 }
 

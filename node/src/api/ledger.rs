@@ -27,6 +27,7 @@ use crate::{
     error::CallError,
     group::read_index::ReadAt,
     operations::{self, Operation},
+    outcomes::{Outcomes, TrackedCall},
     process::Process,
     service::{CallContext, Created, CreatedSteps, CreatedTransfer, LedgerService},
     traces::Parent,
@@ -36,6 +37,7 @@ use crate::{
 pub struct LedgerApi {
     pub process: Arc<Process>,
     pub service: LedgerService,
+    pub outcomes: Arc<Outcomes>,
 }
 
 /// What the headers of a stream say about all its requests.
@@ -301,14 +303,18 @@ impl LedgerApi {
         let span = traces.call(method, &traces.parent(request.metadata().as_ref()));
         let measured = self.process.metrics.call(method, span);
         let deadline = deadline(request.metadata(), &self.process.config.limits);
+        let tracked: TrackedCall = request.extensions().get().cloned().unwrap_or_default();
+        tracked.begin();
         let call = CallContext {
             caller: authorization_of(&request),
             deadline,
             trace: measured.trace(),
+            tracked: tracked.clone(),
             waits_for_capacity: false,
         };
         let answer = work(call, request.into_inner()).await;
         measured.end(&answer, span_error);
+        tracked.end(&answer);
         answer.map(Response::new).map_err(to_status)
     }
 
@@ -333,10 +339,13 @@ impl LedgerApi {
             0 => config.limits.deadline_default(),
             ms => Duration::from_millis(ms.into()).min(config.limits.deadline_max()),
         };
+        let tracked = self.outcomes.track(&caller.authorization, !operation.is_read());
+        tracked.begin();
         let call = CallContext {
             caller: caller.authorization.clone(),
             deadline: Instant::now() + limit,
             trace: measured.trace(),
+            tracked: tracked.clone(),
             waits_for_capacity: false,
         };
         let answer = match call.caller.renew() {
@@ -344,6 +353,7 @@ impl LedgerApi {
             Err(error) => Err(error),
         };
         measured.end(&answer, span_error);
+        tracked.end(&answer);
         answer
     }
 }

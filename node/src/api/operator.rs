@@ -82,7 +82,7 @@ impl Operator for OperatorApi {
         let not_ready = self.health.not_ready_because();
         let index = |id: &Option<jangbu_raft_store::LogId>| id.as_ref().map_or(0, |id| id.index);
         let caller = valid_authorization_of(&request)?;
-        Ok(Response::new(v1::StatusReply {
+        let mut status = v1::StatusReply {
             node: Some(convert::node_to_wire(self.process.identity.node_id, &self.process.identity.info)),
             cluster_id: self.cluster_id(),
             version: env!("CARGO_PKG_VERSION").into(),
@@ -115,8 +115,16 @@ impl Operator for OperatorApi {
             recent_repairs_count: recent_repairs_count(&self.process, &self.group.repair) as u32,
             is_disk_stalled: self.health.disk_hangs_for().is_some(),
             predecessor_cluster_ids: self.process.identity.predecessor_ids(),
-            suspension: Some(suspension_for(&caller, self.group.state.read_suspension(Suspension::to_wire))),
-        }))
+            suspension: Some(self.group.state.read_suspension(Suspension::to_wire)),
+            write_windows: self.group.outcomes.write_windows(),
+            lockouts: self.group.outcomes.locked_out(),
+            expiring_client_certificates: self.group.outcomes.expiring_certificates(),
+            continuous_backups: self.health.continuous_backups(),
+        };
+        if caller.ledgers().is_some() {
+            remove_names(&mut status);
+        }
+        Ok(Response::new(status))
     }
 
     async fn identify(&self, request: Request<v1::IdentifyRequest>) -> Result<Response<v1::IdentifyReply>, Status> {
@@ -376,6 +384,33 @@ impl Operator for OperatorApi {
         let recorded = self.group.administration.record_backup(&actor(&access), log_index, &location, deadline).await;
         recorded.map(Response::new).map_err(to_status)
     }
+
+    async fn report_backup(
+        &self,
+        request: Request<v1::ReportBackupRequest>,
+    ) -> Result<Response<v1::ReportBackupReply>, Status> {
+        let deadline = deadline(request.metadata(), &self.process.config.limits);
+        let access = authorization_for_change(&request, deadline).await?;
+        let v1::ReportBackupRequest { log_index, location } = request.into_inner();
+        self.group.backup_lag.note_report(&location, log_index);
+        // Every node receives the report, and one audit record is enough.
+        if self.group.leadership.borrow().is_here() {
+            let administration = &self.group.administration;
+            administration.monitor_backup(&actor(&access), log_index, &location, deadline).await.map_err(to_status)?;
+        }
+        Ok(Response::new(v1::ReportBackupReply {}))
+    }
+
+    async fn forget_backup(
+        &self,
+        request: Request<v1::ForgetBackupRequest>,
+    ) -> Result<Response<v1::AuditRecord>, Status> {
+        let deadline = deadline(request.metadata(), &self.process.config.limits);
+        let access = authorization_for_change(&request, deadline).await?;
+        let location = request.into_inner().location;
+        let recorded = self.group.administration.forget_backup(&actor(&access), &location, deadline).await;
+        recorded.map(Response::new).map_err(to_status)
+    }
 }
 
 impl OperatorApi {
@@ -486,11 +521,18 @@ fn digest_for(caller: &Authorization, digest: [u8; 16]) -> bytes::Bytes {
     }
 }
 
-/// Returns the suspension as the caller may see it. A tenant isn't told the names, which may be other tenants'.
-fn suspension_for(caller: &Authorization, suspension: v1::Suspension) -> v1::Suspension {
-    match caller.ledgers() {
-        None => suspension,
-        Some(_) => v1::Suspension { writes_suspended: suspension.writes_suspended, ..v1::Suspension::default() },
+/// Removes what a tenant must not see: the names of identities, which may be other tenants', and backup locations.
+fn remove_names(status: &mut v1::StatusReply) {
+    if let Some(suspension) = &mut status.suspension {
+        suspension.allowed_writers.clear();
+        suspension.suspended_identities.clear();
+    }
+    for lockout in &mut status.lockouts {
+        lockout.identity.clear();
+    }
+    status.expiring_client_certificates.clear();
+    for (backup, number) in status.continuous_backups.iter_mut().zip(1..) {
+        backup.location = format!("location-{number}");
     }
 }
 

@@ -34,7 +34,10 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{
     StateReader,
-    control::{NOTE_DONE, TEXT_BYTES_MAX, VERSION_WITH_ADMIN, backup_note, check_fields},
+    control::{
+        MONITORED_BACKUPS_MAX, NOTE_DONE, TEXT_BYTES_MAX, VERSION_WITH_ADMIN, backup_note, check_fields, forget_note,
+        monitor_note,
+    },
 };
 use prost::Message as _;
 use tokio::{
@@ -189,11 +192,50 @@ impl Administration {
         deadline: Instant,
     ) -> Result<AuditRecord, CallError> {
         self.require_admin_entries(deadline).await?;
-        if location.len() > LOCATION_BYTES_MAX {
-            let reason = format!("is {} bytes long; the maximum is {LOCATION_BYTES_MAX}", location.len());
-            return Err(Malformed::new("location", reason).into());
-        }
+        check_location(location)?;
         self.record(caller, backup_note(log_index, location), deadline).await
+    }
+
+    /// Makes every node monitor a continuous backup, unless they do already. Blocks on a quorum in that case.
+    pub async fn monitor_backup(
+        &self,
+        caller: &Actor,
+        log_index: u64,
+        location: &str,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
+        let monitored = self.state.monitored_backups();
+        if monitored.iter().any(|backup| backup.location == location) {
+            return Ok(());
+        }
+        if monitored.len() >= MONITORED_BACKUPS_MAX {
+            let message = format!(
+                "the cluster already monitors {MONITORED_BACKUPS_MAX} continuous backups; run `jangbu backup forget` \
+                 for one that was retired"
+            );
+            return Err(CallError::precondition(reason::REFUSED, message));
+        }
+        self.require_admin_entries(deadline).await?;
+        check_location(location)?;
+        let log_index = log_index.min(self.state.applied().log_index);
+        self.record(caller, monitor_note(log_index, location), deadline).await.map(drop)
+    }
+
+    /// Stops the monitoring of a continuous backup. Blocks on a quorum.
+    pub async fn forget_backup(
+        &self,
+        caller: &Actor,
+        location: &str,
+        deadline: Instant,
+    ) -> Result<AuditRecord, CallError> {
+        self.reader.check(deadline).await?;
+        let monitored: Vec<String> = self.state.monitored_backups().into_iter().map(|backup| backup.location).collect();
+        if !monitored.iter().any(|known| known == location) {
+            let known = if monitored.is_empty() { "none".into() } else { monitored.join(", ") };
+            let message = format!("location: no continuous backup is monitored there; the monitored ones are: {known}");
+            return Err(CallError::precondition(reason::REFUSED, message));
+        }
+        self.record(caller, forget_note(location), deadline).await
     }
 
     /// Records an action that is done by other means, here or at the leader. While there is no leader, retries for up
@@ -402,4 +444,12 @@ fn outcome_of<T>(done: &Result<T, CallError>) -> String {
     };
     // A character has at most four bytes.
     outcome.replace(char::is_control, " ").chars().take(TEXT_BYTES_MAX / 4).collect()
+}
+
+fn check_location(location: &str) -> Result<(), Malformed> {
+    if location.len() > LOCATION_BYTES_MAX {
+        let reason = format!("is {} bytes long; the maximum is {LOCATION_BYTES_MAX}", location.len());
+        return Err(Malformed::new("location", reason));
+    }
+    Ok(())
 }

@@ -1,101 +1,154 @@
-//! Measures the backup lag: the age of the oldest change that no backup has reported as archived.
+//! Measures the backup lag: the age of the oldest change that a backup hasn't reported as stored.
 //!
-//! A backup reports the index of the last entry that it has stored, and that index becomes part of the replicated
-//! state. Each node searches its own log for the first change after that index. So every node can report the lag as a
-//! metric, even if the backup's process has died.
+//! A backup reports the index of the last entry that it has stored, and each node searches its own log for the first
+//! change after that index. So every node can report the lag, even if the backup's process has died.
+//!
+//! Every backup records its index in the replicated state, when it finishes or every few minutes. A continuous backup
+//! also reports to each node every few seconds. Those reports are kept only in memory.
 //!
 //! Invariants
 //! * Only entries that can affect accounts, transfers, tokens or quotas count as changes. Entries for elections,
 //!   memberships, the cluster version and audit notes don't count. A backup's report is itself an audit note, so it
 //!   causes no new lag.
-//! * If the search reaches an entry that was already purged, the lag counts from the time of the backup's report.
+//! * If the search reaches an entry that was already purged, the lag counts from the time of the backup's last record.
 //!
 //! Not here: recording a backup's report (`administration.rs`).
 
 use std::{
+    collections::BTreeMap,
     io,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use jangbu_proto::{
     batch::{Batch, Kind},
-    cluster::v1::{AdminCommand, admin_command},
+    cluster::v1::{AdminCommand, ContinuousBackup, MonitoredBackup, admin_command},
 };
 use jangbu_raft_store::{Command, Entry, LogStore, StateReader, panics::poisoned, type_config::decode_entry};
 use openraft::EntryPayload;
 use prost::Message as _;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::applied_index::AppliedIndex;
 
 /// How often the search is continued. The metric has a resolution of one second.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
+/// A continuous backup counts as running for this long after a report.
+const REPORTING_FOR: Duration = Duration::from_secs(30);
+
 pub struct BackupLag {
     log: LogStore,
     state: StateReader,
     applied: AppliedIndex,
-    /// The log time of the oldest change that isn't archived. It is `None` if all changes are archived.
-    oldest_change_at: Mutex<Option<u64>>,
+    /// The search for the first change that is in no backup.
+    any: Mutex<Search>,
+    /// The monitored continuous backups, by location.
+    continuous: Mutex<BTreeMap<String, Continuous>>,
 }
 
-/// A search for the first change after an archived entry.
+#[derive(Default)]
+struct Continuous {
+    /// The index in the latest report to this node.
+    reported_index: u64,
+    reported_at: Option<Instant>,
+    search: Search,
+}
+
+/// A search for the first change after a stored entry.
+#[derive(Clone, Copy, Default)]
 struct Search {
-    archived_index: u64,
-    next_index: u64,
+    stored_index: u64,
+    /// The last entry that the search has examined.
+    examined_index: u64,
     /// The log time of the change, once it is found.
     found_at: Option<u64>,
 }
 
 impl Search {
-    fn after(archived_index: u64) -> Self {
-        Self { archived_index, next_index: archived_index + 1, found_at: None }
+    /// Returns the age of the change at log time `now`, or zero if there is no such change.
+    fn age(&self, now: u64) -> Duration {
+        self.found_at.map_or(Duration::ZERO, |found_at| Duration::from_nanos(now.saturating_sub(found_at)))
     }
 }
 
 impl BackupLag {
     pub fn new(log: LogStore, state: StateReader, applied: AppliedIndex) -> Self {
-        Self { log, state, applied, oldest_change_at: Mutex::new(None) }
+        Self { log, state, applied, any: Mutex::default(), continuous: Mutex::default() }
     }
 
-    /// Returns the age at log time `now` of the oldest change that isn't archived, or zero if all changes are archived.
+    /// Returns the age at log time `now` of the oldest change that is in no backup, or zero if there is none.
     pub fn age(&self, now: u64) -> Duration {
-        let oldest_change_at = *self.oldest_change_at.lock().unwrap_or_else(poisoned);
-        match oldest_change_at {
-            Some(changed_at) => Duration::from_nanos(now.saturating_sub(changed_at)),
-            None => Duration::ZERO,
+        self.any.lock().unwrap_or_else(poisoned).age(now)
+    }
+
+    /// Returns the lag of each continuous backup at log time `now`.
+    pub fn continuous(&self, now: u64) -> Vec<ContinuousBackup> {
+        let describe = |(location, backup): (&String, &Continuous)| ContinuousBackup {
+            location: location.clone(),
+            lag_s: backup.search.age(now).as_secs(),
+            is_reporting: backup.reported_at.is_some_and(|at| at.elapsed() < REPORTING_FOR),
+        };
+        self.lock_continuous().iter().map(describe).collect()
+    }
+
+    /// Notes that a continuous backup has stored the log up to `stored_index`. Does nothing if it isn't monitored.
+    pub fn note_report(&self, location: &str, stored_index: u64) {
+        if let Some(backup) = self.lock_continuous().get_mut(location) {
+            // A claim beyond the end of the log would hide later changes.
+            backup.reported_index = stored_index.min(self.applied.get());
+            backup.reported_at = Some(Instant::now());
         }
     }
 
     /// Runs until the log can't be read, which stops the node.
     pub async fn run(self: Arc<Self>) {
-        let mut search = Search::after(0);
         loop {
             sleep(CHECK_EVERY).await;
-            let archived_index = self.state.backed_up_index();
-            if archived_index != search.archived_index {
-                search = Search::after(archived_index);
-            }
-            if self.advance(&mut search).await.is_err() {
+            if self.update().await.is_err() {
                 return;
             }
-            *self.oldest_change_at.lock().unwrap_or_else(poisoned) = search.found_at;
         }
     }
 
-    /// Continues a search until it finds a change, or has seen all applied entries. Blocks on the disk.
-    async fn advance(&self, search: &mut Search) -> io::Result<()> {
-        while search.found_at.is_none() && search.next_index <= self.applied.get() {
-            let index = search.next_index;
+    /// Continues every search. Blocks on the disk.
+    async fn update(&self) -> io::Result<()> {
+        let search = *self.any.lock().unwrap_or_else(poisoned);
+        let search = self.advance(search, self.state.backed_up_index(), self.state.backed_up_at()).await?;
+        *self.any.lock().unwrap_or_else(poisoned) = search;
+
+        let monitored = self.state.monitored_backups();
+        self.lock_continuous().retain(|location, _| monitored.iter().any(|backup| backup.location == *location));
+        for MonitoredBackup { location, stored_index, recorded_at } in monitored {
+            let known = self.lock_continuous().get(&location).map(|backup| (backup.search, backup.reported_index));
+            let (search, reported_index) = known.unwrap_or_default();
+            let search = self.advance(search, stored_index.max(reported_index), recorded_at).await?;
+            self.lock_continuous().entry(location).or_default().search = search;
+        }
+        Ok(())
+    }
+
+    /// Continues a search until it finds a change after `stored_index`, or has seen all applied entries. `recorded_at`
+    /// is the log time of the backup's last record. Blocks on the disk.
+    async fn advance(&self, mut search: Search, stored_index: u64, recorded_at: u64) -> io::Result<Search> {
+        if search.stored_index != stored_index {
+            search = Search { stored_index, examined_index: stored_index, found_at: None };
+        }
+        while search.found_at.is_none() && search.examined_index < self.applied.get() {
+            let index = search.examined_index + 1;
             let mut entries = self.log.encoded_entries(index, index + 1).await?;
             search.found_at = match entries.pop() {
                 Some(encoded) => decode_entry(encoded).ok().and_then(time_of_change),
-                None => Some(self.state.backed_up_at()),
+                None => Some(recorded_at),
             };
-            search.next_index += 1;
+            search.examined_index = index;
         }
-        Ok(())
+        Ok(search)
+    }
+
+    fn lock_continuous(&self) -> MutexGuard<'_, BTreeMap<String, Continuous>> {
+        self.continuous.lock().unwrap_or_else(poisoned)
     }
 }
 

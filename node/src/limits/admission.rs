@@ -29,6 +29,7 @@ use crate::{
         quotas::{QuotaCheck, Refused},
         read_index::{ReadAt, Reader, check_has_state},
     },
+    outcomes::WriteOutcome,
     process::Process,
 };
 
@@ -144,6 +145,9 @@ impl Admission {
         }
 
         let (refused, disk_space) = self.quotas.admit(request, call.deadline).await?;
+        if let Some(reason) = refused.first_reason() {
+            call.tracked.note_partial_failure(WriteOutcome::of_limit(reason));
+        }
         let permit = Permit { disk_space, queue_slot: Some(queue_slot), work_slot: Some(work_slot) };
         Ok((permit, refused))
     }

@@ -24,7 +24,7 @@ pub(super) fn grant_of(provider: &ProviderConfig, token: &Verified) -> Result<Gr
     if token.subject.len() > SUBJECT_BYTES_MAX {
         return Err(Invalid::Claim(provider.subject_claim.to_string()));
     }
-    let name = format!("oidc:{}:{}", provider.name, utf8_percent_encode(&token.subject, ESCAPED));
+    let name = name_of(provider, &token.subject);
     let groups = provider.groups_claim.names(&token.claims);
     let matching: Vec<&Rule> = provider.rules.iter().filter(|rule| matches(rule, &token.subject, &groups)).collect();
     let Some(first) = matching.first() else {
@@ -32,6 +32,11 @@ pub(super) fn grant_of(provider: &ProviderConfig, token: &Verified) -> Result<Gr
     };
     let (roles, ledgers) = exact_union(&matching).unwrap_or_else(|| (first.roles, first.ledgers.clone()));
     Ok(Grant { name, roles, ledgers })
+}
+
+/// Returns the name of a provider's subject.
+pub(super) fn name_of(provider: &ProviderConfig, subject: &str) -> String {
+    format!("oidc:{}:{}", provider.name, utf8_percent_encode(subject, ESCAPED))
 }
 
 /// Returns whether the provider has left the caller's groups out of the token, as Entra does beyond 200 groups. Such a

@@ -24,6 +24,7 @@ mod membership;
 mod metrics;
 mod one_api;
 mod open_holds;
+mod outcomes;
 mod panics;
 mod payments;
 mod quotas;

@@ -55,6 +55,9 @@ async fn exported_under_load() -> BTreeMap<String, String> {
             // These metrics need a provider, and so TLS. The cluster tests of OIDC read them from a node.
             told.insert("jangbu_oidc_keys_fetched_timestamp_seconds".into(), "gauge".into());
             told.insert("jangbu_oidc_authors_usage_ratio".into(), "gauge".into());
+            // These metrics need a continuous backup. The tests in `backup_lag.rs` read them from a node.
+            told.insert("jangbu_continuous_backup_lag_seconds".into(), "gauge".into());
+            told.insert("jangbu_continuous_backup_reporting".into(), "gauge".into());
             return told;
         }
         assert!(Instant::now() < deadline, "{last:?} are missing in {:?}", told.keys());

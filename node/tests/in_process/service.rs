@@ -107,6 +107,7 @@ pub fn call() -> CallContext {
         caller: Authorization::default(),
         deadline,
         trace: TraceContext::default(),
+        tracked: Default::default(),
         waits_for_capacity: false,
     }
 }

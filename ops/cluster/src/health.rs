@@ -8,7 +8,10 @@ use jangbu_program::{
 };
 use serde::Serialize;
 
-use crate::nodes::{self, Node, NodeStatus, Suspension, newest_status, statuses};
+use crate::{
+    nodes::{self, Node, NodeStatus, Suspension, newest_status, statuses},
+    outages,
+};
 
 /// The result of `jangbu cluster health`.
 #[derive(Debug, Default, Serialize)]
@@ -33,8 +36,8 @@ pub struct Health {
     log_time_ahead_ms: u64,
     pub problems: Vec<String>,
     pub read_replicas: usize,
-    /// The read replicas that are silent or behind, and the suspended identities. They don't make the cluster
-    /// unhealthy.
+    /// The read replicas that are silent or behind, the suspended identities, and the client certificates that expire
+    /// soon. They don't make the cluster unhealthy.
     pub warnings: Vec<String>,
     pub suspension: Suspension,
 }
@@ -53,6 +56,7 @@ impl Health {
             statuses(nodes).flat_map(|status| status.members_with_lost_entries.iter().copied()).collect();
         let suspension = newest.suspension.clone();
         let mut problems = Vec::from_iter(suspended_writes_problem(&suspension));
+        problems.extend(outages::find(nodes).into_iter().map(|outage| outage.description));
         problems.extend(with_lost_entries.iter().copied().map(lost_entries_problem));
         problems.extend(absence_problems(nodes));
         problems.extend(reported_problems(nodes, newest));
@@ -88,6 +92,7 @@ impl Health {
         };
         let mut warnings = nodes::read_replica_warnings(nodes);
         warnings.extend(suspension.suspended_identities.iter().map(|name| suspended_identity_warning(name)));
+        warnings.extend(outages::certificate_warnings(nodes));
         Health {
             healthy: Some(problems.is_empty()),
             uninitialized: statuses(nodes).all(|status| status.cluster_id.is_empty()),
@@ -132,7 +137,7 @@ impl Health {
         }
         if self.healthy != Some(true) {
             return Err(Failure::new(Kind::Unhealthy, format!("{} problem(s)", self.problems.len()))
-                .advise("check each node: jangbu cluster status"));
+                .advise("resolve the problems listed above; to check each node, run: jangbu cluster status"));
         }
         Ok(())
     }

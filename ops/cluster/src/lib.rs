@@ -14,6 +14,7 @@
 //! ```text
 //!     nodes               asks all nodes, any node, or the leader for their status
 //!     health              the leader, the quorum margin and the problems that follow from the statuses
+//!     outages             failing writes, locked-out clients and lagging backups, from the same statuses
 //!     http                requests to a node's port for metrics and health checks
 //!     sample              the status and the metrics of each node at one time
 //!     view                the rates and percentiles between two samples
@@ -30,6 +31,7 @@ pub mod health;
 pub mod http;
 pub mod local_cluster;
 pub mod nodes;
+pub mod outages;
 pub mod private_directory;
 pub mod process;
 pub mod replicas;

@@ -334,6 +334,15 @@ pub struct NodeStatus {
     /// The port for metrics and health checks, or 0 if they are disabled.
     pub metrics_port: u32,
     pub suspension: Suspension,
+    /// The outcomes that [`crate::outages`] evaluates for the whole cluster.
+    #[serde(skip)]
+    pub write_windows: Vec<v1::WriteWindow>,
+    #[serde(skip)]
+    pub lockouts: Vec<v1::Lockout>,
+    #[serde(skip)]
+    pub expiring_client_certificates: Vec<v1::ExpiringCertificate>,
+    #[serde(skip)]
+    pub continuous_backups: Vec<v1::ContinuousBackup>,
 }
 
 /// What an operator has suspended.
@@ -479,6 +488,10 @@ impl From<StatusReply> for NodeStatus {
             log_time_ahead_ms: reply.log_time_ahead_ms,
             metrics_port: reply.metrics_port,
             suspension: reply.suspension.unwrap_or_default().into(),
+            write_windows: reply.write_windows,
+            lockouts: reply.lockouts,
+            expiring_client_certificates: reply.expiring_client_certificates,
+            continuous_backups: reply.continuous_backups,
         }
     }
 }

@@ -7,13 +7,14 @@
 //! Not here: rates and percentiles (`ops/cluster`), the sentences about a problem (`web/en.js`, `web/ko.js`).
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     time::{Duration, Instant},
 };
 
 use jangbu_cluster::{
     connection::GlobalOptions,
     nodes::{Node, Suspension, newest_status, read_replica_warnings},
+    outages::{self, OutageKind},
     sample::{Metrics, NodeSample, Sample},
     view::{Replicas, View},
 };
@@ -31,7 +32,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 pub const PAGES: &[(&str, Option<&str>)] = &[
     ("no_answer", Some("JangbuNodeDown")),
     ("no_leader", Some("JangbuNoLeader")),
-    ("writes_suspended", None),
+    ("two_leaders", Some("JangbuTwoLeaders")),
+    ("writes_suspended", Some("JangbuWritesSuspended")),
+    ("writes_failing", Some("JangbuWritesFailing")),
+    ("locked_out", Some("JangbuClientLockedOut")),
+    ("backup_behind", Some("JangbuBackupBehind")),
     ("other_cluster", None),
     ("not_a_member", None),
     ("payments_stalled", Some("JangbuPaymentsStalled")),
@@ -46,6 +51,8 @@ pub const PAGES: &[(&str, Option<&str>)] = &[
     ("disk_filling", Some("JangbuDiskFilling")),
     ("log_time_ahead", Some("JangbuLogTimeAhead")),
     ("certificate_ends", Some("JangbuCertificateExpires")),
+    ("reload_failed", Some("JangbuCertificateExpires")),
+    ("client_certificate_ends", Some("JangbuCertificateExpires")),
     ("read_replica_away", Some("JangbuReplicaBehind")),
     ("backup_stale", Some("JangbuBackupStale")),
     ("backup_never", Some("JangbuBackupStale")),
@@ -56,7 +63,11 @@ pub const PAGES: &[(&str, Option<&str>)] = &[
 const CRITICAL: &[&str] = &[
     "no_answer",
     "no_leader",
+    "two_leaders",
     "writes_suspended",
+    "writes_failing",
+    "locked_out",
+    "backup_behind",
     "other_cluster",
     "not_a_member",
     "payments_stalled",
@@ -212,6 +223,7 @@ fn problems(view: &View, nodes: &[NodeSample], now_s: f64) -> Vec<Problem> {
 
     let mut wrong = cluster_problems(view, nodes);
     wrong.extend(suspension_problems(&view.suspension));
+    wrong.extend(outcome_problems(nodes));
     wrong.extend(membership_problems(nodes));
     wrong.extend(capacity_problem(view));
     for sample in nodes {
@@ -256,6 +268,25 @@ fn suspension_problems(suspension: &Suspension) -> Vec<Problem> {
         wrong.push(Problem::new("identities_suspended", "", suspension.suspended_identities.join(", ")));
     }
     wrong
+}
+
+/// Returns the problems that clients and backups experience, or soon will: one for each kind.
+fn outcome_problems(samples: &[NodeSample]) -> Vec<Problem> {
+    let nodes: Vec<Node> = samples.iter().map(|sample| sample.node.clone()).collect();
+    let mut descriptions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for outage in outages::find(&nodes) {
+        let kind = match outage.kind {
+            OutageKind::TwoLeaders => "two_leaders",
+            OutageKind::WritesFailing => "writes_failing",
+            OutageKind::LockedOut => "locked_out",
+            OutageKind::BackupBehind => "backup_behind",
+        };
+        descriptions.entry(kind).or_default().push(outage.description);
+    }
+    for warning in outages::certificate_warnings(&nodes) {
+        descriptions.entry("client_certificate_ends").or_default().push(warning);
+    }
+    descriptions.into_iter().map(|(kind, descriptions)| Problem::new(kind, "", descriptions.join("; "))).collect()
 }
 
 /// Returns a problem for each ready node that isn't a member, and one for the read replicas that are silent or behind.
@@ -317,6 +348,9 @@ fn node_problems(view: &View, sample: &NodeSample, now_s: f64) -> Vec<Problem> {
         // `measured_problems` reports a full disk, because only the metrics show how much space is left.
         if warning.starts_with(phrases::DISK_WARNING) && warning != phrases::DISK_FULL_WARNING {
             wrong.push(Problem::new("disk_stalled", id, warning));
+        }
+        if warning.starts_with(phrases::RELOAD_WARNING) {
+            wrong.push(Problem::new("reload_failed", id, warning));
         }
     }
     if status.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && status.role == "Leader" {

@@ -17,16 +17,20 @@
 //!
 //! Not here: who may send a command (`node`), and the rules of money (`ledger`).
 
+mod backups;
 mod quotas;
 mod suspension;
 
 use std::collections::BTreeMap;
 
+pub use backups::{
+    MONITORED_BACKUPS_MAX, NOTE_BACKUP, NOTE_RECOVER, NOTE_RESTORE, backup_note, backup_of, forget_note, monitor_note,
+};
 use jangbu_proto::{
     Malformed, audit_chain,
     cluster::v1::{
-        AdminCommand, AdminState, AuditRecord, ChangeSuspension, Note, Role, Token, admin_command::Command,
-        change_suspension::Change,
+        AdminCommand, AdminState, AuditRecord, ChangeSuspension, MonitoredBackup, Note, Role, Token,
+        admin_command::Command, change_suspension::Change,
     },
     identity::LEDGERS_MAX,
     token,
@@ -34,6 +38,8 @@ use jangbu_proto::{
 use prost::Message;
 pub use quotas::{EACH_LEDGER, Quotas};
 pub use suspension::Suspension;
+
+use self::backups::Backups;
 
 /// The first cluster version, and that of a replica which has applied no entry yet.
 pub const VERSION_MIN: u32 = 1;
@@ -43,9 +49,6 @@ pub const VERSION_MAX: u32 = 2;
 
 /// The first version with administrative entries.
 pub const VERSION_WITH_ADMIN: u32 = 2;
-
-/// The action of an audit note on a backup.
-pub const NOTE_BACKUP: &str = "backup run";
 
 /// The outcome of an audit note on an action that was completed.
 pub const NOTE_DONE: &str = "done";
@@ -65,24 +68,6 @@ pub const TENANT_TOKENS_MAX: usize = 200;
 
 /// The longest text in a command: the addresses of a dozen members fit, and the five texts of a note fit into an entry.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;
-
-/// Returns the audit note on a backup in `location` that reaches to entry `log_index`.
-pub fn backup_note(log_index: u64, location: &str) -> Note {
-    Note {
-        action: NOTE_BACKUP.into(),
-        detail: format!("to entry {log_index}, in {location}"),
-        outcome: NOTE_DONE.into(),
-    }
-}
-
-/// Returns the log index and the location of a [`backup_note`], or `None` for any other note.
-pub fn backup_of(note: &Note) -> Option<(u64, &str)> {
-    if note.action != NOTE_BACKUP {
-        return None;
-    }
-    let (log_index, location) = note.detail.strip_prefix("to entry ")?.split_once(", in ")?;
-    Some((log_index.parse().ok()?, location))
-}
 
 /// Returns the encoded command that records skipped requests in the audit trail. Every replica makes this command
 /// itself, so its bytes are part of the format, as the texts of refusals are.
@@ -112,8 +97,7 @@ pub struct ControlState {
     tokens: BTreeMap<String, Token>,
     quotas: Quotas,
     suspension: Suspension,
-    backed_up_at: u64,
-    backed_up_index: u64,
+    backups: Backups,
     /// The audit records that are not flushed yet, oldest first.
     recent: Vec<AuditRecord>,
     /// How many of the oldest records in `recent` are being flushed.
@@ -129,8 +113,7 @@ impl Default for ControlState {
             tokens: BTreeMap::new(),
             quotas: Quotas::default(),
             suspension: Suspension::default(),
-            backed_up_at: 0,
-            backed_up_index: 0,
+            backups: Backups::default(),
             recent: Vec::new(),
             sealed: 0,
         }
@@ -176,13 +159,18 @@ impl ControlState {
 
     /// Returns when the last backup was completed, in log time, or 0 if there was none. Only the metrics use this.
     pub fn backed_up_at(&self) -> u64 {
-        self.backed_up_at
+        self.backups.recorded_at
     }
 
     /// Returns the index of the last entry that a backup has reported as archived, or 0 if there is none. Only the
     /// metrics use this.
     pub fn backed_up_index(&self) -> u64 {
-        self.backed_up_index
+        self.backups.stored_index
+    }
+
+    /// Returns the continuous backups that the cluster monitors, in the order of their locations.
+    pub fn monitored_backups(&self) -> &[MonitoredBackup] {
+        &self.backups.monitored
     }
 
     /// Returns the audit records that are still in memory, from `number` on.
@@ -208,9 +196,7 @@ impl ControlState {
         let outcome = match asked {
             _ if self.suspension.is_identity_suspended(&parsed.actor) => Err(actor_is_suspended(&parsed.actor)),
             Command::Note(note) => {
-                if note.action == NOTE_BACKUP && note.outcome == NOTE_DONE {
-                    self.note_backup(&note, log_index, timestamp);
-                }
+                self.backups.apply(&note, log_index, timestamp);
                 Ok(())
             }
             Command::RaiseVersion(raise) if raise.version > version_max => {
@@ -244,18 +230,6 @@ impl ControlState {
             Some(Command::SetQuota(quota)) => self.quotas.check(quota),
             Some(Command::ChangeSuspension(change)) => self.check_suspension(&command.actor, change),
             Some(Command::Note(_) | Command::RaiseVersion(_)) | None => Ok(()),
-        }
-    }
-
-    /// Notes when a backup was completed, and how far it reaches. `report` is the backup's note, in the entry at
-    /// `log_index`.
-    fn note_backup(&mut self, report: &Note, log_index: u64, timestamp: u64) {
-        self.backed_up_at = timestamp;
-        // A backup can't have entries that follow its own report. Such a claim would silence the alert for them.
-        if let Some((archived_index, _location)) = backup_of(report)
-            && archived_index < log_index
-        {
-            self.backed_up_index = self.backed_up_index.max(archived_index);
         }
     }
 
@@ -391,8 +365,9 @@ impl ControlState {
             last_hash: self.last_hash.to_vec().into(),
             tokens: self.tokens.values().cloned().collect(),
             quotas: self.quotas.iter().collect(),
-            backed_up_at: self.backed_up_at,
-            backed_up_index: self.backed_up_index,
+            backed_up_at: self.backups.recorded_at,
+            backed_up_index: self.backups.stored_index,
+            monitored_backups: self.backups.monitored.clone(),
             suspension: is_anything_suspended.then(|| self.suspension.to_wire()),
         }
         .encode_to_vec()
@@ -408,8 +383,11 @@ impl ControlState {
             tokens: state.tokens.into_iter().map(|token| (token.token_id.clone(), token)).collect(),
             quotas: Quotas::of(state.quotas),
             suspension: Suspension::from_wire(state.suspension.unwrap_or_default()),
-            backed_up_at: state.backed_up_at,
-            backed_up_index: state.backed_up_index,
+            backups: Backups {
+                recorded_at: state.backed_up_at,
+                stored_index: state.backed_up_index,
+                monitored: state.monitored_backups,
+            },
             recent: Vec::new(),
             sealed: 0,
         })

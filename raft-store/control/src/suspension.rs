@@ -33,6 +33,11 @@ pub struct Suspension {
 }
 
 impl Suspension {
+    /// Returns whether writes are suspended for the whole cluster.
+    pub fn are_writes_suspended(&self) -> bool {
+        self.writes_suspended
+    }
+
     /// Returns whether all calls of this identity are refused.
     pub fn is_identity_suspended(&self, identity: &str) -> bool {
         self.suspended_identities.contains(identity)

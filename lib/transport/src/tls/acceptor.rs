@@ -13,6 +13,7 @@ use tokio_rustls::{Accept, TlsAcceptor, TlsStream};
 use super::{
     EncryptedIo, State, TlsCredentials,
     certificate::{CertificateInfo, certificate_info},
+    rejections::Rejections,
 };
 use crate::{ConnectionInfo, Incoming, Io, Listener, log_rate_limit::LogRateLimit};
 
@@ -36,7 +37,8 @@ fn encrypted(
     let configs = loaded.server.as_ref()?;
     let config = if accepts_http1 { configs.with_http1.clone() } else { configs.http2.clone() };
     let accept = Box::new(TlsAcceptor::from(config).accept(io));
-    let state = State::Handshake(Handshake { accept, info: info.clone(), log_rate_limit });
+    let rejections = credentials.server.rejections.clone();
+    let state = State::Handshake(Handshake { accept, info: info.clone(), rejections, log_rate_limit });
     let io = Box::new(EncryptedIo { state, credentials: credentials.clone(), removals_count: 0 });
     Some(Incoming { io, info })
 }
@@ -45,17 +47,19 @@ fn encrypted(
 pub(super) struct Handshake {
     accept: Box<Accept<Io>>,
     info: ConnectionInfo,
+    rejections: Rejections,
     /// The limit on logging failed handshakes, which all connections of the listener share.
     log_rate_limit: Arc<LogRateLimit>,
 }
 
 impl Handshake {
-    /// Continues the handshake. At its end, records the client's certificate or logs the failure.
+    /// Continues the handshake. At its end, records the client's certificate or reports the failure.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<TlsStream<Io>>> {
         let accepted = ready!(self.accept.poll_unpin(cx)).map(TlsStream::Server);
         match &accepted {
             Ok(stream) => self.info.set_certificate(client_certificate(stream)),
             Err(error) => {
+                self.rejections.report_error(error);
                 if let Some(suppressed) = self.log_rate_limit.acquire() {
                     let from = self.info.address();
                     tracing::info!(?from, %error, suppressed, "connection refused: TLS handshake failed");
@@ -70,7 +74,10 @@ impl Handshake {
 fn client_certificate(stream: &TlsStream<Io>) -> Option<CertificateInfo> {
     let (_, session) = stream.get_ref();
     let certificate = session.peer_certificates()?.first()?;
-    let unreadable =
-        |message| CertificateInfo { identity: Err(Malformed::new("certificate", message)), expires_at_s: 0 };
+    let unreadable = |message| CertificateInfo {
+        identity: Err(Malformed::new("certificate", message)),
+        valid_from_s: 0,
+        expires_at_s: 0,
+    };
     Some(certificate_info(certificate).unwrap_or_else(unreadable))
 }

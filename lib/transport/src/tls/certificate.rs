@@ -10,15 +10,18 @@ pub struct CertificateInfo {
     /// The identity that the certificate names. If it names none, the error is reported to each call, not at the
     /// handshake, so that the client learns the reason.
     pub identity: Result<Identity, Malformed>,
+    /// When the certificate becomes valid, in seconds since the Unix epoch.
+    pub valid_from_s: i64,
     /// When the certificate expires, in seconds since the Unix epoch.
     pub expires_at_s: i64,
 }
 
-/// Parses a certificate's expiry and identity.
+/// Parses a certificate's period of validity and identity.
 pub(super) fn certificate_info(certificate: &CertificateDer<'_>) -> Result<CertificateInfo, String> {
     let (_, certificate) = X509Certificate::from_der(certificate).map_err(|error| error.to_string())?;
+    let valid_from_s = certificate.validity().not_before.timestamp();
     let expires_at_s = certificate.validity().not_after.timestamp();
-    Ok(CertificateInfo { identity: identity(&certificate), expires_at_s })
+    Ok(CertificateInfo { identity: identity(&certificate), valid_from_s, expires_at_s })
 }
 
 /// Returns the identity that a certificate names. Exactly one of its subject alternative names must be a `jangbu://`

@@ -37,6 +37,8 @@ use x509_parser::{
 
 #[cfg(feature = "server")]
 use self::server_configs::ServerConfigs;
+#[cfg(feature = "server")]
+use super::rejections::{RejectedHandshake, Rejections};
 use super::{
     certificate::{CertificateInfo, certificate_info},
     node_verifier::{ExpectedServer, NodeVerifier},
@@ -103,7 +105,7 @@ pub struct TlsFileError {
 /// The newest usable certificates and keys of some files.
 pub struct TlsCredentials {
     files: TlsFiles,
-    client_auth: ClientAuth,
+    pub(super) server: ServerSettings,
     own_name: Option<OwnName>,
     loaded: RwLock<Arc<Loaded>>,
     last_read: Mutex<LastRead>,
@@ -111,9 +113,19 @@ pub struct TlsCredentials {
     removals_count: AtomicU64,
 }
 
+/// The settings of incoming connections, which outlast a reload.
+pub(super) struct ServerSettings {
+    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "only a server checks clients"))]
+    client_auth: ClientAuth,
+    #[cfg(feature = "server")]
+    pub(super) rejections: Rejections,
+}
+
 /// The last attempt to read the files.
 struct LastRead {
     versions: FileVersions,
+    /// Why these versions can't be used, once that has been reported.
+    error: Option<TlsFileError>,
     /// How many times in a row these versions could not be used.
     failures_count: u32,
 }
@@ -167,9 +179,14 @@ impl TlsCredentials {
         client_auth: ClientAuth,
         own_name: Option<OwnName>,
     ) -> Result<Arc<Self>, TlsFileError> {
-        let last_read = Mutex::new(LastRead { versions: files.versions(), failures_count: 0 });
-        let loaded = RwLock::new(Arc::new(Loaded::read(&files, client_auth, own_name.as_ref())?));
-        Ok(Arc::new(Self { files, client_auth, own_name, loaded, last_read, removals_count: AtomicU64::new(0) }))
+        let last_read = Mutex::new(LastRead { versions: files.versions(), error: None, failures_count: 0 });
+        let server = ServerSettings {
+            client_auth,
+            #[cfg(feature = "server")]
+            rejections: Rejections::default(),
+        };
+        let loaded = RwLock::new(Arc::new(Loaded::read(&files, &server, own_name.as_ref())?));
+        Ok(Arc::new(Self { files, server, own_name, loaded, last_read, removals_count: AtomicU64::new(0) }))
     }
 
     /// Reloads the files if they have changed, and returns whether new ones are in use. Open connections go on, unless
@@ -182,7 +199,7 @@ impl TlsCredentials {
         let versions = self.files.versions();
         let mut last_read = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
         if last_read.versions != versions {
-            *last_read = LastRead { versions, failures_count: 0 };
+            *last_read = LastRead { versions, error: None, failures_count: 0 };
         } else if last_read.failures_count == 0 {
             return Ok(false);
         }
@@ -190,6 +207,7 @@ impl TlsCredentials {
         match self.read_successor(now) {
             Ok(loaded) => {
                 last_read.failures_count = 0;
+                last_read.error = None;
                 let keeps_all = self.loaded().ca.roots.iter().all(|root| loaded.ca.roots.contains(root));
                 *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
                 if !keeps_all {
@@ -199,9 +217,24 @@ impl TlsCredentials {
             }
             Err(error) => {
                 last_read.failures_count = last_read.failures_count.saturating_add(1);
-                if last_read.failures_count == REPORTED_FAILURE { Err(error) } else { Ok(false) }
+                if last_read.failures_count != REPORTED_FAILURE {
+                    return Ok(false);
+                }
+                last_read.error = Some(error.clone());
+                Err(error)
             }
         }
+    }
+
+    /// Returns why [`Self::refresh`] can't use the current files, or `None` if they are in use.
+    pub fn reload_error(&self) -> Option<TlsFileError> {
+        self.last_read.lock().unwrap_or_else(PoisonError::into_inner).error.clone()
+    }
+
+    /// Returns a receiver of the incoming handshakes that fail from now on.
+    #[cfg(feature = "server")]
+    pub fn rejected_handshakes(&self) -> tokio::sync::broadcast::Receiver<RejectedHandshake> {
+        self.server.rejections.subscribe()
     }
 
     /// Reads the files that are to replace those in use. Fails if they can't be loaded, or if the new certificate has a
@@ -209,7 +242,7 @@ impl TlsCredentials {
     ///
     /// A fault that both certificates have is not a reason to refuse: clients may know a CA that this end doesn't.
     fn read_successor(&self, now: Duration) -> Result<Loaded, TlsFileError> {
-        let new = Loaded::read(&self.files, self.client_auth, self.own_name.as_ref())?;
+        let new = Loaded::read(&self.files, &self.server, self.own_name.as_ref())?;
         let Some(own_files) = &self.files.own else { return Ok(new) };
 
         let old_faults = self.faults_of(&self.loaded(), now);
@@ -316,7 +349,7 @@ impl Loaded {
     /// Reads the CAs. If this end has a certificate of its own, also reads that, and builds the server
     /// configurations.
     #[cfg_attr(not(feature = "server"), expect(unused_variables, reason = "only a server checks clients"))]
-    fn read(files: &TlsFiles, client_auth: ClientAuth, own_name: Option<&OwnName>) -> Result<Self, TlsFileError> {
+    fn read(files: &TlsFiles, settings: &ServerSettings, own_name: Option<&OwnName>) -> Result<Self, TlsFileError> {
         let ca = read_cas(&files.ca)?;
         let Some(own_files) = &files.own else {
             return Ok(Self {
@@ -329,7 +362,7 @@ impl Loaded {
         let own = Own::read(own_files, own_name, own_ca_path(files, own_name))?;
 
         #[cfg(feature = "server")]
-        let server = ServerConfigs::new(&own, ca.clone(), client_auth)
+        let server = ServerConfigs::new(&own, ca.clone(), settings)
             .map_err(|message| unusable(&own_files.certificate, message))?;
         Ok(Self {
             ca,

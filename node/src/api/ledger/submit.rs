@@ -21,13 +21,14 @@ use jangbu_proto::{
     reason,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::{LedgerApi, StreamCaller, applied_at, steps_reply};
 use crate::{
     api::status::to_status,
     error::{CallError, shutting_down},
     operations,
+    outcomes::WriteOutcome,
     service::CallContext,
 };
 
@@ -73,6 +74,10 @@ async fn run(
         .scan((), |(), request| match request {
             Ok(request) => std::future::ready(Some(request)),
             Err(status) => {
+                // These codes stand for a request that is too large or malformed, and not for a lost connection.
+                if matches!(status.code(), Code::OutOfRange | Code::InvalidArgument | Code::Internal) {
+                    api.outcomes.count_write(WriteOutcome::Invalid);
+                }
                 unreadable = Some(status);
                 std::future::ready(None)
             }

@@ -325,6 +325,11 @@ impl Refused {
         self.0.values().find_map(|limit| *limit)
     }
 
+    /// Returns the reason for which the first event was refused, or `None` if no event was refused.
+    pub fn first_reason(&self) -> Option<&'static str> {
+        self.first_limit().map(Limit::reason)
+    }
+
     /// Replaces the refused events by records without an id and without text. The flag `imported` is kept, because the
     /// first event's flag decides whether the whole request is an import. Refused steps are removed, and at least one
     /// step must remain.

@@ -7,6 +7,7 @@
 //!     snapshot_reader   reads the snapshot of a running node
 //!     catalog           full backups, and how far the archived log continues each of them
 //!     recorded_end      how far the cluster says that a repository reaches
+//!     reporter          tells the nodes how far a continuous backup reaches
 //!     formats/src/backup   the repository, encryption and log segments
 //! ```
 //!
@@ -20,6 +21,7 @@
 pub mod catalog;
 pub mod prune;
 pub mod recorded_end;
+mod reporter;
 pub mod restore;
 pub mod run;
 pub mod snapshot_reader;
@@ -29,7 +31,7 @@ pub mod verify;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use jangbu_cluster::connection::GlobalOptions;
+use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_formats::backup::repository::{Location, Repository};
 use jangbu_program::{failure::Failure, output, text};
 use serde::Serialize;
@@ -89,6 +91,17 @@ If a restore is interrupted, run the command again to resume it.")]
   jangbu backup test-restore /mnt/backup/bank
   jangbu backup test-restore s3://bank-backup/main --key-file k --dir /var/tmp")]
     TestRestore(test_restore::Arguments),
+    /// Stop monitoring a continuous backup that you have retired. No stored data is removed.
+    #[command(after_help = "Example:
+  jangbu backup forget s3://bank-backup/old
+
+Once `backup run --follow` has run, the cluster is unhealthy whenever that backup falls behind. Stop the backup before \
+you run this command: a running backup is monitored again within seconds. Requires the operator role for all ledgers.")]
+    Forget {
+        /// The backup's location, as `jangbu cluster health` prints it.
+        #[arg(value_name = "LOCATION")]
+        location: String,
+    },
 }
 
 #[derive(Clone, Debug, Args)]
@@ -127,8 +140,20 @@ impl Command {
             Command::Restore(arguments) => arguments.run(global).await,
             Command::TestRestore(arguments) => arguments.run(global).await,
             Command::Prune(arguments) => arguments.run(global).await,
+            Command::Forget { location } => forget(location, global).await,
         }
     }
+}
+
+#[derive(Serialize)]
+struct Forgotten {
+    location: String,
+}
+
+async fn forget(location: String, global: &GlobalOptions) -> Result<(), Failure> {
+    nodes::reachable(global).await?.forget_backup(location.clone()).await?;
+    let text_of = |forgotten: &Forgotten| format!("the backup at {} is no longer monitored", forgotten.location);
+    output::show(global.output, &Forgotten { location }, text_of)
 }
 
 #[derive(Serialize)]

@@ -256,7 +256,12 @@ impl Arguments {
         if let Some(archive) = &plan.archive {
             archive.copy(&plan.addition, &mut recovery).await?;
         }
-        let note = AuditNote { actor: super::operator_name(), action: "recover".into(), detail, time: clock::now_ns() };
+        let note = AuditNote {
+            actor: super::operator_name(),
+            action: jangbu_raft_store::control::NOTE_RECOVER.into(),
+            detail,
+            time: clock::now_ns(),
+        };
         let cluster = NewCluster { id: rand::random(), supersedes_old_cluster: !self.copy, note };
         recovery.finish(&cluster).await.map_err(store_failure)?;
         Ok(cluster.id)

@@ -74,6 +74,9 @@ function verdict(status) {
   if (!status.leader_id) return { style: "bad", key: "verdict.no_leader" };
   if (status.suspension.writes_suspended) return { style: "bad", key: "verdict.suspended" };
   if (status.nodes_writable === 0) return { style: "bad", key: "verdict.stalled" };
+  if (status.wrong.some(({ kind }) => ["writes_failing", "locked_out"].includes(kind))) {
+    return { style: "bad", key: "verdict.failing" };
+  }
   if (status.wrong.some((problem) => problem.critical)) return { style: "bad", key: "verdict.partly" };
   if (status.quorum_margin > 0) return { style: "well", key: "verdict.well" };
   return { style: "held", key: "verdict.at_risk" };

@@ -8,7 +8,8 @@ use tokio_rustls::rustls::{
     version::TLS13,
 };
 
-use super::{ALPN, ClientAuth, Own, provider};
+use super::{ALPN, ClientAuth, Own, ServerSettings, provider};
+use crate::tls::rejections::ReportingVerifier;
 
 /// The name of HTTP/1.1, which a server may offer as well.
 const ALPN_HTTP1: &[u8] = b"http/1.1";
@@ -21,8 +22,8 @@ pub(crate) struct ServerConfigs {
 }
 
 impl ServerConfigs {
-    pub(super) fn new(own: &Own, ca: Arc<RootCertStore>, client_auth: ClientAuth) -> Result<Self, String> {
-        let http2 = server_config(own, ca, client_auth)?;
+    pub(super) fn new(own: &Own, ca: Arc<RootCertStore>, server: &ServerSettings) -> Result<Self, String> {
+        let http2 = server_config(own, ca, server)?;
         let mut with_http1 = http2.clone();
         with_http1.alpn_protocols.push(ALPN_HTTP1.to_vec());
         Ok(Self { http2: Arc::new(http2), with_http1: Arc::new(with_http1) })
@@ -31,13 +32,14 @@ impl ServerConfigs {
 
 /// Builds the configuration of incoming connections: TLS 1.3, HTTP/2, client certificates from `ca`, and no
 /// session resumption.
-fn server_config(own: &Own, ca: Arc<RootCertStore>, client_auth: ClientAuth) -> Result<ServerConfig, String> {
+fn server_config(own: &Own, ca: Arc<RootCertStore>, server: &ServerSettings) -> Result<ServerConfig, String> {
     let verifier = WebPkiClientVerifier::builder_with_provider(ca, provider());
-    let verifier = match client_auth {
+    let verifier = match server.client_auth {
         ClientAuth::Required => verifier,
         ClientAuth::Optional => verifier.allow_unauthenticated(),
     };
-    let verifier = verifier.build().map_err(|error| error.to_string())?;
+    let inner = verifier.build().map_err(|error| error.to_string())?;
+    let verifier = Arc::new(ReportingVerifier { inner, rejections: server.rejections.clone() });
 
     let text = |error: TlsError| error.to_string();
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(text)?;

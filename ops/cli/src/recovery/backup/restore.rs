@@ -566,7 +566,7 @@ impl Restorer<'_> {
         check_node_id(identity.node_id, self.restoring.highest_node_id())?;
         let record = AuditNote {
             actor: crate::recovery::operator_name(),
-            action: "backup restore".into(),
+            action: jangbu_raft_store::control::NOTE_RESTORE.into(),
             detail,
             time: now_ns(),
         };

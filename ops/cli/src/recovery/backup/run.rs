@@ -51,14 +51,14 @@ use super::{
     LocationArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
+    reporter::Reporter,
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource, is_snapshot_replaced},
 };
 
 /// A segment is stored when it has this size, before `--interval` is over.
 const SEGMENT_BYTES: usize = 8 << 20;
 
-/// How often `--follow` records its progress in the cluster. The metric of the backup's lag is as coarse as this
-/// interval, and each record stays in the audit trail for ever.
+/// How often `--follow` records its progress in the audit trail, where each record stays permanently.
 const RECORD_INTERVAL: Duration = Duration::from_secs(300);
 
 /// How often `--follow` records its progress while the cluster is idle.
@@ -161,9 +161,12 @@ impl Arguments {
             "data already stored in {} is kept and won't be copied again",
             repository.location()
         ));
+        let canonical_location = repository.canonical_location()?;
+        let cluster_id = repository.cluster_id().parse().expect("the location has the id that a node reported");
         let mut archiver = LogArchiver {
             repository: &repository,
-            location: repository.canonical_location()?,
+            reporter: self.follow.then(|| Reporter::start(global, cluster_id, canonical_location.clone())),
+            location: canonical_location,
             interval: self.interval,
             rate_limit: RateLimit::new(self.rate),
             is_log_paced: !self.follow,
@@ -525,6 +528,8 @@ struct LogArchiver<'a> {
     repository: &'a Repository,
     /// The repository's name in the audit trail. It is resolved only once, because a directory may vanish.
     location: String,
+    /// The task that tells the nodes what is stored. It is `None` without --follow.
+    reporter: Option<Reporter>,
     interval: Duration,
     rate_limit: RateLimit,
     /// Whether `rate_limit` applies to the log too. With --follow it doesn't: the backup would fall behind a log that
@@ -707,9 +712,12 @@ impl LogArchiver<'_> {
         Ok(())
     }
 
-    /// Shows how far the log is archived. `timestamp` is the log time of the last archived event.
+    /// Shows and reports how far the log is archived. `timestamp` is the log time of the last archived event.
     fn show_progress(&self, timestamp: u64) -> Result<(), Failure> {
         let archived_to = self.archived_to();
+        if let Some(reporter) = &self.reporter {
+            reporter.set_stored_index(archived_to);
+        }
         self.spinner.set_message(format!("archived up to entry {}", text::grouped(archived_to)));
         if self.follow && self.output == Output::Json {
             let behind_ms = now_ns().saturating_sub(timestamp) / 1_000_000;

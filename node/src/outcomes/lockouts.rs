@@ -1,0 +1,156 @@
+//! Tracks the writers whose calls are all rejected, for example because their certificate has expired.
+//!
+//! A rejected credential proves nothing, so anyone can claim a writer's name. But a lockout ends with the writer's next
+//! accepted call, or its next write through any node. So a forger can't raise an alert for a writer that is working.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use jangbu_proto::{cluster::v1, reason};
+use tokio::time::Instant;
+
+use crate::error::CallError;
+
+/// The time that an identity's rejections must span before they are reported. A shorter fault needs no operator.
+const LASTING: Duration = Duration::from_secs(60);
+
+/// How long a lockout is kept without a further rejection. It exceeds the five minutes for which Kubernetes delays the
+/// restart of a failing application.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+
+/// The most identities that are tracked. One of them is enough to raise the alert.
+const IDENTITIES_MAX: usize = 1_000;
+
+/// Why a credential was rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rejection {
+    /// The caller presented no credential that names an identity.
+    Missing,
+    Expired,
+    UntrustedCertificate,
+    /// The API token is unknown or revoked, or the JWT can't be verified.
+    InvalidToken,
+    /// The identity doesn't have the role or the ledger that the call needs.
+    NotPermitted,
+    /// The client is configured with the id of another cluster.
+    WrongCluster,
+}
+
+impl Rejection {
+    pub const ALL: [Self; 6] = [
+        Self::Missing,
+        Self::Expired,
+        Self::UntrustedCertificate,
+        Self::InvalidToken,
+        Self::NotPermitted,
+        Self::WrongCluster,
+    ];
+
+    /// Returns the rejection that an error reports, or `None` if the error isn't about the caller.
+    pub fn of(error: &CallError) -> Option<Self> {
+        match error {
+            CallError::Unauthenticated { reason: reason::IDENTITY_EXPIRED, .. } => Some(Self::Expired),
+            CallError::Unauthenticated { .. } => Some(Self::InvalidToken),
+            CallError::Denied { reason: reason::WRONG_CLUSTER, .. } => Some(Self::UntrustedCertificate),
+            CallError::Denied { .. } => Some(Self::NotPermitted),
+            CallError::WrongCluster { .. } => Some(Self::WrongCluster),
+            _ => None,
+        }
+    }
+
+    /// Returns the rejection's name in the metrics and in a status.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Expired => "expired",
+            Self::UntrustedCertificate => "untrusted_certificate",
+            Self::InvalidToken => "invalid_token",
+            Self::NotPermitted => "not_permitted",
+            Self::WrongCluster => "wrong_cluster",
+        }
+    }
+}
+
+/// The identities that have been rejected since their last accepted call, by name.
+#[derive(Default)]
+pub(super) struct Lockouts(BTreeMap<String, Lockout>);
+
+struct Lockout {
+    first_at: Instant,
+    latest_at: Instant,
+    latest: Rejection,
+    /// The log time of the identity's latest write before the first rejection.
+    last_write_ns: u64,
+}
+
+impl Lockouts {
+    /// Notes a rejection of the identity `name`, whose latest write had the log time `last_write_ns`.
+    pub(super) fn note_rejection(&mut self, name: &str, rejection: Rejection, last_write_ns: u64, now: Instant) {
+        let first_at = match self.0.get(name) {
+            Some(earlier) if earlier.last_write_ns == last_write_ns => earlier.first_at,
+            None if self.0.len() >= IDENTITIES_MAX => return,
+            _ => now,
+        };
+        self.0.insert(name.to_owned(), Lockout { first_at, latest_at: now, latest: rejection, last_write_ns });
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
+    /// Removes the identities that have stopped calling, and those for which `has_ended` returns `true`. That function
+    /// gets the identity's name, and the log time of its latest write before the lockout.
+    pub(super) fn remove_ended(&mut self, now: Instant, has_ended: impl Fn(&str, u64) -> bool) {
+        self.0
+            .retain(|name, lockout| now - lockout.latest_at < FORGET_AFTER && !has_ended(name, lockout.last_write_ns));
+    }
+
+    /// Returns the lockouts whose rejections span at least [`LASTING`].
+    pub(super) fn lasting(&self) -> Vec<v1::Lockout> {
+        let lasting = self.0.iter().filter(|(_, lockout)| lockout.latest_at - lockout.first_at >= LASTING);
+        lasting
+            .map(|(name, lockout)| v1::Lockout { identity: name.clone(), reason: lockout.latest.name().into() })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the lockouts after rejections of one identity, each given as its second and the identity's last write.
+    fn after(rejections: &[(u64, u64)], start: Instant) -> Lockouts {
+        let mut lockouts = Lockouts::default();
+        for &(second, last_write_ns) in rejections {
+            lockouts.note_rejection("shop", Rejection::Expired, last_write_ns, start + Duration::from_secs(second));
+        }
+        lockouts
+    }
+
+    #[test]
+    fn rejections_are_reported_once_they_span_a_minute_without_a_write() {
+        let start = Instant::now();
+        assert!(after(&[(0, 7), (30, 7)], start).lasting().is_empty());
+        assert!(after(&[(0, 7), (30, 8), (60, 8)], start).lasting().is_empty(), "it wrote through another node");
+        let expected = v1::Lockout { identity: "shop".into(), reason: "expired".into() };
+        assert_eq!(after(&[(0, 7), (60, 7)], start).lasting(), [expected]);
+    }
+
+    #[test]
+    fn a_lockout_outlasts_the_restart_delay_of_its_application() {
+        let start = Instant::now();
+        let mut lockouts = after(&[(0, 7), (60, 7)], start);
+        lockouts.remove_ended(start + Duration::from_secs(60 + 300), |_, _| false);
+        assert_eq!(lockouts.lasting().len(), 1);
+        lockouts.remove_ended(start + LASTING + FORGET_AFTER, |_, _| false);
+        assert!(lockouts.lasting().is_empty());
+    }
+
+    #[test]
+    fn the_number_of_identities_is_bounded() {
+        let mut lockouts = Lockouts::default();
+        for number in 0..2 * IDENTITIES_MAX {
+            lockouts.note_rejection(&number.to_string(), Rejection::InvalidToken, 0, Instant::now());
+        }
+        assert_eq!(lockouts.0.len(), IDENTITIES_MAX);
+    }
+}

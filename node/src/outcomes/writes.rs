@@ -1,0 +1,167 @@
+//! Counts write requests by their outcome: in total for the metrics, and in recent windows for the node's status.
+
+use std::{collections::VecDeque, sync::Mutex};
+
+use jangbu_proto::{cluster::v1, reason};
+use jangbu_raft_store::panics::poisoned;
+use prometheus_client::metrics::counter::Counter;
+
+use crate::{error::CallError, metrics::Metrics};
+
+/// The number of windows in a status. A fault that is shorter than one window can't affect all three.
+const WINDOWS_COUNT: usize = 3;
+
+/// The length of a window, which is 40 s.
+const SAMPLES_PER_WINDOW: usize = 8;
+
+/// How a write request has ended. A refusal by the ledger's rules is [`WriteOutcome::Ok`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteOutcome {
+    Ok,
+    Overloaded,
+    Unavailable,
+    /// The deadline passed, or the caller cancelled the request.
+    TimedOut,
+    QuotaExceeded,
+    LowDiskSpace,
+    Denied,
+    Invalid,
+    WrongCluster,
+    Internal,
+}
+
+impl WriteOutcome {
+    /// All outcomes, in the order of their declaration.
+    pub const ALL: [Self; 10] = [
+        Self::Ok,
+        Self::Overloaded,
+        Self::Unavailable,
+        Self::TimedOut,
+        Self::QuotaExceeded,
+        Self::LowDiskSpace,
+        Self::Denied,
+        Self::Invalid,
+        Self::WrongCluster,
+        Self::Internal,
+    ];
+
+    /// Returns the outcome of a write that failed. Returns `None` if the write isn't counted, because its caller isn't
+    /// authenticated or an operator has suspended it.
+    pub fn of(error: &CallError) -> Option<Self> {
+        Some(match error {
+            CallError::Unauthenticated { .. } | CallError::Unavailable { reason: reason::SUSPENDED, .. } => {
+                return None;
+            }
+            CallError::Overloaded { .. } | CallError::TenantLookups { .. } => Self::Overloaded,
+            CallError::Unavailable { .. } => Self::Unavailable,
+            CallError::NotProposed | CallError::OutcomeUnknown { .. } => Self::TimedOut,
+            CallError::Precondition { reason, .. } => Self::of_limit(reason),
+            CallError::Denied { .. } | CallError::PeerRefused { .. } => Self::Denied,
+            CallError::Malformed(_) | CallError::HistoryChanged { .. } => Self::Invalid,
+            CallError::WrongCluster { .. } => Self::WrongCluster,
+            CallError::Internal { .. } => Self::Internal,
+        })
+    }
+
+    /// Returns the outcome of a write that a limit has refused for this reason.
+    pub fn of_limit(reason: &str) -> Self {
+        match reason {
+            reason::QUOTA_EXCEEDED => Self::QuotaExceeded,
+            reason::LOW_DISK_SPACE => Self::LowDiskSpace,
+            _ => Self::Unavailable,
+        }
+    }
+
+    /// Returns the outcome's name in the metrics and in a status.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Overloaded => "overloaded",
+            Self::Unavailable => "unavailable",
+            Self::TimedOut => "timed_out",
+            Self::QuotaExceeded => "quota_exceeded",
+            Self::LowDiskSpace => "low_disk_space",
+            Self::Denied => "denied",
+            Self::Invalid => "invalid",
+            Self::WrongCluster => "wrong_cluster",
+            Self::Internal => "internal",
+        }
+    }
+}
+
+/// One value for each of [`WriteOutcome::ALL`].
+type ByOutcome<T> = [T; WriteOutcome::ALL.len()];
+
+pub(super) struct WriteCounts {
+    totals: ByOutcome<Counter>,
+    /// The recent values of `totals`, the newest first.
+    samples: Mutex<VecDeque<ByOutcome<u64>>>,
+}
+
+impl WriteCounts {
+    pub(super) fn new(metrics: &Metrics) -> Self {
+        let totals = WriteOutcome::ALL.map(|outcome| metrics.outcomes.write_requests(outcome));
+        Self { totals, samples: Mutex::default() }
+    }
+
+    pub(super) fn count(&self, outcome: WriteOutcome) {
+        self.totals[outcome as usize].inc();
+    }
+
+    pub(super) fn sample(&self) {
+        let mut samples = self.samples.lock().unwrap_or_else(poisoned);
+        samples.push_front(self.totals.each_ref().map(Counter::get));
+        samples.truncate(WINDOWS_COUNT * SAMPLES_PER_WINDOW + 1);
+    }
+
+    /// Returns the windows that end with the latest sample, the oldest first. The time before the node's start counts
+    /// as idle.
+    pub(super) fn windows(&self) -> Vec<v1::WriteWindow> {
+        let samples = self.samples.lock().unwrap_or_else(poisoned);
+        let totals_before =
+            |windows_count| samples.get(windows_count * SAMPLES_PER_WINDOW).copied().unwrap_or_default();
+        (0..WINDOWS_COUNT).rev().map(|age| window(totals_before(age + 1), totals_before(age))).collect()
+    }
+}
+
+fn window(start: ByOutcome<u64>, end: ByOutcome<u64>) -> v1::WriteWindow {
+    let mut window = v1::WriteWindow::default();
+    for outcome in WriteOutcome::ALL {
+        let count = end[outcome as usize] - start[outcome as usize];
+        window.requests_count += count;
+        if outcome != WriteOutcome::Ok && count > 0 {
+            window.failures.push(v1::WriteFailures { outcome: outcome.name().into(), count });
+        }
+    }
+    window
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of windows with a failure, after each of 40 samples. Writes fail until `failing_samples`
+    /// samples have been taken.
+    fn failed_windows(failing_samples: usize) -> Vec<usize> {
+        let counts = WriteCounts::new(&Metrics::new(1));
+        let mut failed_windows = Vec::new();
+        for sample in 0..40 {
+            counts.count(if sample < failing_samples { WriteOutcome::Overloaded } else { WriteOutcome::Ok });
+            counts.sample();
+            failed_windows.push(counts.windows().iter().filter(|window| !window.failures.is_empty()).count());
+        }
+        failed_windows
+    }
+
+    #[test]
+    fn only_a_lasting_fault_reaches_all_windows() {
+        assert_eq!(failed_windows(SAMPLES_PER_WINDOW).iter().max(), Some(&2));
+        assert_eq!(failed_windows(SAMPLES_PER_WINDOW).last(), Some(&0));
+        assert_eq!(failed_windows(40)[2 * SAMPLES_PER_WINDOW..], [WINDOWS_COUNT; 24]);
+    }
+
+    #[test]
+    fn the_outcomes_are_listed_in_the_order_of_their_declaration() {
+        assert!(WriteOutcome::ALL.iter().enumerate().all(|(index, outcome)| *outcome as usize == index));
+    }
+}
