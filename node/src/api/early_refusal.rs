@@ -14,7 +14,7 @@ use jangbu_proto::{
     request::{PackedRequest, Priority},
 };
 use jangbu_raft_store::panics::poisoned;
-use jangbu_transport::{ConnectionInfo, EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
+use jangbu_transport::{EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
 use prometheus_client::metrics::counter::Counter;
 use prost::Message as _;
 
@@ -125,49 +125,46 @@ impl EarlyRefusal for LedgerRefusal {
 fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
     call.client.identity()?;
     let message = call.message?;
+    let scope = Scope::from_key(call.client.tenant());
     match PATHS[call.path] {
         CREATE_TRANSFERS => {
             let request = v1::CreateTransfersRequest::decode(message).ok()?;
-            Some(write_demand(call.client, &convert::pack_transfers(&request).ok()?))
+            Some(Demand::write(&convert::pack_transfers(&request).ok()?, scope))
         }
         CREATE_TRANSFER => {
             let request = v1::CreateTransferRequest::decode(message).ok()?;
-            Some(write_demand(call.client, &convert::pack_transfer(&request).ok()?))
+            Some(Demand::write(&convert::pack_transfer(&request).ok()?, scope))
         }
         // The requests of these three calls have the same fields.
         LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS | LOOKUP_REFUSALS => {
             let request = v1::LookupAccountsRequest::decode(message).ok()?;
-            read_demand(call.client, request.read, request.ids.len())
+            read_demand(scope, request.read, request.ids.len())
         }
         GET_TRANSFER => {
             let request = v1::GetTransferRequest::decode(message).ok()?;
-            read_demand(call.client, request.read, 1)
+            read_demand(scope, request.read, 1)
         }
         // The requests of these three calls have the same fields.
         GET_ACCOUNT_TRANSFERS | GET_STATEMENT | GET_ACCOUNT_BALANCES => {
             let request = v1::GetAccountTransfersRequest::decode(message).ok()?;
-            read_demand(call.client, request.read, QUERY_ITEMS)
+            read_demand(scope, request.read, QUERY_ITEMS)
         }
         CREATE_TRANSACTION_STEPS => {
             let request = v1::CreateTransactionStepsRequest::decode(message).ok()?;
             let steps = convert::steps(&request).ok()?;
-            Some(write_demand(call.client, &PackedRequest::of_steps(&steps).ok()?))
+            Some(Demand::write(&PackedRequest::of_steps(&steps).ok()?, scope))
         }
         GET_TRANSACTION => {
             let request = v1::GetTransactionRequest::decode(message).ok()?;
-            read_demand(call.client, request.read, QUERY_ITEMS)
+            read_demand(scope, request.read, QUERY_ITEMS)
         }
         _ => None,
     }
 }
 
-fn write_demand(client: &ConnectionInfo, request: &PackedRequest) -> Demand {
-    Demand::write(request, Scope::from_key(client.tenant()))
-}
-
-fn read_demand(client: &ConnectionInfo, options: Option<v1::ReadOptions>, items_count: usize) -> Option<Demand> {
+fn read_demand(scope: Scope, options: Option<v1::ReadOptions>, items_count: usize) -> Option<Demand> {
     let consistency = convert::consistency(options.as_ref()).ok()?;
-    Some(Demand::read(consistency, Scope::from_key(client.tenant()), items_count))
+    Some(Demand::read(consistency, scope, items_count))
 }
 
 fn is_write(path: usize) -> bool {
@@ -177,6 +174,7 @@ fn is_write(path: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use jangbu_ledger::{Action, Step, Transfer};
+    use jangbu_transport::ConnectionInfo;
 
     use super::*;
 

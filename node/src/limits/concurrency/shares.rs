@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! * A class may use its share whatever the others do, and beyond it what they leave: reads and payments never stop
-//!   each other.
+//!   each other. The exception is a ledger whose own captures are backed up: its new batches start one at a time.
 //! * A ledger may likewise use its part of a class: a spike on one ledger doesn't starve another. Calls that wait for
 //!   capacity count as another ledger's, or they would get every place that becomes free.
 
@@ -18,6 +18,13 @@ use crate::{
     limits::tenant::{Scope, Tenant},
     metrics,
 };
+
+/// The share of single posts and voids, as a multiple of the limit. They release money, so they are refused last.
+const SINGLE_POSTS_SHARE: f64 = 4.0;
+
+/// The share of batched posts and voids. It is smaller because batches can wait for capacity, whereas in the write
+/// queue they would delay the posts of all other ledgers.
+const BATCHED_POSTS_SHARE: f64 = 2.0;
 
 /// Ledgers with less than their part may take a class up to this multiple of the limit. The bound is needed because
 /// callers can make up ledgers.
@@ -170,10 +177,8 @@ impl Shares {
 
         let used = |class: Class| part_of_limit(self.by_class[class as usize]);
         let share = match demand.class {
-            // Batches can wait for capacity. In the write queue, they would delay the posts of all other ledgers.
-            Class::PostOrVoid if demand.is_batch() => 2.0,
-            // Posts and voids release money, so they are refused last.
-            Class::PostOrVoid => 4.0,
+            Class::PostOrVoid if demand.is_batch() => BATCHED_POSTS_SHARE,
+            Class::PostOrVoid => SINGLE_POSTS_SHARE,
             Class::Start => 0.7,
             Class::Import => 0.05,
             // The share of reads grows with the total once posts and voids take more than half of the limit.
