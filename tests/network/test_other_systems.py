@@ -116,6 +116,10 @@ class Providers(Case):
         self.jangbu("oidc", "keys", self.issuer, "--file", "keys.json", "--provider-ca", self.ca, SSL_CERT_FILE="")
         self.assertEqual(set(self.tunnels), {self.issuer.removeprefix("https://")})
 
+    def test_a_node_that_runs_as_another_user_can_read_the_keys(self):
+        self.jangbu("oidc", "keys", self.issuer, "--file", "public-keys.json")
+        self.assertEqual((self.world.directory / "public-keys.json").stat().st_mode & 0o777, 0o644)
+
     def test_kubernetes_address_is_reached_without_the_proxy(self):
         self.jangbu("oidc", "keys", self.issuer, "--file", "keys.json", KUBERNETES_SERVICE_HOST="127.0.0.1")
         self.assertEqual(self.tunnels, [])

@@ -12,14 +12,15 @@
 //! Invariants
 //! * A link under a file's own name isn't followed, nor a named pipe waited for: another user who can write to the
 //!   directory may have planted it. The exception is [`write_output`]. The directories of a path are trusted.
+//! * A file has exactly the mode that the caller gives, whatever the umask.
 //!
 //! Not here: files too long for memory (exports write into a directory that is renamed), objects of a backup
 //! (`storage.rs`).
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, OpenOptions, Permissions},
     io::{self, Read as _, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -183,6 +184,8 @@ fn write_aside(path: &Path, bytes: &[u8], mode: u32, install: impl FnOnce(&Path)
 
 fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
+    // `jangbu` runs with a umask of 077, which would hide public files, such as certificates, from other users.
+    file.set_permissions(Permissions::from_mode(mode))?;
     file.write_all(bytes)?;
     file.sync_all()
 }
@@ -205,6 +208,14 @@ mod tests {
         let left: Vec<_> = beside.filter(|one| one.file_name().to_string_lossy().contains(&name)).collect();
         assert_eq!(left.len(), 1, "no other file is left");
         fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn the_umask_does_not_change_a_files_mode() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("public");
+        replace(&path, b"keys", 0o666).unwrap();
+        assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o666);
     }
 
     #[test]

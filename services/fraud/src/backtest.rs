@@ -180,5 +180,5 @@ impl Train {
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {
-    atomic_file::write_output(path, text.as_bytes(), 0o644).during(|| path.display().to_string())
+    atomic_file::write_output(path, text.as_bytes(), 0o600).during(|| path.display().to_string())
 }

@@ -531,7 +531,7 @@ impl<'a> SourcePoller<'a> {
 
         let stored = Stored { source: self.source.source.fingerprint(), watermark, cursor };
         let bytes = serde_json::to_vec(&stored).map_err(io::Error::other)?;
-        atomic_file::replace(&self.path, &bytes, 0o644).during(|| self.path.display().to_string())?;
+        atomic_file::replace(&self.path, &bytes, 0o600).during(|| self.path.display().to_string())?;
         self.watermark = Some(stored.watermark);
         Ok(())
     }
