@@ -8,7 +8,7 @@
 //!
 //! Not here: TLS versions and CAs (`tls.rs`).
 
-use std::{env, error::Error, iter, time::Duration};
+use std::{env, error::Error, iter, path::Path, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, Response, Uri};
@@ -18,6 +18,7 @@ use reqwest::{ClientBuilder, NoProxy, Proxy, redirect};
 
 use crate::{
     failure::{Failure, Kind, root_cause},
+    secret_file::SecretFile,
     tls::{self, Trust},
 };
 
@@ -28,8 +29,10 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 const KUBERNETES_NAMES: [&str; 3] =
     ["kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
 
-/// Returns a client for another system, which heeds `HTTPS_PROXY` and `NO_PROXY`. `time_limit` applies to each request
-/// with its whole response. Fails if a variable or a file of CAs is invalid.
+const PROXY_ADVICE: &str = "use the format http://[USER:PASSWORD@]HOST:PORT, and percent-encode the user and password";
+
+/// Returns a client for another system, which honours `HTTPS_PROXY`, `HTTPS_PROXY_FILE` and `NO_PROXY`. `time_limit`
+/// applies to each request with its whole response. Fails if a variable or a file of CAs is invalid.
 pub fn external(trust: Trust<'_>, time_limit: Duration) -> Result<Client, Failure> {
     let mut builder = builder(trust, time_limit)?;
     if let Some(proxy) = proxy_from_environment()? {
@@ -60,12 +63,11 @@ fn build(builder: ClientBuilder) -> Result<Client, Failure> {
 }
 
 fn proxy_from_environment() -> Result<Option<Proxy>, Failure> {
-    let Some(text) = variable("HTTPS_PROXY") else { return Ok(None) };
-    // The error doesn't repeat the value, which may hold a password.
-    let proxy = parse_proxy(text.trim()).ok_or_else(|| {
-        Failure::usage("HTTPS_PROXY (or https_proxy) is not a valid HTTP proxy URL")
-            .advise("use the format http://[USER:PASSWORD@]HOST:PORT, and percent-encode the user and password")
-    })?;
+    let proxy = match (variable("HTTPS_PROXY_FILE"), variable("HTTPS_PROXY")) {
+        (Some(path), _) => proxy_from_file(Path::new(&path))?,
+        (None, Some(text)) => proxy_from_text(text.trim())?,
+        (None, None) => return Ok(None),
+    };
 
     let listed = variable("NO_PROXY").unwrap_or_default();
     let kubernetes_address = env::var("KUBERNETES_SERVICE_HOST").unwrap_or_default();
@@ -74,6 +76,24 @@ fn proxy_from_environment() -> Result<Option<Proxy>, Failure> {
     exceptions.extend(KUBERNETES_NAMES);
     exceptions.push(&kubernetes_address);
     Ok(Some(proxy.no_proxy(NoProxy::from_string(&exceptions.join(",")))))
+}
+
+fn proxy_from_text(text: &str) -> Result<Proxy, Failure> {
+    let proxy = parse_proxy(text).and_then(|url| Proxy::https(url).ok());
+    // The error doesn't repeat the value, which may hold a password.
+    proxy.ok_or_else(|| {
+        Failure::usage("HTTPS_PROXY (or https_proxy) is not a valid HTTP proxy URL").advise(PROXY_ADVICE)
+    })
+}
+
+/// Returns a proxy whose URL is read from a file for each connection, so that its password can be rotated.
+fn proxy_from_file(path: &Path) -> Result<Proxy, Failure> {
+    let file = SecretFile::open(path, parse_proxy_file).map_err(|failure| failure.advise(PROXY_ADVICE))?;
+    Ok(Proxy::custom(move |target: &Url| (target.scheme() == "https").then(|| file.current())))
+}
+
+fn parse_proxy_file(text: &str) -> Result<Url, String> {
+    parse_proxy(text).ok_or_else(|| "the file doesn't contain a valid HTTP proxy URL".to_owned())
 }
 
 /// Reads a variable that isn't empty. Its name in lower case takes precedence, as in curl.
@@ -88,7 +108,7 @@ fn variable(name: &str) -> Option<String> {
 }
 
 /// Parses `[SCHEME://][USER:PASSWORD@]HOST[:PORT]`.
-fn parse_proxy(text: &str) -> Option<Proxy> {
+fn parse_proxy(text: &str) -> Option<Url> {
     let (scheme, address) = text.split_once("://").unwrap_or(("http", text));
     let url = Url::parse(&format!("{scheme}://{address}")).ok()?;
     // A `/`, `?` or `#` in a password ends the host early, so the wrong host would be taken for the proxy.
@@ -96,7 +116,7 @@ fn parse_proxy(text: &str) -> Option<Proxy> {
     if !is_http(&url) || !ends_after_host {
         return None;
     }
-    Proxy::https(url).ok()
+    Some(url)
 }
 
 /// Parses an `http` or `https` URL without a user or password.

@@ -20,8 +20,8 @@ const TLS_ADVICE: &str = "the server must support TLS 1.2 or 1.3 and have a vali
 const CLIENT_CERTIFICATE_ADVICE: &str = "set sslcert or PGSSLCERT to a valid client certificate for this user, issued \
     by a CA that the server trusts, and set sslkey or PGSSLKEY to its key";
 
-const PASSWORD_ADVICE: &str = "the password is taken from the database address or, if not set there, from PGPASSWORD; \
-    a trailing newline in PGPASSWORD counts as part of the password";
+const PASSWORD_ADVICE: &str = "the password is taken from the database address, or else from the file in \
+    PGPASSWORD_FILE, or else from PGPASSWORD; a trailing newline in PGPASSWORD counts as part of the password";
 
 /// Converts an error of the database into a failure with the fitting exit code.
 pub fn failure(error: tokio_postgres::Error) -> Failure {
@@ -37,7 +37,7 @@ pub fn failure(error: tokio_postgres::Error) -> Failure {
             "error performing TLS handshake" if is_network_error(&error) => Failure::new(Kind::Unavailable, message),
             "error performing TLS handshake" => Failure::new(Kind::Denied, message).advise(TLS_ADVICE),
             "invalid configuration" | "authentication error" => Failure::new(Kind::Denied, message)
-                .advise("check the database address; the password is taken from PGPASSWORD"),
+                .advise("check the database address; the password is taken from PGPASSWORD_FILE or PGPASSWORD"),
             _ if error.is_closed() => Failure::new(Kind::Unavailable, message).advise(
                 "check the PostgreSQL log; the server also terminates the session if a command stalls inside a \
                  transaction",

@@ -13,7 +13,7 @@ mod directory;
 mod s3;
 
 use std::{
-    error::Error as _,
+    error::Error,
     io, iter,
     path::{Path, PathBuf},
     sync::Arc,
@@ -56,16 +56,22 @@ impl From<io::Error> for StorageError {
 impl StorageError {
     /// Returns whether the service doesn't implement uploads as they are configured, so that no retry can succeed.
     pub fn is_unsupported(&self) -> bool {
-        iter::successors(self.source(), |&error| error.source()).any(|error| error.is::<s3::UnsupportedUpload>())
+        self.is_caused_by::<s3::UnsupportedUpload>()
     }
 
+    /// Returns whether access was denied, or a bucket has rejected every request for so long that a denial is likely.
     pub fn is_denied(&self) -> bool {
         use object_store::Error::{PermissionDenied, Unauthenticated};
         match self {
             StorageError::Directory(error) => error.kind() == io::ErrorKind::PermissionDenied,
-            StorageError::Bucket(error) => matches!(error, PermissionDenied { .. } | Unauthenticated { .. }),
+            StorageError::Bucket(PermissionDenied { .. } | Unauthenticated { .. }) => true,
+            StorageError::Bucket(_) => self.is_caused_by::<s3::LastingRejection>(),
             StorageError::TooLarge(_) | StorageError::NotAFile => false,
         }
+    }
+
+    fn is_caused_by<E: Error + 'static>(&self) -> bool {
+        iter::successors(self.source(), |&error| error.source()).any(|error| error.is::<E>())
     }
 }
 

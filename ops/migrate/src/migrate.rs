@@ -29,7 +29,7 @@ use jangbu_program::{
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = r#"A migration is defined in a configuration file:
-  source      = "postgres://migrator@old/bank"   # the password comes from PGPASSWORD
+  source      = "postgres://migrator@old/bank"   # the password comes from PGPASSWORD_FILE
   accounts    = "SELECT id, 410 AS ledger, 1 AS code, balance FROM wallets"
   transfers   = """SELECT id, payer AS debit_account_id, payee AS credit_account_id, amount,
     410 AS ledger, 1 AS code, created_at AS timestamp, seq AS position FROM payments"""

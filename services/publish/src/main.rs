@@ -62,8 +62,8 @@ enum Command {
     Webhook {
         /// The https URL of the receiver. Redirects are not followed. HTTPS_PROXY and NO_PROXY apply.
         url: String,
-        /// A file containing the signing secret: whsec_ followed by at least 24 bytes in base64. Specify two files
-        /// while you rotate the secret.
+        /// A file containing the signing secret: whsec_ followed by at least 24 bytes in base64. It is reread for
+        /// each request. With two files, requests carry both signatures.
         #[arg(long = "secret-file", value_name = "FILE", required = true)]
         secret_files: Vec<PathBuf>,
         /// Allow an http URL. Events, which include the balances of both accounts, are then sent in plain text.
@@ -88,7 +88,7 @@ enum Command {
         /// The subject to publish to. It must be one of the stream's subjects.
         #[arg(long, value_parser = nats::subject)]
         subject: String,
-        /// A file containing a NATS token or USER:PASSWORD.
+        /// A file containing a NATS token or USER:PASSWORD. It is reread for each connection.
         #[arg(long, value_name = "FILE")]
         nats_auth_file: Option<PathBuf>,
         #[command(flatten)]

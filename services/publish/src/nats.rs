@@ -29,7 +29,7 @@ use jangbu_client::Cursor;
 use jangbu_program::{
     Failure,
     failure::Kind,
-    small_file,
+    secret_file::{self, SecretFile},
     tls::{self, Trust},
 };
 use tokio::sync::watch;
@@ -49,8 +49,8 @@ const BATCH_EVENTS_MAX: usize = 2_000;
 
 pub(crate) struct Nats {
     servers: Vec<ServerAddr>,
-    /// A token, or USER:PASSWORD.
-    secret: Option<String>,
+    /// The file with a token, or USER:PASSWORD. It is read for each connection.
+    auth_file: Option<SecretFile<String>>,
     tls: ClientConfig,
     stream: String,
     subject: String,
@@ -82,11 +82,10 @@ impl Nats {
                 .advise("use tls://, or pass --allow-plaintext"));
         }
 
-        let read = |path: &Path| small_file::read_secret(path, str::parse::<String>);
-        let secret = auth_file.map(read).transpose()?;
+        let auth_file = auth_file.map(|path| SecretFile::open(path, secret_file::any_text)).transpose()?;
         Ok(Nats {
             servers,
-            secret,
+            auth_file,
             tls: tls::client_config(Trust::System)?,
             stream,
             subject,
@@ -134,10 +133,11 @@ impl Nats {
 
         let is_tls = self.servers.iter().any(ServerAddr::tls_required);
         let options = if is_tls { options.require_tls(true) } else { options.tls_optional() };
-        let Some(secret) = &self.secret else { return options };
+        let Some(auth_file) = &self.auth_file else { return options };
+        let secret = auth_file.current();
         match secret.split_once(':') {
             Some((user, password)) => options.user_and_password(user.to_owned(), password.to_owned()),
-            None => options.token(secret.clone()),
+            None => options.token(secret),
         }
     }
 

@@ -26,7 +26,8 @@ use crate::source::Source;
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// The database URL: postgres://USER@HOST:PORT/DATABASE. PGPASSWORD, PGSSLROOTCERT, PGSSLCERT and PGSSLKEY apply.
+    /// The database URL: postgres://USER@HOST:PORT/DATABASE. PGPASSWORD_FILE, PGPASSWORD, PGSSLROOTCERT, PGSSLCERT and
+    /// PGSSLKEY apply.
     url: String,
     /// The schema that holds the copy. On the first run, it must be empty or not exist.
     #[arg(long, value_name = "NAME", default_value = "jangbu")]

@@ -5,7 +5,7 @@
 //! * Errors name the host alone: a URL's path or query may be a secret, and a response may repeat the events.
 
 use std::{
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -15,7 +15,7 @@ use http::HeaderMap;
 use jangbu_program::{
     Failure,
     http_client::{self, Client, RequestBuilder, Url},
-    small_file,
+    secret_file::SecretFile,
     tls::Trust,
 };
 use tokio::time::timeout;
@@ -48,7 +48,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(5 * 60);
 pub(crate) struct Webhook {
     client: Client,
     url: Url,
-    keys: Vec<hmac::Key>,
+    /// The files with the signing secrets. They are read for each request.
+    keys: Vec<SecretFile<hmac::Key>>,
     time_limit: Duration,
     file: CursorFile,
 }
@@ -63,7 +64,8 @@ impl Webhook {
         file: CursorFile,
     ) -> Result<Webhook, Failure> {
         let url = parse_url(url, allow_plaintext)?;
-        let keys = secret_files.iter().map(|path| read_key(path)).collect::<Result<Vec<_>, _>>()?;
+        let keys =
+            secret_files.iter().map(|path| SecretFile::open(path, parse_secret)).collect::<Result<Vec<_>, _>>()?;
         let client = http_client::external(Trust::System, time_limit)?;
         Ok(Webhook { client, url, keys, time_limit, file })
     }
@@ -80,7 +82,8 @@ impl Webhook {
         // The id is the same for the same events, in each attempt and from each publisher.
         let id = format!("msg_{}_{}_{}", batch[0].cursor, batch[batch.len() - 1].cursor, batch.len());
         let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let signatures: Vec<String> = self.keys.iter().map(|key| signature(key, &id, timestamp, &body)).collect();
+        let signatures: Vec<String> =
+            self.keys.iter().map(|key| signature(&key.current(), &id, timestamp, &body)).collect();
         self.client
             .post(self.url.clone())
             .header("content-type", "application/json")
@@ -172,13 +175,13 @@ fn parse_url(url: &str, allow_plaintext: bool) -> Result<Url, Failure> {
     Ok(url)
 }
 
-fn read_key(path: &Path) -> Result<hmac::Key, Failure> {
+fn parse_secret(text: &str) -> Result<hmac::Key, String> {
     let example = r#"echo "whsec_$(head -c 32 /dev/urandom | base64)""#;
     let invalid = format!(
         "the secret must be whsec_ followed by at least {SECRET_BYTES_MIN} bytes in base64; generate one with: \
          {example}"
     );
-    small_file::read_secret(path, |text| parse_key(text).ok_or(invalid))
+    parse_key(text).ok_or(invalid)
 }
 
 fn parse_key(text: &str) -> Option<hmac::Key> {

@@ -10,6 +10,7 @@
 use std::{
     env, io,
     net::IpAddr,
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -30,7 +31,10 @@ use super::{
     failure,
     tls_settings::TlsSettings,
 };
-use crate::failure::{Failure, Kind};
+use crate::{
+    failure::{Failure, Kind},
+    secret_file::{self, SecretFile},
+};
 
 /// How long one server may take to open a session, unless the address has a `connect_timeout`.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
@@ -77,6 +81,8 @@ const POOLER_ADVICE: &str = "the address appears to point to a connection pooler
 pub struct Servers {
     config: Config,
     tls: TlsSettings,
+    /// The file whose password replaces that of `config`. It is read for each session.
+    password_file: Option<SecretFile<String>>,
     /// Whether the address has `target_session_attrs=primary`.
     asks_for_primary: bool,
     application_name: String,
@@ -131,12 +137,14 @@ impl Servers {
 
         let ssl_mode = ssl_mode(&config, &tls);
         config.ssl_mode(ssl_mode);
+        let password_file = if config.get_password().is_none() { open_password_file()? } else { None };
         if let (None, Some(password)) = (config.get_password(), env::var_os("PGPASSWORD")) {
             config.password(password.as_encoded_bytes());
         }
         Ok(Servers {
             config,
             tls,
+            password_file,
             asks_for_primary,
             application_name: "jangbu".into(),
             statement_timeout: Duration::ZERO,
@@ -273,7 +281,9 @@ impl Servers {
         if let Some(user) = all.get_user() {
             config.user(user);
         }
-        if let Some(password) = all.get_password() {
+        if let Some(file) = &self.password_file {
+            config.password(file.current());
+        } else if let Some(password) = all.get_password() {
             config.password(password);
         }
         if let Some(database) = all.get_dbname() {
@@ -296,6 +306,19 @@ impl Servers {
             .keepalives_retries(3)
             .tcp_user_timeout(3 * CONNECT_LIMIT);
         config
+    }
+}
+
+/// Opens the file in `PGPASSWORD_FILE`, if that variable is set.
+fn open_password_file() -> Result<Option<SecretFile<String>>, &'static str> {
+    let path = env::var_os("PGPASSWORD_FILE").unwrap_or_default();
+    if path.is_empty() {
+        return Ok(None);
+    }
+    match SecretFile::open(Path::new(&path), secret_file::any_text) {
+        Ok(file) => Ok(Some(file)),
+        // The failure would repeat the variable's value, which may be a password instead of a path.
+        Err(_) => Err("PGPASSWORD_FILE must be the path of a readable file that contains the password"),
     }
 }
 

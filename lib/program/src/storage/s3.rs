@@ -10,6 +10,8 @@
 //! Not here: the checks of the environment variables (`s3/variables.rs`).
 
 mod credentials;
+mod credentials_file;
+mod rejections;
 mod variables;
 
 use std::{io, sync::Arc, time::Duration};
@@ -19,12 +21,15 @@ use http::{StatusCode, Uri};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use object_store::{
     ClientOptions,
-    aws::{AmazonS3, AmazonS3Builder, Checksum},
+    aws::{AmazonS3, AmazonS3Builder, AwsCredentialProvider, Checksum},
     client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
     path,
 };
 
-use self::{credentials::CheckedCredentials, variables::Variable};
+pub(super) use self::rejections::LastingRejection;
+use self::{
+    credentials::CheckedCredentials, credentials_file::CredentialsFile, rejections::Rejections, variables::Variable,
+};
 use super::{Storage, unusable};
 use crate::{
     failure::Failure,
@@ -69,6 +74,7 @@ pub(super) fn bucket(bucket_path: &str) -> Result<Storage, Failure> {
         external: http_client::external(Trust::System, CALL_LIMIT)?,
         direct: http_client::direct(Trust::System, CALL_LIMIT)?,
         credential_endpoints: variables.iter().filter_map(Variable::credential_endpoint).collect(),
+        rejections: Arc::default(),
     };
     // Not every service that speaks S3 can delete many objects in one call.
     let mut builder =
@@ -77,9 +83,12 @@ pub(super) fn bucket(bucket_path: &str) -> Result<Storage, Failure> {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
 
-    // Only a store that was built tells where its credentials come from.
-    let credentials = CheckedCredentials(build(&builder, &variables)?.credentials().clone());
-    let builder = builder.with_credentials(Arc::new(credentials));
+    let credentials: AwsCredentialProvider = match CredentialsFile::from_environment(&variables)? {
+        Some(file) => Arc::new(file),
+        // Only a store that was built tells where its credentials come from.
+        None => Arc::new(CheckedCredentials(build(&builder, &variables)?.credentials().clone())),
+    };
+    let builder = builder.with_credentials(credentials);
     Ok(Storage::Bucket { store: Arc::new(build(&builder, &variables)?), prefix })
 }
 
@@ -113,6 +122,7 @@ struct Clients {
     /// The local endpoints for credentials that variables name. The default endpoints need no entry, because they use
     /// `http`, which never goes through a proxy.
     credential_endpoints: Vec<Uri>,
+    rejections: Arc<Rejections>,
 }
 
 impl HttpConnector for Clients {
@@ -138,6 +148,7 @@ impl HttpService for Clients {
             Err(error) if error.is::<LengthLimitError>() => return Err(explained(HttpErrorKind::Decode, &*error)),
             Err(error) => return Err(explained(HttpErrorKind::Interrupted, &*error)),
         };
+        self.rejections.record(head.status, &body).map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         // `object_store` would retry this response like any other server error.
         if has_checksum && head.status == StatusCode::NOT_IMPLEMENTED {
             let error = UnsupportedUpload(String::from_utf8_lossy(&body).into_owned());
@@ -157,4 +168,75 @@ fn quotable_part(body: &[u8]) -> Bytes {
     let start = String::from_utf8_lossy(&body[..body.len().min(QUOTED_BYTES_MAX)]);
     let through_message = start.split_inclusive("</Message>").next().unwrap_or_default();
     Bytes::from(through_message.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{BufRead as _, BufReader, Write as _},
+        net::TcpListener,
+        sync::mpsc,
+        thread,
+    };
+
+    use object_store::RetryConfig;
+    use tokio::time;
+
+    use super::*;
+
+    /// Returns a bucket whose server responds to each request with the next status that the test sends it.
+    fn scripted_bucket() -> (Storage, mpsc::Sender<u16>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let (sender, statuses) = mpsc::channel::<u16>();
+        thread::spawn(move || {
+            for status in statuses {
+                let (mut stream, _) = listener.accept().unwrap();
+                let is_end_of_head = |line: &io::Result<String>| line.as_ref().unwrap().is_empty();
+                BufReader::new(&stream).lines().find(is_end_of_head).unwrap().unwrap();
+                write!(stream, "HTTP/1.1 {status} Scripted\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").unwrap();
+            }
+        });
+
+        let client = http_client::direct(Trust::Nothing, CALL_LIMIT).unwrap();
+        let clients = Clients {
+            external: client.clone(),
+            direct: client,
+            credential_endpoints: Vec::new(),
+            rejections: Arc::default(),
+        };
+        let store = AmazonS3Builder::new()
+            .with_endpoint(endpoint)
+            .with_bucket_name("money")
+            .with_access_key_id("shop")
+            .with_secret_access_key("secret")
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            .with_http_connector(clients)
+            .build()
+            .unwrap();
+        (Storage::Bucket { store: Arc::new(store), prefix: "bank".into() }, sender)
+    }
+
+    #[tokio::test]
+    async fn two_minutes_of_rejections_are_a_denial_but_an_outage_is_not() {
+        let (storage, statuses) = scripted_bucket();
+        // Each response arrives 70 seconds after the previous response.
+        for (statuses_in_order, is_denied_at_end) in [
+            ([400, 400, 404], false),
+            ([404, 404, 404], false),
+            ([400, 400, 503], false),
+            ([503, 503, 503], false),
+            ([400, 400, 400], true),
+        ] {
+            let mut denials = Vec::new();
+            for status in statuses_in_order {
+                time::pause();
+                time::advance(Duration::from_secs(70)).await;
+                time::resume();
+                statuses.send(status).unwrap();
+                denials.push(storage.size("object").await.is_err_and(|error| error.is_denied()));
+            }
+            assert_eq!(denials, [false, false, is_denied_at_end], "{statuses_in_order:?}");
+        }
+    }
 }

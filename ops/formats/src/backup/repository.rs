@@ -341,8 +341,8 @@ pub const RESUMES: &str = "; it resumes where it stopped";
 
 const STORAGE_ADVICE: &str = "check that the storage is reachable, then rerun the command";
 
-const DENIED_ADVICE: &str =
-    "check the permissions (for a bucket, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY), then rerun the command";
+const DENIED_ADVICE: &str = "check the permissions (for a bucket, AWS_SHARED_CREDENTIALS_FILE, or AWS_ACCESS_KEY_ID \
+    and AWS_SECRET_ACCESS_KEY), then rerun the command";
 
 const LOST_MARKER_ADVICE: &str = "check whether a lifecycle rule expires objects; `jangbu backup run` recreates this object: see \"Objects have vanished\" in docs/operating/backup.md";
 
