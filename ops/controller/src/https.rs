@@ -74,3 +74,59 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &str, response: &Response<Bytes>)
 pub(crate) fn address(host: &str, port: impl std::fmt::Display) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use futures_util::StreamExt as _;
+    use jangbu_program::{
+        credentials::plain_text,
+        issuer::{self, Files},
+    };
+    use jangbu_transport::{CertificateFiles, ClientAuth, Io, TlsCredentials, TlsFiles, TlsTransport, Transport as _};
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+    use super::*;
+
+    /// Responds to one request, and returns its `Authorization` header.
+    async fn respond(io: Io) -> Option<String> {
+        let mut stream = BufReader::new(io);
+        let mut authorization = None;
+        loop {
+            let mut line = String::new();
+            stream.read_line(&mut line).await.unwrap();
+            match line.trim_end().split_once(": ") {
+                Some(("authorization", value)) => authorization = Some(value.to_owned()),
+                None if line.trim_end().is_empty() => break,
+                _ => {}
+            }
+        }
+        stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
+        stream.flush().await.unwrap();
+        authorization
+    }
+
+    #[tokio::test]
+    async fn each_call_sends_the_token_that_is_in_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        issuer::for_local_cluster(directory, "demo", [(1, "127.0.0.1")].into_iter()).unwrap();
+        let ca = Files::client_ca(directory).certificate;
+        let Files { certificate, key } = Files::node_to_clients(directory, 1);
+        let files = TlsFiles { ca: ca.clone(), own: Some(CertificateFiles { certificate, key }) };
+        let credentials = TlsCredentials::open(files, ClientAuth::Optional, None).unwrap();
+        let server = TlsTransport::to_hosts(plain_text(), credentials).accepting_http1();
+        let mut listener = server.listen("127.0.0.1:0".into()).await.unwrap();
+
+        let token_file = directory.join("token");
+        let client = Https::new(&listener.address, &ca, &token_file).unwrap();
+        for token in ["first", "second"] {
+            fs::write(&token_file, token).unwrap();
+            let serving = async { respond(listener.incoming.next().await.unwrap().io).await };
+            let (response, authorization) = tokio::join!(client.call(Method::GET, "/", None), serving);
+            response.unwrap();
+            assert_eq!(authorization, Some(format!("Bearer {token}")));
+        }
+    }
+}
