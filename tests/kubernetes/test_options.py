@@ -71,8 +71,7 @@ class Options(unittest.TestCase):
     def test_alerts_and_documents_name_the_metrics_of_the_controller(self):
         prefix = "jangbu_controller_"
         samples = [name for name in metrics(self.release.pods("controller")[0]) if name.startswith(prefix)]
-        runbook = ROOT / "docs/operating/runbook"
-        pages = [runbook / "JangbuControllerProblem.md", runbook / "JangbuUpgradeStalled.md"]
+        pages = [ROOT / "docs/operating/runbook/JangbuControllerProblem.md"]
         assert_metrics_documented(self, samples, prefix, pages)
 
     def test_the_console_shows_the_books_only_with_a_token(self):

@@ -139,25 +139,26 @@ class Platform(unittest.TestCase):
             wait_for("the pods of the old image", has_recovered)
 
     def assert_backup_alert_fires(self):
-        """Asserts that the chart's alert fires within 15 minutes, if a voter's real lag goes on growing."""
+        """Asserts that the chart's alert fires within 3 minutes, if a voter's real lag goes on growing."""
         release = self.release
         voter = next(filter(is_ready, release.pods("voter")))
-        lag = "jangbu_backup_lag_seconds"
+        lag = "jangbu_continuous_backup_lag_seconds"
 
         def unlabelled_metrics():
             return {series.partition("{")[0]: value for series, value in metrics(voter).items()}
 
-        first_lag = wait_for("a lag", lambda: unlabelled_metrics()[lag])
+        first_lag = wait_for("a lag", lambda: unlabelled_metrics().get(lag))
         wait_for("a growing lag", lambda: unlabelled_metrics()[lag] > first_lag + 5)
 
         samples = unlabelled_metrics()
-        steps = {lag: 60, "jangbu_ready": 0, "jangbu_backup_newest_timestamp_seconds": 0}
-        series = [{"series": name, "values": f"{samples[name]}+{step}x15"} for name, step in steps.items()]
-        firing = 'group(ALERTS{alertname="JangbuBackupStale", alertstate="firing"})'
-        check = {"expr": firing, "eval_time": "14m", "exp_samples": [{"labels": "{}", "value": 1}]}
-        test = {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
+        steps = {lag: 15, "jangbu_ready": 0}
+        series = [{"series": name, "values": f"{samples[name]}+{step}x12"} for name, step in steps.items()]
+        firing = 'group(ALERTS{alertname="JangbuBackupBehind", alertstate="firing"})'
+        check = {"expr": firing, "eval_time": "3m", "exp_samples": [{"labels": "{}", "value": 1}]}
+        test = {"interval": "15s", "input_series": series, "promql_expr_test": [check]}
 
         manifest = release.helm("template", "--set=monitoring.rules=true", "--show-only=templates/monitoring.yaml")
         (release.directory / "rules.yaml").write_text(textwrap.dedent(manifest.partition("\nspec:\n")[2]))
-        (release.directory / "test.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": [test]}))
+        tests = {"rule_files": ["rules.yaml"], "evaluation_interval": "15s", "tests": [test]}
+        (release.directory / "test.yaml").write_text(json.dumps(tests))
         run("promtool", "test", "rules", "test.yaml", cwd=release.directory)

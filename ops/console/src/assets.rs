@@ -62,16 +62,12 @@ macro_rules! runbook {
 
 const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "README" "faulty-entry" "new-addresses"
-    "JangbuBackupStale" "JangbuBackupStopped" "JangbuCertificateExpires" "JangbuClockDrift" "JangbuClockSkewExceeded"
-    "JangbuClusterLost" "JangbuControllerDown" "JangbuControllerProblem" "JangbuDamageRepaired" "JangbuDiskAlmostFull"
-    "JangbuDiskFilling" "JangbuDiskSlow" "JangbuDiskStalled" "JangbuFileDescriptorsHigh" "JangbuFraudBehind"
-    "JangbuFraudBudgetExhausted" "JangbuFraudFreezeOverdue" "JangbuIdFiltersFilling" "JangbuInternalErrors"
-    "JangbuLeaderChanges" "JangbuLimitReached" "JangbuLogLinesLost" "JangbuLogNotPurged" "JangbuLogTimeAhead"
-    "JangbuMemoryHigh" "JangbuNearCapacity" "JangbuNoLeader" "JangbuNoSpaceForSnapshot" "JangbuNodeDown"
-    "JangbuNodeNotReady" "JangbuOidcAuthorsFilling" "JangbuOidcKeysStale" "JangbuPaymentsSlow" "JangbuPaymentsStalled"
-    "JangbuPublisherBehind" "JangbuQuorumMarginZero" "JangbuQuotaFilling" "JangbuReplicaBehind" "JangbuReplicasDiverged"
-    "JangbuRestarts" "JangbuSheddingPayments" "JangbuSheddingReadsOrImports" "JangbuSnapshotFilesHigh"
-    "JangbuSnapshotRefused" "JangbuStateDamaged" "JangbuTlogBehind" "JangbuUnknownOutcomes" "JangbuUpgradeStalled"
+    "JangbuBackupBehind" "JangbuBackupStale" "JangbuCertificateExpires" "JangbuClientLockedOut" "JangbuClockDrift"
+    "JangbuClusterLost" "JangbuClusterSlow" "JangbuControllerProblem" "JangbuDiskFilling" "JangbuDiskStalled"
+    "JangbuFraudBehind" "JangbuFraudBudgetExhausted" "JangbuLogLinesLost" "JangbuLogTimeAhead" "JangbuMemoryHigh"
+    "JangbuNearCapacity" "JangbuNearLimit" "JangbuNoLeader" "JangbuNodeDown" "JangbuNodeNotReady" "JangbuOidcKeysStale"
+    "JangbuPublisherBehind" "JangbuQuorumMarginZero" "JangbuQuotaFilling" "JangbuReplicasDiverged" "JangbuStateDamaged"
+    "JangbuTlogBehind" "JangbuTwoLeaders" "JangbuWritesFailing" "JangbuWritesSuspended"
 };
 
 static ASSETS: LazyLock<BTreeMap<&str, Asset>> = LazyLock::new(|| {

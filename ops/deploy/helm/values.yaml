@@ -240,7 +240,7 @@ publisher:
     requests: { cpu: 100m, memory: 128Mi }
 
 monitoring:
-  # A PodMonitor and a PrometheusRule, which need the Prometheus Operator.
+  # A PodMonitor and a PrometheusRule, which need the Prometheus Operator, and Prometheus 2.42 or later.
   podMonitor: false
   rules: false
   # A ConfigMap with the `grafana_dashboard` label, for the Grafana sidecar.

@@ -227,12 +227,7 @@ class Chart(unittest.TestCase):
 
     def test_rules_and_dashboards_are_those_of_other_deployments(self):
         rules = yaml.safe_load((ROOT / "ops/deploy/prometheus/alerts.yaml").read_text())
-        rendered = self.objects["PrometheusRule", "books-monitoring"]["spec"]
-        for group, rendered_group in zip(rules["groups"], rendered["groups"], strict=True):
-            for rule, rendered_rule in zip(group["rules"], rendered_group["rules"], strict=True):
-                if rule.get("alert") == "JangbuBackupStale":
-                    rule |= {"expr": rendered_rule["expr"], "for": rendered_rule["for"]}
-        self.assertEqual(rendered, rules)
+        self.assertEqual(self.objects["PrometheusRule", "books-monitoring"]["spec"], rules)
         dashboards = self.objects["ConfigMap", "books-dashboards"]["data"]
         for name in ("cluster.json", "node.json"):
             expected = json.loads((ROOT / "ops/deploy/grafana" / name).read_text())
@@ -426,28 +421,6 @@ class Backup(unittest.TestCase):
         self.assertEqual(term["topologyKey"], "kubernetes.io/hostname")
         self.assertEqual(selected_pods(term["labelSelector"], pods), {"books-backup"})
         self.assertNotIn("podAffinity", self.pods["books-full-backup"]["spec"]["affinity"])
-
-    def test_the_alert_fires_within_15_minutes_and_tolerates_one_lost_report(self):
-        lags_by_job = {
-            # The worst case: the backup stops just after a report.
-            "stopped": "0+60x30",
-            "healthy": "0+60x5 60+60x4 60+60x4 60+60x4 60+60x4 60+60x4",
-            "one-lost-report": "0+60x10 60+60x4 60+60x4 60+60x4 60+60x4",
-        }
-        series = []
-        for job, lags in lags_by_job.items():
-            metrics = {"backup_lag_seconds": lags, "backup_newest_timestamp_seconds": "1x30", "ready": "1x30"}
-            series += [{"series": f'jangbu_{name}{{job="{job}"}}', "values": text} for name, text in metrics.items()]
-        firing = 'group by (job) (last_over_time(ALERTS{alertname="JangbuBackupStale", alertstate="firing"}[1h]))'
-        only_stopped = [{"labels": '{job="stopped"}', "value": 1}]
-        # The fifteenth minute is left for the delay of a scrape.
-        checks = [{"expr": firing, "eval_time": time, "exp_samples": only_stopped} for time in ("14m", "30m")]
-        test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
-
-        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        (directory / "rules.yaml").write_text(json.dumps(self.objects["PrometheusRule", "books-monitoring"]["spec"]))
-        (directory / "test.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": [test]}))
-        subprocess.run(["promtool", "test", "rules", "test.yaml"], cwd=directory, check=True)
 
 
 class Oidc(unittest.TestCase):

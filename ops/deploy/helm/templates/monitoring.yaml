@@ -1,22 +1,3 @@
-{{/*
-Returns the alert rules, with JangbuBackupStale set for a backup that follows the log, as the chart's always does.
-
-Such a backup reports every five minutes, so a lag of ten minutes tolerates one lost report. With three minutes of
-`for`, two minutes remain for scraping and evaluation, and the alert fires within 15 minutes.
-*/}}
-{{- define "jangbu.alerts" -}}
-{{- $alerts := .Files.Get "files/alerts.yaml" | fromYaml -}}
-{{- range $group := $alerts.groups }}
-{{- range $rule := $group.rules }}
-{{- if eq (get $rule "alert") "JangbuBackupStale" }}
-{{- $_ := set $rule "expr" (replace "26 * 3600" "10 * 60" $rule.expr) }}
-{{- $_ := set $rule "for" "3m" }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- toYaml $alerts }}
-{{- end }}
-
 {{- $labels := dict "monitoring.labels" .Values.monitoring.labels }}
 {{- if .Values.monitoring.podMonitor }}
 {{- $job := printf "jangbu/%s/%s" .Release.Namespace (include "jangbu.baseName" .) }}
@@ -47,7 +28,7 @@ kind: PrometheusRule
 metadata:
   {{- include "jangbu.metadata" (list . "monitoring" "" (dict "labels" $labels)) | nindent 2 }}
 spec:
-  {{- include "jangbu.alerts" . | nindent 2 }}
+  {{- .Files.Get "files/alerts.yaml" | nindent 2 }}
 {{- end }}
 {{- if .Values.monitoring.dashboards }}
 ---
