@@ -7,17 +7,18 @@
 //!     disk        a file system for each node, which can hang or be slow
 //!     dns         two DNS servers for the nodes' names
 //!     clients     plain gRPC clients, one at each node
+//!     health      whether `jangbu cluster health` reports a fault, and the faults that are harmless
 //!     table       median and worst waits beside their bounds
 //! ```
 //!
 //! For each fault: the time until a payment that was sent after it is acknowledged, to a plain client at each healthy
 //! node, and to three clients with the client library, each of which began with another node. Payments must then
-//! continue while the fault lasts (`--hold`). Then the fault is repaired, and the next begins. At the end every
-//! transfer is checked on every replica (`check_history`). A linearizable read that misses an acknowledged transfer
-//! ends the run.
+//! continue while the fault lasts (`--hold`). After that, `jangbu cluster health` must report the fault. Then the fault
+//! is repaired, and the next begins. At the end every transfer is checked on every replica (`check_history`). A
+//! linearizable read that misses an acknowledged transfer ends the run.
 //!
-//! Exit status: 1 if a wait is above its bound, 2 for wrong arguments, 77 if this user may not make networks, 101 if an
-//! answer or a replica was wrong, or if a fault had no effect.
+//! Exit status: 1 if a wait is above its bound or a fault wasn't reported, 2 for wrong arguments, 77 if this user may
+//! not make networks, 101 if an answer or a replica was wrong, or if a fault had no effect.
 //!
 //! Invariants
 //! * Traffic stays in namespaces that this program made, and that have no way out (`network.rs`).
@@ -30,6 +31,7 @@ mod clients;
 pub(crate) mod cluster;
 pub(crate) mod disk;
 mod dns;
+mod health;
 mod situations;
 mod slowness;
 mod table;
@@ -47,7 +49,8 @@ use tokio::time::sleep;
 use self::{
     clients::PlainClients,
     cluster::{FAULTS, Fault, FaultyCluster},
-    situations::{SITUATIONS, Trial},
+    health::Finding,
+    situations::{SITUATIONS, Situation, Trial},
     slowness::CASES,
     table::{Table, Waits, longer},
 };
@@ -98,10 +101,14 @@ pub(crate) const NODES_COUNT: usize = 3;
   jangbu-lab faults --times 1 liveness                         six persistent faults that leave a healthy majority
   jangbu-lab faults --times 1 slowness                         only a slow leader is replaced
 
-Requires root. Exits with code 1 if a wait exceeds its limit, or 77 if not run as root.")]
+Requires root. Exits with code 1 if a wait exceeds its limit or `jangbu cluster health` misses a fault, or 77 if
+not run as root.")]
 pub struct Arguments {
     /// Run only the faults whose name contains one of these strings.
     words: Vec<String>,
+    /// Skip the faults whose name contains this text. May be repeated.
+    #[arg(long, value_name = "WORD")]
+    skip: Vec<String>,
     /// Test only this value of the nodes' `network` setting. Default: both values, but only metro for the liveness
     /// and slowness cases.
     #[arg(long, value_parser = DISTANCES)]
@@ -110,27 +117,31 @@ pub struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
     /// How long payments must continue before the fault is repaired. Applies to the last repetition of each fault, and
-    /// to each liveness situation.
+    /// to each liveness situation. With 0s, `jangbu cluster health` is checked only in the liveness and slowness cases.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
     hold: Duration,
 }
 
 impl Arguments {
     pub async fn run(self) -> Result<(), Failure> {
-        let mut names: Vec<&str> = FAULTS.iter().map(|fault| fault.name).collect();
-        names.extend(SITUATIONS.iter().map(|situation| situation.name));
-        names.extend(CASES.iter().map(|case| case.name));
-        if let Some(word) = self.words.iter().find(|word| !names.iter().any(|name| name.contains(word.as_str()))) {
-            return Err(Failure::usage(format!("no fault has `{word}` in its name")));
+        for word in self.words.iter().chain(&self.skip) {
+            if !all_names().iter().any(|name| name.contains(word.as_str())) {
+                return Err(Failure::usage(format!("no fault has `{word}` in its name")));
+            }
         }
         leave_the_host_or_exit();
         let table = self.measure().await;
         output::line(&table.text())?;
+        if table.has_missed_faults {
+            return Err(Failure::general("`jangbu cluster health` didn't report a fault"));
+        }
         if table.has_broken_bounds { Err(Failure::general("a result is outside its limit")) } else { Ok(()) }
     }
 
     fn selects(&self, name: &str) -> bool {
-        self.words.is_empty() || self.words.iter().any(|word| name.contains(word.as_str()))
+        let is_selected = self.words.is_empty() || self.words.iter().any(|word| name.contains(word.as_str()));
+        let is_skipped = self.skip.iter().any(|word| name.contains(word.as_str()));
+        is_selected && !is_skipped
     }
 
     async fn measure(&self) -> Table {
@@ -161,9 +172,10 @@ impl Arguments {
             let mut all = Vec::new();
             for _ in 0..self.times {
                 let trial = Trial::start(situation, &network, distance, take_disks(situation.nodes_count)).await;
-                let waits = measure_situation(trial, situation.majority, self.hold).await;
+                let (waits, finding) = measure_situation(trial, situation, self.hold).await;
                 eprintln!("{distance:<9} {:<60} plain, client library: {waits:.0?} ms", situation.name);
                 all.push(waits);
+                table.add_health(situation.name, distance, &finding);
             }
             let longest = all.iter().copied().fold([0.0; 2], longer);
             table.add(situation.name, distance, PAUSE_MAX.as_secs_f64() * 1e3, &all, longest);
@@ -173,6 +185,7 @@ impl Arguments {
                 let report = case.run(&network, distance, take_disks(case.nodes_count), self.hold).await;
                 eprintln!("{distance:<9} {:<60} {} elections", case.name, report.elections_count);
                 table.add_slowness(case.name, distance, &report);
+                table.add_health(case.name, distance, &report.health);
             }
         }
         table
@@ -195,12 +208,19 @@ impl Arguments {
             let mut longest = [0.0; 2];
             for repetition in 1..=self.times {
                 let hold = if repetition == self.times { self.hold } else { Duration::ZERO };
+                let checks_health = !hold.is_zero();
+                if checks_health {
+                    health::until_healthy(&cluster.nodes).await;
+                }
                 let clients = Clients::start(&cluster.nodes, &cluster.nodes.ids(), PLAIN_DEADLINE, history).await;
                 let healthy = cluster.begin(fault).await;
                 let waits = clients.next_waits(&healthy, FAULT_MAX).await;
                 eprintln!("{distance:<9} {:<60} plain, client library: {waits:.0?} ms", fault.name);
                 all.push(waits);
                 longest = longer(longest, clients.longest_waits(&healthy, waits, hold).await);
+                if checks_health {
+                    table.add_health(fault.name, distance, &clients.check_health(&cluster.nodes, fault.name).await);
+                }
                 cluster.repair();
                 history = clients.stop_after_recovery(&mut cluster.nodes).await;
             }
@@ -214,6 +234,14 @@ impl Arguments {
     }
 }
 
+/// Returns the names of all faults, situations and cases.
+fn all_names() -> Vec<&'static str> {
+    let mut names: Vec<&str> = FAULTS.iter().map(|fault| fault.name).collect();
+    names.extend(SITUATIONS.iter().map(|situation| situation.name));
+    names.extend(CASES.iter().map(|case| case.name));
+    names
+}
+
 /// Moves this program into its own namespaces, or exits with 77 if this user may not make them.
 pub(crate) fn leave_the_host_or_exit() {
     if let Err(error) = network::leave_the_host() {
@@ -222,22 +250,25 @@ pub(crate) fn leave_the_host_or_exit() {
     }
 }
 
-/// Runs a situation, checks every replica, and returns the longest waits. The first waits could be too short, because
-/// some situations stop payments only after a moment.
-async fn measure_situation(mut trial: Trial<'_>, majority: &[u64], hold: Duration) -> Waits {
+/// Runs a situation, checks every replica, and returns the longest waits and the result of the health check. The first
+/// waits could be too short, because some situations stop payments only after a moment.
+async fn measure_situation(mut trial: Trial<'_>, situation: &Situation, hold: Duration) -> (Waits, Finding) {
+    let majority = situation.majority;
+    health::until_healthy(&trial.cluster.nodes).await;
     let clients = Clients::start(&trial.cluster.nodes, majority, SITUATION_DEADLINE, History::default()).await;
     // The load by itself must not fill a slow link.
     clients.library.slow_down();
     trial.begin(&clients.library.history).await;
     let first = clients.next_waits(majority, PAUSE_MAX).await;
     let longest = clients.longest_waits(majority, first, hold.max(COUNTED_PAUSE_MAX)).await;
+    let finding = clients.check_health(&trial.cluster.nodes, situation.name).await;
     trial.verify_fault().await;
 
     trial.repair();
     let history = clients.stop_after_recovery(&mut trial.cluster.nodes).await;
     check_history(&mut trial.cluster.nodes, &history).await;
     trial.cluster.remove();
-    longest
+    (longest, finding)
 }
 
 /// The clients of both kinds that pay during one fault.
@@ -290,6 +321,13 @@ impl Clients {
             held += started_at.elapsed().min(COUNTED_PAUSE_MAX);
         }
         longest
+    }
+
+    /// Checks that `jangbu cluster health` reports the fault. Even a fault that is listed as harmless must be reported,
+    /// unless every node acknowledges a new payment.
+    async fn check_health(&self, cluster: &Cluster, name: &str) -> Finding {
+        let since = Instant::now();
+        health::check(cluster, name, || self.plain.resumed_after(&self.nodes, since).is_some()).await
     }
 
     /// Waits until all nodes of a repaired cluster serve, and stops the clients.

@@ -19,7 +19,12 @@ use jangbu_ledger::Transfer;
 use jangbu_tests::{Cluster, library_client, open_accounts, payment, until};
 use tokio::{task::JoinHandle, time::sleep};
 
-use super::{PAUSE_MAX, cluster::FaultyCluster, disk::SlowDisk};
+use super::{
+    PAUSE_MAX,
+    cluster::FaultyCluster,
+    disk::SlowDisk,
+    health::{self, Finding},
+};
 use crate::network::{Direction, Network, Packets, Path, Shape, between};
 
 /// A lasting fault, the load, and what the cluster must do. The node with the highest id leads at first.
@@ -106,6 +111,7 @@ pub(super) struct Report {
     pub(super) recovered_after: Option<Duration>,
     pub(super) elections_count: u64,
     pub(super) is_as_expected: bool,
+    pub(super) health: Finding,
 }
 
 impl Case {
@@ -121,6 +127,7 @@ impl Case {
         let mut cluster = FaultyCluster::start(network, distance, disks).await;
         open_accounts(&cluster.nodes, 1).await;
         cluster.nodes.move_leader(leader).await;
+        health::until_healthy(&cluster.nodes).await;
         let slow_disks = self.inject(&mut cluster, network).await;
         // Node 2 is healthy in every case.
         let first_term = cluster.nodes.status(2).await.term;
@@ -142,6 +149,8 @@ impl Case {
         }
         let recovered_after = clients.recovered_after();
         let elections_count = cluster.nodes.status(2).await.term - first_term;
+        // These clients call only one node, so they can't contradict the list of harmless faults.
+        let health = health::check(&cluster.nodes, self.name, || true).await;
         clients.task.abort();
 
         drop(slow_disks);
@@ -152,7 +161,7 @@ impl Case {
         cluster.remove();
         let is_as_expected =
             if self.replaces_leader { elections_count > 0 && recovered_after.is_some() } else { elections_count == 0 };
-        Report { recovered_after, elections_count, is_as_expected }
+        Report { recovered_after, elections_count, is_as_expected, health }
     }
 
     async fn inject(&self, cluster: &mut FaultyCluster<'_>, network: &Network) -> Vec<SlowDisk> {

@@ -1,8 +1,8 @@
-//! The waits of clients as a table, with the bounds that are broken.
+//! The results as tables: the waits of clients, the bounds that are broken, and what the health check reported.
 
 use jangbu_program::output;
 
-use super::slowness::Report;
+use super::{health::Finding, slowness::Report};
 
 /// From this many waits on, their median is judged. Of fewer, only those that didn't end.
 const JUDGED_COUNT: usize = 5;
@@ -21,7 +21,9 @@ pub(crate) fn longer(left: Waits, right: Waits) -> Waits {
 pub(crate) struct Table {
     rows: Vec<[String; 6]>,
     slowness_rows: Vec<[String; 5]>,
+    health_rows: Vec<[String; 3]>,
     pub(crate) has_broken_bounds: bool,
+    pub(crate) has_missed_faults: bool,
 }
 
 impl Table {
@@ -54,6 +56,16 @@ impl Table {
         self.slowness_rows.push([distance.into(), name.into(), elections, recovery, verdict.into()]);
     }
 
+    pub(super) fn add_health(&mut self, name: &str, distance: &str, finding: &Finding) {
+        self.has_missed_faults |= matches!(finding, Finding::Missed);
+        let text = match finding {
+            Finding::Reported(problem) => format!("reported: {problem}"),
+            Finding::Harmless(reason) => format!("harmless: {reason}"),
+            Finding::Missed => "NOT REPORTED".to_owned(),
+        };
+        self.health_rows.push([distance.into(), name.into(), text]);
+    }
+
     pub(crate) fn text(&self) -> String {
         let mut tables = Vec::new();
         if !self.rows.is_empty() {
@@ -62,6 +74,9 @@ impl Table {
         if !self.slowness_rows.is_empty() {
             let header = ["network", "fault", "elections", "90 % served after", "result"];
             tables.push(output::table(&header, self.slowness_rows.clone()));
+        }
+        if !self.health_rows.is_empty() {
+            tables.push(output::table(&["network", "fault", "cluster health"], self.health_rows.clone()));
         }
         tables.join("\n\n")
     }
