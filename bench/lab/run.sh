@@ -16,7 +16,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck source=tests/prepare.sh
 . "$root/tests/prepare.sh"
 
-# sudo replaces the PATH, on which the lab must find PostgreSQL, Go and the other languages.
+# sudo replaces the PATH, on which the lab must find PostgreSQL, Prometheus, Go and the other languages.
 as_root_with_path() { as_root env "PATH=$PATH" "$@"; }
 
 # PostgreSQL refuses to run as root, and no other user can reach the tools in root's home directory.
@@ -32,7 +32,12 @@ case " $* " in
     *" compare "*) need python3; use_postgres ;;
     *" overload "*) need python3 node:nodejs npm javac:default-jdk-headless; use_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime; launcher=as_root ;;
-    *" soak "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; use_postgres; launcher=as_root_with_path ;;
+    *" soak "*)
+        need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs
+        need_unpacked prometheus:prometheus
+        use_postgres
+        launcher=as_root_with_path
+        ;;
     *" drill "*) [ "$(id -u)" -ne 0 ] || need ip:iproute2 nft:nftables ;;
 esac
 # A load generator at the tests' level of optimization would take CPU time from the systems that it measures.

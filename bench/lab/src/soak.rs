@@ -1,10 +1,11 @@
 //! `jangbu-lab soak`: an hour of rides under faults, with a continuous backup and a copy in PostgreSQL.
 //!
 //! ```text
-//!     deployment   three nodes, the backup, the publisher and PostgreSQL, and their faults
+//!     deployment   three nodes, the backup, the publisher, PostgreSQL and Prometheus, and their faults
 //!     schedule     the order of the faults
 //!     rides        the load, and its latency
 //!     checks       compares the ack log, the replicas, the restored backup and the SQL copy
+//!     alerts       Prometheus with the shipped rules, and the check that short faults page nobody
 //!     report       the samples and the verdict;  chart: the samples as SVG
 //! ```
 //!
@@ -15,6 +16,7 @@
 //!
 //! Not here: bounds on how long clients wait after a fault (`faults.rs`).
 
+mod alerts;
 mod chart;
 mod checks;
 mod deployment;
@@ -64,7 +66,8 @@ const SAMPLES_COUNT: u32 = 360;
   jangbu-lab soak --duration 2m --fault-interval 5s    a smoke test that covers every fault
   jangbu-lab soak --report monday -o json              a different directory, with samples on standard output
 
-Requires root, and `postgres` on the PATH. Exits with code 3 if a check fails, or 77 if not run as root.")]
+Requires root, and `postgres` and `prometheus` on the PATH. Exits with code 3 if a check fails, or 77 if not run
+as root.")]
 pub struct Arguments {
     /// How long to book rides for. The run takes longer if its faults fall behind schedule.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = text::duration)]
@@ -95,7 +98,7 @@ impl Arguments {
         fs::create_dir_all(&logs).during(|| logs.display().to_string())?;
         let report = Report::new(self.rate);
 
-        output::note("starting three nodes, PostgreSQL, the backup and the publisher");
+        output::note("starting three nodes, PostgreSQL, the backup, the publisher and Prometheus");
         let network = Network::new(NODES_COUNT).with_far_bridge();
         let deployment = run_phase(Deployment::start(&network, directory.path(), &logs)).await?;
         let mut soak = Soak { arguments: &self, deployment, report };
@@ -170,6 +173,8 @@ impl Soak<'_> {
         self.record("the restored backup matches", restored)?;
         let copied = run_phase(checks::sql_copy(&self.deployment)).await;
         self.record("the SQL copy matches", copied)?;
+        let alerted = run_phase(alerts::check(self.arguments.fault_interval)).await;
+        self.record("no needless critical alert", alerted)?;
         let running = run_phase(async { self.deployment.check_running() }).await;
         self.record("no process has exited", running.map(|()| "all are running".to_owned()))
     }

@@ -1,4 +1,4 @@
-//! The processes of a soak: three nodes, the continuous backup, the publisher and PostgreSQL.
+//! The processes of a soak: three nodes, the continuous backup, the publisher, PostgreSQL and Prometheus.
 //!
 //! All clients use TLS with certificates that outlast any run. PostgreSQL listens on the loopback interface of the
 //! lab's own network namespace, where its usual port is free and no other user can connect.
@@ -16,6 +16,7 @@ use jangbu_tests::{Cluster, DEADLINE, Process, Signal, jangbu, until, until_ok_w
 use tokio_postgres::{Client, NoTls};
 
 use super::{
+    alerts::Prometheus,
     report::Resources,
     schedule::{Fault, SPARED_NODE},
 };
@@ -38,6 +39,7 @@ pub struct Deployment<'a> {
     pub backup: Service,
     pub publisher: Service,
     database: Database,
+    prometheus: Prometheus,
     pub backup_location: String,
     /// The directory for all data but that of the nodes.
     pub directory: PathBuf,
@@ -53,6 +55,7 @@ impl<'a> Deployment<'a> {
         database.start().await?;
 
         let cluster = FaultyCluster::start(network, DISTANCE, disk::make(NODES_COUNT)).await;
+        let prometheus = Prometheus::start(&cluster.nodes, &directory.join("prometheus"), logs).await?;
         let backup_location = directory.join("backup").display().to_string();
         fs::create_dir(&backup_location)?;
         let mut deployment = Deployment {
@@ -60,6 +63,7 @@ impl<'a> Deployment<'a> {
             publisher: Service::publisher(&cluster.nodes, logs),
             cluster,
             database,
+            prometheus,
             backup_location,
             directory: directory.to_owned(),
             logs: logs.to_owned(),
@@ -113,11 +117,12 @@ impl<'a> Deployment<'a> {
             ensure!(self.cluster.nodes.node_mut(id).runs(), "node {id} has exited");
         }
         ensure!(self.database.server().is_running(), "PostgreSQL has exited");
+        self.prometheus.check_running()?;
         self.backup.check_running()?;
         self.publisher.check_running()
     }
 
-    /// Measures all processes, always in the same order.
+    /// Measures all processes except Prometheus, always in the same order.
     pub fn resources(&self) -> Result<Vec<Resources>> {
         let mut all = Vec::new();
         for id in self.cluster.nodes.ids() {
