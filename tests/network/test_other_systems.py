@@ -3,7 +3,7 @@
 import json
 from base64 import urlsafe_b64encode
 
-from harness import free_port
+from harness import free_port, wait_for
 from surroundings import Case, LockedBucket, needs_own_hosts_file
 
 BACKUP = ["backup", "run", "s3://books/main"]
@@ -43,6 +43,40 @@ class Buckets(Case):
         for scheme in ("http", "https"):
             self.jangbu(*BACKUP, AWS_METADATA_ENDPOINT=self.serve(respond, scheme))
         self.assertEqual(set(tunnels), {self.address})
+
+    def test_a_continuous_backup_continues_with_the_new_session_in_its_credentials_file(self):
+        bucket, valid, uploaders = LockedBucket(), "first", set()
+
+        def respond(request, body):
+            has_key = f"Credential=id-{valid}/" in request.headers["authorization"]
+            if not has_key or request.headers["x-amz-security-token"] != f"token-{valid}":
+                return 400, b"<Error><Code>ExpiredToken</Code></Error>", {}
+            if request.command == "PUT":
+                uploaders.add(request.headers["x-amz-security-token"])
+            return bucket(request, body)
+
+        def write_credentials():
+            key = f"aws_access_key_id = id-{valid}\naws_secret_access_key = key\naws_session_token = token-{valid}"
+            (self.world.directory / "credentials").write_text(f"[default]\n[backup]\n{key}\n")
+
+        environment = dict(
+            AWS_ENDPOINT=self.serve(respond, "http"),
+            AWS_ALLOW_HTTP="true",
+            # A backup that ignored the file must not ask for the credentials of the machine that runs the test.
+            AWS_METADATA_ENDPOINT=self.serve(lambda *_: (404, b"", {}), "http"),
+            AWS_SHARED_CREDENTIALS_FILE="credentials",
+            AWS_PROFILE="backup",
+        )
+        write_credentials()
+        without_key = self.world.spawn("jangbu", *BACKUP, **environment | dict(AWS_PROFILE="default"))
+        self.assertIn("[default] has no aws_access_key_id", without_key.finish(2))
+        backup = self.world.spawn("jangbu", *BACKUP, "--follow", "--interval", "100ms", **environment)
+        self.wait_until_printed(backup, "following its log")
+
+        valid = "second"
+        write_credentials()
+        self.world.pay(1)
+        wait_for("an upload with the new session", lambda: backup.check_running() or "token-second" in uploaders)
 
     def test_a_firewalls_page_instead_of_credentials_is_an_error(self):
         del self.environment["AWS_ACCESS_KEY_ID"], self.environment["AWS_SECRET_ACCESS_KEY"]
@@ -104,10 +138,13 @@ class Providers(Case):
         super().setUp()
         modulus = urlsafe_b64encode(b"\xff" * 256).decode().rstrip("=")
         keys = dict(keys=[dict(kty="RSA", kid="one", n=modulus, e="AQAB")])
+        self.authorizations = set()
 
         def respond(request, _):
+            self.authorizations.add(request.headers["authorization"])
             metadata = dict(issuer=self.issuer, jwks_uri=f"{self.issuer}/keys")
-            return 200, json.dumps(keys if request.path == "/keys" else metadata).encode(), {}
+            # Each request then needs a new connection, and a new tunnel.
+            return 200, json.dumps(keys if request.path == "/keys" else metadata).encode(), {"connection": "close"}
 
         self.issuer = self.serve(respond)
         self.tunnels = self.use_proxy()
@@ -119,6 +156,21 @@ class Providers(Case):
     def test_a_node_that_runs_as_another_user_can_read_the_keys(self):
         self.jangbu("oidc", "keys", self.issuer, "--file", "public-keys.json")
         self.assertEqual((self.world.directory / "public-keys.json").stat().st_mode & 0o777, 0o644)
+
+    def test_the_providers_token_and_the_proxys_password_are_rotated_without_a_restart(self):
+        def rotate(secret):
+            tunnels = []
+            proxy = self.world.proxy(f"user:{secret}".encode(), tunnels)
+            (self.world.directory / "proxy").write_text(f"http://user:{secret}@{proxy}\n")
+            (self.world.directory / "provider.token").write_text(secret)
+            return lambda: tunnels and f"Bearer {secret}" in self.authorizations
+
+        has_used_first = rotate("first")
+        options = ["--file", "keys.json", "--provider-token-file", "provider.token", "--follow", "--interval", "50ms"]
+        self.world.spawn("jangbu", "oidc", "keys", self.issuer, *options, HTTPS_PROXY_FILE="proxy", **self.environment)
+        wait_for("the first credentials", has_used_first)
+        wait_for("the second credentials", rotate("second"))
+        self.assertEqual(self.tunnels, [])
 
     def test_kubernetes_address_is_reached_without_the_proxy(self):
         self.jangbu("oidc", "keys", self.issuer, "--file", "keys.json", KUBERNETES_SERVICE_HOST="127.0.0.1")

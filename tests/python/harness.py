@@ -162,6 +162,12 @@ class World(contextlib.ExitStack):
         self.callback(process.stop)
         return process
 
+    def rotate_token(self, name, role, ledgers):
+        """Replaces the token in the file NAME.token with a new token, and then revokes the old token."""
+        self.jangbu("token", "create", f"next-{name}", "--role", role, "--ledgers", ledgers, "--out", "next.token")
+        (self.directory / "next.token").replace(self.directory / f"{name}.token")
+        self.jangbu("token", "revoke", name)
+
     def proxy(self, credentials, tunnels):
         """Serves a CONNECT proxy in this process, and returns its address. Appends each destination to `tunnels`."""
 

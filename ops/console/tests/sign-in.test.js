@@ -21,6 +21,7 @@ const JANGBU = join(BINARIES, "jangbu");
 const TRIAL = fileURLToPath(new URL("../../../tests/oidc/", import.meta.url));
 const KEYS_FILE = join(WORK, "keys.json");
 const FETCHED_FILE = join(WORK, "fetched.json");
+const SECRET_FILE = join(WORK, "client.secret");
 const CA = join(CLUSTER, "certs/client-authority.crt");
 
 /** This is far longer than anything here takes. */
@@ -100,10 +101,11 @@ before(async () => {
   follower = await start(/now has/, JANGBU, "oidc", "keys", issuer, ...follow);
   await startCluster();
 
-  const secretFile = join(WORK, "client.secret");
-  writeFileSync(secretFile, "console-secret\n");
-  const client = ["--oidc-client-id", "console", "--oidc-client-secret-file", secretFile];
+  writeFileSync(SECRET_FILE, "outdated-secret\n");
+  const client = ["--oidc-client-id", "console", "--oidc-client-secret-file", SECRET_FILE];
   await serve(confidentialConsole, ...client, "--oidc-token", "access");
+  // Each sign-in at this console succeeds only if the console has picked up the rotated secret.
+  writeFileSync(SECRET_FILE, "console-secret\n");
   await serve(publicConsole, "--oidc-client-id", "jangbu");
   browser = await launchBrowser();
 });

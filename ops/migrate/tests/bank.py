@@ -69,8 +69,9 @@ class Bank(World):
     def migrate(self, step, *options, **others):
         return self.command("jangbu", "migrate", step, "migrate.toml", *options, **others)
 
-    def start(self, step, *options):
-        return self.spawn("jangbu", "migrate", step, "migrate.toml", *options, "-o", "json", PGPASSWORD=PASSWORD)
+    def start(self, step, *options, **environment):
+        command = ["jangbu", "migrate", step, "migrate.toml", *options, "-o", "json"]
+        return self.spawn(*command, PGPASSWORD=PASSWORD, **environment)
 
     def copy(self, *options, **others):
         return self.migrate("run", "--once", *options, **others)

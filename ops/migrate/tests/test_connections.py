@@ -63,6 +63,23 @@ class Connections(unittest.TestCase):
         bank.migrate("cutover")
         poller.finish()
 
+    def test_run_continues_with_a_rotated_password(self):
+        bank = self.enterContext(Bank())
+        role, file = f"reader_of_{bank.name}", bank.directory / "password"
+        postgres().administer(f"CREATE USER {role} PASSWORD '{PASSWORD}' IN ROLE reader")
+        bank.configure(role)
+        file.write_text(PASSWORD)
+        poller = bank.start("run", PGPASSWORD_FILE=str(file))
+        wait_for("the first pass", lambda: poller.check_running() or "watermark" in poller.output())
+
+        file.write_text("rotated")
+        postgres().administer(
+            f"ALTER USER {role} PASSWORD 'rotated'",
+            f"SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{role}'",
+        )
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        wait_for("the next payment", lambda: poller.check_running() or bank.has_transfer(101))
+
     def test_a_former_primary_that_is_read_only_is_skipped(self):
         bank = self.enterContext(Bank())
         successor = Postgres(standby_of=postgres())
@@ -219,6 +236,19 @@ class InstanceCertificates(unittest.TestCase):
             f"hostaddr=127.0.0.1 port={self.server.port} user=remote dbname={self.bank.name}"
         )
         self.bank.migrate("assess")
+
+    def test_each_session_presents_the_client_certificate_that_is_in_its_file(self):
+        self.server.promote()
+        self.serve("server.crt", "TLSv1.3")
+        files = "sslmode=verify-ca&sslrootcert=ca.crt&sslcert=client.crt&sslkey=client.key"
+        self.bank.configure("remote", self.server.port, f"?{files}")
+        poller = self.bank.start("run")
+        wait_for("the first pass", lambda: poller.check_running() or "watermark" in poller.output())
+
+        for suffix in ("crt", "key"):
+            shutil.copy(self.bank.directory / f"other.{suffix}", self.bank.directory / f"client.{suffix}")
+        self.server.administer("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'remote'")
+        self.assertIn("PGSSLCERT", poller.finish(5))
 
     def test_a_malformed_variable_is_named_and_no_key_is_shown(self):
         key = (self.bank.directory / "client.key").read_text()

@@ -8,7 +8,7 @@ import unittest
 
 from harness import wait_for
 from scheme import in_parallel
-from watched import ALERTS_LEDGER, LARGE, OWN, PAYER, TRUST, Delay, Ledger, rule, rules
+from watched import ALERTS_LEDGER, LARGE, LEDGER, OWN, PAYER, TRUST, Delay, Ledger, rule, rules
 
 #: The memo of the transfer that lifts a freeze.
 LIFT = "the automatic freeze ends"
@@ -429,6 +429,15 @@ class Access(unittest.TestCase):
             for command in (["watch", "--once", "--enforce"], ["alerts"], ["resolve", alert["id"], "--clear"]):
                 ledger.fraud(*command, code=7, JANGBU_FRAUD_SECRET_FILE="other.secret")
             self.assertEqual(ledger.frozen(shops), shops)
+
+    def test_rotated_tokens_need_no_restart(self):
+        with Ledger(rules()) as ledger:
+            shops = ledger.shops(1)
+            watch = ledger.caught_up(ledger.watch("--enforce"))
+            ledger.rotate_token("freezer", "freezer", LEDGER)
+            ledger.rotate_token("alerts", "writer", ALERTS_LEDGER)
+            ledger.pay_each(shops)
+            wait_for("the freeze", lambda: watch.check_running() or ledger.frozen(shops))
 
     def test_forged_records_are_ignored(self):
         with Ledger(rules()) as ledger:

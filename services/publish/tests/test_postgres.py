@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import shop
 from books import Books
 from harness import IS_FULL_SIZE, ROOT, free_port, metrics, run, wait_for
-from postgresql import Postgres, Proxy, Session, postgres
+from postgresql import PASSWORD, Postgres, Proxy, Session, postgres
 from shop import CLEARING, FEES, LEDGER, MERCHANT, SPLITS, VOUCHER, WALLET, account, item, order, step, transfer
 
 AMOUNT_MAX = 2**128 - 1
@@ -494,6 +494,24 @@ class Schemas(Case):
         if IS_FULL_SIZE:  # An account without an event takes ten seconds.
             books.create("accounts", [account(7)])
             books.wait_for_rows("accounts", 7, publisher)
+
+    def test_a_rotated_password_needs_no_restart(self):
+        books = self.open_shop()
+        role, file = f"writer_of_{books.name}", books.directory / "password"
+        postgres().administer(f"CREATE USER {role} PASSWORD '{PASSWORD}' IN ROLE owner")
+        postgres().administer(f"ALTER USER {role} SET ROLE owner")
+        self.assertIn("PGPASSWORD_FILE", books.copy(PGPASSWORD_FILE=str(file), code=2))
+        file.write_text(f"{PASSWORD}\n")
+        publisher = books.start(url=books.url(role), PGPASSWORD_FILE=str(file))
+        self.wait_for_output(publisher, "publishing")
+
+        file.write_text("rotated\n")
+        postgres().administer(
+            f"ALTER USER {role} PASSWORD 'rotated'",
+            f"SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{role}'",
+        )
+        shop.pay_orders(books, [1])
+        books.wait_for_rows("transfers", 3, publisher)
 
     def test_a_wrong_password_certificate_or_format_ends_the_publisher(self):
         books = self.open_shop()

@@ -18,6 +18,7 @@ from documents import assert_metrics_documented, commands
 from harness import IS_FULL_SIZE, PATIENCE_S, ROOT, free_port, is_listening, metrics, wait_for
 from sinks import GUIDE, Nats, Publishing, execute, webhook
 from standardwebhooks import Webhook
+from standardwebhooks.webhooks import WebhookVerificationError
 
 PAYMENTS = 100_000 if IS_FULL_SIZE else 2_000
 KILLS = 20 if IS_FULL_SIZE else 4
@@ -140,6 +141,28 @@ class Sinks(Case):
             delivered += payload["data"] if status == 204 else []
         self.assert_chain(delivered, world.events())
 
+    def test_a_rotated_webhook_secret_needs_no_restart(self):
+        world, delivered = self.world, []
+        secret, next_secret = world.directory / "webhook.secret", world.directory / "next.secret"
+        verifier = Webhook(secret.read_text().strip())
+
+        def respond(request, body):
+            try:
+                delivered.extend(verifier.verify(body, dict(request.headers))["data"])
+            except WebhookVerificationError:
+                return 401
+            return 204
+
+        world.pay(1)
+        publisher = world.publisher(*webhook(world.receiver(respond), "--from", "start"))
+        wait_for("the first event", lambda: delivered)
+        verifier = Webhook(next_secret.read_text().strip())
+        world.pay(1)
+        wait_for("the rejection", lambda: "status 401" in publisher.output())
+        next_secret.replace(secret)
+        wait_for("the second event", lambda: publisher.check_running() or len(delivered) == 2)
+        self.assert_chain(delivered, world.events())
+
     def test_long_text_does_not_grow_a_webhooks_body_beyond_its_limit(self):
         world, bodies = self.world, []
         fields = ["--ledger", 700, "--code", 1, "--reference", '"' * 64, "--memo", '"' * 255]
@@ -232,6 +255,28 @@ class Sinks(Case):
         self.assertIn(
             "--nats-auth-file", world.publisher(*nats.sink("--nats-auth-file", "auth", "--from", "start")).finish(5)
         )
+
+    def test_rotated_nats_credentials_need_no_restart(self):
+        world, nats, port = self.world, Nats(self.world), free_port()
+        plain = nats.server.command
+
+        def require(secret, *options):
+            (world.directory / "auth").write_text(secret)
+            nats.server.command = [*plain, *options]
+            nats.server.crash_and_restart()
+
+        def wait_for_events(count):
+            name = "jangbu_publish_events_total"
+            wait_for("the event", lambda: publisher.check_running() or metrics(port)[name] == count)
+
+        require("publisher:first", "--user", "publisher", "--pass", "first")
+        world.pay(1)
+        options = ["--nats-auth-file", "auth", "--from", "start", "--metrics-listen", f"127.0.0.1:{port}"]
+        publisher = world.publisher(*nats.sink(*options))
+        wait_for_events(1)
+        require("second", "--auth", "second")
+        world.pay(1)
+        wait_for_events(2)
 
     def test_the_guides_nats_permissions_are_enough_and_a_missing_one_is_named(self):
         world = self.world

@@ -594,6 +594,15 @@ class Operations(WithCluster):
         wait_for("both to catch up", lambda: writer()[lag] == 0 and auditor()[lag] == 0)
         assert_metrics_documented(self, writer(), "jangbu_tlog_", [ROOT / "docs/operating/runbook/JangbuTlogBehind.md"])
 
+    def test_a_rotated_token_needs_no_restart(self):
+        del self.log.env["JANGBU_CERT"], self.log.env["JANGBU_KEY"]
+        self.log.env["JANGBU_TOKEN_FILE"] = str(self.cluster.dev.directory / "all.token")
+        self.log.follow("write", "10ms")
+        wait_for("the first checkpoint", self.log.checkpoint)
+        self.cluster.dev.rotate_token("all", "reader", "all")
+        self.cluster.pay()
+        wait_for("the payment in the log", lambda: self.log.checkpoint()[0] == 1)
+
     def test_the_clusters_options_may_precede_the_command(self):
         write = self.log.commands["write"]
         options = ["--ca", self.log.env["JANGBU_CA"], "--token-file", self.cluster.dev.directory / "all.token"]

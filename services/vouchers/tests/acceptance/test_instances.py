@@ -75,12 +75,14 @@ class Instances(unittest.TestCase):
             scheme.instances = [instance]
             scheme.buy(7, 10_000)
 
-    def test_only_inquiries_use_the_read_endpoints(self):
+    def test_only_inquiries_use_the_read_endpoints_also_with_rotated_tokens(self):
         with Scheme() as scheme:
             # The third node stands in for a replica, and the service knows it only as a read endpoint.
             scheme.instances.pop().stop()
             replica = ["--read-endpoints", scheme.endpoints.pop(), "--read-token-file", "reader.token"]
             scheme.instances.append(scheme.serve(*replica))
+            for role in ("writer", "reader"):
+                scheme.rotate_token(role, role, 410)
             config = tomllib.loads((scheme.directory / "jangbu-dev/node-3/config.toml").read_text())
 
             def methods_at_replica():
