@@ -148,7 +148,8 @@ backup:
   enabled: false
   # s3://BUCKET/PREFIX
   s3: ""
-  # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, and optionally AWS_ENDPOINT.
+  # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, and optionally AWS_ENDPOINT. Its keys become
+  # environment variables. It is also mounted at /etc/jangbu-s3, for a file in AWS_SHARED_CREDENTIALS_FILE.
   s3Secret: ""
   # A PersistentVolumeClaim, and the backup directory on that volume.
   existingClaim: ""
@@ -227,9 +228,9 @@ publisher:
   # The arguments for `jangbu-publish`, starting with the sink. Its working directory is on a dedicated volume.
   # For example: [webhook, "https://erp.example/hook", --secret-file, /etc/publisher/secret, --cursor-file, cursor, --from, start]
   args: []
-  # A Secret to mount at /etc/publisher.
+  # A Secret to mount at /etc/publisher. Put credentials here, because the publisher rereads them after a rotation.
   secret: ""
-  # A Secret whose keys become environment variables, such as PGPASSWORD.
+  # A Secret whose keys become environment variables, such as PGPASSWORD_FILE=/etc/publisher/password.
   envSecret: ""
   # A custom image, based on the Jangbu image, that contains the command run by the `exec` sink, such as kcat.
   image: ""

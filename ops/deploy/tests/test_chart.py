@@ -375,6 +375,14 @@ class Backup(unittest.TestCase):
         annotations = self.objects["ServiceAccount", "books-backup"]["metadata"]["annotations"]
         self.assertEqual(annotations["example.com/role"], "write-backups")
 
+    def test_the_backup_and_its_job_see_a_rotated_credentials_file(self):
+        for name in ("books-backup", "books-full-backup"):
+            spec = self.pods[name]["spec"]
+            (volume,) = [volume for volume in spec["volumes"] if volume.get("secret", {}).get("secretName") == "s3"]
+            # Kubernetes doesn't update a mount that has a `subPath`.
+            mount = dict(name=volume["name"], mountPath="/etc/jangbu-s3", readOnly=True)
+            self.assertIn(mount, spec["containers"][0]["volumeMounts"])
+
     def test_the_voters_have_the_identity_of_the_restore_only_during_it(self):
         annotations = self.objects["ServiceAccount", "books-voter"]["metadata"]["annotations"]
         self.assertEqual(annotations["example.com/role"], "read-backups")

@@ -21,6 +21,9 @@ envFrom:
 {{- if .existingClaim }}
 - { name: backup, mountPath: /backup }
 {{- end }}
+{{- if .s3Secret }}
+- { name: s3, mountPath: /etc/jangbu-s3, readOnly: true }
+{{- end }}
 {{- if .keySecret }}
 - { name: backup-key, mountPath: /etc/jangbu-backup, readOnly: true }
 {{- end }}
@@ -30,6 +33,10 @@ envFrom:
 {{- with .existingClaim }}
 - name: backup
   persistentVolumeClaim: { claimName: {{ quote . }} }
+{{- end }}
+{{- with .s3Secret }}
+- name: s3
+  secret: { secretName: {{ quote . }}, defaultMode: 0440 }
 {{- end }}
 {{- with .keySecret }}
 - name: backup-key
