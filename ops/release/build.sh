@@ -3,6 +3,7 @@
 #
 #   ops/release/build.sh OUT                  builds the programs, and packages them
 #   ops/release/build.sh --binaries DIR OUT   packages the programs in DIR, which must be built from these sources
+#   ops/release/build.sh --deb DIR OUT        the same, but writes only the Debian package
 #
 # IMAGE_REPOSITORY, such as registry.example.org/team/jangbu, becomes the packaged chart's default image.
 # PACKAGE_MAINTAINER, as `Name <address>`, is the Debian package's maintainer. The default is the last commit's author.
@@ -10,8 +11,12 @@
 set -euo pipefail
 usage() { sed -n '2,/^set /s/^# \?//p' "$0"; exit "$1"; }
 [ "${1:-}" != --help ] || usage 0
-binaries=
-if [ $# -eq 3 ] && [ "$1" = --binaries ]; then binaries=$(realpath -e "$2"); shift 2; fi
+binaries='' is_deb_only=false
+if [[ $# -eq 3 && ($1 = --binaries || $1 = --deb) ]]; then
+    [ "$1" != --deb ] || is_deb_only=true
+    binaries=$(realpath -e "$2")
+    shift 2
+fi
 [[ $# -eq 1 && $1 != -* ]] || usage 2 >&2
 out=$(realpath -m "$1")
 cd "$(dirname "$(realpath "$0")")/../.."
@@ -21,9 +26,12 @@ umask 022
 mkdir -p "$out"
 [ -z "$(ls -A "$out")" ] || fail "$out isn't empty" "name a new directory"
 prepare_build
-need git help2man dpkg-shlibdeps:dpkg-dev python3 npm javac:default-jdk-headless
-python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
-use_tools helm:kubernetes-helm
+need git help2man dpkg-shlibdeps:dpkg-dev python3
+if ! $is_deb_only; then
+    need npm javac:default-jdk-headless
+    python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+    use_tools helm:kubernetes-helm
+fi
 
 programs=(jangbu jangbud jangbu-{publish,tlog,fraud,vouchers,controller})
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
@@ -67,7 +75,7 @@ stage() {
     "$tree/bin/jangbu" completion bash >"$tree/share/bash-completion/completions/jangbu"
     "$tree/bin/jangbu" completion zsh >"$tree/share/zsh/site-functions/_jangbu"
     "$tree/bin/jangbu" completion fish >"$tree/share/fish/vendor_completions.d/jangbu.fish"
-    cp ops/deploy/systemd/*.service "$tree/lib/systemd/system/"
+    cp -r ops/deploy/systemd/*.{service,service.d,timer} "$tree/lib/systemd/system/"
     # In the repository's layout, so that links between documents, and the paths in their commands, stay valid.
     copy_sources "$documents" LICENSE '*.md' '*.proto' docs ops/deploy 'clients/*/examples/*' clients/go \
         node/src/api/http/openapi.json node/jangbud.example.toml services/fraud/rules.toml services/vouchers/terms.toml \
@@ -80,7 +88,7 @@ write_deb() {
     local package=$work/debian/jangbu depends
     mkdir -p "$package/DEBIAN"
     cp -r "$tree" "$package/usr"
-    sed -i 's,/usr/local/,/usr/,g' "$package"/usr/lib/systemd/system/*
+    find "$package/usr/lib/systemd" -type f -exec sed -i 's,/usr/local/,/usr/,g' {} +
     mv "$package"/usr/share/zsh/{site-functions,vendor-completions}
     cat LICENSE "$out/THIRD-PARTY-LICENSES.txt" >"$package/usr/share/doc/jangbu/copyright"
     install ops/release/debian/{postinst,prerm,postrm} "$package/DEBIAN/"
@@ -152,11 +160,12 @@ if [ -z "$binaries" ]; then
     BUILD_PROFILE=dist build "${programs[@]/#/--bin=}"
     binaries=$CARGO_TARGET_DIR/dist
 fi
-say "archive"
-stage
-tar --sort=name --owner=0 --group=0 -czf "$out/${tree##*/}.tar.gz" -C "$work" "${tree##*/}"
 say "Debian package"
+stage
 write_deb
+! $is_deb_only || exit 0
+say "archive"
+tar --sort=name --owner=0 --group=0 -czf "$out/${tree##*/}.tar.gz" -C "$work" "${tree##*/}"
 say "client libraries"
 write_libraries
 say "Helm chart"

@@ -46,7 +46,7 @@ check_files() { # PREFIX
         "$1/bin/$program" --version
         test -s "$1/share/man/man1/$program.1.gz"
     done
-    sed -nE 's,^(ExecStart(Pre)?=|Documentation=file://)([^ ]+).*,\3,p' "$1"/lib/systemd/system/jangbu*.service |
+    grep -rhoP '^(ExecStart(Pre)?=|Documentation=file://)\K\S+' "$1"/lib/systemd/system/jangbu* |
         while read -r path; do ls "$path"; done
 }
 
