@@ -59,6 +59,7 @@ disks       spare     5        0      raft-store node/src/repair* node/src/group
 recovery    spare     3        0      ops/cli/src/recovery raft-store/src/recover* node/src/group/stop_notice.rs docs/operating/recovery.md
 upgrade     spare     2        13     tests/upgrade
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
+systemd     due       8        4      ops/deploy/systemd ops/deploy/prometheus ops/release tests/systemd docs/operating/*.md docs/security.md
 soak        due       4        3      bench/lab ops/deploy/prometheus"
 
 # The outcome of each suite that ran in a clean checkout. ops/ci/schedule.py describes the format.
@@ -267,6 +268,12 @@ suite_compose() {
     stage "compose.yaml" tests/compose/run.sh
 }
 
+suite_systemd() {
+    requires root is_root || return 0
+    build_for "all programs" --bins
+    stage "the guides, on machines with systemd" tests/systemd/run.sh
+}
+
 suite_soak() {
     requires root is_root || return 0
     local soak=(bench/lab/run.sh soak --seed "$seed" --report "$CARGO_TARGET_DIR/soak")
@@ -417,7 +424,7 @@ deny() {
 
 check_alerts() {
     need_unpacked promtool:prometheus
-    promtool check rules ops/deploy/prometheus/alerts.yaml
+    promtool check config ops/deploy/prometheus/prometheus.yml # and the rules that it loads
     promtool test rules ops/deploy/prometheus/alerts.test.yaml
 }
 
