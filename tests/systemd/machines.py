@@ -8,9 +8,10 @@ import os
 import secrets
 import signal
 import subprocess
+import time
 from pathlib import Path
 
-from harness import Process, run, wait_for
+from harness import PATIENCE_S, Process, run, wait_for
 
 #: The address of the tests' own process.
 OWN_ADDRESS = "10.0.0.1"
@@ -77,7 +78,8 @@ class Machine:
         run("ip", "netns", "add", self.name)
         run("ip", "link", "add", self.name, "master", "bridge0", "type", "veth", "peer", "eth0", "netns", self.name)
         run("ip", "-n", self.name, "address", "add", f"{self.address}/16", "dev", "eth0")
-        run("ip", "-n", self.name, "link", "set", "eth0", "up")
+        for link in ("lo", "eth0"):
+            run("ip", "-n", self.name, "link", "set", link, "up")
         self.network.point(self.host, self.address)
 
     def create_cgroups(self):
@@ -147,10 +149,11 @@ class Machine:
 
     def retry(self, script):
         """Repeats a script until it succeeds. After the deadline, a last attempt reports why it fails."""
-        try:
-            wait_for(script, lambda: self.attempt(script).returncode == 0)
-        except AssertionError:
-            self.run(script)
+        deadline = time.monotonic() + PATIENCE_S
+        while self.attempt(script).returncode != 0:
+            if time.monotonic() > deadline:
+                self.run(script)
+            time.sleep(0.25)
 
     def path(self, path):
         """Returns where the tests' own process finds a file of this machine."""

@@ -65,7 +65,7 @@ class Application:
         self.thread = threading.Thread(target=self.pay)
 
     def __enter__(self):
-        self.client.create_accounts([jangbu.Account(id, ledger=700, code=1) for id in (1, 2)])
+        self.client.create_accounts([jangbu.Account(id, ledger=700, code=9) for id in (1, 2)])
         self.thread.start()
         return self
 

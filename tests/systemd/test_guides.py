@@ -75,7 +75,7 @@ class Site:
     def print_journals(self):
         for machine in [self.services, *self.nodes.values()]:
             if machine.is_on():
-                print(f"== {machine.name}\n{machine.attempt('journalctl --unit=jangbu* --lines=40').stdout}")
+                print(f"\n== {machine.name}\n{machine.attempt('journalctl --unit=jangbu* --lines=40').stdout}")
 
 
 @pytest.fixture(scope="module")
@@ -170,8 +170,8 @@ def check_deployment(site, application):
     sum_of_payments = "psql books -Atc 'SELECT sum(amount) FROM jangbu.transfers WHERE ledger = 700'"
     site.services.retry(f'test "$(runuser -l postgres -c "{sum_of_payments}")" = {count}')
     # Only the continuous backup can have stored the latest payments, because no full backup has run since.
-    wait_for("the continuous backup", lambda: site.query("min(jangbu_continuous_backup_lag_seconds) == 0"))
-    site.services.run("systemctl start jangbu-backup-test@main")
+    test_restore = "systemctl start jangbu-backup-test@main; journalctl --unit=jangbu-backup-test@main"
+    site.services.retry(f"{test_restore} --grep=' {count:,} events'")
     for unit in ("jangbu-tlog@write", "jangbu-fraud", *TIMERS):
         site.services.retry(f"systemctl is-active {unit}")
     for port in (7412, 7420):  # The metrics ports show that these two services haven't exited after their start.
