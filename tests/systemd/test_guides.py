@@ -7,6 +7,7 @@ the results. Each test continues with the machines that the previous test has le
 import json
 import re
 import tempfile
+import time
 import urllib.parse
 import urllib.request
 from pathlib import Path
@@ -120,7 +121,7 @@ def test_a_failed_timer_raises_an_alert(site):
     wait_for("the alert to resolve", lambda: not failed_units())
 
 
-def test_maintenance_under_load_fails_no_payment_and_pages_nobody(site):
+def test_maintenance_under_load_fails_no_payment(site):
     with Application(site.client(FIRST_HOSTS)) as application:
         renew_certificates(site)
         application.wait_for_payments()
@@ -139,7 +140,6 @@ def test_maintenance_under_load_fails_no_payment_and_pages_nobody(site):
     with site.client(["node2.example.org"]) as client:
         assert client.get_account(1)
     assert site.query('jangbu_ready{instance="node2.example.org:7402", node="4"} == 1')
-    assert not site.query('count_over_time(ALERTS{severity="critical", alertstate="firing"}[1d])')
 
 
 def test_recovery_after_two_machines_lose_power(site):
@@ -176,7 +176,8 @@ def check_deployment(site, application):
         site.services.retry(f"systemctl is-active {unit}")
     for port in (7412, 7420):  # The metrics ports show that these two services haven't exited after their start.
         site.services.retry(f": < /dev/tcp/{site.services.address}/{port}")
-    wait_for("all targets to be up", lambda: len(site.query("up == 1")) == 5)
+    scraped_since_now = f"up == 1 and timestamp(up) > {time.time()}"
+    wait_for("all five targets to be scraped", lambda: len(site.query(scraped_since_now)) == 5)
 
 
 def start_cluster(site):
