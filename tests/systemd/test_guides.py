@@ -125,6 +125,7 @@ def test_maintenance_under_load_fails_no_payment(site):
     with Application(site.client(FIRST_HOSTS)) as application:
         renew_certificates(site)
         application.wait_for_payments()
+        rotate_database_password(site)
         replace_node_2(site)
         application.wait_for_payments()
         for id, machine in site.nodes.items():
@@ -280,6 +281,15 @@ def renew_certificates(site):
     issue, install = guide("security.md", "Renew a client certificate")
     site.workstation.run(issue)
     site.services.run(install)
+
+
+def rotate_database_password(site):
+    """Changes the password in PostgreSQL first, so that the publisher is rejected, and must be restarted."""
+    end_sessions = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'publisher'"
+    site.services.run(f"echo \"ALTER USER publisher PASSWORD 'new'; {end_sessions}\" | runuser -l postgres -c psql")
+    site.services.retry("journalctl --unit=jangbu-publish@books --grep=status=5/")
+    site.services.run("echo new > /etc/jangbu-publish/books/password")
+    site.services.retry(f": < /dev/tcp/{site.services.address}/7410")
 
 
 def replace_node_2(site):
