@@ -59,7 +59,7 @@ disks       spare     5        0      raft-store node/src/repair* node/src/group
 recovery    spare     3        0      ops/cli/src/recovery raft-store/src/recover* node/src/group/stop_notice.rs docs/operating/recovery.md
 upgrade     spare     2        13     tests/upgrade
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
-systemd     due       8        4      ops/deploy/systemd ops/deploy/prometheus ops/release tests/systemd docs/operating/*.md docs/security.md
+systemd     due       6        2      ops/deploy/systemd ops/deploy/prometheus ops/release tests/systemd docs/operating/*.md docs/security.md
 soak        due       4        3      bench/lab ops/deploy/prometheus"
 
 # The outcome of each suite that ran in a clean checkout. ops/ci/schedule.py describes the format.
