@@ -1,7 +1,270 @@
 # Tests when each alert fires and when it doesn't. Run: promtool test rules alerts.test.yaml
 rule_files: [alerts.yaml]
-evaluation_interval: 30s
+evaluation_interval: 15s
 tests:
+  # These tests check the guarantee in docs/operating/monitoring.md. Each job is one case, and the two queries return
+  # the first and the last second at which each critical alert fired.
+  #
+  # Faults begin right after the scrape at 60 s. Here, the rules are evaluated at the time of the scrape, but Prometheus
+  # can evaluate them up to 15 s later. To fire within 3 minutes, an alert must therefore fire by 225 s.
+  - name: failing writes page within 3 minutes, even if the cause changes or a node dies
+    interval: 15s
+    input_series:
+      - { series: 'jangbu_write_requests_total{job="all",outcome="ok"}', values: '0+100x4 400x19 500+100x20' }
+      - { series: 'jangbu_write_requests_total{job="all",outcome="overloaded"}', values: '0x4 100+100x19 2000x20' }
+      - { series: 'jangbu_write_requests_total{job="eleven-percent",outcome="ok"}', values: '0+100x4 489+89x40' }
+      - { series: 'jangbu_write_requests_total{job="eleven-percent",outcome="denied"}', values: '0x4 11+11x40' }
+      - { series: 'jangbu_write_requests_total{job="nine-percent",outcome="ok"}', values: '0+91x45' }
+      - { series: 'jangbu_write_requests_total{job="nine-percent",outcome="denied"}', values: '0+9x45' }
+      - { series: 'jangbu_write_requests_total{job="moves",node="1",outcome="timed_out"}', values: '0x4 100+100x3 stale' }
+      - { series: 'jangbu_write_requests_total{job="moves",node="2",outcome="unavailable"}', values: '0x8 100+100x36' }
+    promql_expr_test:
+      - eval_time: 11m
+        expr: &first min by (alertname, job) (min_over_time(timestamp(ALERTS{severity="critical", alertstate="firing"})[1h:15s]))
+        exp_samples:
+          - { labels: '{alertname="JangbuWritesFailing", job="all"}', value: 165 }
+          - { labels: '{alertname="JangbuWritesFailing", job="eleven-percent"}', value: 210 }
+          - { labels: '{alertname="JangbuWritesFailing", job="moves"}', value: 165 }
+      - eval_time: 11m
+        expr: &last max by (alertname, job) (max_over_time(timestamp(ALERTS{severity="critical", alertstate="firing"})[1h:15s]))
+        exp_samples:
+          - { labels: '{alertname="JangbuWritesFailing", job="all"}', value: 465 }
+          - { labels: '{alertname="JangbuWritesFailing", job="eleven-percent"}', value: 660 }
+          - { labels: '{alertname="JangbuWritesFailing", job="moves"}', value: 660 }
+
+  - name: the other faults of the guarantee page within 3 minutes
+    interval: 15s
+    input_series:
+      - { series: 'jangbu_identities_locked_out{job="locked-out",reason="expired"}', values: '0x8 1x10' }
+      - { series: 'jangbu_continuous_backup_lag_seconds{job="backup",node="1"}', values: '0x4 15+15x15' }
+      - { series: 'jangbu_ready{job="backup",node="1"}', values: '1x20' }
+      # A node that is cut off has missed the changes, and must not hide the lag.
+      - { series: 'jangbu_continuous_backup_lag_seconds{job="backup",node="2"}', values: '0x20' }
+      - { series: 'jangbu_ready{job="backup",node="2"}', values: '0x20' }
+      - { series: 'jangbu_raft_is_leader{job="fork",node="1"}', values: '1x20' }
+      - { series: 'jangbu_raft_is_leader{job="fork",node="2"}', values: '1x20' }
+      - { series: 'jangbu_ready{job="fork",node="1"}', values: '1x20' }
+      - { series: 'jangbu_ready{job="fork",node="2"}', values: '0x4 1x15' }
+      - { series: 'jangbu_writes_suspended{job="suspended"}', values: '0x4 1x15' }
+      - { series: 'jangbu_ready{job="no-quorum"}', values: '1x4 0x15' }
+      # A stalled leader steps down, and its successor stalls too.
+      - { series: 'jangbu_ready{job="stalled"}', values: '1x6 0 1 1 0 1x10' }
+      - { series: 'jangbu_writes_available{job="stalled"}', values: '1x4 0x15' }
+      - { series: 'up{job="jangbu-gone"}', values: '1x4 0x15' }
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *first
+        exp_samples:
+          - { labels: '{alertname="JangbuClientLockedOut", job="locked-out"}', value: 135 }
+          - { labels: '{alertname="JangbuBackupBehind", job="backup"}', value: 210 }
+          - { labels: '{alertname="JangbuTwoLeaders", job="fork"}', value: 135 }
+          - { labels: '{alertname="JangbuWritesSuspended", job="suspended"}', value: 135 }
+          - { labels: '{alertname="JangbuNoLeader", job="no-quorum"}', value: 135 }
+          - { labels: '{alertname="JangbuNoLeader", job="stalled"}', value: 135 }
+          - { labels: '{alertname="JangbuNoLeader", job="jangbu-gone"}', value: 135 }
+
+  - name: a fault that ends within 30 seconds pages nobody, even if three scrapes see it
+    interval: 15s
+    input_series:
+      - { series: 'jangbu_write_requests_total{job="writes",outcome="overloaded"}', values: '0x4 100 200 300x20' }
+      - { series: 'up{job="jangbu-gone"}', values: '1x4 0 0 0 1x20' }
+      - { series: 'jangbu_ready{job="no-quorum"}', values: '1x4 0 0 0 1x20' }
+      - { series: 'jangbu_writes_available{job="stalled"}', values: '1x4 0 0 0 1x20' }
+      - { series: 'jangbu_writes_suspended{job="suspended"}', values: '0x4 1 1 1 0x20' }
+      - { series: 'jangbu_raft_is_leader{job="fork",node="1"}', values: '1x27' }
+      - { series: 'jangbu_raft_is_leader{job="fork",node="2"}', values: '1x27' }
+      - { series: 'jangbu_ready{job="fork",node="1"}', values: '1x27' }
+      - { series: 'jangbu_ready{job="fork",node="2"}', values: '0x4 1 1 1 0x20' }
+      # The backup's machine reboots, together with the only node that had its latest reports.
+      - { series: 'jangbu_continuous_backup_lag_seconds{job="backup"}', values: '0x4 300 315 330 345 0x20' }
+      - { series: 'jangbu_ready{job="backup"}', values: '1x27' }
+      - { series: 'jangbu_disk_free_bytes{job="disk"}', values: '50e9x4 1e9 1e9 1e9 50e9x20' }
+      - { series: 'jangbu_disk_reserved_bytes{job="disk"}', values: '0x27' }
+      - { series: 'jangbu_disk_size_bytes{job="disk"}', values: '100e9x27' }
+      - { series: 'process_resident_memory_bytes{job="memory"}', values: '50x4 99 99 99 50x20' }
+      - { series: 'jangbu_memory_limit_bytes{job="memory"}', values: '100x27' }
+      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="certificate"}', values: '600x27' }
+      - { series: 'jangbu_certificate_renewal_overdue{job="certificate"}', values: '0x4 1 1 1 0x20' }
+      - { series: 'jangbu_controller_problems{job="controller",reason="QuorumLost"}', values: '0x4 1 1 1 0x20' }
+    promql_expr_test:
+      - { eval_time: 7m, expr: *first, exp_samples: [] }
+
+  - name: a port scanner, a short-lived certificate and the faults of a single node page nobody
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_handshakes_rejected_total{job="jangbu",node="1"}', values: '0+1000x20' }
+      - { series: 'jangbu_credentials_rejected_total{job="jangbu",node="1"}', values: '0+1000x20' }
+      - { series: 'jangbu_shed_total{job="jangbu",node="1",class="connection"}', values: '0+1000x20' }
+      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1"}', values: '3600+60x20' }
+      - { series: 'jangbu_certificate_renewal_overdue{job="jangbu",node="1"}', values: '0x20' }
+      - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '1x20' }
+      - { series: 'jangbu_writes_suspended{job="jangbu",node="1"}', values: '0x20' }
+      - { series: 'jangbu_raft_voters{job="jangbu",node="1"}', values: '3x20' }
+      - { series: 'jangbu_ready{job="jangbu",node="2"}', values: '0x20' }
+      - { series: 'jangbu_writes_suspended{job="jangbu",node="2"}', values: '1x20' }
+      - { series: 'jangbu_clock_skew_exceeded{job="jangbu",node="2"}', values: '1x20' }
+      - { series: 'jangbu_log_unsynced_seconds{job="jangbu",node="2"}', values: '60x20' }
+      - { series: 'jangbu_state_damaged{job="jangbu",node="2"}', values: '1x20' }
+      - { series: 'jangbu_raft_is_read_replica{job="jangbu",node="4"}', values: '1x20' }
+      - { series: 'jangbu_state_damaged{job="jangbu",node="4"}', values: '1x20' }
+      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="4"}', values: '0x20' }
+      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="4"}', values: '0x20' }
+      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="4"}', values: '100e9x20' }
+    promql_expr_test:
+      - { eval_time: 20m, expr: *first, exp_samples: [] }
+
+  - name: an alert continues without a gap after its node dies at 5 minutes, and ends with the fault at 20 minutes
+    interval: 15s
+    input_series:
+      - { series: 'up{job="node",instance="a"}', values: '1x20 0x58 1x20' }
+      - { series: 'jangbu_disk_free_bytes{job="node",instance="a"}', values: '1e9x20 stale _x58 50e9x20' }
+      - { series: 'jangbu_disk_reserved_bytes{job="node",instance="a"}', values: '0x20 stale _x58 0x20' }
+      - { series: 'jangbu_disk_size_bytes{job="node",instance="a"}', values: '100e9x20 stale _x58 100e9x20' }
+      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="node",instance="a"}', values: '600x20 stale _x58 1e9x20' }
+      - { series: 'jangbu_certificate_renewal_overdue{job="node",instance="a"}', values: '1x20 stale _x58 0x20' }
+      - { series: 'jangbu_continuous_backup_lag_seconds{job="node",instance="a"}', values: '300x20 stale _x58 0x20' }
+      - { series: 'jangbu_ready{job="node",instance="a"}', values: '1x20 stale _x58 1x20' }
+      - { series: 'jangbu_identities_locked_out{job="client",node="1"}', values: '1x20 stale' }
+      - { series: 'jangbu_identities_locked_out{job="client",node="2"}', values: '0x26 1x52 0x20' }
+    promql_expr_test:
+      - eval_time: 25m
+        expr: *last
+        exp_samples:
+          - { labels: '{alertname="JangbuDiskFilling", job="node"}', value: 1185 }
+          - { labels: '{alertname="JangbuCertificateExpires", job="node"}', value: 1185 }
+          - { labels: '{alertname="JangbuBackupBehind", job="node"}', value: 1185 }
+          - { labels: '{alertname="JangbuClientLockedOut", job="client"}', value: 1305 }
+      - eval_time: 19m
+        expr: min(count_over_time(ALERTS{severity="critical", alertstate="firing"}[14m59s]))
+        exp_samples: [{ labels: '{}', value: 60 }]
+
+  - name: the alerts on outcomes name the likely cause
+    interval: 15s
+    input_series:
+      - { series: 'jangbu_write_requests_total{job="jangbu",outcome="ok"}', values: '0+60x20' }
+      - { series: 'jangbu_write_requests_total{job="jangbu",outcome="timed_out"}', values: '0+10x20' }
+      - { series: 'jangbu_write_requests_total{job="jangbu",outcome="quota_exceeded"}', values: '0+30x20' }
+      - { series: 'jangbu_ready{job="jangbu"}', values: '1x20' }
+      - { series: 'jangbu_continuous_backup_lag_seconds{job="jangbu",location="s3://a"}', values: '0+15x20' }
+      - { series: 'jangbu_continuous_backup_reporting{job="jangbu",location="s3://a"}', values: '1x20' }
+      - { series: 'jangbu_continuous_backup_lag_seconds{job="jangbu",location="/b"}', values: '0+15x20' }
+      - { series: 'jangbu_continuous_backup_reporting{job="jangbu",location="/b"}', values: '0x20' }
+    alert_rule_test:
+      - alertname: JangbuWritesFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: jangbu }
+            exp_annotations:
+              summary: "40% of the write requests to jangbu are failing, mostly with the outcome quota_exceeded"
+              runbook_url: docs/operating/runbook/JangbuWritesFailing.md
+      - alertname: JangbuBackupBehind
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: jangbu, location: "s3://a" }
+            exp_annotations:
+              summary: "the continuous backup of jangbu at s3://a is 5m 0s behind: it is running, but can't store the changes"
+              runbook_url: docs/operating/runbook/JangbuBackupBehind.md
+          - exp_labels: { severity: critical, job: jangbu, location: /b }
+            exp_annotations:
+              summary: "the continuous backup of jangbu at /b is 5m 0s behind: it isn't running, or can't reach the cluster"
+              runbook_url: docs/operating/runbook/JangbuBackupBehind.md
+
+  # In the next tests, each job is again one case. The query returns the firing alerts.
+  - name: disks, memory and damage are critical only when payments or data are at risk
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_disk_free_bytes{job="tenth"}', values: '10e9x20' }
+      - { series: 'jangbu_disk_reserved_bytes{job="tenth"}', values: '0x20' }
+      - { series: 'jangbu_disk_size_bytes{job="tenth"}', values: '100e9x20' }
+      - { series: 'jangbu_disk_free_bytes{job="reserved"}', values: '20e9x20' }
+      - { series: 'jangbu_disk_reserved_bytes{job="reserved"}', values: '16e9x20' }
+      - { series: 'jangbu_disk_size_bytes{job="reserved"}', values: '100e9x20' }
+      - { series: 'jangbu_disk_free_bytes{job="small"}', values: '3e8x20' }
+      - { series: 'jangbu_disk_reserved_bytes{job="small"}', values: '0x20' }
+      - { series: 'jangbu_disk_size_bytes{job="small"}', values: '1e9x20' }
+      - { series: 'jangbu_disk_free_bytes{job="full-tomorrow"}', values: '80e9-80e6x20' }
+      - { series: 'jangbu_disk_free_bytes{job="full-next-week"}', values: '80e9-8e6x20' }
+      - { series: 'jangbu_disk_free_bytes{job="snapshot",node="1"}', values: '8e9x20' }
+      - { series: 'jangbu_snapshot_size_bytes{job="snapshot",node="2"}', values: '8e9x20' }
+      - { series: 'jangbu_log_unpurged_bytes{job="long-log"}', values: '8e9x20' }
+      - { series: 'jangbu_log_unpurged_bytes{job="short-log"}', values: '2e9x20' }
+      - { series: 'process_resident_memory_bytes{job="memory"}', values: '95x20' }
+      - { series: 'jangbu_memory_limit_bytes{job="memory"}', values: '100x20' }
+      - { series: 'jangbu_state_damaged{job="majority",node="1"}', values: '1x20' }
+      - { series: 'jangbu_state_damaged{job="majority",node="2"}', values: '1x20' }
+      - { series: 'jangbu_raft_voters{job="majority",node="1"}', values: '3x20' }
+      - { series: 'jangbu_state_repairs_recent{job="repaired"}', values: '1x20' }
+      - { series: 'jangbu_snapshots_refused_total{job="refused"}', values: '0 1x19' }
+    promql_expr_test:
+      - eval_time: 20m
+        expr: &firing group by (alertname, severity, job) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - { labels: '{alertname="JangbuDiskFilling", severity="warning", job="tenth"}', value: 1 }
+          - { labels: '{alertname="JangbuDiskFilling", severity="warning", job="reserved"}', value: 1 }
+          - { labels: '{alertname="JangbuDiskFilling", severity="critical", job="reserved"}', value: 1 }
+          - { labels: '{alertname="JangbuDiskFilling", severity="critical", job="small"}', value: 1 }
+          - { labels: '{alertname="JangbuDiskFilling", severity="warning", job="full-tomorrow"}', value: 1 }
+          - { labels: '{alertname="JangbuDiskFilling", severity="warning", job="snapshot"}', value: 1 }
+          - { labels: '{alertname="JangbuDiskFilling", severity="warning", job="long-log"}', value: 1 }
+          - { labels: '{alertname="JangbuMemoryHigh", severity="warning", job="memory"}', value: 1 }
+          - { labels: '{alertname="JangbuMemoryHigh", severity="critical", job="memory"}', value: 1 }
+          - { labels: '{alertname="JangbuStateDamaged", severity="warning", job="majority"}', value: 1 }
+          - { labels: '{alertname="JangbuStateDamaged", severity="critical", job="majority"}', value: 1 }
+          - { labels: '{alertname="JangbuStateDamaged", severity="warning", job="repaired"}', value: 1 }
+          - { labels: '{alertname="JangbuStateDamaged", severity="warning", job="refused"}', value: 1 }
+
+  - name: an overdue certificate is critical only if it is a node's and expires within a day
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="in-two-days"}', values: '172800x6' }
+      - { series: 'jangbu_certificate_renewal_overdue{job="in-two-days"}', values: '1x6' }
+      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="in-a-day"}', values: '86400x6' }
+      - { series: 'jangbu_certificate_renewal_overdue{job="in-a-day"}', values: '1x6' }
+      - { series: 'jangbu_client_certificate_renewal_overdue{job="client"}', values: '1x6' }
+      - { series: 'jangbu_certificate_reload_failed{job="reload"}', values: '1x6' }
+      - { series: 'jangbu_oidc_key_files_unusable{job="keys"}', values: '1x6' }
+    promql_expr_test:
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="JangbuCertificateExpires", severity="warning", job="in-two-days"}', value: 1 }
+          - { labels: '{alertname="JangbuCertificateExpires", severity="critical", job="in-a-day"}', value: 1 }
+          - { labels: '{alertname="JangbuCertificateExpires", severity="warning", job="client"}', value: 1 }
+          - { labels: '{alertname="JangbuCertificateExpires", severity="warning", job="reload"}', value: 1 }
+          - { labels: '{alertname="JangbuOidcKeysStale", severity="warning", job="keys"}', value: 1 }
+
+  - name: each symptom of a warning fires when it lasts or recurs
+    interval: 1m
+    input_series:
+      - { series: 'process_start_time_seconds{job="jangbu-one-restart"}', values: '1x10 2x10' }
+      - { series: 'process_start_time_seconds{job="jangbu-restarts"}', values: '1 2 3 4x20' }
+      - { series: 'jangbu_ready{job="not-ready",node="1"}', values: '1x20' }
+      - { series: 'jangbu_ready{job="not-ready",node="2"}', values: '0x20' }
+      - { series: 'jangbu_raft_replication_lag_entries{job="behind",peer="2"}', values: '5000x20' }
+      - { series: 'jangbu_raft_replication_lag_entries{job="just-behind",peer="2"}', values: '0x18 5000 5000' }
+      - { series: 'jangbu_clock_skew_exceeded{job="skew"}', values: '1x20' }
+      - { series: 'jangbu_shed_total{job="shedding",class="import"}', values: '0+10x20' }
+      - { series: 'jangbu_shed_total{job="spike",class="start"}', values: '0x15 1000x4' }
+      - { series: 'process_open_fds{job="jangbu-descriptors"}', values: '900x20' }
+      - { series: 'process_max_fds{job="jangbu-descriptors"}', values: '1000x20' }
+      - { series: 'jangbu_snapshot_files{job="files"}', values: '360000x20' }
+      - { series: 'jangbu_id_filter_memory_bytes{job="filters"}', values: '900x20' }
+      - { series: 'jangbu_id_filter_memory_limit_bytes{job="filters"}', values: '1000x20' }
+      - { series: 'jangbu_fraud_overdue_freezes{job="fraud"}', values: '1x20' }
+    promql_expr_test:
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="JangbuNodeDown", severity="warning", job="jangbu-restarts"}', value: 1 }
+          - { labels: '{alertname="JangbuNodeNotReady", severity="warning", job="not-ready"}', value: 1 }
+          - { labels: '{alertname="JangbuNodeNotReady", severity="warning", job="behind"}', value: 1 }
+          - { labels: '{alertname="JangbuClockDrift", severity="warning", job="skew"}', value: 1 }
+          - { labels: '{alertname="JangbuNearCapacity", severity="warning", job="shedding"}', value: 1 }
+          - { labels: '{alertname="JangbuNearLimit", severity="warning", job="jangbu-descriptors"}', value: 1 }
+          - { labels: '{alertname="JangbuNearLimit", severity="warning", job="files"}', value: 1 }
+          - { labels: '{alertname="JangbuNearLimit", severity="warning", job="filters"}', value: 1 }
+          - { labels: '{alertname="JangbuFraudBehind", severity="warning", job="fraud"}', value: 1 }
+
   - name: a node that does not answer fires after a minute, until it answers
     interval: 30s
     input_series:
@@ -19,61 +282,6 @@ tests:
               runbook_url: docs/operating/runbook/JangbuNodeDown.md
       - { alertname: JangbuNodeDown, eval_time: 3m, exp_alerts: [] }
 
-  - name: an election does not fire, half a minute without a leader does
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_raft_has_leader{job="jangbu",node="1"}', values: '1 0 1 0 0 0 0 1' }
-      - { series: 'jangbu_raft_has_leader{job="jangbu",node="2"}', values: '1 0 1 0 0 0 0 1' }
-      - { series: 'jangbu_raft_has_leader{job="jangbu",node="3"}', values: '1 0 1 0 0 0 0 1' }
-      - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '1x7' }
-      - { series: 'jangbu_ready{job="jangbu",node="2"}', values: '1x7' }
-      - { series: 'jangbu_ready{job="jangbu",node="3"}', values: '1x7' }
-    alert_rule_test:
-      - { alertname: JangbuNoLeader, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuNoLeader
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu }
-            exp_annotations:
-              summary: "jangbu has no leader confirmed by a quorum; all payments are failing"
-              runbook_url: docs/operating/runbook/JangbuNoLeader.md
-      - { alertname: JangbuNoLeader, eval_time: 3m30s, exp_alerts: [] }
-
-  - name: nodes whose leader no quorum confirms don't serve
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_raft_has_leader{job="jangbu",node="1"}', values: '1x4' }
-      - { series: 'jangbu_raft_has_leader{job="jangbu",node="2"}', values: '1x4' }
-      - { series: 'jangbu_raft_has_leader{job="jangbu",node="3"}', values: '1x4' }
-      - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '0x4' }
-      - { series: 'jangbu_ready{job="jangbu",node="2"}', values: '0x4' }
-      - { series: 'jangbu_ready{job="jangbu",node="3"}', values: '0x4' }
-    alert_rule_test:
-      - alertname: JangbuNoLeader
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu }
-            exp_annotations:
-              summary: "jangbu has no leader confirmed by a quorum; all payments are failing"
-              runbook_url: docs/operating/runbook/JangbuNoLeader.md
-
-  - name: payments that wait under a leader that is heard fire after half a minute
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '1x5' }
-      - { series: 'jangbu_ready{job="jangbu",node="2"}', values: '1x5' }
-      - { series: 'jangbu_writes_available{job="jangbu",node="1"}', values: '1 0 1 0 0 0' }
-      - { series: 'jangbu_writes_available{job="jangbu",node="2"}', values: '1 0 1 0 0 0' }
-    alert_rule_test:
-      - { alertname: JangbuPaymentsStalled, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuPaymentsStalled
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu }
-            exp_annotations:
-              summary: "jangbu has a leader, but writes are stalled: payments are failing, although balances can still be read"
-              runbook_url: docs/operating/runbook/JangbuPaymentsStalled.md
-
   - name: a disk that hangs fires, one that pauses doesn't
     interval: 15s
     input_series:
@@ -83,25 +291,10 @@ tests:
       - alertname: JangbuDiskStalled
         eval_time: 1m
         exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, node: "1" }
+          - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
               summary: "the disk of node 1 of jangbu hasn't completed a sync for 51s"
               runbook_url: docs/operating/runbook/JangbuDiskStalled.md
-
-  - name: a cluster whose nodes are all gone has no leader either
-    interval: 30s
-    input_series:
-      - { series: 'up{job="jangbu", instance="a:7402"}', values: '0x4' }
-      - { series: 'up{job="jangbu", instance="b:7402"}', values: '0x4' }
-      - { series: 'up{job="jangbu", instance="c:7402"}', values: '0x4' }
-    alert_rule_test:
-      - alertname: JangbuNoLeader
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu }
-            exp_annotations:
-              summary: "jangbu has no leader confirmed by a quorum; all payments are failing"
-              runbook_url: docs/operating/runbook/JangbuNoLeader.md
 
   - name: one of three lost leaves no margin, two of five lost as well, one of five does not
     interval: 30s
@@ -140,50 +333,19 @@ tests:
               summary: "jangbu-five can't tolerate another node failure"
               runbook_url: docs/operating/runbook/JangbuQuorumMarginZero.md
 
-  - name: a node that runs but does not serve fires with its id
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '1x8' }
-      - { series: 'jangbu_ready{job="jangbu",node="2"}', values: '1 0 0 0 0 0 0 1 1' }
-    alert_rule_test:
-      - { alertname: JangbuNodeNotReady, eval_time: 2m, exp_alerts: [] }
-      - alertname: JangbuNodeNotReady
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "2" }
-            exp_annotations:
-              summary: "node 2 of jangbu is running but not ready"
-              runbook_url: docs/operating/runbook/JangbuNodeNotReady.md
-      - { alertname: JangbuNodeNotReady, eval_time: 4m, exp_alerts: [] }
-
   - name: a rolling restart of three nodes does not fire, ten leaders in a quarter of an hour do
     interval: 30s
     input_series:
       - { series: 'jangbu_raft_leader_changes_total{job="jangbu",node="1"}', values: '1x10 2x10 3x10 4x30' }
       - { series: 'jangbu_raft_leader_changes_total{job="jangbu-restless",node="1"}', values: '1+1x60' }
     alert_rule_test:
-      - alertname: JangbuLeaderChanges
+      - alertname: JangbuClusterSlow
         eval_time: 17m
         exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu-restless }
+          - exp_labels: { severity: warning, reason: elections, job: jangbu-restless }
             exp_annotations:
               summary: "the leader of jangbu-restless has changed 30 times in 15 minutes"
-              runbook_url: docs/operating/runbook/JangbuLeaderChanges.md
-
-  - name: one restart does not fire, three in half an hour do
-    interval: 30s
-    input_series:
-      - { series: 'process_start_time_seconds{job="jangbu",node="1"}', values: '100x10 400x50' }
-      - { series: 'process_start_time_seconds{job="jangbu",node="2"}', values: '100x10 400x10 700x10 1000x30' }
-    alert_rule_test:
-      - { alertname: JangbuRestarts, eval_time: 10m, exp_alerts: [] }
-      - alertname: JangbuRestarts
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "2" }
-            exp_annotations:
-              summary: "node 2 of jangbu is restarting repeatedly"
-              runbook_url: docs/operating/runbook/JangbuRestarts.md
+              runbook_url: docs/operating/runbook/JangbuClusterSlow.md
 
   - name: JangbuReplicasDiverged fires at the first one, and for an hour
     interval: 30s
@@ -201,79 +363,6 @@ tests:
               runbook_url: docs/operating/runbook/JangbuReplicasDiverged.md
       - { alertname: JangbuReplicasDiverged, eval_time: 70m, exp_alerts: [] }
 
-  - name: JangbuSnapshotRefused fires at the first one, and for an hour
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_snapshots_refused_total{job="jangbu",node="1"}', values: '0x200' }
-      - { series: 'jangbu_snapshots_refused_total{job="jangbu",node="2"}', values: '0x3 1x200' }
-    alert_rule_test:
-      - { alertname: JangbuSnapshotRefused, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuSnapshotRefused
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, node: "2" }
-            exp_annotations:
-              summary: "node 2 of jangbu failed to open a snapshot that it received"
-              runbook_url: docs/operating/runbook/JangbuSnapshotRefused.md
-      - { alertname: JangbuSnapshotRefused, eval_time: 70m, exp_alerts: [] }
-
-  - name: damage that lasts is critical, and a repair is a warning
-    interval: 1m
-    input_series:
-      - { series: 'jangbu_state_damaged{job="jangbu",node="2"}', values: '1x20 0x10' }
-      - { series: 'jangbu_state_repairs_recent{job="jangbu",node="2"}', values: '0x20 1x10' }
-    alert_rule_test:
-      - { alertname: JangbuStateDamaged, eval_time: 10m, exp_alerts: [] }
-      - { alertname: JangbuDamageRepaired, eval_time: 10m, exp_alerts: [] }
-      - alertname: JangbuStateDamaged
-        eval_time: 16m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, node: "2" }
-            exp_annotations:
-              summary: "the state of node 2 of jangbu is damaged and hasn't been repaired yet"
-              runbook_url: docs/operating/runbook/JangbuStateDamaged.md
-      - { alertname: JangbuStateDamaged, eval_time: 25m, exp_alerts: [] }
-      - alertname: JangbuDamageRepaired
-        eval_time: 25m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "2" }
-            exp_annotations:
-              summary: "node 2 of jangbu has repaired damaged data; check its disk"
-              runbook_url: docs/operating/runbook/JangbuDamageRepaired.md
-
-  - name: internal errors fire at once, refused payments never
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_calls_total{job="jangbu",node="1",method="create_transfers",code="Internal"}', values: '0 0 1x20' }
-      - { series: 'jangbu_calls_total{job="jangbu",node="2",method="create_transfers",code="Ok"}', values: '0+100x20' }
-      - { series: 'jangbu_calls_total{job="jangbu",node="2",method="create_transfers",code="ResourceExhausted"}', values: '0+100x20' }
-    alert_rule_test:
-      - { alertname: JangbuInternalErrors, eval_time: 30s, exp_alerts: [] }
-      - alertname: JangbuInternalErrors
-        eval_time: 1m30s
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, node: "1" }
-            exp_annotations:
-              summary: "node 1 of jangbu is reporting internal errors in its storage or Raft core"
-              runbook_url: docs/operating/runbook/JangbuInternalErrors.md
-      - { alertname: JangbuInternalErrors, eval_time: 8m, exp_alerts: [] }
-
-  - name: a wrong clock fires once it lasts
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_clock_skew_exceeded{job="jangbu",node="1"}', values: '0 1 0 1 1 1 0' }
-      - { series: 'jangbu_clock_skew_exceeded{job="jangbu",node="2"}', values: '0x6' }
-    alert_rule_test:
-      - { alertname: JangbuClockSkewExceeded, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuClockSkewExceeded
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, node: "1" }
-            exp_annotations:
-              summary: "the clock of node 1 of jangbu is wrong, so the node can't be the leader"
-              runbook_url: docs/operating/runbook/JangbuClockSkewExceeded.md
-      - { alertname: JangbuClockSkewExceeded, eval_time: 3m, exp_alerts: [] }
-
   - name: a clock fires if two nodes see it drift; one alone sees latency
     interval: 30s
     input_series:
@@ -282,13 +371,13 @@ tests:
       - { series: 'jangbu_clock_offset_seconds{job="jangbu",node="1",peer="2"}', values: '-0.4x40' }
       - { series: 'jangbu_clock_offset_seconds{job="jangbu",node="3",peer="1"}', values: '0.01x40' }
     alert_rule_test:
-      - { alertname: JangbuClockDrift, eval_time: 9m, exp_alerts: [] }
+      - { alertname: JangbuClockDrift, eval_time: 4m, exp_alerts: [] }
       - alertname: JangbuClockDrift
-        eval_time: 11m
+        eval_time: 6m
         exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, peer: "3" }
+          - exp_labels: { severity: warning, job: jangbu, node: "3" }
             exp_annotations:
-              summary: "the clock of node 3 of jangbu is drifting"
+              summary: "the clock of node 3 of jangbu differs from the other nodes' clocks"
               runbook_url: docs/operating/runbook/JangbuClockDrift.md
 
   - name: log time that is ahead fires while most nodes see it
@@ -307,24 +396,6 @@ tests:
               summary: "log time in jangbu is 10m 0s ahead of the nodes' clocks"
               runbook_url: docs/operating/runbook/JangbuLogTimeAhead.md
       - { alertname: JangbuLogTimeAhead, eval_time: 8m, exp_alerts: [] }
-
-  - name: a certificate fires when its renewal is overdue, and a short-lived one does not before
-    interval: 5m
-    input_series:
-      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1",listener="peers"}', values: '691200x320' }
-      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1",listener="clients"}', values: '100000x320' }
-      - { series: 'jangbu_certificate_renewal_overdue{job="jangbu",node="1",listener="peers"}', values: '0x288 1x32' }
-      - { series: 'jangbu_certificate_renewal_overdue{job="jangbu",node="1",listener="clients"}', values: '0x320' }
-      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu-plain",node="1",listener="peers"}', values: '0x320' }
-    alert_rule_test:
-      - { alertname: JangbuCertificateExpires, eval_time: 23h, exp_alerts: [] }
-      - alertname: JangbuCertificateExpires
-        eval_time: 26h
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "1", listener: peers }
-            exp_annotations:
-              summary: "the certificate for peers on node 1 of jangbu expires in 6d 22h 0m 0s"
-              runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
   - name: keys that were never fetched, or are no longer fetched, fire until the next fetch
     interval: 1m
@@ -356,34 +427,34 @@ tests:
       - { series: 'jangbu_oidc_authors_usage_ratio{job="jangbu",node="1",provider="corp"}', values: '0.7 0.7 0.9 0.9 0.45 0.45' }
       - { series: 'jangbu_oidc_authors_usage_ratio{job="jangbu",node="1",provider="pods"}', values: '0.1x5' }
     alert_rule_test:
-      - { alertname: JangbuOidcAuthorsFilling, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuOidcAuthorsFilling
+      - { alertname: JangbuQuotaFilling, eval_time: 1m, exp_alerts: [] }
+      - alertname: JangbuQuotaFilling
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, provider: corp }
             exp_annotations:
-              summary: "OIDC provider corp has used 90% of its author limit in jangbu"
-              runbook_url: docs/operating/runbook/JangbuOidcAuthorsFilling.md
-      - { alertname: JangbuOidcAuthorsFilling, eval_time: 5m, exp_alerts: [] }
+              summary: "jangbu has used 90% of the author limit of OIDC provider corp"
+              runbook_url: docs/operating/runbook/JangbuQuotaFilling.md
+      - { alertname: JangbuQuotaFilling, eval_time: 5m, exp_alerts: [] }
 
   - name: a change that is in no backup for a day fires, an idle cluster does not
     interval: 5m
     input_series:
       # The backup reports all the time, and archives nothing.
-      - { series: 'jangbu_backup_lag_seconds{job="jangbu",node="1"}', values: '0+300x360' }
-      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu",node="1"}', values: '1+300x360' }
-      - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '1x360' }
-      - { series: 'jangbu_backup_lag_seconds{job="jangbu-idle",node="1"}', values: '0x360' }
-      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-idle",node="1"}', values: '1x360' }
-      - { series: 'jangbu_ready{job="jangbu-idle",node="1"}', values: '1x360' }
+      - { series: 'jangbu_backup_lag_seconds{job="jangbu",node="1"}', values: '90000+300x36' }
+      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu",node="1"}', values: '1+300x36' }
+      - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '1x36' }
+      - { series: 'jangbu_backup_lag_seconds{job="jangbu-idle",node="1"}', values: '0x36' }
+      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-idle",node="1"}', values: '1x36' }
+      - { series: 'jangbu_ready{job="jangbu-idle",node="1"}', values: '1x36' }
       # A node that is cut off has missed the last report.
-      - { series: 'jangbu_backup_lag_seconds{job="jangbu-idle",node="2"}', values: '0+300x360' }
-      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-idle",node="2"}', values: '0x360' }
-      - { series: 'jangbu_ready{job="jangbu-idle",node="2"}', values: '0x360' }
+      - { series: 'jangbu_backup_lag_seconds{job="jangbu-idle",node="2"}', values: '90000+300x36' }
+      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-idle",node="2"}', values: '0x36' }
+      - { series: 'jangbu_ready{job="jangbu-idle",node="2"}', values: '0x36' }
     alert_rule_test:
-      - { alertname: JangbuBackupStale, eval_time: 26h55m, exp_alerts: [] }
+      - { alertname: JangbuBackupStale, eval_time: 1h55m, exp_alerts: [] }
       - alertname: JangbuBackupStale
-        eval_time: 27h15m
+        eval_time: 2h15m
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
@@ -407,37 +478,6 @@ tests:
               summary: "jangbu has changes that haven't been backed up; the oldest is from 1h 15m 0s ago"
               runbook_url: docs/operating/runbook/JangbuBackupStale.md
 
-  - name: a continuous backup that stops fires, one that changes its node and a nightly one do not
-    interval: 1m
-    input_series:
-      - { series: 'jangbu_backups_following{job="jangbu",node="1"}', values: '1x4 0x20' }
-      - { series: 'jangbu_backups_following{job="jangbu-moved",node="1"}', values: '1x4 0x20' }
-      - { series: 'jangbu_backups_following{job="jangbu-moved",node="2"}', values: '0x5 1x19' }
-      - { series: 'jangbu_backups_following{job="jangbu-nightly",node="1"}', values: '0x25' }
-    alert_rule_test:
-      - { alertname: JangbuBackupStopped, eval_time: 9m, exp_alerts: [] }
-      - alertname: JangbuBackupStopped
-        eval_time: 11m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu }
-            exp_annotations:
-              summary: "the continuous backup of jangbu has stopped following the log"
-              runbook_url: docs/operating/runbook/JangbuBackupStopped.md
-
-  - name: lasting unknown outcomes fire, a few of a failover do not
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_calls_total{job="jangbu",node="1",method="submit",code="DeadlineExceeded"}', values: '0 3x40' }
-      - { series: 'jangbu_calls_total{job="jangbu-slow",node="1",method="submit",code="DeadlineExceeded"}', values: '0+30x40' }
-    alert_rule_test:
-      - alertname: JangbuUnknownOutcomes
-        eval_time: 5m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu-slow }
-            exp_annotations:
-              summary: "1 calls per second to jangbu-slow have an unknown outcome"
-              runbook_url: docs/operating/runbook/JangbuUnknownOutcomes.md
-
   - name: a node is near its capacity when one kind of its threads is
     interval: 30s
     input_series:
@@ -451,39 +491,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "node 1 of jangbu is busy 90% of the time"
+              summary: "node 1 of jangbu is busy more than 80% of the time, or is shedding requests"
               runbook_url: docs/operating/runbook/JangbuNearCapacity.md
-
-  - name: rejected payments are critical, rejected imports a warning
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_shed_total{job="jangbu",node="1",class="start"}', values: '0+30x40' }
-      - { series: 'jangbu_shed_total{job="jangbu",node="1",class="finish"}', values: '0x40' }
-      - { series: 'jangbu_shed_total{job="jangbu-nightly",node="1",class="import"}', values: '0+30x40' }
-    alert_rule_test:
-      - { alertname: JangbuSheddingPayments, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuSheddingPayments
-        eval_time: 6m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu }
-            exp_annotations:
-              summary: "jangbu is rejecting 1 payments per second"
-              runbook_url: docs/operating/runbook/JangbuSheddingPayments.md
-
-  - name: lasting rejections of imports fire, payments have their own alert
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_shed_total{job="jangbu",node="1",class="start"}', values: '0+30x40' }
-      - { series: 'jangbu_shed_total{job="jangbu-nightly",node="1",class="import"}', values: '0+30x40' }
-    alert_rule_test:
-      - { alertname: JangbuSheddingReadsOrImports, eval_time: 6m, exp_alerts: [] }
-      - alertname: JangbuSheddingReadsOrImports
-        eval_time: 12m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu-nightly, class: import }
-            exp_annotations:
-              summary: "jangbu-nightly is rejecting 1 import requests per second"
-              runbook_url: docs/operating/runbook/JangbuSheddingReadsOrImports.md
 
   - name: slow payments fire after five minutes, slow reads do not
     interval: 30s
@@ -495,14 +504,14 @@ tests:
       - { series: 'jangbu_call_duration_seconds_bucket{job="jangbu",node="1",method="query_transfers",le="0.8192"}', values: '0+10x40' }
       - { series: 'jangbu_call_duration_seconds_bucket{job="jangbu",node="1",method="query_transfers",le="+Inf"}', values: '0+10x40' }
     alert_rule_test:
-      - { alertname: JangbuPaymentsSlow, eval_time: 4m, exp_alerts: [] }
-      - alertname: JangbuPaymentsSlow
+      - { alertname: JangbuClusterSlow, eval_time: 4m, exp_alerts: [] }
+      - alertname: JangbuClusterSlow
         eval_time: 8m
         exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu }
+          - exp_labels: { severity: warning, reason: latency, job: jangbu }
             exp_annotations:
               summary: "p99 payment latency in jangbu is 811.5ms"
-              runbook_url: docs/operating/runbook/JangbuPaymentsSlow.md
+              runbook_url: docs/operating/runbook/JangbuClusterSlow.md
 
   - name: fast payments do not fire
     interval: 30s
@@ -511,7 +520,7 @@ tests:
       - { series: 'jangbu_call_duration_seconds_bucket{job="jangbu",node="1",method="create_transfers",le="0.8192"}', values: '0+10x40' }
       - { series: 'jangbu_call_duration_seconds_bucket{job="jangbu",node="1",method="create_transfers",le="+Inf"}', values: '0+10x40' }
     alert_rule_test:
-      - { alertname: JangbuPaymentsSlow, eval_time: 8m, exp_alerts: [] }
+      - { alertname: JangbuClusterSlow, eval_time: 8m, exp_alerts: [] }
 
   - name: the node with the slow disk fires, not the others
     interval: 30s
@@ -523,160 +532,13 @@ tests:
       - { series: 'jangbu_log_sync_duration_seconds_bucket{job="jangbu",node="2",le="0.8192"}', values: '0+10x40' }
       - { series: 'jangbu_log_sync_duration_seconds_bucket{job="jangbu",node="2",le="+Inf"}', values: '0+10x40' }
     alert_rule_test:
-      - alertname: JangbuDiskSlow
+      - alertname: JangbuClusterSlow
         eval_time: 8m
         exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "1" }
+          - exp_labels: { severity: warning, reason: disk, job: jangbu, node: "1" }
             exp_annotations:
               summary: "p99 disk sync latency on node 1 of jangbu is 811.5ms"
-              runbook_url: docs/operating/runbook/JangbuDiskSlow.md
-
-  - name: a replica that catches up in time does not fire, one that stays behind does
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_raft_replication_lag_entries{job="jangbu",node="1",peer="2"}', values: '5000x5 0x20' }
-      - { series: 'jangbu_raft_replication_lag_entries{job="jangbu",node="1",peer="3"}', values: '5000x25' }
-    alert_rule_test:
-      - alertname: JangbuReplicaBehind
-        eval_time: 6m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "1", peer: "3" }
-            exp_annotations:
-              summary: "node 3 of jangbu is 5000 entries behind"
-              runbook_url: docs/operating/runbook/JangbuReplicaBehind.md
-
-  - name: a disk that is nearly full or will be by tomorrow fires, a steady one does not
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '10x800' }
-      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100x800' }
-      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '0x800' }
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="2"}', values: '80-0.04x800' }
-      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="2"}', values: '100x800' }
-      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="2"}', values: '0x800' }
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="3"}', values: '30x800' }
-      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="3"}', values: '100x800' }
-      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="3"}', values: '0x800' }
-    alert_rule_test:
-      - alertname: JangbuDiskFilling
-        eval_time: 400m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "1" }
-            exp_annotations:
-              summary: "the disk of node 1 of jangbu is filling up"
-              runbook_url: docs/operating/runbook/JangbuDiskFilling.md
-          - exp_labels: { severity: warning, job: jangbu, node: "2" }
-            exp_annotations:
-              summary: "the disk of node 2 of jangbu is filling up"
-              runbook_url: docs/operating/runbook/JangbuDiskFilling.md
-
-  - name: the last twentieth of a disk is critical
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '10e9 4e9x10' }
-      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100e9x10' }
-      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '0x10' }
-    alert_rule_test:
-      - { alertname: JangbuDiskAlmostFull, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuDiskAlmostFull
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, node: "1" }
-            exp_annotations:
-              summary: "node 1 of jangbu has 4% of its disk space left, and will stop when the disk is full"
-              runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
-
-  - name: space that is reserved for open pending transfers does not count as free
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '20e9x10' }
-      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100e9x10' }
-      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '16e9x10' }
-    alert_rule_test:
-      - alertname: JangbuDiskAlmostFull
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, node: "1" }
-            exp_annotations:
-              summary: "node 1 of jangbu has 4% of its disk space left, and will stop when the disk is full"
-              runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
-
-  - name: a small disk is critical before the least default margin is reached
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '3e8x10' }
-      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '1e9x10' }
-      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '0x10' }
-    alert_rule_test:
-      - alertname: JangbuDiskAlmostFull
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, node: "1" }
-            exp_annotations:
-              summary: "node 1 of jangbu has 30% of its disk space left, and will stop when the disk is full"
-              runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
-
-  - name: a node without space for another node's snapshot fires
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_snapshot_size_bytes{job="jangbu",node="1"}', values: '8589934592x60' }
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '1e10x60' }
-      - { series: 'jangbu_snapshot_size_bytes{job="jangbu",node="2"}', values: '0x60' }
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="2"}', values: '8589934592x60' }
-    alert_rule_test:
-      - { alertname: JangbuNoSpaceForSnapshot, eval_time: 10m, exp_alerts: [] }
-      - alertname: JangbuNoSpaceForSnapshot
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "2" }
-            exp_annotations:
-              summary: "node 2 of jangbu has 8GiB free, which isn't enough to receive a snapshot"
-              runbook_url: docs/operating/runbook/JangbuNoSpaceForSnapshot.md
-
-  - name: a snapshot with more than half of the most files fires
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_snapshot_files{job="jangbu",node="1"}', values: '340000x40 360000x40' }
-    alert_rule_test:
-      - { alertname: JangbuSnapshotFilesHigh, eval_time: 20m, exp_alerts: [] }
-      - alertname: JangbuSnapshotFilesHigh
-        eval_time: 40m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu }
-            exp_annotations:
-              summary: "a snapshot of jangbu has 360000 files; the limit is about 700000"
-              runbook_url: docs/operating/runbook/JangbuSnapshotFilesHigh.md
-
-  - name: a log that is not purged fires, one that soon will be does not
-    interval: 30s
-    input_series:
-      - { series: 'jangbu_log_unpurged_bytes{job="jangbu",node="1"}', values: '8589934592x60' }
-      - { series: 'jangbu_log_unpurged_bytes{job="jangbu",node="2"}', values: '2147483648x60' }
-    alert_rule_test:
-      - { alertname: JangbuLogNotPurged, eval_time: 10m, exp_alerts: [] }
-      - alertname: JangbuLogNotPurged
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "1" }
-            exp_annotations:
-              summary: "node 1 of jangbu is retaining 8GiB of log"
-              runbook_url: docs/operating/runbook/JangbuLogNotPurged.md
-
-  - name: a lack of file descriptors fires
-    interval: 30s
-    input_series:
-      - { series: 'process_open_fds{job="jangbu",node="1"}', values: '900x20' }
-      - { series: 'process_max_fds{job="jangbu",node="1"}', values: '1000x20' }
-      - { series: 'process_open_fds{job="jangbu",node="2"}', values: '100x20' }
-      - { series: 'process_max_fds{job="jangbu",node="2"}', values: '1000x20' }
-    alert_rule_test:
-      - alertname: JangbuFileDescriptorsHigh
-        eval_time: 6m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "1" }
-            exp_annotations:
-              summary: "node 1 of jangbu is using 90% of its file descriptor limit"
-              runbook_url: docs/operating/runbook/JangbuFileDescriptorsHigh.md
+              runbook_url: docs/operating/runbook/JangbuClusterSlow.md
 
   - name: lost log lines fire for a quarter of an hour
     interval: 30s
@@ -693,13 +555,11 @@ tests:
               runbook_url: docs/operating/runbook/JangbuLogLinesLost.md
       - { alertname: JangbuLogLinesLost, eval_time: 20m, exp_alerts: [] }
 
-  - name: a quota fires before it refuses anything, and again when it does
+  - name: a quota fires before it refuses anything
     interval: 30s
     input_series:
       - { series: 'jangbu_quota_usage_ratio{job="jangbu",node="1",resource="accounts",scope="ledger"}', values: '0.72 0.72 0.9 0.9 1x20' }
       - { series: 'jangbu_quota_usage_ratio{job="jangbu",node="1",resource="accounts",scope="cluster"}', values: '0.7x24' }
-      - { series: 'jangbu_limit_refusals_total{job="jangbu",node="1",reason="QUOTA_EXCEEDED"}', values: '0 0 0 0 0 7x20' }
-      - { series: 'jangbu_limit_refusals_total{job="jangbu",node="1",reason="LOW_DISK_SPACE"}', values: '0x24' }
     alert_rule_test:
       - { alertname: JangbuQuotaFilling, eval_time: 30s, exp_alerts: [] }
       - alertname: JangbuQuotaFilling
@@ -709,34 +569,6 @@ tests:
             exp_annotations:
               summary: "jangbu has used 90% of a ledger quota for accounts"
               runbook_url: docs/operating/runbook/JangbuQuotaFilling.md
-      - { alertname: JangbuLimitReached, eval_time: 2m, exp_alerts: [] }
-      - alertname: JangbuLimitReached
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, reason: QUOTA_EXCEEDED }
-            exp_annotations:
-              summary: "jangbu is refusing new accounts or transfers: QUOTA_EXCEEDED"
-              runbook_url: docs/operating/runbook/JangbuLimitReached.md
-      - { alertname: JangbuLimitReached, eval_time: 10m, exp_alerts: [] }
-
-  - name: id filters above 80 % of their limit fire
-    interval: 1m
-    input_series:
-      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="1"}', values: '900x20' }
-      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="2"}', values: '700x20' }
-      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="3"}', values: '0x20' }
-      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="1"}', values: '1000x20' }
-      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="2"}', values: '1000x20' }
-      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="3"}', values: '0x20' }
-    alert_rule_test:
-      - { alertname: JangbuIdFiltersFilling, eval_time: 10m, exp_alerts: [] }
-      - alertname: JangbuIdFiltersFilling
-        eval_time: 16m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "1" }
-            exp_annotations:
-              summary: "the id filters on node 1 of jangbu are near or above their memory limit"
-              runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
 
   - name: id filters beyond their limit fire while pages are read, also if none is in memory
     interval: 1m
@@ -762,18 +594,18 @@ tests:
       - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="4"}', values: '2000000x20' }
       - { series: 'jangbu_id_filter_page_reads_total{job="jangbu",node="4"}', values: '0+600x20' }
     alert_rule_test:
-      - { alertname: JangbuIdFiltersFilling, eval_time: 10m, exp_alerts: [] }
-      - alertname: JangbuIdFiltersFilling
+      - { alertname: JangbuNearLimit, eval_time: 10m, exp_alerts: [] }
+      - alertname: JangbuNearLimit
         eval_time: 18m
         exp_alerts:
-          - exp_labels: { severity: warning, job: jangbu, node: "1" }
+          - exp_labels: { severity: warning, limit: id_filters, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "the id filters on node 1 of jangbu are near or above their memory limit"
-              runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
-          - exp_labels: { severity: warning, job: jangbu, node: "2" }
+              summary: "node 1 of jangbu is approaching its limit on id_filters"
+              runbook_url: docs/operating/runbook/JangbuNearLimit.md
+          - exp_labels: { severity: warning, limit: id_filters, job: jangbu, node: "2" }
             exp_annotations:
-              summary: "the id filters on node 2 of jangbu are near or above their memory limit"
-              runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
+              summary: "node 2 of jangbu is approaching its limit on id_filters"
+              runbook_url: docs/operating/runbook/JangbuNearLimit.md
 
   - name: memory above 80 % of a known limit fires
     interval: 30s
@@ -788,7 +620,7 @@ tests:
       - alertname: JangbuMemoryHigh
         eval_time: 2m
         exp_alerts:
-          - exp_labels: { severity: critical, job: jangbu, node: "1" }
+          - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu is using 90% of its memory"
               runbook_url: docs/operating/runbook/JangbuMemoryHigh.md
@@ -848,28 +680,12 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: fraud, instance: stuck }
             exp_annotations:
-              summary: "fraud detection on stuck is down or behind"
+              summary: "fraud detection on stuck is down, is behind, or hasn't lifted an expired freeze"
               runbook_url: docs/operating/runbook/JangbuFraudBehind.md
           - exp_labels: { severity: warning, job: fraud, instance: exited }
             exp_annotations:
-              summary: "fraud detection on exited is down or behind"
+              summary: "fraud detection on exited is down, is behind, or hasn't lifted an expired freeze"
               runbook_url: docs/operating/runbook/JangbuFraudBehind.md
-
-  - name: a freeze that stays overdue fires once for all instances
-    interval: 1m
-    input_series:
-      - { series: 'jangbu_fraud_overdue_freezes{job="fraud",instance="a"}', values: '0 1 1 1 0' }
-      - { series: 'jangbu_fraud_overdue_freezes{job="fraud",instance="b"}', values: '0 1 1 1 0' }
-    alert_rule_test:
-      - { alertname: JangbuFraudFreezeOverdue, eval_time: 1m, exp_alerts: [] }
-      - alertname: JangbuFraudFreezeOverdue
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: { severity: warning, job: fraud }
-            exp_annotations:
-              summary: "an automatic freeze by fraud has expired but hasn't been lifted"
-              runbook_url: docs/operating/runbook/JangbuFraudFreezeOverdue.md
-      - { alertname: JangbuFraudFreezeOverdue, eval_time: 4m, exp_alerts: [] }
 
   - name: a used-up budget of freezes fires for an hour, also if that was before the first scrape
     interval: 5m
@@ -924,37 +740,37 @@ tests:
       - { series: 'up{job="controller-jangbu",instance="b"}', values: '_x8 0 1' }
       - { series: 'up{job="controller-manager"}', values: '0x9' }
     alert_rule_test:
-      - { alertname: JangbuControllerDown, eval_time: 4m, exp_alerts: [] }
-      - alertname: JangbuControllerDown
+      - { alertname: JangbuControllerProblem, eval_time: 4m, exp_alerts: [] }
+      - alertname: JangbuControllerProblem
         eval_time: 7m
         exp_alerts:
-          - exp_labels: { severity: warning, job: controller-jangbu }
+          - exp_labels: { severity: warning, reason: ControllerDown, job: controller-jangbu }
             exp_annotations:
               summary: "controller-jangbu isn't responding; certificate renewals and repairs have stopped"
-              runbook_url: docs/operating/runbook/JangbuControllerDown.md
-      - alertname: JangbuControllerDown
+              runbook_url: docs/operating/runbook/JangbuControllerProblem.md
+      - alertname: JangbuControllerProblem
         eval_time: 8m
         exp_alerts:
-          - exp_labels: { severity: warning, job: controller-jangbu }
+          - exp_labels: { severity: warning, reason: ControllerDown, job: controller-jangbu }
             exp_annotations:
               summary: "controller-jangbu isn't responding; certificate renewals and repairs have stopped"
-              runbook_url: docs/operating/runbook/JangbuControllerDown.md
-      - { alertname: JangbuControllerDown, eval_time: 9m, exp_alerts: [] }
+              runbook_url: docs/operating/runbook/JangbuControllerProblem.md
+      - { alertname: JangbuControllerProblem, eval_time: 9m, exp_alerts: [] }
 
   - name: an upgrade fires after an hour, until it has finished
     interval: 1m
     input_series:
       - { series: 'jangbu_controller_voters_outdated{job="controller-jangbu"}', values: '3 2x61 0' }
     alert_rule_test:
-      - { alertname: JangbuUpgradeStalled, eval_time: 59m, exp_alerts: [] }
-      - alertname: JangbuUpgradeStalled
+      - { alertname: JangbuControllerProblem, eval_time: 59m, exp_alerts: [] }
+      - alertname: JangbuControllerProblem
         eval_time: 61m
         exp_alerts:
-          - exp_labels: { severity: warning, job: controller-jangbu }
+          - exp_labels: { severity: warning, reason: UpgradeUnfinished, job: controller-jangbu }
             exp_annotations:
               summary: "controller-jangbu hasn't finished upgrading the voters after an hour"
-              runbook_url: docs/operating/runbook/JangbuUpgradeStalled.md
-      - { alertname: JangbuUpgradeStalled, eval_time: 63m, exp_alerts: [] }
+              runbook_url: docs/operating/runbook/JangbuControllerProblem.md
+      - { alertname: JangbuControllerProblem, eval_time: 63m, exp_alerts: [] }
 
   - name: a missing read replica is only a warning
     interval: 1m
@@ -975,13 +791,3 @@ tests:
             exp_annotations:
               summary: "jangbu-replica-a of jangbu isn't responding"
               runbook_url: docs/operating/runbook/JangbuNodeDown.md
-
-  - name: the clock and the disk of a read replica page nobody
-    interval: 1m
-    input_series:
-      - { series: 'jangbu_raft_is_read_replica{job="jangbu",node="4"}', values: '1x20' }
-      - { series: 'jangbu_clock_skew_exceeded{job="jangbu",node="4"}', values: '1x20' }
-      - { series: 'jangbu_log_unsynced_seconds{job="jangbu",node="4"}', values: '60x20' }
-    alert_rule_test:
-      - { alertname: JangbuClockSkewExceeded, eval_time: 20m, exp_alerts: [] }
-      - { alertname: JangbuDiskStalled, eval_time: 20m, exp_alerts: [] }

@@ -4,7 +4,7 @@
 #   warning    anything else that needs an operator; handle it during working hours
 #
 # Each alert links to its runbook page. Rules that call for the same action share a name and a page.
-# Scrape every 15 seconds. The critical rules are timed for that interval: they fire within 3 minutes, but not for a
+# Scrape every 10 to 15 seconds. The critical rules are timed for that: they fire within 3 minutes, but not for a
 # fault that ends within 30 seconds (see docs/operating/monitoring.md).
 #
 # The rules treat each `job` as one cluster, so scrape each cluster as a separate job.
