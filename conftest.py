@@ -43,7 +43,7 @@ CLUSTER = ["jangbu", "jangbud"]
 POSTGRESQL = ["postgres", "openssl", "setpriv"]
 NEEDS = {
     "clients/python/tests": Needs("python", [], ["openssl"]),
-    "ops/deploy/tests": Needs("deploy", [], ["helm", "promtool"]),
+    "ops/deploy/tests": Needs("deploy", [], ["helm"]),
     "ops/migrate/tests": Needs("migration", CLUSTER, [*POSTGRESQL, "pgbouncer"]),
     "services/fraud/tests": Needs("fraud", [*CLUSTER, "jangbu-fraud", "jangbu-vouchers"], ["faketime", "taskset"]),
     "services/publish/tests": Needs(
@@ -51,6 +51,7 @@ NEEDS = {
     ),
     "services/tlog/tests": Needs("tlog", [*CLUSTER, "jangbu-tlog"], ["go"]),
     "services/vouchers/tests/acceptance": Needs("vouchers", [*CLUSTER, "jangbu-vouchers"], ["curl", "faketime"]),
+    "tests/alerts": Needs("alerts", CLUSTER, ["prometheus", "faketime", "mkfs.ext4", "openssl"]),
     "tests/docs": Needs("docs", CLUSTER, []),
     "tests/fixtures": Needs("http", [], []),
     "tests/network": Needs("cluster", CLUSTER, ["curl", "unshare"]),

@@ -48,6 +48,7 @@ vouchers    spare     7        2      services/vouchers tests/browser
 migration   spare     3        1      ops/migrate docs/guides/migrate.md docs/guides/migrate-journals.md
 console     spare     5        2      ops/console tests/browser tests/oidc
 deploy      spare     1        1      ops/deploy
+alerts      spare     8        1      ops/deploy/helm/files/alerts.yaml ops/cluster node/src/metrics* node/src/health* tests/alerts
 compose     spare     1        3      compose.yaml ops/deploy/container tests/compose tests/image.sh
 crates      spare     1        3      Cargo.lock *Cargo.toml .config clients/rust
 budget      spare     6        1      bench/budget ledger proto raft-store
@@ -104,6 +105,14 @@ suite_crates() {
 suite_deploy() {
     stage "alert rules" check_alerts
     stage "Helm chart" test_chart
+}
+
+suite_alerts() {
+    requires root is_root || return 0
+    need faketime mkfs.ext4:e2fsprogs openssl
+    need_unpacked prometheus
+    build_for "all programs" --bins
+    stage "health and alerts during incidents" python_tests tests/alerts --numprocesses=0
 }
 
 suite_docs() {
@@ -302,7 +311,6 @@ simulate_with_assertions() {
 
 test_chart() {
     use_tools helm:kubernetes-helm
-    need_unpacked promtool:prometheus
     helm lint --strict --quiet --kube-version 1.34.0 ops/deploy/helm --values ops/deploy/tests/all-options.yaml
     python_tests ops/deploy --reruns=0 # rendering is deterministic
 }

@@ -18,6 +18,30 @@ needs_own_hosts_file = unittest.skipIf(
 )
 
 
+def handler_for(respond):
+    """Returns an HTTP handler. `respond(request, body)` returns the status, the body and the headers of a response."""
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True
+
+        def do_GET(self):
+            status, body, headers = respond(self, self.rfile.read(int(self.headers.get("content-length", 0))))
+            self.send_response(status)
+            for name, value in (headers | {"content-length": len(body)}).items():
+                self.send_header(name, value)
+            self.end_headers()
+            if self.command != "HEAD":
+                self.wfile.write(body)
+
+        do_HEAD = do_PUT = do_GET
+
+        def log_message(self, *_):
+            pass
+
+    return Handler
+
+
 class Case(unittest.TestCase):
     """Has a cluster of one node with TLS."""
 
@@ -39,35 +63,13 @@ class Case(unittest.TestCase):
         wait_for(text, lambda: process.check_running() or text in process.output())
 
     def serve(self, respond, scheme="https"):
-        """Serves HTTP with at most TLS 1.2, and returns the URL.
-
-        `respond(request, body)` returns the status, the body and the headers of a response.
-        """
-
-        class Handler(http.server.BaseHTTPRequestHandler):
-            protocol_version = "HTTP/1.1"
-            disable_nagle_algorithm = True
-
-            def do_GET(self):
-                status, body, headers = respond(self, self.rfile.read(int(self.headers.get("content-length", 0))))
-                self.send_response(status)
-                for name, value in (headers | {"content-length": len(body)}).items():
-                    self.send_header(name, value)
-                self.end_headers()
-                if self.command != "HEAD":
-                    self.wfile.write(body)
-
-            do_HEAD = do_PUT = do_GET
-
-            def log_message(self, *_):
-                pass
-
+        """Serves HTTP with at most TLS 1.2, and returns the URL."""
         tls = None
         if scheme == "https":
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             tls.load_cert_chain(self.certs / "node-1-client-port.crt", self.certs / "node-1-client-port.key")
             tls.maximum_version = ssl.TLSVersion.TLSv1_2
-        return f"{scheme}://{self.world.serve(Handler, tls)}"
+        return f"{scheme}://{self.world.serve(handler_for(respond), tls)}"
 
     def use_proxy(self):
         """Gives the commands a proxy. Returns the list to which the proxy adds the destination of each tunnel."""

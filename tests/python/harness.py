@@ -46,12 +46,12 @@ def run(*command, code=0, **options):
     return done
 
 
-def wait_for(what, condition):
+def wait_for(what, condition, pause_s=0.01):
     """Polls until `condition` returns something true, and returns that."""
     deadline = time.monotonic() + PATIENCE_S
     while not (value := condition()):
         assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.01)
+        time.sleep(pause_s)
     return value
 
 
@@ -138,16 +138,17 @@ def interrupt_pipeline(directory, text, *command):
 class World(contextlib.ExitStack):
     """A temporary directory with a cluster and `all.token`, a reader of all ledgers. Leaving it ends all processes."""
 
-    def __init__(self, nodes=1):
+    def __init__(self, nodes=1, options=()):
         super().__init__()
         self.nodes_count = nodes
+        self.options = options  # of `jangbu dev start`
 
     def __enter__(self):
         atexit.register(self.close)  # also after an interruption, or a failure below
         self.directory = Path(tempfile.mkdtemp())
         self.callback(shutil.rmtree, self.directory, ignore_errors=True)
         self.callback(subprocess.run, ["jangbu", "dev", "stop"], cwd=self.directory, capture_output=True)
-        started = json.loads(self.jangbu("dev", "start", "--nodes", self.nodes_count))
+        started = json.loads(self.jangbu("dev", "start", "--nodes", self.nodes_count, *self.options))
         self.endpoints = started["endpoints"]
         self.api_addresses = [node["api"] for node in started["nodes"]]
         self.jangbu("token", "create", "all", "--role", "reader", "--ledgers", "all", "--out", "all.token")
