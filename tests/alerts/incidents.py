@@ -127,7 +127,7 @@ def full_disk(deployment):
         with contextlib.suppress(OSError), filler.open("ab", buffering=0) as file:
             while True:
                 file.write(bytes(4096))
-        (log,) = data.parent.glob("*.log")
+        log = data.parent / "log"
         # The node has space left in the files that it has preallocated.
         wait_for("the node to die", lambda: deployment.pay(10_000, ledger=701) or "No space left" in log.read_text())
 
