@@ -19,7 +19,7 @@ from harness import run, wait_for
 from surroundings import LockedBucket, handler_for
 
 #: The settings of the rows with a rate limit. The application alone stays below it.
-RATE_LIMIT = ["--set", "limits.identity_calls_per_second=5"]
+RATE_LIMIT = ["--set", "limits.identity_calls_per_second=20"]
 
 
 def start_with_token(deployment):
@@ -52,7 +52,7 @@ def start_backup(deployment, location, **environment):
     deployment.jangbu("token", "create", "backup", "--role", "backup", "--ledgers", "all", "--out", "backup.token")
     command = ["jangbu", "backup", "run", location, "--follow", "--token-file", "backup.token"]
     backup = deployment.spawn(*command, **environment)
-    wait_for("the backup", lambda: backup.check_running() or "following its log" in backup.output())
+    deployment.node_reporting("jangbu_continuous_backup_reporting")
     return backup
 
 
@@ -190,7 +190,7 @@ def lost_quorum(deployment):
 def lasting_overload(deployment):
     start_with_token(deployment)
     yield
-    with deployment.paying(threads_count=20):
+    with deployment.paying(threads_count=40):
         yield
 
 
@@ -206,20 +206,19 @@ def short_overload(deployment):
     """A job of 10 seconds has some requests shed."""
     start_with_token(deployment)
     yield
-    with deployment.paying(threads_count=20):
+    with deployment.paying(threads_count=40):
         time.sleep(10)
     assert "Overloaded" in deployment.outcomes_since(0), "no request was shed"
     yield
 
 
 def short_outage(deployment):
-    """Two nodes are down for 20 seconds, including the one that the backup reports to."""
+    """Two of three nodes are down for 20 seconds, while a continuous backup is running."""
     start_with_token(deployment)
     start_backup(deployment, "backups")
     yield
-    reporting = deployment.node_reporting("jangbu_continuous_backup_reporting")
     ends = time.monotonic() + 20
-    for node in (reporting, reporting % 3 + 1):
+    for node in (1, 2):
         deployment.jangbu("dev", "kill", node)
     deployment.wait_for_failed_payment()
     time.sleep(max(0, ends - time.monotonic()))

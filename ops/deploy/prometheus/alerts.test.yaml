@@ -75,7 +75,7 @@ tests:
       - { series: 'jangbu_raft_is_leader{job="fork",node="2"}', values: '1x27' }
       - { series: 'jangbu_ready{job="fork",node="1"}', values: '1x27' }
       - { series: 'jangbu_ready{job="fork",node="2"}', values: '0x4 1 1 1 0x20' }
-      # The backup's machine reboots, together with the only node that had its latest reports.
+      # The node and the backup restart together, so the node has lost the backup's latest report.
       - { series: 'jangbu_continuous_backup_lag_seconds{job="backup"}', values: '0x4 300 315 330 345 0x20' }
       - { series: 'jangbu_ready{job="backup"}', values: '1x27' }
       - { series: 'jangbu_disk_free_bytes{job="disk"}', values: '50e9x4 1e9 1e9 1e9 50e9x20' }

@@ -48,15 +48,15 @@ groups:
           runbook_url: docs/operating/runbook/JangbuClientLockedOut.md
 
       - record: job:jangbu_continuous_backup_lag:seconds
-        # The backup reports to only one node, and a node that isn't ready may have missed the latest changes.
+        # A node may have missed the backup's reports, and a node that isn't ready may have missed the latest changes.
         # While no node is ready, the last value is kept.
         expr: |
           min by (job, location) (jangbu_continuous_backup_lag_seconds and on (job, node) jangbu_ready == 1)
             or (job:jangbu_continuous_backup_lag:seconds and on (job) up unless on (job) jangbu_ready == 1)
 
       - alert: JangbuBackupBehind
-        # Fires at a lag of a little over two minutes. Half of that is in `for`, because the lag jumps when the
-        # backup's node stops, until the backup has reported to another node.
+        # Fires at a lag of a little over two minutes. Half of that is in `for`, because a node that has
+        # restarted overestimates the lag until the backup's next report.
         expr: job:jangbu_continuous_backup_lag:seconds > 60
         for: 75s
         labels: { severity: critical }
