@@ -55,7 +55,7 @@ budget      spare     6        1      bench/budget ledger proto raft-store
 checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
 fuzz        spare     1        8      tests/fuzz proto ops/formats
-liveness    spare     11       1      node/src/group node/src/peers node/src/health.rs lib/transport ops/cluster/src/health.rs bench/lab/src/faults
+liveness    spare     9        1      node/src/group node/src/peers node/src/health.rs lib/transport ops/cluster/src/health.rs bench/lab/src/faults
 disks       spare     5        0      raft-store node/src/repair* node/src/group/scrubber.rs
 recovery    spare     3        0      ops/cli/src/recovery raft-store/src/recover* node/src/group/stop_notice.rs docs/operating/recovery.md
 upgrade     spare     2        13     tests/upgrade
@@ -143,8 +143,10 @@ suite_liveness() {
     need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime
     stage "payments continue while a majority is healthy" "$binaries/jangbu-lab" faults --times 1 liveness
     stage "only a slow leader is replaced" "$binaries/jangbu-lab" faults --times 1 slowness
-    stage "the health check reports each other fault" \
-        "$binaries/jangbu-lab" faults --times 1 --network metro --hold 1s --skip liveness --skip slowness
+    if $full; then
+        stage "the health check reports each other fault" \
+            "$binaries/jangbu-lab" faults --times 1 --network metro --hold 1s --skip liveness --skip slowness
+    fi
 }
 
 suite_disks() {

@@ -97,10 +97,11 @@ impl Credentials {
         Ok((grant.clone(), VerifiedCredential { grant, credential, credentials: self.clone() }))
     }
 
-    /// Returns the name that [`Self::authenticate`] would grant if the credential were valid.
+    /// Returns the name that [`Self::authenticate`] would grant if the credential were valid. An API token with
+    /// the wrong secret has no name, because anyone can guess a token's id.
     pub fn claimed_name(&self, client: &ConnectionInfo, token: Option<&Bearer>) -> Option<String> {
         match token {
-            Some(Bearer::ApiToken(token)) => Some(name_of_token(token.id())),
+            Some(Bearer::ApiToken(token)) => self.stored_token(token).map(|known| name_of_token(&known.token_id)),
             Some(Bearer::Jwt(token)) => self.oidc.as_ref()?.claimed_name(token.reveal()),
             None => match &client.certificate()?.identity {
                 Ok(Identity::Client { grant, .. }) => Some(grant.name.clone()),
@@ -160,10 +161,14 @@ impl Credentials {
         self.now_ns() / 1_000_000_000
     }
 
+    /// Returns the stored record of the token `shown`, if its secret is right.
+    fn stored_token(&self, shown: &BearerToken) -> Option<Token> {
+        self.tokens.token(shown.id()).filter(|known| known.secret_hash[..] == shown.hash())
+    }
+
     /// Returns the stored record of the token `shown`, if its secret is right and it is neither revoked nor expired.
     fn verify_token(&self, shown: &BearerToken) -> Result<Token, CallError> {
-        let known = self.tokens.token(shown.id()).filter(|known| known.secret_hash[..] == shown.hash());
-        let Some(known) = known else {
+        let Some(known) = self.stored_token(shown) else {
             // The token may be valid at other nodes. A client tries those after "unavailable", but gives up after
             // "unauthenticated".
             if !self.tokens.has_caught_up() {

@@ -181,13 +181,6 @@ struct BackupLabels {
     location: String,
 }
 
-impl BackupLabels {
-    /// Escapes the location, which the encoder doesn't do. A location has no control characters.
-    fn of(location: &str) -> Self {
-        Self { location: location.replace('\\', r"\\").replace('"', r#"\""#) }
-    }
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ThreadsLabels {
     threads: &'static str,
@@ -764,7 +757,7 @@ impl RaftGauges {
         self.continuous_backup_lag.clear();
         self.continuous_backup_reporting.clear();
         for backup in now.continuous_backups {
-            let labels = BackupLabels::of(&backup.location);
+            let labels = BackupLabels { location: backup.location };
             self.continuous_backup_lag.get_or_create(&labels).set(backup.lag_s as i64);
             self.continuous_backup_reporting.get_or_create(&labels).set(backup.is_reporting.into());
         }

@@ -47,6 +47,8 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(5);
 const RECENT_WRITER: Duration = Duration::from_secs(24 * 3_600);
 
 pub struct Outcomes {
+    /// The cluster's name in certificates.
+    cluster: String,
     state: StateReader,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
@@ -63,6 +65,7 @@ impl Outcomes {
     pub fn new(process: &Process, state: StateReader) -> Self {
         let clock = process.environment.clock.clone();
         Self {
+            cluster: process.config.tls.cluster.clone(),
             state,
             started_at_ns: clock.wall_ns(),
             clock,
@@ -121,7 +124,7 @@ impl Outcomes {
         is_revoked || self.state.read_suspension(|suspension| suspension.is_identity_suspended(name))
     }
 
-    /// Returns the counts of write requests in the last three windows, the oldest first.
+    /// Returns the counts of write requests in the recent windows, the oldest first.
     pub fn write_windows(&self) -> Vec<v1::WriteWindow> {
         self.writes.windows()
     }
@@ -164,7 +167,9 @@ impl Outcomes {
                 Err(RecvError::Closed) => return,
             };
             self.metrics.outcomes.handshake_rejected(fault);
-            if let Some(Identity::Client { grant, .. }) = claimed_identity {
+            if let Some(Identity::Client { cluster, grant }) = claimed_identity
+                && cluster == self.cluster
+            {
                 let is_expired = fault == HandshakeFault::Expired;
                 let rejection = if is_expired { Rejection::Expired } else { Rejection::UntrustedCertificate };
                 self.note_rejection(&grant.name, rejection);

@@ -56,7 +56,7 @@ pub trait ConnectionGate: Send + Sync + 'static {
     /// longer it has lasted, because no thread was free to end it.
     fn end_round(&self, scheduling_delay: Duration);
 
-    /// Notes that a connection was closed while it waited.
+    /// Notes that a connection was closed before its handshake, while it waited or because of the connection limit.
     fn note_closed(&self);
 }
 

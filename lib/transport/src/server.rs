@@ -82,7 +82,8 @@ pub(crate) async fn serve_port(
 ) {
     let stopping = CancellationToken::new();
     let limit = ConnectionLimit::new(settings);
-    let mut incoming = AcceptQueue::new(listener.incoming, settings.connections_max, protocol.connection_gate());
+    let gate = protocol.connection_gate();
+    let mut incoming = AcceptQueue::new(listener.incoming, settings.connections_max, gate.clone());
     let mut open = JoinSet::new();
     let mut stop = pin!(stop);
     let mut age_percentages = AGE_PERCENTAGES.into_iter().cycle();
@@ -99,7 +100,12 @@ pub(crate) async fn serve_port(
             break;
         };
 
-        let Some(permit) = limit.acquire(&accepted.info) else { continue };
+        let Some(permit) = limit.acquire(&accepted.info) else {
+            if let Some(gate) = &gate {
+                gate.note_closed();
+            }
+            continue;
+        };
         let close = permit.close.clone();
         let client = accepted.info.clone();
         let connection = Connection::new(accepted, starting, permit, disconnected.clone(), settings.stall_timeout);

@@ -302,6 +302,14 @@ mod tests {
     }
 
     #[test]
+    fn a_token_claims_its_name_only_with_the_right_secret() {
+        let expired = credentials(Token { expires_at: 1, ..known() }, 2, 2);
+        let claimed_name = |token| expired.claimed_name(&ConnectionInfo::default(), Some(&Bearer::ApiToken(token)));
+        assert_eq!(claimed_name(bearer()).as_deref(), Some("token:shop"));
+        assert_eq!(claimed_name(BearerToken::new("shop", [0; 32]).unwrap()), None);
+    }
+
+    #[test]
     fn a_malformed_repeated_or_plain_text_token_is_refused() {
         let header = format!("Bearer {}", bearer().to_secret().reveal());
         let tls = || Some(credentials(known(), 0, 0));

@@ -24,6 +24,7 @@ use crate::{
     outcomes::{Outcomes, Rejection, WriteOutcome},
 };
 
+const LEDGER_CALLS: &str = "/jangbu.v1.Ledger/";
 const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 
 pub struct ClientGate {
@@ -62,7 +63,9 @@ impl ClientGate {
             // The other errors ask for a retry, because this node can't verify the token yet.
             _ => Rejection::of(error).unwrap_or(Rejection::InvalidToken),
         };
-        self.outcomes.note_rejected_credential(claimed_name.as_deref(), rejection);
+        // A writer's credential isn't meant for the operator's calls, so their refusal shows no fault.
+        let counted_name = claimed_name.as_deref().filter(|_| path.starts_with(LEDGER_CALLS));
+        self.outcomes.note_rejected_credential(counted_name, rejection);
         if rejection == Rejection::NotPermitted && is_write(path) {
             self.outcomes.count_write(WriteOutcome::Denied);
         }

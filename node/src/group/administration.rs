@@ -447,6 +447,9 @@ fn outcome_of<T>(done: &Result<T, CallError>) -> String {
 }
 
 fn check_location(location: &str) -> Result<(), Malformed> {
+    if location.is_empty() {
+        return Err(Malformed::new("location", "must not be empty"));
+    }
     if location.len() > LOCATION_BYTES_MAX {
         let reason = format!("is {} bytes long; the maximum is {LOCATION_BYTES_MAX}", location.len());
         return Err(Malformed::new("location", reason));

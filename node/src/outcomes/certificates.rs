@@ -12,7 +12,7 @@ const IN_USE_FOR: Duration = Duration::from_secs(3_600);
 /// A renewal is overdue in the last fifth of a certificate's lifetime. Tools such as cert-manager renew earlier.
 const OVERDUE_SHARE_DIVISOR: i64 = 5;
 
-/// How long before its expiry a renewal is overdue at the earliest. Another team may have to deploy the new certificate.
+/// How long before its expiry a renewal is overdue at the earliest. Another team may have to act.
 const OVERDUE_S_MAX: i64 = 30 * 86_400;
 
 /// The most identities that are tracked.

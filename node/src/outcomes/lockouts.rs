@@ -1,7 +1,7 @@
 //! Tracks the writers whose calls are all rejected, for example because their certificate has expired.
 //!
-//! A rejected credential proves nothing, so anyone can claim a writer's name. But a lockout ends with the writer's next
-//! accepted call, or its next write through any node. So a forger can't raise an alert for a writer that is working.
+//! A lockout ends with the writer's next accepted call to this node, or its next write through any node. An untrusted
+//! certificate or JWT proves nothing, so anyone can claim a writer's name, but not while that writer is writing.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,9 +13,13 @@ use crate::error::CallError;
 /// The time that an identity's rejections must span before they are reported. A shorter fault needs no operator.
 const LASTING: Duration = Duration::from_secs(60);
 
-/// How long a lockout is kept without a further rejection. It exceeds the five minutes for which Kubernetes delays the
-/// restart of a failing application.
-const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// The longest pause between two rejections that are taken as one fault. During a longer pause, another node may have
+/// accepted the identity's reads.
+const PAUSE_MAX: Duration = Duration::from_secs(90);
+
+/// How long a lasting lockout is kept without a further rejection. It exceeds the five minutes for which Kubernetes
+/// delays the restart of a failing application.
+const FORGET_AFTER: Duration = Duration::from_secs(360);
 
 /// The most identities that are tracked. One of them is enough to raise the alert.
 const IDENTITIES_MAX: usize = 1_000;
@@ -82,11 +86,21 @@ struct Lockout {
     last_write_ns: u64,
 }
 
+impl Lockout {
+    fn is_lasting(&self) -> bool {
+        self.latest_at - self.first_at >= LASTING
+    }
+
+    fn has_lapsed(&self, now: Instant) -> bool {
+        now - self.latest_at > if self.is_lasting() { FORGET_AFTER } else { PAUSE_MAX }
+    }
+}
+
 impl Lockouts {
     /// Notes a rejection of the identity `name`, whose latest write had the log time `last_write_ns`.
     pub(super) fn note_rejection(&mut self, name: &str, rejection: Rejection, last_write_ns: u64, now: Instant) {
         let first_at = match self.0.get(name) {
-            Some(earlier) if earlier.last_write_ns == last_write_ns => earlier.first_at,
+            Some(earlier) if earlier.last_write_ns == last_write_ns && !earlier.has_lapsed(now) => earlier.first_at,
             None if self.0.len() >= IDENTITIES_MAX => return,
             _ => now,
         };
@@ -100,13 +114,12 @@ impl Lockouts {
     /// Removes the identities that have stopped calling, and those for which `has_ended` returns `true`. That function
     /// gets the identity's name, and the log time of its latest write before the lockout.
     pub(super) fn remove_ended(&mut self, now: Instant, has_ended: impl Fn(&str, u64) -> bool) {
-        self.0
-            .retain(|name, lockout| now - lockout.latest_at < FORGET_AFTER && !has_ended(name, lockout.last_write_ns));
+        self.0.retain(|name, lockout| !lockout.has_lapsed(now) && !has_ended(name, lockout.last_write_ns));
     }
 
     /// Returns the lockouts whose rejections span at least [`LASTING`].
     pub(super) fn lasting(&self) -> Vec<v1::Lockout> {
-        let lasting = self.0.iter().filter(|(_, lockout)| lockout.latest_at - lockout.first_at >= LASTING);
+        let lasting = self.0.iter().filter(|(_, lockout)| lockout.is_lasting());
         lasting
             .map(|(name, lockout)| v1::Lockout { identity: name.clone(), reason: lockout.latest.name().into() })
             .collect()
@@ -131,6 +144,7 @@ mod tests {
         let start = Instant::now();
         assert!(after(&[(0, 7), (30, 7)], start).lasting().is_empty());
         assert!(after(&[(0, 7), (30, 8), (60, 8)], start).lasting().is_empty(), "it wrote through another node");
+        assert!(after(&[(0, 7), (12, 7), (117, 7), (129, 7)], start).lasting().is_empty(), "these are two faults");
         let expected = v1::Lockout { identity: "shop".into(), reason: "expired".into() };
         assert_eq!(after(&[(0, 7), (60, 7)], start).lasting(), [expected]);
     }
@@ -141,7 +155,7 @@ mod tests {
         let mut lockouts = after(&[(0, 7), (60, 7)], start);
         lockouts.remove_ended(start + Duration::from_secs(60 + 300), |_, _| false);
         assert_eq!(lockouts.lasting().len(), 1);
-        lockouts.remove_ended(start + LASTING + FORGET_AFTER, |_, _| false);
+        lockouts.remove_ended(start + 2 * FORGET_AFTER, |_, _| false);
         assert!(lockouts.lasting().is_empty());
     }
 

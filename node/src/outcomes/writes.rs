@@ -8,8 +8,8 @@ use prometheus_client::metrics::counter::Counter;
 
 use crate::{error::CallError, metrics::Metrics};
 
-/// The number of windows in a status. A fault that is shorter than one window can't affect all three.
-const WINDOWS_COUNT: usize = 3;
+/// The number of windows in a status. They cover enough time to show a fault of a client that writes once a minute.
+const WINDOWS_COUNT: usize = 6;
 
 /// The length of a window, which is 40 s.
 const SAMPLES_PER_WINDOW: usize = 8;
@@ -140,12 +140,12 @@ fn window(start: ByOutcome<u64>, end: ByOutcome<u64>) -> v1::WriteWindow {
 mod tests {
     use super::*;
 
-    /// Returns the number of windows with a failure, after each of 40 samples. Writes fail until `failing_samples`
+    /// Returns the number of windows with a failure, after each of 80 samples. Writes fail until `failing_samples`
     /// samples have been taken.
     fn failed_windows(failing_samples: usize) -> Vec<usize> {
         let counts = WriteCounts::new(&Metrics::new(1));
         let mut failed_windows = Vec::new();
-        for sample in 0..40 {
+        for sample in 0..80 {
             counts.count(if sample < failing_samples { WriteOutcome::Overloaded } else { WriteOutcome::Ok });
             counts.sample();
             failed_windows.push(counts.windows().iter().filter(|window| !window.failures.is_empty()).count());
@@ -154,10 +154,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lasting_fault_reaches_all_windows() {
+    fn only_a_lasting_fault_reaches_three_windows() {
         assert_eq!(failed_windows(SAMPLES_PER_WINDOW).iter().max(), Some(&2));
         assert_eq!(failed_windows(SAMPLES_PER_WINDOW).last(), Some(&0));
-        assert_eq!(failed_windows(40)[2 * SAMPLES_PER_WINDOW..], [WINDOWS_COUNT; 24]);
+        assert_eq!(failed_windows(80)[2 * SAMPLES_PER_WINDOW], 3);
     }
 
     #[test]

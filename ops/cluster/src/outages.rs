@@ -12,8 +12,11 @@ use jangbu_proto::cluster::v1::ContinuousBackup;
 
 use crate::nodes::{Node, statuses};
 
-/// Writes are failing if more than this percentage of them has failed in each recent window.
+/// A window is failing if more than this percentage of its writes has failed.
 const FAILED_PERCENT_MAX: u64 = 10;
+
+/// The number of windows that failures must span. A fault that is shorter than one window can't affect more than two.
+const FAILING_WINDOWS_MIN: usize = 3;
 
 /// The age above which a change that a continuous backup hasn't stored is a problem.
 const BACKUP_LAG_S_MAX: u64 = 120;
@@ -96,11 +99,16 @@ fn failing_writes(nodes: &[Node]) -> Option<Outage> {
             *window.failures_by_outcome.entry(&failures.outcome).or_default() += failures.count;
         }
     }
-    if !windows.values().all(Window::is_failing) {
+
+    // A window without requests says nothing, so it neither ends a fault nor prolongs it.
+    let newest_first = windows.iter().rev().filter(|(_, window)| window.requests_count > 0);
+    let failing: Vec<_> = newest_first.take_while(|(_, window)| window.is_failing()).collect();
+    let (latest_index, latest) = *failing.first()?;
+    let (earliest_index, _) = *failing.last()?;
+    if latest_index - earliest_index + 1 < FAILING_WINDOWS_MIN {
         return None;
     }
 
-    let (_, latest) = windows.last_key_value()?;
     let (outcome, _) = latest.failures_by_outcome.iter().max_by_key(|(_, count)| **count)?;
     let percent = 100 * latest.failures_count() / latest.requests_count;
     let description = format!("{percent} % of the write requests are failing ({outcome}): {}", failure_cause(outcome));
@@ -202,6 +210,17 @@ mod tests {
         assert!(with([0, 100, 100]).is_empty(), "the fault may have been short");
         assert!(with([100, 100, 0]).is_empty(), "the fault has ended");
         assert!(problems(|status| status.write_windows = windows(0, [0; 3])).is_empty(), "the cluster is idle");
+    }
+
+    #[test]
+    fn writes_are_failing_even_if_some_windows_are_idle() {
+        let with = |counts: [u64; 3]| {
+            problems(|status| {
+                status.write_windows = Vec::from(counts.map(|count| windows(count, [count; 3]).remove(0)))
+            })
+        };
+        assert_eq!(with([1, 0, 1]).len(), 1);
+        assert!(with([1, 1, 0]).is_empty(), "the fault may have been short");
     }
 
     #[test]

@@ -50,6 +50,7 @@ const ASK_A_CLUSTER: &[&str] = &[
     "audit list",
     "audit verify",
     "backup run NOWHERE",
+    "backup forget NOWHERE",
     "export NOWHERE",
     "leader show",
     "leader move",

@@ -33,8 +33,10 @@ impl Rejections {
     /// Records a response. Fails if it is a rejection, and all responses within the limit were rejections too.
     pub(super) fn record(&self, status: StatusCode, body: &[u8]) -> Result<(), LastingRejection> {
         let mut first_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // A missing object is an ordinary result, for which a tool may poll.
-        let is_rejection = status.is_client_error() && status != StatusCode::NOT_FOUND;
+        // A missing object is an ordinary result, for which a tool may poll. Timeouts and throttling are outages.
+        let is_unrelated =
+            matches!(status, StatusCode::NOT_FOUND | StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
+        let is_rejection = status.is_client_error() && !is_unrelated;
         if !is_rejection {
             *first_at = None;
             return Ok(());
