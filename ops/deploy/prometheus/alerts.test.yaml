@@ -16,6 +16,7 @@ tests:
       - { series: 'jangbu_write_requests_total{job="eleven-percent",outcome="denied"}', values: '0x4 11+11x40' }
       - { series: 'jangbu_write_requests_total{job="nine-percent",outcome="ok"}', values: '0+91x45' }
       - { series: 'jangbu_write_requests_total{job="nine-percent",outcome="denied"}', values: '0+9x45' }
+      - { series: 'jangbu_write_requests_total{job="rare",outcome="invalid"}', values: '0x4 1x4 2x4 3x4 4x4 5x20' }
       - { series: 'jangbu_write_requests_total{job="moves",node="1",outcome="timed_out"}', values: '0x4 100+100x3 stale' }
       - { series: 'jangbu_write_requests_total{job="moves",node="2",outcome="unavailable"}', values: '0x8 100+100x36' }
     promql_expr_test:
@@ -25,12 +26,14 @@ tests:
           - { labels: '{alertname="JangbuWritesFailing", job="all"}', value: 165 }
           - { labels: '{alertname="JangbuWritesFailing", job="eleven-percent"}', value: 210 }
           - { labels: '{alertname="JangbuWritesFailing", job="moves"}', value: 165 }
+          - { labels: '{alertname="JangbuWritesFailing", job="rare"}', value: 225 }
       - eval_time: 11m
         expr: &last max by (alertname, job) (max_over_time(timestamp(ALERTS{severity="critical", alertstate="firing"})[1h:15s]))
         exp_samples:
           - { labels: '{alertname="JangbuWritesFailing", job="all"}', value: 465 }
           - { labels: '{alertname="JangbuWritesFailing", job="eleven-percent"}', value: 660 }
           - { labels: '{alertname="JangbuWritesFailing", job="moves"}', value: 660 }
+          - { labels: '{alertname="JangbuWritesFailing", job="rare"}', value: 450 }
 
   - name: the other faults of the guarantee page within 3 minutes
     interval: 15s
@@ -51,6 +54,10 @@ tests:
       - { series: 'jangbu_ready{job="stalled"}', values: '1x6 0 1 1 0 1x10' }
       - { series: 'jangbu_writes_available{job="stalled"}', values: '1x4 0x15' }
       - { series: 'up{job="jangbu-gone"}', values: '1x4 0x15' }
+      # Prometheus has restarted, so the last sample of the dead node isn't marked as stale.
+      - { series: 'jangbu_ready{job="stale",instance="a"}', values: '1x4' }
+      - { series: 'up{job="stale",instance="a"}', values: '1x4 0x15' }
+      - { series: 'jangbu_ready{job="stale",instance="b"}', values: '1x4 0x15' }
     promql_expr_test:
       - eval_time: 5m
         expr: *first
@@ -62,6 +69,7 @@ tests:
           - { labels: '{alertname="JangbuNoLeader", job="no-quorum"}', value: 135 }
           - { labels: '{alertname="JangbuNoLeader", job="stalled"}', value: 135 }
           - { labels: '{alertname="JangbuNoLeader", job="jangbu-gone"}', value: 135 }
+          - { labels: '{alertname="JangbuNoLeader", job="stale"}', value: 135 }
 
   - name: a fault that ends within 30 seconds pages nobody, even if three scrapes see it
     interval: 15s
@@ -137,6 +145,22 @@ tests:
       - eval_time: 19m
         expr: min(count_over_time(ALERTS{severity="critical", alertstate="firing"}[14m59s]))
         exp_samples: [{ labels: '{}', value: 60 }]
+
+  - name: recurring failures and rejections without a name cause warnings
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_write_requests_total{job="recurring",outcome="ok"}', values: '0+60x15' }
+      - { series: 'jangbu_write_requests_total{job="recurring",outcome="invalid"}', values: '0 45 45 90 90 135 135 180 180 225 225 270 270 315 315 360' }
+      - { series: 'jangbu_shed_total{job="limited",class="connection"}', values: '0+60x15' }
+      - { series: 'jangbu_handshakes_rejected_total{job="distrusted",reason="aborted_by_client"}', values: '0+60x15' }
+      - { series: 'jangbu_handshakes_rejected_total{job="scanned",reason="protocol"}', values: '0+60x15' }
+    promql_expr_test:
+      - eval_time: 15m
+        expr: count by (alertname, job) (ALERTS{severity="warning", alertstate="firing"})
+        exp_samples:
+          - { labels: '{alertname="JangbuWritesFailing", job="recurring"}', value: 1 }
+          - { labels: '{alertname="JangbuClientLockedOut", job="limited"}', value: 1 }
+          - { labels: '{alertname="JangbuClientLockedOut", job="distrusted"}', value: 1 }
 
   - name: the alerts on outcomes name the likely cause
     interval: 15s
@@ -653,6 +677,11 @@ tests:
       - { series: 'jangbu_tlog_lag_seconds{job="tlog-write",instance="stuck"}', values: '0+30x8' }
       - { series: 'jangbu_tlog_lag_seconds{job="tlog-write",instance="recovers"}', values: '0 0 30 60 90 0 0 0 0' }
       - { series: 'up{job="tlog-audit",instance="exited"}', values: '1 1 1 0 0 0 0 0 0' }
+      - { series: 'jangbu_tlog_failures_total{job="tlog-write",instance="restarts"}', values: '0 0 0 1 2 3 1 2 3 1 2' }
+    promql_expr_test:
+      - eval_time: 5m
+        expr: count(ALERTS{instance="restarts", alertstate="firing"})
+        exp_samples: [{ labels: '{}', value: 1 }]
     alert_rule_test:
       - { alertname: JangbuTlogBehind, eval_time: 2m, exp_alerts: [] }
       - alertname: JangbuTlogBehind

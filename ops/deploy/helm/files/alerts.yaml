@@ -37,6 +37,35 @@ groups:
             {{- end }}
           runbook_url: docs/operating/runbook/JangbuWritesFailing.md
 
+      - alert: JangbuWritesFailing
+        # With only one write per minute, the window of the rule above is often empty.
+        expr: |
+          sum by (job) (increase(jangbu_write_requests_total{outcome!="ok"}[90s])) > 0
+            and sum by (job) (increase(jangbu_write_requests_total{outcome!="ok"}[90s] offset 1m)) > 0
+            unless sum by (job) (increase(jangbu_write_requests_total{outcome="ok"}[90s])) > 0
+            unless on (job) ALERTS{alertname="JangbuWritesFailing", alertstate="firing", traffic=""}
+        for: 90s
+        labels: { severity: critical, traffic: low }
+        annotations:
+          summary: >-
+            every recent write request to {{ $labels.job }} has failed
+            {{- $failures := printf "rate(jangbu_write_requests_total{job=%q, outcome!='ok'}[90s])" $labels.job }}
+            {{- range printf "topk(1, sum by (outcome) (%s))" $failures | query -}}
+            , mostly with the outcome {{ .Labels.outcome }}
+            {{- end }}
+          runbook_url: docs/operating/runbook/JangbuWritesFailing.md
+
+      - alert: JangbuWritesFailing
+        # Faults that are each too short to page, but keep recurring. `for` outlasts the window of a single fault.
+        expr: |
+          sum by (job) (rate(jangbu_write_requests_total{outcome!="ok"}[5m]))
+            / sum by (job) (rate(jangbu_write_requests_total[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "on average, {{ $value | humanizePercentage }} of the write requests to {{ $labels.job }} are failing"
+          runbook_url: docs/operating/runbook/JangbuWritesFailing.md
+
       - alert: JangbuClientLockedOut
         # There is no `for`, because a node waits a minute before it reports an identity. If that node dies, the next
         # node that the client tries needs another minute.
@@ -45,6 +74,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} is rejecting every call of a client that used to write: {{ $labels.reason }}"
+          runbook_url: docs/operating/runbook/JangbuClientLockedOut.md
+
+      - alert: JangbuClientLockedOut
+        # These rejections may not name an identity, and anyone can cause them, so they don't page.
+        expr: |
+          sum by (job, reason) (rate(jangbu_handshakes_rejected_total{reason!="protocol"}[2m])) > 0
+            or sum by (job, reason) (rate(jangbu_credentials_rejected_total[2m])) > 0
+            or label_replace(sum by (job) (rate(jangbu_shed_total{class="connection"}[2m])), "reason", "connection_limit", "", "") > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} keeps rejecting connections or calls: {{ $labels.reason }}"
           runbook_url: docs/operating/runbook/JangbuClientLockedOut.md
 
       - record: job:jangbu_continuous_backup_lag:seconds
@@ -73,9 +114,10 @@ groups:
 
       - alert: JangbuNoLeader
         # If heartbeats succeed but replication is stalled, the nodes are ready but writes aren't available.
+        # After a restart of Prometheus, the last samples of a node that is down remain visible for 5 minutes.
         expr: |
-          max by (job) (jangbu_ready) == 0
-            or max by (job) (jangbu_writes_available) == 0
+          max by (job) (jangbu_ready unless on (job, instance) up == 0) == 0
+            or max by (job) (jangbu_writes_available unless on (job, instance) up == 0) == 0
             or sum by (job) (up{job=~"jangbu.*"}) == 0
         for: 1m
         labels: { severity: critical }
@@ -85,7 +127,7 @@ groups:
 
       - alert: JangbuTwoLeaders
         # A deposed leader isn't ready, because no quorum confirms it.
-        expr: sum by (job) (jangbu_raft_is_leader * jangbu_ready) > 1
+        expr: sum by (job) (jangbu_raft_is_leader * jangbu_ready unless on (job, instance) up == 0) > 1
         for: 1m
         keep_firing_for: 1m
         labels: { severity: critical }
@@ -407,7 +449,11 @@ groups:
 
       - alert: JangbuTlogBehind
         # A writer or an auditor that has exited, for example after an alarm, doesn't export its lag.
-        expr: jangbu_tlog_lag_seconds > 60 or up{job=~"tlog.*"} == 0
+        # A writer whose credential is rejected restarts every two minutes, which resets its lag.
+        expr: |
+          jangbu_tlog_lag_seconds > 60
+            or up{job=~"tlog.*"} == 0
+            or (rate(jangbu_tlog_failures_total[1m]) > 0 and rate(jangbu_tlog_failures_total[1m] offset 1m) > 0)
         for: 1m
         labels: { severity: warning }
         annotations:
