@@ -8,7 +8,7 @@ set -euo pipefail
 . "$(dirname "$(realpath "$0")")/../prepare.sh"
 
 # The commit of the newest release. Until a release exists, it is a commit from shortly before 0.1.0.
-BASELINE=8693b6d1a9b7b412fffb0334bb06968479f91b06
+BASELINE=d8e7a2d48b0b36f481dd2e2892b56eb286390cae
 baseline_tree=$CARGO_TARGET_DIR/upgrade-baseline/$BASELINE
 
 # Builds the baseline's binaries in $baseline_tree/target/release.
