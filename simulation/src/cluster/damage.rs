@@ -54,6 +54,8 @@ pub(super) struct NodeDamage {
     files: Vec<DamagedFile>,
     /// The number of the state that has a corrupt value, while that state is in use.
     state_number: Option<u64>,
+    /// Whether the node has replaced its state with a snapshot, and has yet to apply the log that follows it.
+    pub(super) is_replaying: bool,
     /// How often a table was damaged. Each time justifies one repair.
     pub(super) tables_count: u32,
     /// Whether the log was ever damaged, so that the invariants can't always read it.
@@ -296,12 +298,15 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// Notes that a node has durably replaced its damaged state.
+    /// Notes that a node has durably replaced its damaged state, and that it serves again.
     fn note_repair(&mut self, node_index: usize) {
+        let is_serving = self.is_serving(node_index);
         let node = &mut self.nodes[node_index];
+        node.damage.is_replaying &= !is_serving;
         let Some(damaged_number) = node.damage.state_number else { return };
         if node.durable_state_number().is_some_and(|number| number != damaged_number) {
             node.damage.state_number = None;
+            node.damage.is_replaying = true;
             self.recorder.line(&node.name, "installed", "its damaged state is replaced".into());
             // The leader would soon resend any entries that the repair has dropped, which would hide their loss.
             self.check_disks();

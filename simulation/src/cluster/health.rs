@@ -92,6 +92,7 @@ impl Cluster<'_> {
         let keeps_up = !node.cpu.is_slow() || self.plan.crowd.is_some();
         runs && keeps_up
             && !node.is_damaged()
+            && !node.damage.is_replaying
             && node.divergence.is_none()
             && node.disk.faults() == DiskFaults::default()
             && node.delays.are_usual(now_ns)
