@@ -97,6 +97,7 @@ const COMMANDS: &[(&str, Tried)] = &[
     ),
     ("backup test-restore", In("an_interrupted_backup_or_export_")),
     ("backup prune", Waiting("backup prune s3://bank/main --keep 1", UNCHANGED)),
+    ("backup forget", Waiting("backup forget s3://bank/main", UNCHANGED)),
     ("recover", In("a_killed_recovery_")),
     ("skip-entry", Brief("files of this machine, of which one is replaced whole")),
     ("leader show", Waiting("leader show", UNCHANGED)),

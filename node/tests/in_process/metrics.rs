@@ -80,8 +80,8 @@ async fn every_metric_in_an_alert_or_on_a_dashboard_is_exported_by_a_running_clu
     let exported = exported_under_load().await;
     let mut asked = BTreeSet::new();
     for file in [&files("ops/deploy/prometheus", "yaml")[..], &files("ops/deploy/grafana", "json")].concat() {
-        // This dashboard reads the SQL copy, and no metrics.
-        if file.ends_with("books.json") {
+        // These files read the SQL copy and the node exporter.
+        if file.ends_with("books.json") || file.ends_with("timer-alerts.yaml") {
             continue;
         }
         let text = fs::read_to_string(&file).expect("it can be read");
