@@ -33,7 +33,7 @@ tests:
           - { labels: '{alertname="JangbuWritesFailing", job="all"}', value: 465 }
           - { labels: '{alertname="JangbuWritesFailing", job="eleven-percent"}', value: 660 }
           - { labels: '{alertname="JangbuWritesFailing", job="moves"}', value: 660 }
-          - { labels: '{alertname="JangbuWritesFailing", job="rare"}', value: 450 }
+          - { labels: '{alertname="JangbuWritesFailing", job="rare"}', value: 630 }
 
   - name: the other faults of the guarantee page within 3 minutes
     interval: 15s
@@ -145,6 +145,16 @@ tests:
       - eval_time: 19m
         expr: min(count_over_time(ALERTS{severity="critical", alertstate="firing"}[14m59s]))
         exp_samples: [{ labels: '{}', value: 60 }]
+
+  - name: at low traffic, a partial failure pages, and the page outlasts the start of the warning
+    interval: 15s
+    input_series:
+      - { series: 'jangbu_write_requests_total{job="rare",outcome="invalid"}', values: '0x4 1x4 2x4 3x4 4x4 5x4 6x4 7x4 8x4 9x4 10x4 11x4 12x4 13x4' }
+      - { series: 'jangbu_write_requests_total{job="rare",outcome="ok"}', values: '0x4 1x4 2x4 3x4 4x4 5x4 6x4 7x4 8x4 9x4 10x4 11x4 12x4 13x4' }
+    promql_expr_test:
+      - eval_time: 16m
+        expr: count by (severity) (ALERTS{alertstate="firing"})
+        exp_samples: [{ labels: '{severity="critical"}', value: 1 }, { labels: '{severity="warning"}', value: 1 }]
 
   - name: recurring failures and rejections without a name cause warnings
     interval: 1m

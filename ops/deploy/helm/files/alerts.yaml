@@ -38,17 +38,19 @@ groups:
           runbook_url: docs/operating/runbook/JangbuWritesFailing.md
 
       - alert: JangbuWritesFailing
-        # With only one write per minute, the window of the rule above is often empty.
+        # With only one write per minute, the window of the rule above is often empty. With fewer than nine
+        # successes, a single failure is more than a tenth.
         expr: |
           sum by (job) (increase(jangbu_write_requests_total{outcome!="ok"}[90s])) > 0
             and sum by (job) (increase(jangbu_write_requests_total{outcome!="ok"}[90s] offset 1m)) > 0
-            unless sum by (job) (increase(jangbu_write_requests_total{outcome="ok"}[90s])) > 0
-            unless on (job) ALERTS{alertname="JangbuWritesFailing", alertstate="firing", traffic=""}
+            unless sum by (job) (increase(jangbu_write_requests_total{outcome="ok"}[90s])) >= 9
+            unless on (job) ALERTS{alertname="JangbuWritesFailing", alertstate="firing", severity="critical", traffic=""}
         for: 90s
+        keep_firing_for: 3m
         labels: { severity: critical, traffic: low }
         annotations:
           summary: >-
-            every recent write request to {{ $labels.job }} has failed
+            more than a tenth of the few write requests to {{ $labels.job }} are failing
             {{- $failures := printf "rate(jangbu_write_requests_total{job=%q, outcome!='ok'}[90s])" $labels.job }}
             {{- range printf "topk(1, sum by (outcome) (%s))" $failures | query -}}
             , mostly with the outcome {{ .Labels.outcome }}
