@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use jangbu_proto::{cluster::v1, reason};
+use jangbu_proto::{cluster::v1, reason, token};
 use tokio::time::Instant;
 
 use crate::error::CallError;
@@ -82,6 +82,8 @@ struct Lockout {
     first_at: Instant,
     latest_at: Instant,
     latest: Rejection,
+    /// Whether no node can ever accept the identity again, because it is an API token that has expired.
+    is_permanent: bool,
     /// The log time of the identity's latest write before the first rejection.
     last_write_ns: u64,
 }
@@ -92,7 +94,8 @@ impl Lockout {
     }
 
     fn has_lapsed(&self, now: Instant) -> bool {
-        now - self.latest_at > if self.is_lasting() { FORGET_AFTER } else { PAUSE_MAX }
+        let pause_max = if self.is_lasting() || self.is_permanent { FORGET_AFTER } else { PAUSE_MAX };
+        now - self.latest_at > pause_max
     }
 }
 
@@ -104,7 +107,9 @@ impl Lockouts {
             None if self.0.len() >= IDENTITIES_MAX => return,
             _ => now,
         };
-        self.0.insert(name.to_owned(), Lockout { first_at, latest_at: now, latest: rejection, last_write_ns });
+        let is_permanent = rejection == Rejection::Expired && name.starts_with(token::NAME_PREFIX);
+        let lockout = Lockout { first_at, latest_at: now, latest: rejection, is_permanent, last_write_ns };
+        self.0.insert(name.to_owned(), lockout);
     }
 
     pub(super) fn remove(&mut self, name: &str) {
@@ -147,6 +152,15 @@ mod tests {
         assert!(after(&[(0, 7), (12, 7), (117, 7), (129, 7)], start).lasting().is_empty(), "these are two faults");
         let expected = v1::Lockout { identity: "shop".into(), reason: "expired".into() };
         assert_eq!(after(&[(0, 7), (60, 7)], start).lasting(), [expected]);
+    }
+
+    #[test]
+    fn an_expired_api_token_is_reported_even_if_its_calls_are_spread_over_the_nodes() {
+        let start = Instant::now();
+        let mut lockouts = Lockouts::default();
+        lockouts.note_rejection("token:shop", Rejection::Expired, 7, start);
+        lockouts.note_rejection("token:shop", Rejection::Expired, 7, start + 2 * PAUSE_MAX);
+        assert_eq!(lockouts.lasting().len(), 1);
     }
 
     #[test]
