@@ -141,14 +141,14 @@ class World(contextlib.ExitStack):
     def __init__(self, nodes=1, options=()):
         super().__init__()
         self.nodes_count = nodes
-        self.options = options  # of `jangbu dev start`
+        self.start_options = options  # of `jangbu dev start`
 
     def __enter__(self):
         atexit.register(self.close)  # also after an interruption, or a failure below
         self.directory = Path(tempfile.mkdtemp())
         self.callback(shutil.rmtree, self.directory, ignore_errors=True)
         self.callback(subprocess.run, ["jangbu", "dev", "stop"], cwd=self.directory, capture_output=True)
-        started = json.loads(self.jangbu("dev", "start", "--nodes", self.nodes_count, *self.options))
+        started = json.loads(self.jangbu("dev", "start", "--nodes", self.nodes_count, *self.start_options))
         self.endpoints = started["endpoints"]
         self.api_addresses = [node["api"] for node in started["nodes"]]
         self.jangbu("token", "create", "all", "--role", "reader", "--ledgers", "all", "--out", "all.token")
